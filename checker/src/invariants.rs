@@ -17,39 +17,69 @@ use crate::{
     registry,
 };
 
+/// A kind of anomaly that a check reports.
+#[derive(Clone, Copy)]
+pub(crate) struct Kind {
+    name: &'static str,
+    is_forbidden: bool,
+}
+
+impl Kind {
+    pub(crate) const fn forbidden(name: &'static str) -> Self {
+        Self { name, is_forbidden: true }
+    }
+}
+
 /// The first example of each kind of anomaly, and the number of all.
 #[derive(Default)]
-pub(crate) struct Tally<'h>(Map<&'static str, (usize, String, Vec<&'h Operation>)>);
+pub(crate) struct Tally<'h>(Map<&'static str, Found<'h>>);
+
+/// The number of the anomalies of one kind, and the evidence of the first.
+struct Found<'h> {
+    count: usize,
+    why: String,
+    operations: Vec<&'h Operation>,
+}
 
 impl<'h> Tally<'h> {
+    /// Counts an anomaly. `example` gives its explanation and its witnesses, and is called only for
+    /// the first of a kind.
     pub(crate) fn add(
         &mut self,
         name: &'static str,
         example: impl FnOnce() -> (String, Vec<&'h Operation>),
     ) {
-        let new = || {
+        let found = self.0.entry(name).or_insert_with(|| {
             let (why, operations) = example();
-            (0, why, operations)
-        };
-        self.0.entry(name).or_insert_with(new).0 += 1;
+            Found { count: 0, why, operations }
+        });
+        found.count += 1;
     }
 
-    /// The anomalies in the order of `kinds`, each a name and whether it is forbidden. `unit` is
-    /// what was counted, in the plural.
+    /// The anomalies in the order of `kinds`. `unit` is what was counted, in the plural.
     pub(crate) fn anomalies(
         mut self,
         history: &History,
-        kinds: &[(&str, bool)],
+        kinds: &[Kind],
         unit: &str,
     ) -> Vec<Anomaly> {
-        let anomaly = |&(name, forbidden): &(&str, bool)| {
+        let mut anomalies = Vec::new();
+        for &Kind { name, is_forbidden } in kinds {
             debug_assert!(registry::explain(name).is_some(), "the registry explains {name}");
-            let (count, mut why, operations) = self.0.swap_remove(name)?;
+            let Some(Found { count, mut why, operations }) = self.0.swap_remove(name) else {
+                continue;
+            };
+
             if count > 1 {
                 why += &format!(" ({count} such {unit} in all)");
             }
-            Some(Anomaly::new(name, forbidden, history.evidence(why, operations)))
-        };
-        kinds.iter().filter_map(anomaly).collect()
+            anomalies.push(Anomaly::new(name, is_forbidden, history.evidence(why, operations)));
+        }
+        anomalies
     }
+}
+
+/// Whether any `read` is `ok`. Without one, a check has nothing to compare the updates with.
+fn has_ok_read(history: &History) -> bool {
+    history.operations().iter().any(|operation| operation.f() == "read" && operation.is_ok())
 }

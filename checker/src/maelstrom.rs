@@ -13,6 +13,8 @@ mod kafka;
 mod replies;
 mod set;
 
+use strum::{IntoStaticStr, VariantArray};
+
 pub(crate) use self::kafka::is_of_consumers;
 pub use self::set::stable_latencies;
 pub use crate::history::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED};
@@ -29,71 +31,44 @@ use crate::{
 pub const FINAL_READ: &str = "final-read";
 
 /// A guarantee of a Maelstrom workload.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, IntoStaticStr, Ord, PartialEq, PartialOrd, VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum Promise {
-    /// Of `echo`.
+    /// `echo`: each reply repeats its request.
     Echo,
-    /// Of `unique-ids`.
+    /// `unique-ids`: no id is returned twice.
     UniqueIds,
-    /// Of `broadcast` and `g-set`.
+    /// `broadcast` and `g-set`: the last final read has every known element.
     NoLostElement,
-    /// Of the same, strict.
+    /// `broadcast` and `g-set`, strict: the final read of each node has every known element.
     AllNodesConverge,
-    /// Of the same, strict.
+    /// `broadcast` and `g-set`, strict: a read has only elements that were sent, and each once.
     NoInventedElement,
-    /// Of `g-counter` and `pn-counter`.
+    /// `g-counter` and `pn-counter`: each final read is the sum of the adds.
     FinalCount,
-    /// Of the same, strict.
+    /// `g-counter` and `pn-counter`, strict: each read is within the range of the adds until then.
     PossibleCounts,
-    /// Of `lin-kv`, strict.
+    /// `lin-kv`, strict: the history is linearizable together with what its errors claim.
     TruthfulErrors,
-    /// Of the same, strict.
+    /// `lin-kv`, strict: each node answers a read after the faults have ended.
     AnswersAgain,
-    /// Of `kafka`.
+    /// `kafka`: all sends and polls of a key agree on one log.
     ConsistentLog,
-    /// Of the same, strict.
+    /// `kafka`, strict: the commits explain each listed offset.
     CommittedOffsets,
-    /// Of transactions, strict.
+    /// Transactions, strict: each one sees its own writes.
     ReadsOwnWrites,
-    /// Of the same, strict.
+    /// Transactions, strict: each node keeps the writes that it has acknowledged.
     KeepsWrites,
 }
 
 impl Promise {
     /// All guarantees.
-    pub const ALL: [Self; 13] = [
-        Self::Echo,
-        Self::UniqueIds,
-        Self::NoLostElement,
-        Self::AllNodesConverge,
-        Self::NoInventedElement,
-        Self::FinalCount,
-        Self::PossibleCounts,
-        Self::TruthfulErrors,
-        Self::AnswersAgain,
-        Self::ConsistentLog,
-        Self::CommittedOffsets,
-        Self::ReadsOwnWrites,
-        Self::KeepsWrites,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// Name in files and verdicts.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Echo => "echo",
-            Self::UniqueIds => "unique_ids",
-            Self::NoLostElement => "no_lost_element",
-            Self::AllNodesConverge => "all_nodes_converge",
-            Self::NoInventedElement => "no_invented_element",
-            Self::FinalCount => "final_count",
-            Self::PossibleCounts => "possible_counts",
-            Self::TruthfulErrors => "truthful_errors",
-            Self::AnswersAgain => "answers_again",
-            Self::ReadsOwnWrites => "reads_own_writes",
-            Self::KeepsWrites => "keeps_writes",
-            Self::ConsistentLog => "consistent_log",
-            Self::CommittedOffsets => "committed_offsets",
-        }
+        self.into()
     }
 
     /// The guarantee in one sentence.

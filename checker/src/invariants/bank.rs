@@ -1,6 +1,6 @@
 //! Transfers between accounts, after Jepsen's `bank`.
 
-use super::Tally;
+use super::{Kind, Tally};
 use crate::{
     check::{Check, Checked},
     error::Invalid,
@@ -37,25 +37,33 @@ impl<'h> Snapshot<'h> {
             Value::Null | Value::Int(_) => Ok((account, value.as_i64())),
             _ => Err(invalid()),
         };
+
         let balances: Result<Vec<_>, Invalid> = match &read.output {
             Value::Map(map) => {
-                map.iter().map(|(account, it)| balance(account.clone(), it)).collect()
+                map.iter().map(|(account, value)| balance(account.clone(), value)).collect()
             }
             Value::List(list) => {
-                (0..).zip(&**list).map(|(at, it)| balance(Value::Int(at), it)).collect()
+                (0..).zip(&**list).map(|(at, value)| balance(Value::Int(at), value)).collect()
             }
             _ => Err(invalid()),
         };
+
         let balances = balances?;
-        let total = balances.iter().filter_map(|(_, it)| it.map(i128::from)).sum();
+        let total = balances.iter().filter_map(|(_, balance)| balance.map(i128::from)).sum();
         Ok(Self { read, balances, total })
     }
 
     /// An account that the other read lacks.
     fn account_missing_in(&self, other: &Self) -> Option<&Value> {
-        let lacks =
-            |account: &&Value| other.balances.binary_search_by(|it| it.0.cmp(account)).is_err();
+        let lacks = |account: &&Value| {
+            other.balances.binary_search_by(|(known, _)| known.cmp(account)).is_err()
+        };
         self.balances.iter().map(|(account, _)| account).find(lacks)
+    }
+
+    /// The first account whose balance meets a condition.
+    fn find(&self, is_wanted: fn(Option<i64>) -> bool) -> Option<&(Value, Option<i64>)> {
+        self.balances.iter().find(|(_, balance)| is_wanted(*balance))
     }
 }
 
@@ -65,16 +73,14 @@ impl Check for Bank {
     }
 
     fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
-        let (mut tally, mut totals) = (Tally::default(), Vec::new());
+        let mut tally = Tally::default();
+        let mut totals = Vec::new();
         for key in history.key_ids() {
             totals.extend(self.check_key(history, key, &mut tally)?);
         }
-        let kinds = [
-            ("wrong-total", true),
-            ("wrong-accounts", true),
-            ("nil-balance", true),
-            ("negative-balance", true),
-        ];
+
+        let kinds = ["wrong-total", "wrong-accounts", "nil-balance", "negative-balance"]
+            .map(Kind::forbidden);
         let mut checked = Checked::from(tally.anomalies(history, &kinds, "reads"));
         match (totals.first(), self.total) {
             (None, _) => checked.verdict = Verdict::unknown("no read returned the balances"),
@@ -90,7 +96,7 @@ impl Check for Bank {
 }
 
 impl Bank {
-    /// Returns the expected total, if there is a read.
+    /// Checks the reads of one bank. Returns the expected total, if there is a read.
     fn check_key<'h>(
         &self,
         history: &'h History,
@@ -105,34 +111,39 @@ impl Bank {
                 _ => return Err(operation.unknown_function("transfer or read")),
             }
         }
+
         let Some(first) = reads.first() else { return Ok(None) };
-        let (total, on) = (self.total.map_or(first.total, i128::from), history.on(key));
-        for it in &reads {
-            let both = || vec![first.read, it.read];
-            let with =
-                |is_wrong: fn(Option<i64>) -> bool| it.balances.iter().find(|it| is_wrong(it.1));
-            if let Some(account) = it.account_missing_in(first).or(first.account_missing_in(it)) {
+        let total = self.total.map_or(first.total, i128::from);
+        let on = history.on(key);
+        for snapshot in &reads {
+            let both = || vec![first.read, snapshot.read];
+
+            // A missing account or balance also changes the total, so only that cause is reported.
+            if let Some(account) =
+                snapshot.account_missing_in(first).or(first.account_missing_in(snapshot))
+            {
                 let why = format!(
                     "one read{on} has the account {}, and another lacks it",
                     account.brief()
                 );
                 tally.add("wrong-accounts", || (why, both()));
-            } else if let Some((account, _)) = with(|balance| balance.is_none()) {
+            } else if let Some((account, _)) = snapshot.find(|balance| balance.is_none()) {
                 let why = format!("a read{on} has no balance for the account {}", account.brief());
-                tally.add("nil-balance", || (why, vec![it.read]));
-            } else if it.total != total {
-                let sum = format!("the balances of a read{on} add up to {}", it.total);
+                tally.add("nil-balance", || (why, vec![snapshot.read]));
+            } else if snapshot.total != total {
+                let sum = format!("the balances of a read{on} add up to {}", snapshot.total);
                 tally.add("wrong-total", || match self.total {
-                    Some(_) => (format!("{sum}, not {total}"), vec![it.read]),
+                    Some(_) => (format!("{sum}, not {total}"), vec![snapshot.read]),
                     None => (format!("{sum}, and those of the first read to {total}"), both()),
                 });
             }
+
             if let Some((account, Some(balance))) =
-                with(|balance| balance.is_some_and(i64::is_negative))
+                snapshot.find(|balance| balance.is_some_and(i64::is_negative))
                 && !self.allows_negative
             {
                 let why = format!("a read{on} shows {balance} in the account {}", account.brief());
-                tally.add("negative-balance", || (why, vec![it.read]));
+                tally.add("negative-balance", || (why, vec![snapshot.read]));
             }
         }
         Ok(Some(total))

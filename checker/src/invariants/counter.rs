@@ -1,10 +1,10 @@
 //! A counter, after Jepsen's `counter`, and with negative amounts, too.
 
-use super::Tally;
+use super::{Kind, Tally, has_ok_read};
 use crate::{
     check::{Check, Checked},
     error::Invalid,
-    history::{History, KeyId, Operation},
+    history::{History, KeyId, Operation, Position},
     limits::Limits,
     map::Map,
     value::Value,
@@ -32,12 +32,10 @@ impl Check for Counter {
         for key in history.key_ids() {
             check_key(history, key, &mut tally)?;
         }
-        let mut checked = Checked::from(tally.anomalies(
-            history,
-            &[("too-low", true), ("too-high", true)],
-            "reads",
-        ));
-        if !history.operations().iter().any(|it| it.f() == "read" && it.is_ok()) {
+
+        let kinds = ["too-low", "too-high"].map(Kind::forbidden);
+        let mut checked = Checked::from(tally.anomalies(history, &kinds, "reads"));
+        if !has_ok_read(history) {
             checked.verdict = Verdict::unknown("no read shows the sum of the adds");
         }
         Ok(checked)
@@ -71,11 +69,24 @@ struct Sums {
 
 impl Sums {
     fn add(&mut self, amount: i64) {
-        *if amount > 0 { &mut self.up } else { &mut self.down } += i128::from(amount);
+        if amount > 0 {
+            self.up += i128::from(amount);
+        } else {
+            self.down += i128::from(amount);
+        }
     }
 }
 
-fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Result<(), Invalid> {
+/// The invocation or the `ok` of an operation.
+struct Event<'h> {
+    position: Position,
+    operation: &'h Operation,
+    /// The amount of an add, or the result of a read.
+    number: i64,
+}
+
+/// The events of one counter, in the order of the history.
+fn events(history: &History, key: KeyId) -> Result<Vec<Event<'_>>, Invalid> {
     let mut events = Vec::new();
     for operation in history.on_key(key) {
         let number = match (operation.f(), operation.output()) {
@@ -89,42 +100,61 @@ fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Res
             }
             _ => return Err(operation.unknown_function("add or read")),
         };
-        events.extend((!operation.is_failed()).then_some((operation.invoked, operation, number)));
-        events.extend(operation.is_ok().then_some((operation.completed, operation, number)));
-    }
-    events.sort_by_key(|(position, ..)| *position);
 
+        if !operation.is_failed() {
+            events.push(Event { position: operation.invoked, operation, number });
+        }
+        if operation.is_ok() {
+            events.push(Event { position: operation.completed, operation, number });
+        }
+    }
+
+    events.sort_by_key(|event| event.position);
+    Ok(events)
+}
+
+fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Result<(), Invalid> {
     let mut begun = Sums::default();
     let mut done = Sums::default();
-    let mut reads: Map<u32, Sums> = Map::default();
-    for (position, operation, number) in events {
-        match (operation.f() == "add", position == operation.invoked) {
-            (true, true) => begun.add(number),
-            (true, false) => done.add(number),
-            (false, true) => drop(reads.insert(position, done)),
-            (false, false) => {
-                let before = reads.swap_remove(&operation.invoked).unwrap_or_default();
-                let (least, greatest) = (before.up + begun.down, before.down + begun.up);
-                let (name, bound) = match i128::from(number) {
-                    sum if sum < least => ("too-low", format!("at least {least}")),
-                    sum if sum > greatest => ("too-high", format!("at most {greatest}")),
-                    _ => continue,
-                };
-                tally.add(name, || {
-                    let mut why = format!(
-                        "a read{} returned {number}, but it must be {bound}: the adds that were \
-                         acknowledged before it began sum to {}, and the others that had begun \
-                         can add {} or subtract {}",
-                        history.on(key),
-                        before.up + before.down,
-                        begun.up - before.up,
-                        before.down - begun.down,
-                    );
-                    let adds = shown_adds(history.on_key(key), operation, &mut why);
-                    (why, adds.into_iter().chain([operation]).collect())
-                });
-            }
+    // For each open read, the adds that were acknowledged when it began.
+    let mut reads: Map<Position, Sums> = Map::default();
+
+    for Event { position, operation, number } in events(history, key)? {
+        let is_invocation = position == operation.invoked;
+        if operation.f() == "add" {
+            let sums = if is_invocation { &mut begun } else { &mut done };
+            sums.add(number);
+            continue;
         }
+        if is_invocation {
+            reads.insert(position, done);
+            continue;
+        }
+
+        // The least sum has only the increments that it must have, and all decrements that it may
+        // have. The greatest is the reverse.
+        let before = reads.swap_remove(&operation.invoked).unwrap_or_default();
+        let least = before.up + begun.down;
+        let greatest = before.down + begun.up;
+        let (name, bound) = match i128::from(number) {
+            sum if sum < least => ("too-low", format!("at least {least}")),
+            sum if sum > greatest => ("too-high", format!("at most {greatest}")),
+            _ => continue,
+        };
+
+        tally.add(name, || {
+            let mut why = format!(
+                "a read{} returned {number}, but it must be {bound}: the adds that were \
+                 acknowledged before it began sum to {}, and the others that had begun \
+                 can add {} or subtract {}",
+                history.on(key),
+                before.up + before.down,
+                begun.up - before.up,
+                before.down - begun.down,
+            );
+            let adds = shown_adds(history.on_key(key), operation, &mut why);
+            (why, adds.into_iter().chain([operation]).collect())
+        });
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Tally;
+use super::{Kind, Tally};
 use crate::{
     check::{Check, Checked},
     error::Invalid,
@@ -79,7 +79,11 @@ impl Check for Queue {
             contents.check_losses(&on, &mut tally, &mut doubts);
         }
 
-        let kinds = [("invented", true), ("lost", true), ("duplicated", self.forbids_duplicates)];
+        let kinds = [
+            Kind::forbidden("invented"),
+            Kind::forbidden("lost"),
+            Kind { name: "duplicated", is_forbidden: self.forbids_duplicates },
+        ];
         let mut checked = Checked::from(tally.anomalies(history, &kinds, "elements"));
         if checked.verdict.holds()
             && let Some(reason) = doubts.reason()
@@ -156,6 +160,7 @@ impl<'h> Contents<'h> {
         self.elements.entry(value).or_default()
     }
 
+    /// Counts each acknowledged element that never came out as lost, or as one of the doubts.
     fn check_losses(&self, on: &str, tally: &mut Tally<'h>, doubts: &mut Doubts) {
         let missing = self.elements.values().flat_map(Element::missing);
         let Some(drain) = self.emptied_by else {
@@ -192,8 +197,7 @@ impl<'h> Element<'h> {
     /// The acknowledged enqueues that are left if each removal takes, of those that had begun, the
     /// one that was acknowledged first. No other choice leaves fewer.
     fn missing(&self) -> Vec<&'h Operation> {
-        let acknowledged = self.enqueues.iter().copied().filter(|enqueue| enqueue.is_ok());
-        let mut later = acknowledged.peekable();
+        let mut later = self.enqueues.iter().copied().filter(|enqueue| enqueue.is_ok()).peekable();
         let mut begun = BTreeMap::new();
 
         for removal in &self.removals {

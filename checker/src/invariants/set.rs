@@ -3,7 +3,7 @@
 pub(crate) mod index;
 
 use self::index::{Flaw, Index, WrongRead};
-use super::Tally;
+use super::{Kind, Tally, has_ok_read};
 use crate::{
     check::{Check, Checked},
     error::Invalid,
@@ -40,19 +40,22 @@ impl Check for Set {
     }
 
     fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
-        let (mut tally, mut coverage) = (Tally::default(), Coverage::default());
+        let mut tally = Tally::default();
+        let mut coverage = Coverage::default();
         for key in history.key_ids() {
             check_key(history, key, &mut tally, &mut coverage)?;
         }
+
         let kinds = [
-            ("lost", true),
-            ("unexpected", true),
-            ("duplicated", true),
-            ("stale", self.forbids_stale),
+            Kind::forbidden("lost"),
+            Kind::forbidden("unexpected"),
+            Kind::forbidden("duplicated"),
+            Kind { name: "stale", is_forbidden: self.forbids_stale },
         ];
         let mut checked = Checked::from(tally.anomalies(history, &kinds, "elements"));
-        let has_read = history.operations().iter().any(|it| it.f() == "read" && it.is_ok());
-        if checked.verdict.holds() && (!has_read || (coverage.read == 0 && coverage.unread > 0)) {
+
+        let is_all_unread = coverage.read == 0 && coverage.unread > 0;
+        if checked.verdict.holds() && (is_all_unread || !has_ok_read(history)) {
             checked.verdict =
                 Verdict::unknown("no read shows whether the added elements are there");
         } else if coverage.unread > 0 {
@@ -60,9 +63,8 @@ impl Check for Set {
             checked.notes.push(format!("not checked: {unread} added after the last read began"));
         }
         if !self.forbids_stale && checked.anomalies.iter().any(|anomaly| anomaly.name == "stale") {
-            checked
-                .notes
-                .push("stale elements are allowed, as in Jepsen; see --forbid-stale".into());
+            let note = "stale elements are allowed, as in Jepsen; see --forbid-stale";
+            checked.notes.push(note.to_owned());
         }
         Ok(checked)
     }
@@ -75,7 +77,7 @@ fn check_key<'h>(
     coverage: &mut Coverage,
 ) -> Result<(), Invalid> {
     let Index { elements, reads, wrong } = Index::new(history.on_key(key))?;
-    let reads: Vec<_> = reads.into_iter().map(|(read, _)| read).collect();
+    let reads: Vec<_> = reads.into_iter().map(|read| read.operation).collect();
     let on = history.on(key);
 
     for WrongRead { read, value, add, flaw } in wrong {
@@ -94,20 +96,23 @@ fn check_key<'h>(
     for (value, element) in elements.iter().filter(|(_, element)| !element.is_unexpected) {
         let Some(known) = element.known else { continue };
         let how = if known.f() == "add" { "added" } else { "read" };
-        let lacks =
-            |number: usize| reads.get(number.checked_sub(1)?).filter(|it| known.precedes(it));
+        // The read with a number, if it began after the element was known, and so must have it.
+        let later_read =
+            |number: usize| reads.get(number.checked_sub(1)?).filter(|read| known.precedes(read));
         let was = || format!("{} was {how}{on}", value.brief());
+
         if element.last_present < reads.len()
-            && let Some(last) = lacks(reads.len())
+            && let Some(last) = later_read(reads.len())
         {
             let why = || format!("{} before the last read began, which lacks it", was());
             tally.add("lost", || (why(), vec![known, last]));
-        } else if let Some(read) = lacks(element.last_absent) {
+        } else if let Some(read) = later_read(element.last_absent) {
             let why =
                 || format!("{} before a read began that lacks it; a later read has it", was());
             tally.add("stale", || (why(), vec![known, read, reads[element.last_absent]]));
         }
-        if element.last_present > 0 || lacks(reads.len()).is_some() {
+
+        if element.last_present > 0 || later_read(reads.len()).is_some() {
             coverage.read += 1;
         } else {
             coverage.unread += 1;

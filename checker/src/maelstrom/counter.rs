@@ -17,23 +17,29 @@ type Numbered<'h> = Vec<(&'h Operation, i128)>;
 
 /// The adds that have not failed, and the `ok` reads.
 fn parse(history: &History) -> Result<(Numbered<'_>, Numbered<'_>), Invalid> {
-    let (mut adds, mut reads) = (Vec::new(), Vec::new());
-    for it in history.operations().iter().filter(|it| !it.is_failed()) {
-        if !is_read(it) {
-            let amount = it.input().as_i64().ok_or_else(|| it.invalid_input("an integer"))?;
-            adds.push((it, amount.into()));
-        } else if let Some(sum) = it.output() {
-            let sum = sum.as_i64().ok_or_else(|| it.invalid_output("an integer"))?;
-            reads.push((it, sum.into()));
+    let mut adds = Vec::new();
+    let mut reads = Vec::new();
+    for operation in history.operations().iter().filter(|operation| !operation.is_failed()) {
+        if !is_read(operation) {
+            let amount =
+                operation.input().as_i64().ok_or_else(|| operation.invalid_input("an integer"))?;
+            adds.push((operation, amount.into()));
+        } else if let Some(sum) = operation.output() {
+            let sum = sum.as_i64().ok_or_else(|| operation.invalid_output("an integer"))?;
+            reads.push((operation, sum.into()));
         }
     }
     Ok((adds, reads))
 }
 
+/// Checks that the last final read of each node is a possible sum of the adds.
 pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
     let (adds, reads) = parse(history)?;
-    let finals = reads.into_iter().filter(|(read, _)| read.is_final());
-    let lasts: Map<_, _> = finals.map(|(read, count)| (Replier::of(read), (read, count))).collect();
+    let lasts: Map<_, _> = reads
+        .into_iter()
+        .filter(|(read, _)| read.is_final())
+        .map(|(read, count)| (Replier::of(read), (read, count)))
+        .collect();
     let reads: Numbered<'_> = lasts.into_values().collect();
     if reads.is_empty() {
         return Ok(Verdict::unknown("no node replied to its final read"));
@@ -47,10 +53,12 @@ pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
     let Some(ranges) = sums(sum, &open) else {
         return Ok(Verdict::unknown("the adds with an unknown outcome allow too many sums"));
     };
+
     let is_possible = |count| ranges.iter().any(|&(low, high)| (low..=high).contains(&count));
-    let Some(&(read, count)) = reads.iter().find(|it| !is_possible(it.1)) else {
+    let Some(&(read, count)) = reads.iter().find(|(_, count)| !is_possible(*count)) else {
         return Ok(Verdict::Holds);
     };
+
     let off = format!("{} too {}", count.abs_diff(sum), if count < sum { "few" } else { "many" });
     let mut why =
         format!("{} ends with {count}, but the acknowledged adds sum to {sum}: {off}", node(read));
@@ -58,7 +66,7 @@ pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
         let open = counted(open.len(), "add");
         why += &format!(", which the {open} with an unknown outcome cannot explain");
     }
-    let other = reads.iter().find(|it| it.1 != count);
+    let other = reads.iter().find(|(_, other_count)| *other_count != count);
     match other {
         Some((other, count)) => why += &format!("; {} ends with {count}", node(other)),
         None if reads.len() > 1 => why += "; all nodes agree on it",
@@ -70,14 +78,24 @@ pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
     Ok(Verdict::Violated(history.evidence(why, proof)))
 }
 
+/// Checks that each read is within the range of the adds that began before it ended.
 pub(super) fn possible_counts(history: &History) -> Result<Verdict, Invalid> {
     let (adds, mut reads) = parse(history)?;
     reads.sort_by_key(|(read, _)| read.completed);
-    let (mut adds, mut least, mut most) = (adds.into_iter().peekable(), 0, 0);
+
+    // A read may be stale, so no add is certain, and the range only widens.
+    let mut adds = adds.into_iter().peekable();
+    let mut least = 0;
+    let mut most = 0;
     for (read, count) in reads {
         while let Some((_, amount)) = adds.next_if(|(add, _)| !read.precedes(add)) {
-            *if amount < 0 { &mut least } else { &mut most } += amount;
+            if amount < 0 {
+                least += amount;
+            } else {
+                most += amount;
+            }
         }
+
         if !(least..=most).contains(&count) {
             let mut why = format!(
                 "{} returned {count} at {}, but the adds until then allow only {least} to {most}",

@@ -11,10 +11,12 @@
 //!
 //! Offsets may have gaps. Time and memory depend on the number of messages, not on their offsets.
 
+mod commits;
 mod steps;
 
 use std::collections::BTreeMap;
 
+pub(super) use self::commits::committed_offsets;
 pub(crate) use self::steps::is_of_consumers;
 use self::steps::{Poll, Sent, Step};
 use super::{node, time};
@@ -22,29 +24,30 @@ use crate::{
     check::Checked,
     error::Invalid,
     history::{History, Operation},
-    invariants::Tally,
+    invariants::{Kind, Tally},
     map::Map,
     text::counted,
     value::Value,
     verdict::Verdict,
 };
 
-/// The anomalies, each cause before its effects.
-const KINDS: [(&str, bool); 9] = [
-    ("shared-offset", true),
-    ("duplicate", true),
-    ("invented", true),
-    ("failed-send", true),
-    ("lost", true),
-    ("poll-goes-back", true),
-    ("poll-skips", true),
-    ("send-goes-back", true),
-    ("never-polled", true),
+/// The anomalies, each cause before its effects. All are forbidden.
+const KINDS: [&str; 9] = [
+    "shared-offset",
+    "duplicate",
+    "invented",
+    "failed-send",
+    "lost",
+    "poll-goes-back",
+    "poll-skips",
+    "send-goes-back",
+    "never-polled",
 ];
 
 /// What the history shows of one log.
 #[derive(Default)]
 struct Log<'h> {
+    /// The last send of each message.
     sends: Map<&'h Value, Sent<'h>>,
     /// The first send of each message.
     first_sends: Map<&'h Value, &'h Operation>,
@@ -60,6 +63,7 @@ struct Log<'h> {
     last_sends: Map<u64, (i64, &'h Operation)>,
 }
 
+/// Parses a map from keys to offsets.
 fn offsets(value: &Value) -> Option<Vec<(&Value, i64)>> {
     value.as_map()?.iter().map(|(key, offset)| Some((key, offset.as_i64()?))).collect()
 }
@@ -75,28 +79,38 @@ fn shown(operation: &Operation) -> String {
 }
 
 impl<'h> Log<'h> {
+    /// Notes that an operation has shown a message at an offset. An offset must have only one
+    /// message, and a message only one offset.
     fn show(
         &mut self,
-        (key, offset, message): (&Value, i64, &'h Value),
+        key: &Value,
+        offset: i64,
+        message: &'h Value,
         by: &'h Operation,
         tally: &mut Tally<'h>,
     ) {
         let (other, first) = *self.at.entry(offset).or_insert((message, by));
         if other != message {
             tally.add("shared-offset", || {
-                let (a, b, one, two) = (other.brief(), message.brief(), shown(first), shown(by));
                 let why = format!(
-                    "offset {offset} of key {key} has both {a}, which {one}, and {b}, which {two}"
+                    "offset {offset} of key {key} has both {}, which {}, and {}, which {}",
+                    other.brief(),
+                    shown(first),
+                    message.brief(),
+                    shown(by)
                 );
                 (why, vec![first, by])
             });
         }
+
         let (other, first) = *self.offsets.entry(message).or_insert((offset, by));
         if other != offset {
             tally.add("duplicate", || {
-                let (message, one, two) = (message.brief(), shown(first), shown(by));
                 let why = format!(
-                    "message {message} of key {key} is at offset {other}, as {one}, and at {offset}, as {two}"
+                    "message {} of key {key} is at offset {other}, as {}, and at {offset}, as {}",
+                    message.brief(),
+                    shown(first),
+                    shown(by)
                 );
                 (why, vec![first, by])
             });
@@ -108,7 +122,7 @@ impl<'h> Log<'h> {
         self.sends.insert(message, sent);
         self.first_sends.entry(message).or_insert(operation);
         let Some(offset) = offset else { return };
-        self.show((key, offset, message), operation, tally);
+        self.show(key, offset, message, operation, tally);
 
         let before = self.last_sends.insert(operation.process(), (offset, operation));
         if let Some((earlier, send)) = before.filter(|(earlier, _)| *earlier > offset) {
@@ -123,12 +137,15 @@ impl<'h> Log<'h> {
         }
     }
 
+    /// Checks that a poll returns messages that were sent, in order, and skips no known offset.
     fn check_poll(&self, history: &History, poll: &Poll<'h>, tally: &mut Tally<'h>) {
         let &Poll { operation, key, from, .. } = poll;
         let asked = || {
-            let (node, time) = (node(operation), time(operation));
+            let node = node(operation);
+            let time = time(operation);
             format!("at {time}, {node} answered a poll of key {key} from offset {from}")
         };
+
         // As in Jepsen, a new consumer may begin anywhere.
         let mut last = (from > 0).then(|| from - 1);
         for &(offset, message) in &poll.messages {
@@ -146,6 +163,7 @@ impl<'h> Log<'h> {
                     }
                 }
             }
+
             match last.replace(offset) {
                 Some(last) if offset <= last => tally.add("poll-goes-back", || {
                     let why = format!("{}, and went back to {offset} after {last}", asked());
@@ -169,13 +187,17 @@ impl<'h> Log<'h> {
     fn check_sends(&self, key: &Value, tally: &mut Tally<'h>) -> usize {
         let mut unsought = 0;
         for &Sent { operation: send, message, offset, .. } in self.sends.values() {
-            let Some(offset) = offset.filter(|it| !self.polled.contains_key(it)) else { continue };
+            let Some(offset) = offset.filter(|offset| !self.polled.contains_key(offset)) else {
+                continue;
+            };
             let what = || {
-                let (message, how) = (message.brief(), shown(send));
                 format!(
-                    "no poll returned message {message} of key {key} at offset {offset}, which {how}"
+                    "no poll returned message {} of key {key} at offset {offset}, which {}",
+                    message.brief(),
+                    shown(send)
                 )
             };
+
             if let Some((later, poll)) = self.polled.range(offset..).next() {
                 let why = || format!("{}, although one returned offset {later}", what());
                 tally.add("lost", || (why(), vec![send, poll]));
@@ -190,6 +212,7 @@ impl<'h> Log<'h> {
     }
 }
 
+/// Checks that all sends and polls of each key agree on one log.
 pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
     let mut logs = Map::<&Value, Log<'_>>::default();
     let mut tally = Tally::default();
@@ -200,7 +223,7 @@ pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
             Step::Poll(poll) => {
                 let log = logs.entry(poll.key).or_default();
                 for &(offset, message) in &poll.messages {
-                    log.show((poll.key, offset, message), poll.operation, &mut tally);
+                    log.show(poll.key, offset, message, poll.operation, &mut tally);
                     log.polled.entry(offset).or_insert(poll.operation);
                 }
                 polls.push(poll);
@@ -211,9 +234,12 @@ pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
         }
     }
 
-    polls.iter().for_each(|poll| logs[poll.key].check_poll(history, poll, &mut tally));
+    // Only the whole history shows which offsets exist, and so which ones a poll has skipped.
+    for poll in &polls {
+        logs[poll.key].check_poll(history, poll, &mut tally);
+    }
     let unsought: usize = logs.iter().map(|(key, log)| log.check_sends(key, &mut tally)).sum();
-    let mut checked = Checked::from(tally.anomalies(history, &KINDS, "cases"));
+    let mut checked = Checked::from(tally.anomalies(history, &KINDS.map(Kind::forbidden), "cases"));
 
     // The test bed polls every key in the end. A file of Maelstrom may lack the results of its
     // final polls, and is then judged by the others.
@@ -228,7 +254,9 @@ pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
         }
         None
     };
-    if let Some(reason) = doubt.filter(|_| checked.verdict.holds()) {
+    if checked.verdict.holds()
+        && let Some(reason) = doubt
+    {
         checked.verdict = Verdict::unknown(reason);
     }
 
@@ -236,48 +264,4 @@ pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
         checked.notes.push("not checked: the isolation of transactions".to_owned());
     }
     Ok(checked)
-}
-
-/// A node may list a committed offset or the one after it. It may keep the highest commit or the
-/// last, and may learn of commits at other nodes late.
-pub(super) fn committed_offsets(history: &History) -> Result<Verdict, Invalid> {
-    let called = |f| history.operations().iter().filter(move |it| it.f() == f && !it.is_failed());
-    let mut commits = Map::<&Value, Vec<(i64, &Operation)>>::default();
-    for it in called("commit_offsets") {
-        for (key, offset) in
-            offsets(it.input()).ok_or_else(|| it.invalid_input("offsets by key"))?
-        {
-            commits.entry(key).or_default().push((offset, it));
-        }
-    }
-    for list in called("list_committed_offsets").filter(|it| it.is_ok()) {
-        let listed = offsets(&list.output).ok_or_else(|| list.invalid_output("offsets by key"))?;
-        for key in list.input().as_list().ok_or_else(|| list.invalid_input("a list of keys"))? {
-            let offset = listed.iter().find(|it| it.0 == key).map(|it| it.1);
-            let begun = commits.get(key).into_iter().flatten().filter(|it| !list.precedes(it.1));
-            let violated = |but: String, proof: Option<&Operation>| {
-                let offset = offset.map_or("no offset".to_owned(), |it| format!("offset {it}"));
-                let why = format!("{} listed {offset} for key {key} at {}", node(list), time(list));
-                let proof = proof.into_iter().chain([list]);
-                Ok(Verdict::Violated(history.evidence(format!("{why}, but {but}"), proof)))
-            };
-            match (offset, begun.clone().max_by_key(|it| it.0)) {
-                (Some(1..), None) => return violated("no client had committed one".into(), None),
-                (Some(offset), Some(&(most, by))) if offset > most.saturating_add(1) => {
-                    return violated(format!("no client had committed more than {most}"), Some(by));
-                }
-                _ => {}
-            }
-            let is_before =
-                |a: &Operation, b: &Operation| a.is_ok() && a.node() == b.node() && a.precedes(b);
-            if let Some(&(own, by)) = begun.clone().rfind(|it| is_before(it.1, list)) {
-                let least = begun.filter(|it| !is_before(it.1, by)).map(|it| it.0).min();
-                if offset.unwrap_or(0) < least.unwrap_or(own) {
-                    let but = format!("it had acknowledged a commit of {own} at {}", time(by));
-                    return violated(but, Some(by));
-                }
-            }
-        }
-    }
-    Ok(Verdict::Holds)
 }

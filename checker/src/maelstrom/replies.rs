@@ -15,22 +15,30 @@ use crate::{
     verdict::Verdict,
 };
 
+/// Checks that each reply repeats its request.
 pub(super) fn echo(history: &History) -> Verdict {
-    let completed = history.operations().iter().filter(|it| it.completion.is_some());
     // A node is not to blame for a reply that nobody has waited for.
-    let awaited = completed.filter(|operation| {
+    let is_awaited = |operation: &Operation| {
         let error = operation.details.as_ref().and_then(|details| details.error.as_deref());
-        error != Some(CLIENT_KILLED)
-    });
-    let mut wrong = awaited.filter(|it| it.output() != Some(it.input()));
+        operation.completion.is_some() && error != Some(CLIENT_KILLED)
+    };
+    let mut wrong = history
+        .operations()
+        .iter()
+        .filter(|operation| is_awaited(operation) && operation.output() != Some(operation.input()));
     let Some(first) = wrong.next() else { return Verdict::Holds };
-    let did =
-        first.output().map_or("did not echo it".into(), |it| format!("echoed {}", it.brief()));
-    let (sent, more) = (first.input().brief(), in_all(wrong.count() + 1, "such requests"));
+
+    let sent = first.input().brief();
+    let did = match first.output() {
+        Some(output) => format!("echoed {}", output.brief()),
+        None => "did not echo it".to_owned(),
+    };
+    let more = in_all(wrong.count() + 1, "such requests");
     let why = format!("{} was sent {sent}, and {did} at {}{more}", node(first), time(first));
     Verdict::Violated(history.evidence(why, [first]))
 }
 
+/// Checks that no id is returned twice.
 pub(super) fn unique_ids(history: &History) -> Verdict {
     let mut firsts = Map::default();
     let mut repeated = history.operations().iter().filter_map(|operation| {
@@ -38,6 +46,7 @@ pub(super) fn unique_ids(history: &History) -> Verdict {
         (first.invoked != operation.invoked).then_some((first, operation))
     });
     let Some((first, second)) = repeated.next() else { return Verdict::Holds };
+
     let why = format!(
         "{} returned the id {} at {}, and {} returned it again at {}{}",
         node(first),
@@ -62,11 +71,12 @@ pub(super) fn truthful_errors(history: &History, limits: &Limits) -> Result<Verd
     Ok(Registers.check_within(&history.with_refusals_as_claims(), limits)?.verdict)
 }
 
-/// A client repeats a final read until it is answered, or gives up.
+/// Checks that each node has answered its last final read. A client repeats a final read until it
+/// is answered, or gives up.
 pub(super) fn answers_again(history: &History) -> Verdict {
     let reads =
-        || history.operations().iter().filter(|it| it.is_final() && it.completion.is_some());
-    let lasts: Map<_, _> = reads().map(|it| (it.node(), it)).collect();
+        || history.operations().iter().filter(|read| read.is_final() && read.completion.is_some());
+    let lasts: Map<_, _> = reads().map(|read| (read.node(), read)).collect();
 
     // "No such key" answers a read of a key, but not one of a counter, a set or a log.
     let is_answered = |read: &Operation| {
@@ -75,8 +85,11 @@ pub(super) fn answers_again(history: &History) -> Verdict {
     let Some(last) = lasts.values().find(|read| !is_answered(read)) else {
         return Verdict::Holds;
     };
-    let first = reads().find(|it| it.node() == last.node() && it.key == last.key).unwrap_or(last);
-    let (from, to) = (seconds(first.invocation.time), time(last));
+
+    let first =
+        reads().find(|read| read.node() == last.node() && read.key == last.key).unwrap_or(last);
+    let from = seconds(first.invocation.time);
+    let to = time(last);
     let why = format!(
         "{} answered no read from {from} to {to}, although all faults had ended",
         node(last)
@@ -84,6 +97,8 @@ pub(super) fn answers_again(history: &History) -> Verdict {
     Verdict::Violated(history.evidence(why, [first, last]))
 }
 
+/// Checks that each transaction sees its own writes.
+///
 /// The weak levels let a read see a later write of another transaction. So a read of a register
 /// only must not be empty, older than the transaction's own last write, or written by nobody.
 pub(super) fn reads_own_writes(history: &History) -> Verdict {
@@ -96,19 +111,25 @@ pub(super) fn reads_own_writes(history: &History) -> Verdict {
                 written.push((key, value));
                 continue;
             }
-            let mut own = written.iter().filter(|it| it.0 == key).map(|it| it.1);
+
+            let mut own = written.iter().filter(|(of, _)| *of == key).map(|(_, value)| *value);
             let Some(last) = own.next_back() else { continue };
             let is_missed = match value.as_list() {
                 _ if value == last => false,
                 Some(elements) => !elements.contains(last),
                 None => own.any(|earlier| earlier == value) || !all_writes.contains(&(key, value)),
             };
+
             if is_missed {
-                let (last, key, value) = (last.brief(), key.brief(), value.brief());
-                let why =
-                    format!("a transaction wrote {last} to key {key}, and then read {value} there");
-                let why =
-                    format!("{why}; {} acknowledged it at {}", node(operation), time(operation));
+                let why = format!(
+                    "a transaction wrote {} to key {}, and then read {} there; {} acknowledged it \
+                     at {}",
+                    last.brief(),
+                    key.brief(),
+                    value.brief(),
+                    node(operation),
+                    time(operation)
+                );
                 return Verdict::Violated(history.evidence(why, [operation]));
             }
         }
@@ -118,12 +139,16 @@ pub(super) fn reads_own_writes(history: &History) -> Verdict {
 
 /// Each key and value that any transaction has tried to write.
 fn writes(history: &History) -> Set<(&Value, &Value)> {
-    let inputs = history.operations().iter().filter_map(|operation| operation.input().as_list());
-    let writes = inputs.flatten().filter_map(|step| match step.as_list()? {
-        [f, key, value] if f.as_str() != Some("r") && !value.is_null() => Some((key, value)),
-        _ => None,
-    });
-    writes.collect()
+    history
+        .operations()
+        .iter()
+        .filter_map(|operation| operation.input().as_list())
+        .flatten()
+        .filter_map(|step| match step.as_list()? {
+            [f, key, value] if f.as_str() != Some("r") && !value.is_null() => Some((key, value)),
+            _ => None,
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use super::{Replier, is_read, node, time};
 use crate::{
     error::Invalid,
     history::{History, Operation},
-    invariants::set::index::{Element, Flaw, Index, WrongRead},
+    invariants::set::index::{Element, Flaw, Index, Read, WrongRead},
     map::{Map, Set},
     value::Value,
     verdict::Verdict,
@@ -15,11 +15,7 @@ use crate::{
 
 impl Index<'_> {
     /// The violation, if a read lacks elements that were known before it began.
-    fn lacking(
-        &self,
-        history: &History,
-        (read, values): (&Operation, &[Value]),
-    ) -> Option<Verdict> {
+    fn lacking(&self, history: &History, read: &Operation, values: &[Value]) -> Option<Verdict> {
         let values: Set<&Value> = values.iter().collect();
         let mut missing = self.elements.iter().filter(|(value, element)| {
             element.add.is_some()
@@ -27,14 +23,25 @@ impl Index<'_> {
                 && !values.contains(**value)
         });
         let (value, element) = missing.next()?;
-        let mut earlier = self.reads.iter().filter(|(it, _)| Replier::of(it) == Replier::of(read));
-        let had = earlier.rfind(|(it, values)| it.precedes(read) && values.contains(value));
+
+        // An earlier read at the same node tells a lost element from one that never arrived.
+        let had = self
+            .reads
+            .iter()
+            .rfind(|earlier| {
+                Replier::of(earlier.operation) == Replier::of(read)
+                    && earlier.operation.precedes(read)
+                    && earlier.values.contains(value)
+            })
+            .map(|earlier| earlier.operation);
         let add = element.add?;
-        let known = element.known.filter(|_| !add.is_ok()).unwrap_or(add);
+        let known = if add.is_ok() { add } else { element.known? };
+
         let how = if is_read(known) { "returned" } else { "acknowledged" };
-        let (reader, value) = (node(read), value.brief());
+        let reader = node(read);
+        let value = value.brief();
         let what = match had {
-            Some((had, _)) => {
+            Some(had) => {
                 format!(
                     "{reader} has lost the value {value}, which it had returned at {}",
                     time(had)
@@ -50,35 +57,44 @@ impl Index<'_> {
             more => format!(" (it lacks {more} more)"),
         };
         let why = format!("{what}, which {} {how} at {}{more}", node(known), time(known));
-        let proof = [add, known, read].into_iter().chain(had.map(|it| it.0));
+
+        let proof = [add, known, read].into_iter().chain(had);
         Some(Verdict::Violated(history.evidence(why, proof)))
     }
 }
 
+/// Checks that the last read, at whichever node, has every known element.
 pub(super) fn no_lost_element(history: &History) -> Result<Verdict, Invalid> {
-    let elements = Index::new(history.operations().iter())?;
-    Ok(match elements.reads.last() {
-        Some(last) if last.0.is_final() => {
-            elements.lacking(history, *last).unwrap_or(Verdict::Holds)
+    let index = Index::new(history.operations().iter())?;
+    Ok(match index.reads.last() {
+        Some(&Read { operation, values }) if operation.is_final() => {
+            index.lacking(history, operation, values).unwrap_or(Verdict::Holds)
         }
         _ => Verdict::unknown("no node replied to its final read"),
     })
 }
 
+/// Checks that the last final read of each node has every known element.
 pub(super) fn all_nodes_converge(history: &History) -> Result<Verdict, Invalid> {
-    let elements = Index::new(history.operations().iter())?;
+    let index = Index::new(history.operations().iter())?;
     let mut lasts = Map::default();
-    for read in history.operations().iter().filter(|it| it.is_final()) {
+    for read in history.operations().iter().filter(|read| read.is_final()) {
         lasts.insert(Replier::of(read), read);
     }
-    let verdict = |read: &&Operation| match read.elements().ok().filter(|_| read.is_ok()) {
-        Some(values) => elements.lacking(history, (read, values)).unwrap_or(Verdict::Holds),
-        None => Verdict::unknown(format!("{} did not reply to its final read", node(read))),
+    if lasts.is_empty() {
+        return Ok(Verdict::unknown("there is no final read"));
+    }
+
+    let verdict = |read: &&Operation| match read.elements() {
+        Ok(values) if read.is_ok() => {
+            index.lacking(history, read, values).unwrap_or(Verdict::Holds)
+        }
+        _ => Verdict::unknown(format!("{} did not reply to its final read", node(read))),
     };
-    let none = lasts.is_empty().then(|| Verdict::unknown("there is no final read"));
-    Ok(Verdict::of_all(lasts.values().rev().map(verdict).chain(none)))
+    Ok(Verdict::of_all(lasts.values().rev().map(verdict)))
 }
 
+/// Checks that each read has only elements that a client has sent, and each once.
 pub(super) fn no_invented_element(history: &History) -> Result<Verdict, Invalid> {
     let wrong = Index::new(history.operations().iter())?.wrong.into_iter().next();
     let Some(WrongRead { read, value, add, flaw }) = wrong else { return Ok(Verdict::Holds) };
@@ -102,14 +118,19 @@ pub(super) fn no_invented_element(history: &History) -> Result<Verdict, Invalid>
 /// If a read returned something other than a list.
 pub fn stable_latencies(history: &History) -> Result<Vec<u64>, Invalid> {
     let Index { elements, reads, .. } = Index::new(history.operations().iter())?;
-    let latency = |it: &Element<'_>| {
-        let absent = it.last_absent.checked_sub(1).map_or(0, |it| reads[it].0.invocation.time);
-        Some(absent.saturating_sub(it.known?.completion?.time))
+    let latency = |element: &Element<'_>| {
+        let absent = match element.last_absent {
+            0 => 0,
+            number => reads[number - 1].operation.invocation.time,
+        };
+        Some(absent.saturating_sub(element.known?.completion?.time))
     };
-    let stable = elements
+
+    let mut latencies: Vec<u64> = elements
         .values()
-        .filter(|element| element.add.is_some() && element.last_present == reads.len());
-    let mut latencies: Vec<u64> = stable.filter_map(latency).collect();
+        .filter(|element| element.add.is_some() && element.last_present == reads.len())
+        .filter_map(latency)
+        .collect();
     latencies.sort_unstable();
     Ok(latencies)
 }

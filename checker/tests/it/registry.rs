@@ -15,7 +15,7 @@ use crate::known;
 fn registry_has_exactly_the_checks() {
     let mut names = vec!["one_leader_per_term"];
     names.extend(Guarantee::ALL.map(Guarantee::name));
-    names.extend(Promise::ALL.map(Promise::name));
+    names.extend(Promise::ALL.iter().map(|&promise| promise.name()));
     names.extend(Consistency::value_variants().iter().map(|level| level.name()));
     let invariants: [&dyn Check; 4] =
         [&Set::default(), &Counter, &Bank::default(), &Queue::default()];

@@ -31,6 +31,13 @@ pub(crate) enum Flaw {
     AddedLater,
 }
 
+/// An `ok` read with its result.
+#[derive(Clone, Copy)]
+pub(crate) struct Read<'h> {
+    pub(crate) operation: &'h Operation,
+    pub(crate) values: &'h [Value],
+}
+
 /// A read with a wrong element.
 pub(crate) struct WrongRead<'h> {
     pub(crate) read: &'h Operation,
@@ -43,13 +50,14 @@ pub(crate) struct WrongRead<'h> {
 #[derive(Default)]
 pub(crate) struct Index<'h> {
     pub(crate) elements: Map<&'h Value, Element<'h>>,
-    /// The `ok` reads with their results, by invocation.
-    pub(crate) reads: Vec<(&'h Operation, &'h [Value])>,
+    /// By invocation.
+    pub(crate) reads: Vec<Read<'h>>,
     /// For each element, the first read that has it twice, and the first that no add explains.
     pub(crate) wrong: Vec<WrongRead<'h>>,
 }
 
 impl<'h> Element<'h> {
+    /// Notes an operation that shows the element. The first to complete makes it known.
     fn show(&mut self, operation: &'h Operation) {
         if operation.completed < self.known.map_or(NEVER, |known| known.completed) {
             self.known = Some(operation);
@@ -73,13 +81,14 @@ impl<'h> Index<'h> {
             match operation.f() {
                 "add" | "broadcast" => index.add(operation),
                 "read" | "final-read" if operation.is_ok() => {
-                    index.reads.push((operation, operation.elements()?));
+                    index.reads.push(Read { operation, values: operation.elements()? });
                 }
                 "read" | "final-read" => {}
                 _ => return Err(operation.unknown_function("add or read")),
             }
         }
 
+        // A read may return an element whose add was invoked after it, so all adds come first.
         for number in 1..=index.reads.len() {
             index.apply_read(number);
         }
@@ -97,7 +106,7 @@ impl<'h> Index<'h> {
     }
 
     fn apply_read(&mut self, number: usize) {
-        let (read, values) = self.reads[number - 1];
+        let Read { operation: read, values } = self.reads[number - 1];
         for value in values {
             let element = self.elements.entry(value).or_default();
             let add = element.add;
@@ -105,11 +114,14 @@ impl<'h> Index<'h> {
                 element.is_duplicated = true;
                 self.wrong.push(WrongRead { read, value, add, flaw: Flaw::Duplicated });
             }
-            if let Some(flaw) = element.unexplained(read).filter(|_| !element.is_unexpected) {
+            if !element.is_unexpected
+                && let Some(flaw) = element.unexplained(read)
+            {
                 element.is_unexpected = true;
                 self.wrong.push(WrongRead { read, value, add, flaw });
             }
 
+            // A gap in the numbers shows an absence, so no read visits the elements that it lacks.
             if element.last_present + 1 < number {
                 element.last_absent = number - 1;
             }

@@ -114,8 +114,8 @@ fn messages(list: &Value) -> Option<Vec<(i64, &Value)>> {
 
 impl<'h> Parser<'h> {
     fn send_request(&mut self, operation: &'h Operation) -> Result<(), Invalid> {
-        let pair = operation.input().as_pair();
-        let (key, message) = pair.ok_or_else(|| operation.invalid_input("[key, message]"))?;
+        let (key, message) =
+            operation.input().as_pair().ok_or_else(|| operation.invalid_input("[key, message]"))?;
 
         let parse =
             |offset: &Value| offset.as_i64().ok_or_else(|| operation.invalid_output("an offset"));
@@ -152,8 +152,8 @@ impl<'h> Parser<'h> {
     }
 
     fn assignment(&mut self, operation: &'h Operation) -> Result<(), Invalid> {
-        let keys = operation.input().as_list();
-        let keys = keys.ok_or_else(|| operation.invalid_input("a list of keys"))?;
+        let keys =
+            operation.input().as_list().ok_or_else(|| operation.invalid_input("a list of keys"))?;
         let keys: Vec<&Value> = keys.iter().map(|key| self.key(key)).collect();
 
         let consumer = self.consumer(operation);
@@ -175,11 +175,11 @@ impl<'h> Parser<'h> {
         let invalid_steps = || operation.invalid_input(EXPECTED_STEPS);
         let invalid_results = || operation.invalid_output(EXPECTED_RESULTS);
         let steps = operation.input().as_list().ok_or_else(invalid_steps)?;
-        let results = operation.output().map(|output| {
-            let results = output.as_list().filter(|results| results.len() == steps.len());
-            results.ok_or_else(invalid_results)
-        });
-        let results = results.transpose()?;
+        let results = match operation.output().map(Value::as_list) {
+            None => None,
+            Some(Some(results)) if results.len() == steps.len() => Some(results),
+            Some(_) => return Err(invalid_results()),
+        };
 
         // Nothing shows how far an operation that is not `ok` has moved the consumer.
         let consumer = self.consumer(operation);
@@ -203,7 +203,7 @@ impl<'h> Parser<'h> {
         Ok(())
     }
 
-    /// Returns `None` if the result is malformed.
+    /// Adds the step `send`. Returns `None` if its result is malformed.
     fn send_step(
         &mut self,
         operation: &'h Operation,
@@ -226,7 +226,7 @@ impl<'h> Parser<'h> {
         Some(())
     }
 
-    /// Returns `None` if the result is malformed.
+    /// Adds the step `poll`, and moves its consumer. Returns `None` if the result is malformed.
     fn poll_step(&mut self, operation: &'h Operation, result: &'h Value) -> Option<()> {
         let lists = match result.as_list()? {
             [f, lists] if f.as_str() == Some("poll") && !lists.is_null() => lists.as_map()?,

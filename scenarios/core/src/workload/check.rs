@@ -96,9 +96,7 @@ impl Check {
     #[must_use]
     pub fn is_strict(self) -> bool {
         self == Guarantee::NoLostWrite
-            || Promise::ALL
-                .into_iter()
-                .any(|promise| promise.is_strict() && self.0 == promise.name())
+            || Promise::ALL.iter().any(|promise| promise.is_strict() && self.0 == promise.name())
     }
 
     /// Whether it can only be checked with the events of the nodes.
