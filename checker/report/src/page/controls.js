@@ -8,8 +8,11 @@ const CHART_DELAY = operationCount > 20000 ? 150 : 0;
 
 let isDrawing = false;
 let charts = null;
+
+// Draws at most once for each frame, however many events ask for it.
 function redraw() {
   if (isDrawing) return;
+
   isDrawing = true;
   requestAnimationFrame(() => {
     isDrawing = false;
@@ -25,6 +28,7 @@ function show(from, to) {
   const middle = (from + to) / 2;
   view.from = Math.max(0, Math.min(middle - length / 2, END - length));
   view.to = view.from + length;
+
   redraw();
   dispatchEvent(new CustomEvent("timeline-moved", { detail: middle }));
 }
@@ -58,17 +62,20 @@ function markFinding(finding) {
 
 function showFinding(finding) {
   markFinding(finding);
-  const steps = finding.steps;
-  showAround(Math.min(...steps.map((step) => step.from)), Math.max(...steps.map((step) => step.to)));
+  const from = Math.min(...finding.steps.map((step) => step.from));
+  const to = Math.max(...finding.steps.map((step) => step.to));
+  showAround(from, to);
 }
 
 function select(index) {
   marked.operation = index;
-  const [start, end] = [operations.start[index], operations.start[index] + operations.length[index]];
+  const start = operations.start[index];
+  const end = start + operations.length[index];
   if (start < view.from || end > view.to) {
     const half = Math.max((view.to - view.from) / 2, end - start);
     show(start - half, start + half);
   }
+
   redraw();
   const x = Math.max(GUTTER, xOf(start, lanesCanvas.clientWidth));
   showTip(describe(index), x, clientTop(operations.client[index]) + CLIENT_HEIGHT);
@@ -77,7 +84,9 @@ function select(index) {
 function showTip(text, x, y) {
   tip.textContent = text;
   tip.hidden = false;
-  tip.style.left = `${Math.max(0, Math.min(x + 12, lanesCanvas.clientWidth - tip.offsetWidth - 4))}px`;
+
+  const leftMax = lanesCanvas.clientWidth - tip.offsetWidth - 4;
+  tip.style.left = `${Math.max(0, Math.min(x + 12, leftMax))}px`;
   tip.style.top = `${y + 12}px`;
 }
 
@@ -90,7 +99,9 @@ function scrollToTimeline() {
 function operationAt(x, y) {
   const lane = Math.floor((y - CLIENTS_TOP) / CLIENT_HEIGHT);
   if (x < GUTTER || !operationsOf[lane]) return null;
-  const [at, tolerance] = [timeAt(x), timeAt(x + 3) - timeAt(x)];
+
+  const at = timeAt(x);
+  const tolerance = timeAt(x + 3) - at;
   const isThere = (index) =>
     isShown[index] && operations.start[index] - tolerance <= at &&
     at <= operations.start[index] + operations.length[index] + tolerance;
@@ -100,7 +111,9 @@ function operationAt(x, y) {
 function textAt(x, y) {
   const operation = operationAt(x, y);
   if (operation !== null) return describe(operation);
-  const [at, tolerance] = [timeAt(x), timeAt(x + 4) - timeAt(x)];
+
+  const at = timeAt(x);
+  const tolerance = timeAt(x + 4) - at;
   const isIn = ({ from, to }) => from - tolerance <= at && at <= to + tolerance;
   const node = run.nodes[Math.floor((y - NODES_TOP) / NODE_HEIGHT)];
   if (node && y >= NODES_TOP) {
@@ -109,10 +122,14 @@ function textAt(x, y) {
     const writerText = (span) => `writer of shard ${span.shard} in epoch ${span.epoch}`;
     const roles = node.writer.filter(isIn).map(node.is_program ? leaderText : writerText);
     const isDown = node.down.some(([from, to]) => isIn({ from, to }));
-    return [`n${node.node} at ${timeText(at)}`, ...roles, ...(isDown ? ["down or paused"] : []), ...events].join("\n");
+    const states = isDown ? [...roles, "down or paused"] : roles;
+    return [`n${node.node} at ${timeText(at)}`, ...states, ...events].join("\n");
   }
-  const faults = run.faults.filter(isIn);
-  return faults.map((fault) => `${fault.text}\n${timeText(fault.from)} to ${timeText(fault.to)}`).join("\n");
+
+  return run.faults
+    .filter(isIn)
+    .map((fault) => `${fault.text}\n${timeText(fault.from)} to ${timeText(fault.to)}`)
+    .join("\n");
 }
 
 // Pointer: details while it moves, movement of the view while a button is pressed.
@@ -130,6 +147,7 @@ lanesCanvas.addEventListener("pointermove", (event) => {
     tip.hidden = true;
     return;
   }
+
   const text = event.offsetX < GUTTER ? "" : textAt(event.offsetX, event.offsetY);
   if (text) showTip(text, event.offsetX, event.offsetY);
   else tip.hidden = true;
@@ -137,16 +155,26 @@ lanesCanvas.addEventListener("pointermove", (event) => {
 lanesCanvas.addEventListener("pointerleave", () => (tip.hidden = true));
 lanesCanvas.addEventListener("dblclick", (event) => zoom(0.5, timeAt(event.offsetX)));
 lanesCanvas.addEventListener("wheel", (event) => {
-  if (event.ctrlKey || event.metaKey) zoom(Math.exp(event.deltaY / 300), timeAt(event.offsetX));
-  else if (Math.abs(event.deltaX) > Math.abs(event.deltaY)) move(event.deltaX / lanesCanvas.clientWidth);
-  else return;
+  if (event.ctrlKey || event.metaKey) {
+    zoom(Math.exp(event.deltaY / 300), timeAt(event.offsetX));
+  } else if (Math.abs(event.deltaX) > Math.abs(event.deltaY)) {
+    move(event.deltaX / lanesCanvas.clientWidth);
+  } else {
+    return; // The page scrolls as usual.
+  }
   event.preventDefault();
 }, { passive: false });
 
 function selectNext(direction) {
   let index = marked.operation;
-  if (index === null) index = operations.start.findIndex((start) => start >= view.from) - (direction > 0 ? 1 : 0);
-  do index += direction; while (index >= 0 && index < operationCount && !isShown[index]);
+  if (index === null) {
+    const firstInView = operations.start.findIndex((start) => start >= view.from);
+    index = direction > 0 ? firstInView - 1 : firstInView;
+  }
+
+  do {
+    index += direction;
+  } while (index >= 0 && index < operationCount && !isShown[index]);
   if (index >= 0 && index < operationCount) select(index);
 }
 
@@ -180,12 +208,17 @@ for (const button of document.querySelectorAll("[data-zoom]")) {
 const filters = document.getElementById("filters");
 const keyNames = [...new Set(operations.key)].slice(0, 1000).map((key) => run.texts[key]);
 document.getElementById("keys").append(...keyNames.map((key) => new Option(key, key)));
-document.getElementById("client").append(...run.clients.map((name, lane) => new Option(name, lane)));
+const clientOptions = run.clients.map((name, lane) => new Option(name, lane));
+document.getElementById("client").append(...clientOptions);
+
 filters.addEventListener("submit", (event) => event.preventDefault());
 filters.addEventListener("input", () => {
-  const [key, client] = [filters.querySelector("#key").value.trim(), filters.querySelector("#client").value];
+  const key = filters.querySelector("#key").value.trim();
+  const client = filters.querySelector("#client").value;
   const outcomes = [...filters.querySelectorAll("[name=outcome]")].map((box) => box.checked);
+  // The full name of a key selects only that key, and not all that contain it.
   const isKnown = keyNames.includes(key);
+
   for (let index = 0; index < operationCount; index++) {
     const name = run.texts[operations.key[index]];
     const hasKey = isKnown ? name === key : name.includes(key);
@@ -194,6 +227,7 @@ filters.addEventListener("input", () => {
   }
   redraw();
 });
+
 function showOnly(key) {
   filters.querySelector("#key").value = key;
   filters.dispatchEvent(new Event("input"));
@@ -212,6 +246,7 @@ for (const details of document.querySelectorAll("[data-finding]")) {
     else if (!details.open && marked.finding === finding) marked.finding = null;
     redraw();
   });
+
   for (const button of details.querySelectorAll("[data-step]")) {
     button.addEventListener("click", () => {
       const { from, to, operation } = finding.steps[button.dataset.step];
@@ -240,6 +275,10 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
   redraw();
 });
 new ResizeObserver(redraw).observe(lanesCanvas.parentElement);
+
 // Without nodes and faults, the whole of a long run shows little.
-if (marked.finding && operationCount > 100 && run.nodes.length + run.faults.length === 0) showFinding(marked.finding);
-else show(0, END);
+if (marked.finding && operationCount > 100 && run.nodes.length + run.faults.length === 0) {
+  showFinding(marked.finding);
+} else {
+  show(0, END);
+}

@@ -4,10 +4,11 @@ const run = JSON.parse(document.getElementById("data").textContent);
 const operations = run.operations;
 const operationCount = operations.start.length;
 const OUTCOMES = ["ok", "failed", "unknown outcome"];
+const OK = 0;
 
-// The axis ends a little after the last event, so that the event stays visible. Then, the visible
-// part of the axis.
+// The axis ends a little after the last event, so that the event stays visible.
 const END = run.end * 1.02 || 1;
+// The visible part of the axis.
 const view = { from: 0, to: END };
 // 1 for each operation that the filters let through.
 const isShown = new Uint8Array(operationCount).fill(1);
@@ -19,7 +20,8 @@ for (let index = 0; index < operationCount; index++) {
 }
 
 function textOf(index) {
-  const [name, key] = [run.texts[operations.function[index]], run.texts[operations.key[index]]];
+  const name = run.texts[operations.function[index]];
+  const key = run.texts[operations.key[index]];
   const value = operations.value[index];
   if (key === "") return `${name} ${value}`;
   return value === "" ? `${name} ${key}` : `${name} ${key} = ${value}`;
@@ -27,16 +29,23 @@ function textOf(index) {
 
 // Text of a bar, whose colour shows the kind of the operation.
 function labelOf(index) {
-  const [key, value] = [run.texts[operations.key[index]], operations.value[index]];
+  const key = run.texts[operations.key[index]];
+  const value = operations.value[index];
   const name = run.texts[operations.function[index]];
   if (key === "" || !["read", "write", "delete"].includes(name)) return textOf(index);
   return value === "" ? key : `${key} = ${value}`;
 }
 
 function describe(index) {
-  const [start, length] = [operations.start[index], operations.length[index]];
-  const lines = [textOf(index), `${run.clients[operations.client[index]]}: ${OUTCOMES[operations.outcome[index]]}`];
-  lines.push(`${timeText(start)} to ${timeText(start + length)}${run.clock.is_time ? ` (${durationText(length)})` : ""}`);
+  const start = operations.start[index];
+  const length = operations.length[index];
+  const duration = run.clock.is_time ? ` (${durationText(length)})` : "";
+  const lines = [
+    textOf(index),
+    `${run.clients[operations.client[index]]}: ${OUTCOMES[operations.outcome[index]]}`,
+    `${timeText(start)} to ${timeText(start + length)}${duration}`,
+  ];
+
   const detail = run.texts[operations.detail[index]];
   if (detail) lines.push(detail);
   if (operations.entry[index]) lines.push(`log entry ${operations.entry[index]}`);
@@ -56,6 +65,7 @@ function durationText(length) {
   return `${length} ns`;
 }
 
+// A canvas cannot use the variables of colours.css, so each is looked up on its first use.
 let colours = {};
 function readColours() {
   const style = getComputedStyle(document.documentElement);
@@ -72,12 +82,14 @@ const GUTTER = run.clients.reduce((width, name) => Math.max(width, 12 + 7 * name
 function prepare(canvas, height) {
   const scale = window.devicePixelRatio || 1;
   const width = canvas.parentElement.clientWidth;
-  const [pixelWidth, pixelHeight] = [Math.round(width * scale), Math.round(height * scale)];
+  const pixelWidth = Math.round(width * scale);
+  const pixelHeight = Math.round(height * scale);
   if (canvas.width !== pixelWidth || canvas.height !== pixelHeight) {
     canvas.width = pixelWidth;
     canvas.height = pixelHeight;
     canvas.style.height = `${height}px`;
   }
+
   const context = canvas.getContext("2d");
   context.setTransform(scale, 0, 0, scale, 0, 0);
   context.clearRect(0, 0, width, height);
@@ -91,12 +103,19 @@ function xOf(at, width) {
   return GUTTER + ((at - view.from) / (view.to - view.from)) * (width - GUTTER);
 }
 
+// Horizontal extent of a period within the view. For one outside of it, `right` is below `left`.
+function extentOf(from, to, width) {
+  return { left: Math.max(GUTTER, xOf(from, width)), right: Math.min(width, xOf(to, width)) };
+}
+
 // Faults as bands behind everything else.
 function drawFaultBands(context, width, top, height) {
   context.fillStyle = colours.fault;
   for (const fault of run.faults) {
-    const [left, right] = [Math.max(GUTTER, xOf(fault.from, width)), Math.min(width, xOf(fault.to, width))];
-    if (right >= GUTTER && left <= width) context.fillRect(left, top, Math.max(2, right - left), height);
+    const { left, right } = extentOf(fault.from, fault.to, width);
+    if (right >= GUTTER && left <= width) {
+      context.fillRect(left, top, Math.max(2, right - left), height);
+    }
   }
 }
 
@@ -107,6 +126,7 @@ function ticks(width) {
   const step = [1, 2, 5, 10].map((factor) => factor * power).find((size) => size >= wanted);
   const size = run.clock.is_time ? step : Math.max(1, step);
   const digits = Math.max(0, -Math.floor(Math.log10(size / run.clock.unit_length) + 1e-9));
+
   const marks = [];
   for (let at = Math.ceil(view.from / size) * size; at <= view.to; at += size) {
     marks.push({ x: xOf(at, width), text: timeText(at, digits) });
@@ -136,6 +156,7 @@ function drawGrid(context, width, top, height) {
 function fitted(context, text, width) {
   const full = context.measureText(text).width;
   if (full <= width) return text;
+
   for (let count = Math.floor((text.length * width) / full); count >= 2; count--) {
     const short = `${text.slice(0, count)}…`;
     if (context.measureText(short).width <= width) return short;

@@ -50,11 +50,14 @@
   const filter = () => {
     const middle = shown[Math.floor((list.scrollTop + list.clientHeight / 2) / ROW_HEIGHT)];
     const words = textFilter.value.toLowerCase().split("|").filter(Boolean);
-    const hasText = (row) => !words.length || words.some((word) => row.text.toLowerCase().includes(word));
-    const hasOrigin = (row) => !originFilter.value || `${row.origin} `.startsWith(`${originFilter.value} `);
+    const hasText = (row) =>
+      !words.length || words.some((word) => row.text.toLowerCase().includes(word));
+    const hasOrigin = (row) =>
+      !originFilter.value || `${row.origin} `.startsWith(`${originFilter.value} `);
     shown = rows.filter((row) => row.mark || (hasOrigin(row) && hasText(row)));
 
-    document.getElementById("log-count").textContent = `${countLines(shown)} of ${countLines(rows)} lines`;
+    const count = `${countLines(shown)} of ${countLines(rows)} lines`;
+    document.getElementById("log-count").textContent = count;
     drawn.parentElement.style.height = `${shown.length * ROW_HEIGHT}px`;
     drawn.replaceChildren();
     firstDrawn = null;

@@ -28,10 +28,12 @@ function clientTop(lane) {
 
 function drawTimeline() {
   const { context, width } = prepare(lanesCanvas, TIMELINE_HEIGHT);
+
   context.save();
   context.beginPath();
   context.rect(GUTTER, 0, width - GUTTER, TIMELINE_HEIGHT);
   context.clip();
+
   drawGrid(context, width, AXIS_HEIGHT, TIMELINE_HEIGHT);
   drawFaultBands(context, width, AXIS_HEIGHT, TIMELINE_HEIGHT);
   drawTimes(context, width, AXIS_HEIGHT / 2);
@@ -40,6 +42,7 @@ function drawTimeline() {
   const visible = drawOperations(context, width);
   drawSelection(context, width);
   drawMarks(context, width);
+
   context.restore();
   drawNames(context);
   Object.assign(lanesCanvas.dataset, { from: view.from, to: view.to, visible });
@@ -54,8 +57,11 @@ function hasMark(at, node) {
 function drawFaultNames(context, width) {
   context.fillStyle = colours["fault-text"];
   for (const [index, fault] of run.faults.entries()) {
-    const [left, right] = [xOf(fault.from, width), xOf(fault.to, width)];
+    const left = xOf(fault.from, width);
+    const right = xOf(fault.to, width);
     if (right < GUTTER || left > width) continue;
+
+    // A name has room up to the next fault of its row, or up to the mark of its own end.
     const next = run.faults.slice(index + 1).filter((other) => other.row === fault.row);
     const end = hasMark(fault.to, null) && fault.to > fault.from ? right - 8 : width;
     const free = Math.min(end, ...next.map((other) => xOf(other.from, width)));
@@ -73,21 +79,35 @@ function drawNode(context, width, node, top) {
   const middle = top + NODE_HEIGHT / 2;
   context.fillStyle = colours.line;
   context.fillRect(GUTTER, middle - 1, width - GUTTER, 2);
+
+  drawRoles(context, width, node, top);
+  drawDowntimes(context, width, node, top);
+  drawNodeEvents(context, width, node, top);
+}
+
+function drawRoles(context, width, node, top) {
   for (const span of node.writer) {
     const end = span.to === run.end ? END : span.to;
-    const [left, right] = [Math.max(GUTTER, xOf(span.from, width)), Math.min(width, xOf(end, width))];
+    const { left, right } = extentOf(span.from, end, width);
     if (right < left) continue;
     context.fillStyle = colours[`epoch-${((Math.max(1, span.epoch) - 1) % 5) + 1}`];
     context.fillRect(left, top + 4, Math.max(2, right - left), NODE_HEIGHT - 8);
+
     context.fillStyle = colours.background;
     const role = node.is_program ? leaderText(span) : `writer, epoch ${span.epoch}`;
-    context.fillText(fitted(context, role, right - left - 12), left + (hasMark(span.from, node.node) ? 13 : 5), middle + 0.5);
+    const x = left + (hasMark(span.from, node.node) ? 13 : 5);
+    context.fillText(fitted(context, role, right - left - 12), x, top + NODE_HEIGHT / 2 + 0.5);
   }
+}
+
+// Hatches the periods in which a node is down or paused.
+function drawDowntimes(context, width, node, top) {
   context.strokeStyle = colours.down;
   context.lineWidth = 1;
   for (const [from, to] of node.down) {
-    const [left, right] = [Math.max(GUTTER, xOf(from, width)), Math.min(width, xOf(to, width))];
+    const { left, right } = extentOf(from, to, width);
     if (right <= left) continue;
+
     context.save();
     context.beginPath();
     context.rect(left, top + 2, right - left, NODE_HEIGHT - 4);
@@ -101,6 +121,9 @@ function drawNode(context, width, node, top) {
     context.stroke();
     context.restore();
   }
+}
+
+function drawNodeEvents(context, width, node, top) {
   context.fillStyle = colours.text;
   let last = -10;
   for (const [at] of node.events) {
@@ -115,71 +138,91 @@ function drawNode(context, width, node, top) {
 
 // Kinds of bars, in the order in which they are drawn: the rarer ones stay visible.
 const KINDS = ["read", "write", "failed", "unknown"];
+const LABEL_COLOURS = ["on-read", "on-write", "background", "on-unknown"];
 
 const kindOf = Uint8Array.from(operations.outcome, (outcome, index) => {
-  if (outcome > 0) return outcome + 1;
+  if (outcome !== OK) return outcome + 1;
   return ["read", "get"].includes(run.texts[operations.function[index]]) ? 0 : 1;
 });
 
 // Operations that are narrower than this are drawn together, as strips without a text.
 const NARROW = 2;
 
-// Draws the operations, and returns their number.
-function drawOperations(context, width) {
+// Places the visible operations, as bars and strips of each kind, and counts them.
+function placeOperations(width) {
   const bars = KINDS.map(() => []);
   const strips = KINDS.map(() => []);
-  // The end of the last strip of each client and kind, as an index.
-  const lastStrip = new Int32Array(run.clients.length * KINDS.length).fill(-1);
+  // The last strip of each lane and kind.
+  const lastStrips = run.clients.map(() => []);
   const scale = (width - GUTTER) / (view.to - view.from);
   let visible = 0;
+
   for (let index = 0; index < operationCount; index++) {
     const start = operations.start[index];
     if (start > view.to) continue;
     const length = operations.length[index];
     if (!isShown[index] || start + length < view.from) continue;
     visible++;
+
     const kind = kindOf[index];
     const lane = operations.client[index];
     const left = GUTTER + (start - view.from) * scale;
     const right = left + length * scale;
     if (right - left >= NARROW) {
-      bars[kind].push(index, Math.max(left, GUTTER - 5), Math.min(right, width + 5));
+      bars[kind].push({
+        index,
+        lane,
+        left: Math.max(left, GUTTER - 5),
+        right: Math.min(right, width + 5),
+      });
       continue;
     }
-    const [all, place] = [strips[kind], lane * KINDS.length + kind];
-    if (lastStrip[place] >= 0 && left < all[lastStrip[place]] + 1) {
-      all[lastStrip[place]] = Math.max(all[lastStrip[place]], right);
+
+    const last = lastStrips[lane][kind];
+    if (last && left < last.right + 1) {
+      last.right = Math.max(last.right, right);
     } else {
-      all.push(lane, left, right);
-      lastStrip[place] = all.length - 1;
+      const strip = { lane, left, right };
+      strips[kind].push(strip);
+      lastStrips[lane][kind] = strip;
     }
   }
+  return { bars, strips, visible };
+}
+
+// Draws the operations, and returns their number.
+function drawOperations(context, width) {
+  const { bars, strips, visible } = placeOperations(width);
   const height = Math.max(2, CLIENT_HEIGHT - (CLIENT_HEIGHT > 12 ? 6 : 2));
   const topOf = (lane) => clientTop(lane) + (CLIENT_HEIGHT - height) / 2;
+
   KINDS.forEach((name, kind) => {
     context.fillStyle = colours[name];
-    const [wide, narrow] = [bars[kind], strips[kind]];
-    for (let at = 0; at < narrow.length; at += 3) {
-      context.fillRect(narrow[at + 1], topOf(narrow[at]), Math.max(1.5, narrow[at + 2] - narrow[at + 1]), height);
+    for (const { lane, left, right } of strips[kind]) {
+      context.fillRect(left, topOf(lane), Math.max(1.5, right - left), height);
     }
-    for (let at = 0; at < wide.length; at += 3) {
-      context.fillRect(wide[at + 1], topOf(operations.client[wide[at]]), wide[at + 2] - wide[at + 1], height);
+    for (const { lane, left, right } of bars[kind]) {
+      context.fillRect(left, topOf(lane), right - left, height);
     }
-    if (CLIENT_HEIGHT < 16) return;
-    context.fillStyle = colours[["on-read", "on-write", "background", "on-unknown"][kind]];
-    // Bars of one lane can overlap. Their labels must not.
-    const labelEnds = run.clients.map(() => 0);
-    for (let at = 0; at < wide.length; at += 3) {
-      const lane = operations.client[wide[at]];
-      const x = Math.max(wide[at + 1], GUTTER) + 4;
-      const free = wide[at + 2] - x - 4;
-      if (free < 19 || x < labelEnds[lane]) continue;
-      const text = fitted(context, labelOf(wide[at]), free);
-      context.fillText(text, x, clientTop(lane) + CLIENT_HEIGHT / 2 + 0.5);
-      labelEnds[lane] = x + context.measureText(text).width + 6;
-    }
+    if (CLIENT_HEIGHT >= 16) drawLabels(context, bars[kind], colours[LABEL_COLOURS[kind]]);
   });
   return visible;
+}
+
+function drawLabels(context, bars, colour) {
+  context.fillStyle = colour;
+
+  // Bars of one lane can overlap. Their labels must not.
+  const labelEnds = run.clients.map(() => 0);
+  for (const { index, lane, left, right } of bars) {
+    const x = Math.max(left, GUTTER) + 4;
+    const free = right - x - 4;
+    if (free < 19 || x < labelEnds[lane]) continue;
+
+    const text = fitted(context, labelOf(index), free);
+    context.fillText(text, x, clientTop(lane) + CLIENT_HEIGHT / 2 + 0.5);
+    labelEnds[lane] = x + context.measureText(text).width + 6;
+  }
 }
 
 function drawSelection(context, width) {
@@ -190,9 +233,11 @@ function drawSelection(context, width) {
 function outline(context, width, index, colour) {
   const left = xOf(operations.start[index], width);
   const length = xOf(operations.start[index] + operations.length[index], width) - left;
+  const top = clientTop(operations.client[index]);
+
   context.strokeStyle = colour;
   context.lineWidth = 2;
-  context.strokeRect(left - 1, clientTop(operations.client[index]) + 1, Math.max(3, length + 2), CLIENT_HEIGHT - 2);
+  context.strokeRect(left - 1, top + 1, Math.max(3, length + 2), CLIENT_HEIGHT - 2);
 }
 
 // Marks the steps of the open violation with their numbers.
@@ -210,10 +255,13 @@ function drawMarks(context, width) {
     } else if (lane >= 0) {
       y = NODES_TOP + (lane + 0.5) * NODE_HEIGHT;
     }
+
     let x = xOf(step.to, width) + (operation === null ? 0 : 9);
     if (step.to <= view.to) x = Math.min(x, width - 10);
-    while (taken.some((other) => Math.abs(other.x - x) < 17 && Math.abs(other.y - y) < 17)) x += 17;
+    const overlaps = (other) => Math.abs(other.x - x) < 17 && Math.abs(other.y - y) < 17;
+    while (taken.some(overlaps)) x += 17;
     taken.push({ x, y });
+
     context.fillStyle = colour;
     context.beginPath();
     context.arc(x, y, 8, 0, 7);
@@ -234,8 +282,11 @@ function drawNames(context) {
     const name = fitted(context, `n${node.node}${shard}`, GUTTER - 10);
     context.fillText(name, 8, NODES_TOP + (lane + 0.5) * NODE_HEIGHT);
   });
+
+  // Narrow lanes have no room for a name each.
   const every = Math.ceil(14 / CLIENT_HEIGHT);
   run.clients.forEach((name, lane) => {
-    if (lane % every === 0) context.fillText(fitted(context, name, GUTTER - 10), 8, clientTop(lane) + CLIENT_HEIGHT / 2);
+    if (lane % every !== 0) return;
+    context.fillText(fitted(context, name, GUTTER - 10), 8, clientTop(lane) + CLIENT_HEIGHT / 2);
   });
 }
