@@ -15,31 +15,50 @@ pub(crate) struct Lanes {
     pub(crate) of: Vec<u32>,
 }
 
+/// The client of an operation. The lanes of processes come first.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+enum Client {
+    Process(u64),
+    Session(u64),
+}
+
+impl Client {
+    fn of(operation: &Recorded) -> Self {
+        operation.invoke.session.map_or(Self::Process(operation.invoke.process), Self::Session)
+    }
+}
+
+/// The indexes of the first and the last operation of a client.
+struct Activity {
+    first: usize,
+    last: usize,
+}
+
 impl Lanes {
     /// Gives each client a lane. If there are many clients, one that begins later takes the lane of
     /// one that is done: a process of Jepsen ends with each unknown outcome, and a new one
     /// continues.
     pub(crate) fn new(operations: &[Recorded]) -> Self {
-        // First and last operation of each client.
-        let mut clients: BTreeMap<(bool, u64), (usize, usize)> = BTreeMap::new();
-        let client = |operation: &Recorded| match operation.invoke.session {
-            Some(session) => (true, session),
-            None => (false, operation.invoke.process),
-        };
+        let mut clients = BTreeMap::new();
         for (index, operation) in operations.iter().enumerate() {
-            let known = clients.entry(client(operation));
-            known.or_insert((index, index)).1 = index;
+            let activity = clients
+                .entry(Client::of(operation))
+                .or_insert(Activity { first: index, last: index });
+            activity.last = index;
         }
+
         let shares = clients.len() > OWN_LANES_MAX;
         let mut by_start: Vec<_> = clients.into_iter().collect();
         if shares {
-            by_start.sort_by_key(|(_, (first, _))| *first);
+            by_start.sort_by_key(|(_, activity)| activity.first);
         }
+
         let mut names: Vec<String> = Vec::new();
         let mut ends: Vec<u64> = Vec::new();
         let mut lanes = BTreeMap::new();
-        for (client, (first, last)) in by_start {
-            let (start, end) = (operations[first].start, operations[last].end);
+        for (client, Activity { first, last }) in by_start {
+            let start = operations[first].start;
+            let end = operations[last].end;
             let free = ends.iter().position(|end| shares && *end < start);
             let lane = free.unwrap_or(ends.len());
             if lane == ends.len() {
@@ -51,7 +70,8 @@ impl Lanes {
             }
             lanes.insert(client, lane as u32);
         }
-        let of = operations.iter().map(|operation| lanes[&client(operation)]);
-        Self { of: of.collect(), names }
+
+        let of = operations.iter().map(|operation| lanes[&Client::of(operation)]).collect();
+        Self { names, of }
     }
 }

@@ -28,24 +28,28 @@ pub(crate) struct Clock {
 impl Clock {
     /// Selects the axis and a unit for the events of a history.
     pub(crate) fn new(history: &History, has_events: bool) -> Self {
-        let marks =
-            history.operations().iter().flat_map(|it| [Some(it.invocation()), it.completion()]);
-
-        let times = marks.flatten().map(|mark| mark.time);
-        let (first, last) =
-            times.fold((u64::MAX, 0), |(first, last), time| (first.min(time), last.max(time)));
+        let mut first = u64::MAX;
+        let mut last = 0;
+        for operation in history.operations() {
+            for mark in operation.completion().into_iter().chain([operation.invocation()]) {
+                first = first.min(mark.time);
+                last = last.max(mark.time);
+            }
+        }
         let length = last.saturating_sub(first);
         let is_time = length > 0 && history.has_ordered_times();
+        let is_shared = has_events && history.is_indexed();
+
         // Times since 1970, or since the machine started, are hard to read.
-        let is_of_runner = has_events && history.is_indexed() && first < 60_000_000_000;
+        let is_of_runner = is_shared && first < 60_000_000_000;
         let origin = if is_time && first > length && !is_of_runner { first } else { 0 };
+
         let (unit, unit_length) = match length {
             _ if !is_time => ("event", 1),
             0..10_000 => ("ns", 1),
             10_000..1_000_000_000 => ("ms", 1_000_000),
             _ => ("s", 1_000_000_000),
         };
-        let is_shared = has_events && history.is_indexed();
         Self { unit, unit_length, is_time, origin, is_shared }
     }
 
@@ -68,18 +72,21 @@ impl Clock {
         if !self.is_time {
             return format!("{} later", counted(length as usize, "event"));
         }
+
         let units = [(1e9, "s"), (1e6, "ms"), (1e3, "µs")];
         let (size, unit) =
-            units.into_iter().find(|it| length as f64 >= it.0).unwrap_or((1.0, "ns"));
+            units.into_iter().find(|(size, _)| length as f64 >= *size).unwrap_or((1.0, "ns"));
         format!("{} {unit} later", (length as f64 / size * 10.0).round() / 10.0)
     }
 
     /// The position as text with its unit.
     pub(crate) fn text(self, at: u64) -> String {
-        match (self.is_time, self.unit_length) {
-            (false, _) => format!("event {at}"),
-            (true, 1) => format!("{at} ns"),
-            (true, length) => format!("{:.3} {}", at as f64 / length as f64, self.unit),
+        if !self.is_time {
+            format!("event {at}")
+        } else if self.unit_length == 1 {
+            format!("{at} ns")
+        } else {
+            format!("{:.3} {}", at as f64 / self.unit_length as f64, self.unit)
         }
     }
 }

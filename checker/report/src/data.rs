@@ -51,15 +51,44 @@ struct Texts {
 }
 
 impl Texts {
-    /// `name` distinguishes keys that look the same once they are shortened.
+    /// The index of a text, which is added if it is new. `name` distinguishes keys that look the
+    /// same once they are shortened.
     fn index(&mut self, name: &str, shown: impl FnOnce() -> String) -> u32 {
         if let Some(index) = self.known.get(name) {
             return *index;
         }
+
         let index = self.all.len() as u32;
         self.all.push(shown());
         self.known.insert(name.to_owned(), index);
         index
+    }
+}
+
+impl Columns {
+    fn push(&mut self, operation: &Recorded, lane: u32, end: u64, texts: &mut Texts) {
+        self.start.push(operation.start);
+        self.length.push(end - operation.start);
+        self.client.push(lane);
+        self.outcome.push(match operation.outcome() {
+            EventKind::Ok => 0,
+            EventKind::Fail => 1,
+            _ => 2,
+        });
+        self.value.push(operation.value());
+
+        // These three columns share one table, and a prefix keeps their names apart.
+        let function = &operation.invoke.f;
+        let key = operation.invoke.key.as_deref().unwrap_or_default();
+        let detail = detail(operation);
+        self.function.push(texts.index(&format!("f {function}"), || shortened(function)));
+        self.key.push(texts.index(&format!("k {key}"), || operation.key()));
+        self.detail.push(texts.index(&format!("d {detail}"), || detail.clone()));
+
+        self.entry.push(match operation.last().version {
+            Some(version) => format!("{}.{}", version.epoch, version.offset),
+            None => String::new(),
+        });
     }
 }
 
@@ -72,30 +101,14 @@ impl<'a> PageData<'a> {
     ) -> Self {
         let lanes = Lanes::new(&run.operations);
         let end = run.end();
+
         let mut texts = Texts::default();
         let mut operations = Columns::default();
         let ends = ends(&run.operations, &lanes, end);
-        for ((operation, client), end) in run.operations.iter().zip(&lanes.of).zip(ends) {
-            let last = operation.last();
-            let function = &operation.invoke.f;
-            let key = operation.invoke.key.as_deref().unwrap_or_default();
-            let detail = detail(operation);
-            operations.start.push(operation.start);
-            operations.length.push(end - operation.start);
-            operations.client.push(*client);
-            operations.outcome.push(match operation.outcome() {
-                EventKind::Ok => 0,
-                EventKind::Fail => 1,
-                _ => 2,
-            });
-            let function = texts.index(&format!("f {function}"), || shortened(function));
-            operations.function.push(function);
-            operations.key.push(texts.index(&format!("k {key}"), || operation.key()));
-            operations.value.push(operation.value());
-            operations.detail.push(texts.index(&format!("d {detail}"), || detail.clone()));
-            let entry = last.version.map(|it| format!("{}.{}", it.epoch, it.offset));
-            operations.entry.push(entry.unwrap_or_default());
+        for ((operation, lane), end) in run.operations.iter().zip(&lanes.of).zip(ends) {
+            operations.push(operation, *lane, end, &mut texts);
         }
+
         Self {
             clock: run.clock,
             end,

@@ -96,7 +96,9 @@ impl Drawing {
     pub fn label(&mut self, (x, y): Point, anchor: Anchor, colour: Colour, text: &str) {
         let label = html! {
             text x=(x) y=(y) text-anchor=(anchor.name()) fill=(colour.css())
-                stroke="var(--background)" stroke-width="3" paint-order="stroke" { (printable(text)) }
+                stroke="var(--background)" stroke-width="3" paint-order="stroke" {
+                (printable(text))
+            }
         };
         self.labels.push_str(&label.0);
         self.labels.push('\n');
@@ -106,7 +108,8 @@ impl Drawing {
     pub(crate) fn gap(&mut self, (x, y): Point, text: &str) {
         self.push(html! {
             g class="gap" {
-                text x=(x - 6.0) y=(y + 4.0) text-anchor="end" font-style="italic" fill="var(--muted)" { (text) }
+                text x=(x - 6.0) y=(y + 4.0) text-anchor="end" font-style="italic"
+                    fill="var(--muted)" { (text) }
                 line x1=(x) y1=(y) x2="100%" y2=(y) stroke="var(--muted)" stroke-dasharray="1 5" {}
             }
         });
@@ -115,14 +118,17 @@ impl Drawing {
     /// Draws the name of a column.
     pub fn name(&mut self, (x, y): Point, name: &str) {
         self.push(html! {
-            text x=(x) y=(y) text-anchor="middle" font-size="14" font-weight="bold" { (printable(name)) }
+            text x=(x) y=(y) text-anchor="middle" font-size="14" font-weight="bold" {
+                (printable(name))
+            }
         });
     }
 
     /// Draws a box.
     pub fn frame(&mut self, (x, y): Point, (width, height): (f64, f64)) {
         self.push(html! {
-            rect x=(x) y=(y) width=(width) height=(height) rx="6" fill="var(--panel)" stroke="var(--line)" {}
+            rect x=(x) y=(y) width=(width) height=(height) rx="6"
+                fill="var(--panel)" stroke="var(--line)" {}
         });
     }
 
@@ -130,9 +136,11 @@ impl Drawing {
     pub fn route(&mut self, points: &[Point], colour: Colour) {
         let [bends @ .., to] = points else { return };
         let Some(&from) = bends.last() else { return };
+
         let bends: Vec<String> = bends.iter().map(|(x, y)| format!("{x},{y}")).collect();
         self.push(html! {
-            polyline points=(bends.join(" ")) fill="none" stroke=(colour.css()) stroke-width="1.5" {}
+            polyline points=(bends.join(" "))
+                fill="none" stroke=(colour.css()) stroke-width="1.5" {}
         });
         self.arrow(from, *to, colour, false);
     }
@@ -146,36 +154,47 @@ impl Drawing {
             Line::Down => ("var(--background)".into(), "9", Some("3 4")),
         };
         self.push(html! {
-            line x1=(x) y1=(from) x2=(x) y2=(to) stroke=(colour) stroke-width=(width) stroke-dasharray=[dashes] {}
+            line x1=(x) y1=(from) x2=(x) y2=(to)
+                stroke=(colour) stroke-width=(width) stroke-dasharray=[dashes] {}
         });
     }
 
     /// Draws a message. A lost message stops short, and ends in a cross.
-    pub fn arrow(&mut self, (x, y): Point, to: Point, colour: Colour, is_lost: bool) {
-        let (width, height) = (to.0 - x, to.1 - y);
+    pub fn arrow(&mut self, (x, y): Point, (to_x, to_y): Point, colour: Colour, is_lost: bool) {
+        let width = to_x - x;
+        let height = to_y - y;
         let share = if is_lost { 2.0 / 3.0 } else { 1.0 };
-        let end = (round(x + width * share), round(y + height * share));
+        let end_x = round(x + width * share);
+        let end_y = round(y + height * share);
         let colour = colour.css();
         self.push(html! {
-            line x1=(x) y1=(y) x2=(end.0) y2=(end.1) stroke=(colour) stroke-width="1.5" {}
+            line x1=(x) y1=(y) x2=(end_x) y2=(end_y) stroke=(colour) stroke-width="1.5" {}
         });
+
         if is_lost {
-            return self.cross(end);
+            self.cross((end_x, end_y));
+            return;
         }
+
+        // The tip is a triangle, 9 pixels long and 7 wide, in the direction of the line.
         let length = width.hypot(height).max(1.0);
-        let (along, across) = ((width / length, height / length), 3.5);
+        let along_x = width / length;
+        let along_y = height / length;
         let corner = |side: f64| {
-            let x = end.0 - 9.0 * along.0 - side * along.1;
-            let y = end.1 - 9.0 * along.1 + side * along.0;
+            let x = end_x - 9.0 * along_x - side * along_y;
+            let y = end_y - 9.0 * along_y + side * along_x;
             format!("{} {}", round(x), round(y))
         };
-        let tip = format!("M{} {} L{} L{} z", end.0, end.1, corner(across), corner(-across));
+        let tip = format!("M{end_x} {end_y} L{} L{} z", corner(3.5), corner(-3.5));
         self.push(html! { path d=(tip) fill=(colour) {} });
     }
 
     /// Draws a cross: a lost message, or a fault.
     pub fn cross(&mut self, (x, y): Point) {
-        let (left, right, top, bottom) = (x - 6.0, x + 6.0, y - 6.0, y + 6.0);
+        let left = x - 6.0;
+        let right = x + 6.0;
+        let top = y - 6.0;
+        let bottom = y + 6.0;
         let cross = format!("M{left} {top} L{right} {bottom} M{left} {bottom} L{right} {top}");
         self.push(html! { path d=(cross) stroke="var(--violated)" stroke-width="3" {} });
     }
@@ -189,7 +208,8 @@ impl Drawing {
     pub fn mark(&mut self, (from, to): (f64, f64)) {
         let height = to - from;
         self.push(html! {
-            rect x="0" y=(from) width="100%" height=(height) fill="var(--violated)" fill-opacity="0.08" {}
+            rect x="0" y=(from) width="100%" height=(height)
+                fill="var(--violated)" fill-opacity="0.08" {}
         });
     }
 
@@ -210,9 +230,12 @@ impl Drawing {
         let size = format!("0 0 {width} {height}");
         html! {
             svg xmlns="http://www.w3.org/2000/svg" width=(width) height=(height) viewBox=(size)
-                font-family="system-ui, Helvetica, Arial, sans-serif" font-size="12" fill="var(--text)" role="img"
-                aria-label=(description) {
-                (PreEscaped("\n")) (PreEscaped(style)) (PreEscaped(&self.parts)) (PreEscaped(&self.labels))
+                font-family="system-ui, Helvetica, Arial, sans-serif" font-size="12"
+                fill="var(--text)" role="img" aria-label=(description) {
+                (PreEscaped("\n"))
+                (PreEscaped(style))
+                (PreEscaped(&self.parts))
+                (PreEscaped(&self.labels))
             }
         }
     }

@@ -35,6 +35,7 @@ pub(crate) fn faults(run: &Run) -> Vec<Fault> {
         if kind != "fault" {
             continue;
         }
+
         let number = fields.get("fault").and_then(Value::as_u64);
         let known = faults.iter_mut().rfind(|fault| number.is_some() && fault.number == number);
         match (fields.get("phase").and_then(Value::as_str), known) {
@@ -44,6 +45,7 @@ pub(crate) fn faults(run: &Run) -> Vec<Fault> {
             (_, Some(fault)) => fault.to = at,
         }
     }
+
     if faults.is_empty() {
         faults = links(run);
     }
@@ -52,40 +54,61 @@ pub(crate) fn faults(run: &Run) -> Vec<Fault> {
     faults
 }
 
+/// A fault of Jepsen's nemesis that no action has undone yet.
+struct OpenFault<'r> {
+    action: &'r str,
+    /// Its index among the faults.
+    index: usize,
+}
+
 /// The faults of Jepsen's nemesis. It records most actions twice: when they begin, and when they
 /// are done. A fault lasts until an action that undoes it, if its name is one of the usual ones.
 fn nemesis(run: &Run) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
-    let mut open: Vec<(&str, usize)> = Vec::new();
+    let mut open: Vec<OpenFault<'_>> = Vec::new();
     let mut begun: Option<&Nemesis> = None;
     let end = run.end();
+
     for event in run.history.nemesis() {
-        let (at, f) = (run.clock.of(event.mark), &*event.f);
-        let text = match &event.value {
-            value if value.is_null() => shortened(f),
-            value => text::shortened(&format!("{f} {}", value.name()), TEXT_MAX),
+        let at = run.clock.of(event.mark);
+        let action = &*event.f;
+        let text = if event.value.is_null() {
+            shortened(action)
+        } else {
+            text::shortened(&format!("{action} {}", event.value.name()), TEXT_MAX)
         };
-        let is_repeated = begun.take().is_some_and(|before| before.f == f);
-        begun = (!is_repeated).then_some(event);
-        let is_undone = |(fault, _): &mut (&str, usize)| undoes(f, fault);
-        let undone: Vec<_> = open.extract_if(.., is_undone).collect();
-        undone.iter().for_each(|(_, index)| faults[*index].to = at);
-        let only_heals = ["stop", "heal", "resume"].iter().any(|word| f.starts_with(word));
-        if is_repeated {
-            let same = faults.last_mut().filter(|it| it.text.split(' ').next() == Some(f));
-            same.filter(|_| !event.value.is_null())
-                .into_iter()
-                .for_each(|it| it.text.clone_from(&text));
-        } else if undone.is_empty() && !only_heals {
-            let lasts =
-                ["start", "kill", "pause", "partition"].iter().any(|word| f.starts_with(word));
-            open.retain(|(fault, index)| {
-                faults[*index].to = if *fault == f { at } else { end };
-                *fault != f
-            });
-            open.extend((lasts && open.len() < OPEN_MAX).then_some((f, faults.len())));
-            faults.push(Fault { from: at, to: if lasts { end } else { at }, text, number: None });
+
+        let mut heals = ["stop", "heal", "resume"].iter().any(|word| action.starts_with(word));
+        for undone in open.extract_if(.., |fault| undoes(action, fault.action)) {
+            faults[undone.index].to = at;
+            heals = true;
         }
+
+        // The second record of an action is no new fault, but its value may describe the first.
+        if begun.take().is_some_and(|before| before.f == action) {
+            if !event.value.is_null()
+                && let Some(last) = faults.last_mut()
+                && last.text.split(' ').next() == Some(action)
+            {
+                last.text = text;
+            }
+            continue;
+        }
+        begun = Some(event);
+        if heals {
+            continue;
+        }
+
+        // A fault replaces an earlier one of the same name.
+        for replaced in open.extract_if(.., |fault| fault.action == action) {
+            faults[replaced.index].to = at;
+        }
+        let lasts =
+            ["start", "kill", "pause", "partition"].iter().any(|word| action.starts_with(word));
+        if lasts && open.len() < OPEN_MAX {
+            open.push(OpenFault { action, index: faults.len() });
+        }
+        faults.push(Fault { from: at, to: if lasts { end } else { at }, text, number: None });
     }
     faults
 }
@@ -107,10 +130,13 @@ fn text(fields: &Map<String, Value>) -> String {
     let what = fields.get("what").or_else(|| fields.get("description"));
     let mut rest = what.and_then(Value::as_str).unwrap_or("fault");
     let roles = fields.get("roles").and_then(Value::as_object);
+
     // One pass: the names of nodes are not searched for roles, which could double the text each
     // time.
     let mut text = String::new();
-    while let Some(next) = rest.chars().next().filter(|_| text.len() <= 4 * TEXT_MAX) {
+    while text.len() <= 4 * TEXT_MAX
+        && let Some(next) = rest.chars().next()
+    {
         let here = roles
             .into_iter()
             .flatten()
@@ -139,9 +165,10 @@ fn links(run: &Run) -> Vec<Fault> {
             continue;
         };
         let at = run.clock.of_node(event);
-        if let Some(fault) = faults.last_mut().filter(|_| is_open) {
+        if is_open && let Some(fault) = faults.last_mut() {
             fault.to = at;
         }
+
         let mut parts: Vec<String> = down.iter().map(|node| format!("n{node} is down")).collect();
         parts.extend(cut.iter().map(|(from, to)| format!("n{from} cannot reach n{to}")));
         is_open = !parts.is_empty();

@@ -10,7 +10,7 @@ use crate::{
 use checker::{
     Evidence, Level, Verdict, Witness,
     history::{Access, EventKind},
-    node_events::NodeEventKind,
+    node_events::{NodeEvent, NodeEventKind},
     text::{counted, printable},
 };
 
@@ -55,17 +55,37 @@ pub(crate) struct Step {
     pub(crate) remark: Option<String>,
 }
 
+impl Step {
+    /// An event that is not part of the evidence.
+    fn circumstance(at: u64, node: Option<u64>, actor: String, text: String) -> Self {
+        Self {
+            from: at,
+            to: at,
+            operation: None,
+            node,
+            is_evidence: false,
+            actor,
+            text,
+            remark: None,
+        }
+    }
+}
+
 impl Finding {
     /// The name of the anomaly, or else of the guarantee, and the rest of the sentence.
     pub(crate) fn heading(&self) -> (&str, &str) {
-        let named = self.sentence.split_once(": ").filter(|_| self.is_anomaly);
-        named.unwrap_or((&self.guarantee, &self.sentence))
+        match self.sentence.split_once(": ") {
+            Some(named) if self.is_anomaly => named,
+            _ => (&self.guarantee, &self.sentence),
+        }
     }
 
     /// The operations among the steps.
     pub(crate) fn operations<'r>(&self, run: &'r Run) -> impl Iterator<Item = &'r Recorded> {
-        let indexes = self.steps.iter().filter_map(|step| step.operation);
-        indexes.map(|index| &run.operations[index as usize])
+        self.steps
+            .iter()
+            .filter_map(|step| step.operation)
+            .map(|index| &run.operations[index as usize])
     }
 }
 
@@ -76,8 +96,7 @@ const ELECTIONS_MAX: usize = 2;
 /// Order of the violations: first those that users of a store notice most.
 fn rank(guarantee: &str) -> usize {
     let first = ["no_lost_write", "linearizable"];
-    let place = first.iter().position(|known| *known == guarantee);
-    place.unwrap_or(first.len())
+    first.iter().position(|known| *known == guarantee).unwrap_or(first.len())
 }
 
 /// Describes all violations and anomalies.
@@ -88,8 +107,14 @@ pub(crate) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<F
             Verdict::Violated(evidence) => Some((true, evidence)),
             _ => None,
         };
-        let others = named.checked.other_anomalies().iter().map(|it| (it.forbidden, &it.evidence));
+        let others = named
+            .checked
+            .other_anomalies()
+            .iter()
+            .map(|anomaly| (anomaly.forbidden, &anomaly.evidence));
+
         for (is_violation, evidence) in first.into_iter().chain(others) {
+            // The evidence of a loss looks like that of a stale read, but has its own sentence.
             let is_loss = named.guarantee == "no_lost_write";
             let sentence = if is_loss { None } else { stale_read(run, evidence) };
             let sentence = sentence.or_else(|| lost_write(run, evidence));
@@ -105,42 +130,46 @@ pub(crate) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<F
             });
         }
     }
+
     findings.sort_by_key(|finding| (!finding.is_violation, rank(&finding.guarantee)));
     findings
 }
 
 /// Describes a read of a value that had been overwritten, if the evidence is one.
 fn stale_read(run: &Run, evidence: &Evidence) -> Option<String> {
-    let (indexes, operations): (Vec<u32>, Vec<&Recorded>) =
-        evidence.positions().filter_map(|it| run.invoked_at(it)).unzip();
+    let operations: Vec<(u32, &Recorded)> =
+        evidence.positions().filter_map(|position| run.invoked_at(position)).collect();
     if !run.is_of_registers()
         || operations.len() > 3
-        || operations.iter().any(|it| it.access == Access::Cas)
+        || operations.iter().any(|(_, operation)| operation.access == Access::Cas)
     {
         return None;
     }
+
     let is_ok = |operation: &Recorded| operation.outcome() == EventKind::Ok;
-    let reads = indexes
-        .into_iter()
-        .zip(&operations)
-        .filter(|(_, it)| it.access == Access::Read && is_ok(it));
-    let (index, read) = reads.max_by_key(|(_, read)| read.start)?;
+    let &(index, read) = operations
+        .iter()
+        .filter(|(_, operation)| operation.access == Access::Read && is_ok(operation))
+        .max_by_key(|(_, read)| read.start)?;
     let value = read.value();
-    let writes = || operations.iter().filter(|it| it.access != Access::Read);
-    let others = writes().filter(|it| is_ok(it));
-    let over = others.filter(|write| write.value() != value && write.end < read.start);
-    let over = over.max_by_key(|write| write.end)?;
-    let mut sources = writes().filter(|write| write.value() == value);
-    if sources.any(|source| source.end >= over.start) {
+
+    let writes =
+        || operations.iter().map(|(_, write)| *write).filter(|write| write.access != Access::Read);
+    let overwrite = writes()
+        .filter(|write| is_ok(write) && write.value() != value && write.end < read.start)
+        .max_by_key(|write| write.end)?;
+    if writes().any(|write| write.value() == value && write.end >= overwrite.start) {
         return None; // The value may have been written again.
     }
 
-    let (client, at) = (read.client(), run.clock.text(read.end));
-    let (writer, written) = (over.client(), run.clock.text(over.end));
+    let client = read.client();
+    let at = run.clock.text(read.end);
+    let writer = overwrite.client();
+    let written = run.clock.text(overwrite.end);
     Some(format!(
         "{client} {} at {at}, after {} had been acknowledged to {writer} at {written}",
         past(run, index),
-        assignment(over)
+        assignment(overwrite)
     ))
 }
 
@@ -153,9 +182,11 @@ fn lost_write(run: &Run, evidence: &Evidence) -> Option<String> {
     if !evidence.events.iter().any(is_final_log) {
         return None;
     }
-    let operations = evidence.positions().filter_map(|it| run.invoked_at(it));
-    let mut lost = operations.filter(|(_, operation)| operation.outcome() == EventKind::Ok);
-    let (_, write) = lost.next()?;
+
+    let (_, write) = evidence
+        .positions()
+        .filter_map(|position| run.invoked_at(position))
+        .find(|(_, operation)| operation.outcome() == EventKind::Ok)?;
     let node = write.last().node.map_or(String::new(), |node| format!(" by n{node}"));
     Some(format!(
         "{} was acknowledged to {}{node} at {}, but is missing in the final log",
@@ -187,55 +218,60 @@ fn steps(
                 }
             }
             Witness::Node(event) => {
-                let at = run.clock.of_node(event);
-                let text = event.kind.sentence(true);
-                let node = event.node;
                 shard = event.kind.shard().or(shard);
-                steps.push(Step {
-                    from: at,
-                    to: at,
-                    operation: None,
-                    node,
-                    is_evidence: true,
-                    actor: node.map_or("test".to_owned(), |node| format!("n{node}")),
-                    text: without_emphasis(&text.unwrap_or_else(|| event.kind.to_string())),
-                    remark: None,
-                });
+                steps.push(event_step(run, event));
             }
         }
     }
+
     let first = steps.iter().map(|step| step.from).min().unwrap_or(0);
     // Logs and states at the end of the run show the violation, but nothing after the last
     // operation has caused it.
-    let operations = steps.iter().filter(|step| step.operation.is_some());
-    let last = operations.map(|step| step.to).max();
-    let last = last.or(steps.iter().map(|step| step.to).max()).unwrap_or(0);
-    let circumstance = |at: u64, node: Option<u64>, actor: String, text: String| Step {
-        from: at,
-        to: at,
-        operation: None,
-        node,
-        is_evidence: false,
-        actor,
-        text,
-        remark: None,
-    };
-    // The faults that may be the cause: those that were active meanwhile, or the last one before.
+    let last = steps
+        .iter()
+        .filter(|step| step.operation.is_some())
+        .map(|step| step.to)
+        .max()
+        .or(steps.iter().map(|step| step.to).max())
+        .unwrap_or(0);
+
+    let causes = fault_steps(faults, first, last);
+    let since = causes.iter().map(|step| step.from).min().unwrap_or(first);
+    steps.extend(causes);
+    steps.extend(election_steps(run, lanes, shard, since, last));
+
+    steps.sort_by_key(|step| (step.to, step.is_evidence));
+    (shard, steps)
+}
+
+/// The faults that may be the cause: those that were active from `first` to `last`, or else the
+/// last one before.
+fn fault_steps(faults: &[Fault], first: u64, last: u64) -> Vec<Step> {
     let mut before = faults.iter().filter(|fault| fault.from <= last);
     let mut causes: Vec<&Fault> = before.clone().filter(|fault| fault.to >= first).collect();
     if causes.is_empty() {
         causes.extend(before.next_back());
     }
-    let causes = &causes[..causes.len().min(FAULTS_MAX)];
-    let since = causes.iter().map(|fault| fault.from).min().unwrap_or(first);
-    for fault in causes {
-        let nemesis = || "fault".to_owned();
-        steps.push(circumstance(fault.from, None, nemesis(), fault.text.clone()));
+
+    let step = |at, text| Step::circumstance(at, None, "fault".to_owned(), text);
+    let mut steps = Vec::new();
+    for fault in causes.into_iter().take(FAULTS_MAX) {
+        steps.push(step(fault.from, fault.text.clone()));
         if fault.from < fault.to && fault.to <= last {
-            let text = format!("ends: {}", fault.text);
-            steps.push(circumstance(fault.to, None, nemesis(), text));
+            steps.push(step(fault.to, format!("ends: {}", fault.text)));
         }
     }
+    steps
+}
+
+/// The first elections of a shard after `since`, up to `last`.
+fn election_steps(
+    run: &Run,
+    lanes: &[NodeLane],
+    shard: Option<u32>,
+    since: u64,
+    last: u64,
+) -> Vec<Step> {
     let is_between = |(_, span): &(u64, WriterSpan)| {
         (Some(span.shard) == shard || run.has_unknown_protocol)
             && since < span.from
@@ -243,16 +279,24 @@ fn steps(
     };
     let mut elections: Vec<_> = writers(lanes).filter(is_between).collect();
     elections.sort_by_key(|(_, span)| span.from);
+
+    let mut steps = Vec::new();
     for (node, span) in elections.into_iter().take(ELECTIONS_MAX) {
         let text = if run.has_unknown_protocol {
             "reports that it leads".to_owned()
         } else {
             format!("becomes the writer of shard {} in epoch {}", span.shard, span.epoch)
         };
-        steps.push(circumstance(span.from, Some(node), format!("n{node}"), text));
+        steps.push(Step::circumstance(span.from, Some(node), format!("n{node}"), text));
     }
-    steps.sort_by_key(|step| (step.to, step.is_evidence));
-    (shard, steps)
+    steps
+}
+
+fn event_step(run: &Run, event: &NodeEvent) -> Step {
+    let at = run.clock.of_node(event);
+    let actor = event.node.map_or("test".to_owned(), |node| format!("n{node}"));
+    let text = event.kind.sentence(true).unwrap_or_else(|| event.kind.to_string());
+    Step { is_evidence: true, ..Step::circumstance(at, event.node, actor, without_emphasis(&text)) }
 }
 
 fn operation_step(run: &Run, lanes: &[NodeLane], index: u32, operation: &Recorded) -> Step {
@@ -266,6 +310,7 @@ fn operation_step(run: &Run, lanes: &[NodeLane], index: u32, operation: &Recorde
             _ => format!(", at n{node}"),
         };
     }
+
     Step {
         from: operation.start,
         to: operation.end,
@@ -281,21 +326,28 @@ fn operation_step(run: &Run, lanes: &[NodeLane], index: u32, operation: &Recorde
 /// Describes that the node that replied had been replaced as the writer.
 fn replaced_writer(run: &Run, lanes: &[NodeLane], operation: &Recorded) -> Option<String> {
     let last = operation.last();
-    let (node, shard) = (last.node?, last.shard?);
+    let node = last.node?;
+    let shard = last.shard?;
+    // Any member may answer a replica read.
     if operation.outcome() != EventKind::Ok || last.level == Some(Level::Replica) {
         return None;
     }
+
     let (writer, span) = newest_writer(lanes, shard, operation.end)?;
+    if writer == node {
+        return None;
+    }
     let since = run.clock.text(span.from);
-    (writer != node)
-        .then(|| format!("n{node} had been replaced: n{writer} was the writer since {since}"))
+    Some(format!("n{node} had been replaced: n{writer} was the writer since {since}"))
 }
 
 /// An operation in the past tense, with its outcome.
 fn past(run: &Run, index: u32) -> String {
     let operation = &run.operations[index as usize];
-    let (what, key) = (assignment(operation), key_name(operation));
+    let what = assignment(operation);
+    let key = key_name(operation);
     let call = || run.history.describe(&run.history.operations()[index as usize]);
+
     match (operation.access, operation.outcome()) {
         (_, EventKind::Fail) => format!("{}, which failed", call()),
         (_, EventKind::Info) => format!("{}, with an unknown outcome", call()),
@@ -311,9 +363,11 @@ fn past(run: &Run, index: u32) -> String {
 }
 
 fn key_name(operation: &Recorded) -> String {
-    Some(operation.key()).filter(|key| !key.is_empty()).unwrap_or_else(|| "the register".to_owned())
+    let key = operation.key();
+    if key.is_empty() { "the register".to_owned() } else { key }
 }
 
+/// The key and the value of an operation, for a sentence: "x = 1".
 fn assignment(operation: &Recorded) -> String {
     match (operation.access, &*operation.key(), &*operation.value()) {
         (Access::Delete, ..) => format!("the delete of {}", key_name(operation)),
@@ -336,6 +390,7 @@ pub(crate) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
         let Some((new, successor)) = successors.min_by_key(|(_, new)| new.from) else {
             continue;
         };
+
         let since = successor.from;
         let is_late = |operation: &&Recorded| {
             let last = operation.last();
@@ -349,10 +404,11 @@ pub(crate) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
         let Some(until) = late.iter().map(|operation| operation.end).max() else {
             continue;
         };
+
         let writes = late.iter().filter(|operation| operation.access != Access::Read).count();
         sentences.push(format!(
-            "n{new} replaced n{old} as the writer of shard {} at {}. But n{old} continued as the writer of epoch {}: \
-             until {} it acknowledged {} and answered {}.",
+            "n{new} replaced n{old} as the writer of shard {} at {}. But n{old} continued as the \
+             writer of epoch {}: until {} it acknowledged {} and answered {}.",
             span.shard,
             run.clock.text(since),
             span.epoch,

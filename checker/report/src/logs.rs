@@ -38,11 +38,14 @@ enum Mark {
     Evidence,
 }
 
+/// Renders the list with its filters. The nodes must have printed at least one line.
 pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Markup {
     let all = run.printed.len();
     let bytes: usize =
         run.printed.iter().map(|line| line.text.len().min(LINE_MAX) + ROW_BYTES).sum();
-    let lines = run.printed_near(&run.times_of_evidence(), BYTES_MAX / (bytes / all), |_| true);
+    let lines_max = BYTES_MAX / (bytes / all);
+    let lines = run.printed_near(&run.times_of_evidence(), lines_max, |_| true);
+    let data = embedded(&rows(&lines, faults, findings));
 
     // A filter selects a host, or one process of it.
     let mut origins: BTreeSet<String> = lines.iter().map(|line| line.origin()).collect();
@@ -59,14 +62,18 @@ pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Mark
                 label { "Text " input #log-text type="search" placeholder="leader|error"; }
                 span #log-count .muted role="status" {}
             }
-            div #log .printed tabindex="0" role="region" aria-label="Lines of all logs" { div { div #log-rows {} } }
+            div #log .printed tabindex="0" role="region" aria-label="Lines of all logs" {
+                div { div #log-rows {} }
+            }
             p.muted {
                 "The list follows the timeline. Click a time to find it there. Negative times are "
                 "before the workload. "
-                @if lines.len() < all { "The page has " (lines.len()) " of " (counted(all, "line")) ". " }
+                @if lines.len() < all {
+                    "The page has " (lines.len()) " of " (counted(all, "line")) ". "
+                }
                 "The full output is in the logs directory, next to the history."
             }
-            script #log-data type="application/json" { (PreEscaped(embedded(&rows(&lines, faults, findings)))) }
+            script #log-data type="application/json" { (PreEscaped(data)) }
         }
     }
 }
@@ -82,6 +89,7 @@ fn rows(lines: &[&Printed], faults: &[Fault], findings: &[Finding]) -> Vec<Row> 
             mark: Some(mark),
         });
     };
+
     for fault in faults {
         add_mark(Mark::Fault, fault.from, "nemesis", fault.text.clone());
         if fault.to > fault.from {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use serde_json::Value;
 
 use super::run::Run;
 use checker::{
@@ -48,16 +49,14 @@ pub(crate) const LINE_MAX: usize = 300;
 pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
     let end = run.end();
     let mut lanes: BTreeMap<u64, NodeLane> = BTreeMap::new();
+
+    // The nodes that are down, and since when. Each `links` event lists them all.
     let mut down: BTreeMap<u64, u64> = BTreeMap::new();
     for event in &run.events {
         let at = run.clock.of_node(event);
         if let NodeEventKind::Links { down: nodes, .. } = &event.kind {
-            for (node, since) in std::mem::take(&mut down) {
-                if nodes.contains(&node) {
-                    down.insert(node, since);
-                } else {
-                    lanes.entry(node).or_default().down.push((since, at))
-                }
+            for (node, since) in down.extract_if(.., |node, _| !nodes.contains(node)) {
+                lanes.entry(node).or_default().down.push((since, at));
             }
             for node in nodes {
                 down.entry(*node).or_insert(at);
@@ -75,13 +74,15 @@ pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
         line.source.is_none() || (run.has_unknown_protocol && line.node > 0 && line.before == 0)
     };
     let times = run.times_of_evidence();
-    let printing = run.printed.iter().filter(|line| is_in_lane(line));
-    for node in printing.map(|line| line.node).collect::<BTreeSet<u64>>() {
+    let printing: BTreeSet<u64> =
+        run.printed.iter().filter(|line| is_in_lane(line)).map(|line| line.node).collect();
+    for node in printing {
         let lines =
             run.printed_near(&times, EVENTS_MAX, |line| line.node == node && is_in_lane(line));
         let lines = lines.into_iter().map(|line| (line.time, shortened(&line.text, LINE_MAX)));
         lanes.entry(node).or_default().events.extend(lines);
     }
+
     for (node, lane) in &mut lanes {
         lane.node = *node;
         lane.is_program = run.has_unknown_protocol;
@@ -90,14 +91,23 @@ pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
 }
 
 impl NodeLane {
+    /// Ends all roles that the node still has.
+    fn end_roles(&mut self, at: u64, end: u64) {
+        for span in self.writer.iter_mut().filter(|span| span.to == end) {
+            span.to = at;
+        }
+    }
+
+    /// Adds an event of the node. A role lasts until the `end` of the run, unless an event ends it.
     fn add(&mut self, event: &NodeEvent, at: u64, end: u64) {
         if let NodeEventKind::Other { kind, fields } = &event.kind
             && (kind == "leader" || kind == "follower")
         {
-            self.writer.iter_mut().filter(|span| span.to == end).for_each(|span| span.to = at);
-            let epoch = fields.get("term").and_then(|it| it.as_u64()).unwrap_or(0);
-            let span = WriterSpan { from: at, to: end, shard: 0, epoch };
-            self.writer.extend((kind == "leader").then_some(span));
+            self.end_roles(at, end);
+            if kind == "leader" {
+                let epoch = fields.get("term").and_then(Value::as_u64).unwrap_or(0);
+                self.writer.push(WriterSpan { from: at, to: end, shard: 0, epoch });
+            }
         }
         if event.kind.has_name("disk_loss") && self.events.len() < EVENTS_MAX {
             self.events.extend(event.kind.sentence(false).map(|text| (at, text)));
@@ -133,16 +143,13 @@ impl NodeLane {
                     span.to = at;
                 }
             }
-            Transition::Started | Transition::Stopped { .. } => {
-                for span in self.writer.iter_mut().filter(|span| span.to == end) {
-                    span.to = at;
-                }
-            }
+            Transition::Started | Transition::Stopped { .. } => self.end_roles(at, end),
             Transition::Acknowledged { .. }
             | Transition::Checkpoint(_)
             | Transition::Slots { .. } => return,
             _ => {}
         }
+
         if let Some(text) = event.kind.sentence(false)
             && at > 0 // Every node starts at the beginning.
             && self.events.len() < EVENTS_MAX
@@ -160,8 +167,9 @@ pub(crate) fn writers(lanes: &[NodeLane]) -> impl Iterator<Item = (u64, WriterSp
 
 /// Writer of a shard with the highest epoch at a time, and its node.
 pub(crate) fn newest_writer(lanes: &[NodeLane], shard: u32, at: u64) -> Option<(u64, WriterSpan)> {
-    let before = writers(lanes).filter(|(_, span)| span.shard == shard && span.from <= at);
-    before.max_by_key(|(_, span)| (span.epoch, span.from))
+    writers(lanes)
+        .filter(|(_, span)| span.shard == shard && span.from <= at)
+        .max_by_key(|(_, span)| (span.epoch, span.from))
 }
 
 /// Lowercases the words that the text timeline capitalizes for emphasis.

@@ -78,7 +78,9 @@ pub(crate) struct About {
     pub(crate) stopped_at: Option<String>,
     pub(crate) seed: Option<u64>,
     pub(crate) failures: Vec<String>,
+    /// The command that reproduces the result. It replays the run only if that is repeatable.
     pub(crate) replay: Option<String>,
+    /// The command that searches for a smaller scenario.
     pub(crate) shrink: Option<String>,
     /// The runner's counts of the operations, if they differ from those of the history.
     pub(crate) counts: Option<Counts>,
@@ -88,6 +90,14 @@ pub(crate) struct About {
     #[serde(skip)]
     pub(crate) not_promised: Vec<String>,
     guarantees: Vec<RunnerVerdict>,
+}
+
+impl About {
+    /// Whether the seed repeats the run. The runner offers to shrink exactly those runs; the others
+    /// can only be checked again.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.shrink.is_some()
+    }
 }
 
 /// Numbers of operations by outcome.
@@ -130,6 +140,7 @@ impl Run {
         let events = events.as_ref().map(|(bytes, name)| (&**bytes, &**name));
         let mut run =
             Self::parse(&*read(path)?, &path.display().to_string(), events, reading, options)?;
+
         let verdict = fs::read(path.with_file_name("verdict.json")).unwrap_or_default();
         run.about = serde_json::from_slice(&verdict).unwrap_or_default();
         let is_shard_record =
@@ -139,44 +150,62 @@ impl Run {
 
         // Another history in the directory of a run has not got the verdicts of that run.
         let is_of_run = path.file_stem().is_some_and(|stem| stem == "history");
-        let has_own_checks = is_of_run && run.about.own_checks;
+        run.follow_runner(is_of_run, options);
+
+        // Only the diagram of some evidence needs the messages.
+        let has_evidence = |named: &Named| {
+            named.checked.verdict.is_violated() || !named.checked.anomalies.is_empty()
+        };
+        if run.verdicts().iter().any(has_evidence)
+            && let Ok(bytes) = fs::read(path.with_file_name("messages.jsonl"))
+        {
+            run.messages = Some(valid_lines(&bytes));
+        }
+        run.printed =
+            valid_lines(&fs::read(path.with_file_name("stderr.jsonl")).unwrap_or_default());
+        run.scenario = fs::read_to_string(path.with_file_name("scenario.toml")).ok();
+        Ok(run)
+    }
+
+    /// Makes the verdicts agree with `verdict.json`. `is_of_run` tells whether this is the history
+    /// that the runner has checked.
+    fn follow_runner(&mut self, is_of_run: bool, options: &Options) {
+        let has_own_checks = is_of_run && self.about.own_checks;
 
         // Without its final reads and logs, a part of a run would get wrong verdicts.
-        if run.about.stopped_at.is_some() || has_own_checks {
-            run.analysis = None;
-            run.order = None;
-            run.errors.clear();
+        if self.about.stopped_at.is_some() || has_own_checks {
+            self.analysis = None;
+            self.order = None;
+            self.errors.clear();
         }
 
-        let told = std::mem::take(&mut run.about.guarantees);
+        let told = std::mem::take(&mut self.about.guarantees);
         if is_of_run && !told.is_empty() {
-            let optional = told.iter().filter(|verdict| verdict.expected == "any");
-            run.about.not_promised = optional.map(|verdict| verdict.guarantee.clone()).collect();
-            if let Some(analysis) = &mut run.analysis {
+            self.about.not_promised = told
+                .iter()
+                .filter(|verdict| verdict.expected == "any")
+                .map(|verdict| verdict.guarantee.clone())
+                .collect();
+            if let Some(analysis) = &mut self.analysis {
                 adopt(analysis, told, options);
             } else if has_own_checks {
                 let named = |told: RunnerVerdict| Named {
                     guarantee: told.guarantee,
                     checked: told.verdict.into(),
                 };
-                run.told = told.into_iter().map(named).collect();
+                self.told = told.into_iter().map(named).collect();
             }
         }
-        if let Some(analysis) = run.analysis.as_mut().filter(|_| run.about.inconclusive) {
-            for named in analysis.verdicts.iter_mut().filter(|it| it.checked.verdict.holds()) {
-                named.checked.verdict = Verdict::unknown("the run failed");
+
+        if self.about.inconclusive
+            && let Some(analysis) = &mut self.analysis
+        {
+            for named in &mut analysis.verdicts {
+                if named.checked.verdict.holds() {
+                    named.checked.verdict = Verdict::unknown("the run failed");
+                }
             }
         }
-        let has_evidence =
-            |it: &Named| it.checked.verdict.is_violated() || !it.checked.anomalies.is_empty();
-        if run.verdicts().iter().any(has_evidence) {
-            run.messages =
-                fs::read(path.with_file_name("messages.jsonl")).ok().map(|it| valid_lines(&it));
-        }
-        run.printed =
-            valid_lines(&fs::read(path.with_file_name("stderr.jsonl")).unwrap_or_default());
-        run.scenario = fs::read_to_string(path.with_file_name("scenario.toml")).ok();
-        Ok(run)
     }
 
     /// Parses and checks a history, and the events of the nodes if there are any. Both come with
@@ -199,9 +228,16 @@ impl Run {
                 valid_lines(bytes)
             })
         });
-        let analysis =
-            errors.is_empty().then(|| Analysis::new(&history, events.as_deref(), options));
-        let analysis = analysis.and_then(|it| it.map_err(|error| errors.push(error)).ok());
+
+        // The valid part of a damaged file gets a timeline, but no verdict.
+        let mut analysis = None;
+        if errors.is_empty() {
+            match Analysis::new(&history, events.as_deref(), options) {
+                Ok(analyzed) => analysis = Some(analyzed),
+                Err(error) => errors.push(error),
+            }
+        }
+
         let clock = Clock::new(&history, events.is_some());
         let operations = history.operations().iter().map(|operation| {
             let (invoke, completion) = history.events(operation);
@@ -209,6 +245,7 @@ impl Run {
             let end = operation.completion().map_or(start, |mark| clock.of(mark).max(start));
             Recorded { access: operation.access(), invoke, completion, start, end }
         });
+
         Ok(Self {
             operations: operations.collect(),
             events: events.unwrap_or_default(),
@@ -251,24 +288,29 @@ impl Run {
         is_wanted: impl Fn(&Printed) -> bool,
     ) -> Vec<&Printed> {
         let mut lines: Vec<_> =
-            self.printed.iter().enumerate().filter(|it| is_wanted(it.1)).collect();
+            self.printed.iter().enumerate().filter(|(_, line)| is_wanted(line)).collect();
+        // Of two lines at the same distance, the later one is kept.
         lines.sort_by_cached_key(|(index, line)| {
             (times.iter().map(|time| time.abs_diff(line.time)).min(), usize::MAX - index)
         });
         lines.truncate(count);
+
         lines.sort_by_key(|(index, _)| *index);
         lines.into_iter().map(|(_, line)| line).collect()
     }
 
     /// Times of the operations that prove violations. Without any, the end of the run.
     pub(crate) fn times_of_evidence(&self) -> Vec<u64> {
-        let evidence = self.verdicts().iter().filter_map(|it| match &it.checked.verdict {
+        let evidence = self.verdicts().iter().filter_map(|named| match &named.checked.verdict {
             Verdict::Violated(evidence) => Some(evidence),
             _ => None,
         });
-        let operations =
-            evidence.flat_map(|it| it.positions().filter_map(|it| self.invoked_at(it)));
-        let times: Vec<u64> = operations.flat_map(|(_, it)| [it.start, it.end]).take(64).collect();
+        let times: Vec<u64> = evidence
+            .flat_map(|evidence| evidence.positions())
+            .filter_map(|position| self.invoked_at(position))
+            .flat_map(|(_, operation)| [operation.start, operation.end])
+            .take(64)
+            .collect();
         if times.is_empty() { vec![u64::MAX] } else { times }
     }
 
@@ -352,7 +394,8 @@ impl Recorded {
             Value::String(text) => shortened(text),
             value => shortened(&value.to_string()),
         };
-        let output = Some(&self.last().value).filter(|_| self.outcome() == EventKind::Ok);
+
+        let output = (self.outcome() == EventKind::Ok).then_some(&self.last().value);
         match (self.access, output) {
             (Access::Delete, _) | (Access::Read, None) => String::new(),
             (Access::Read, Some(output)) => text(output),
@@ -376,8 +419,10 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
 /// Finds the longest order of the key whose operations prove that the history is not linearizable.
 fn order(history: &History, analysis: &Analysis) -> Option<Order> {
     let longest = analysis.longest_order(history)?;
-    let index = |position| Some(history.invoked_at(position)?.0 as u32);
-    let key = history.key(history.invoked_at(longest.misfit)?.1);
+    let index = |position| history.invoked_at(position).map(|(index, _)| index as u32);
+    let (_, misfit) = history.invoked_at(longest.misfit)?;
+    let key = history.key(misfit);
+
     Some(Order {
         key: (!key.is_null()).then(|| shortened(&key.name())),
         placed: longest.placed.into_iter().filter_map(index).collect(),

@@ -24,24 +24,36 @@ const AFTER_NS: u64 = 2_000_000;
 /// Maximum number of characters of a label.
 const LABEL_MAX: usize = 48;
 
+/// The requests and replies of a finding, and the messages and lines of stderr around them.
 pub(super) fn arrows(run: &Run, finding: &Finding) -> Vec<Arrow> {
-    let operations = finding.operations(run).filter_map(|it| Some((it, it.last().node?)));
-    let operations: Vec<(&Recorded, u64)> = operations.take(OPERATIONS_MAX).collect();
+    let operations: Vec<(&Recorded, u64)> = finding
+        .operations(run)
+        .filter_map(|operation| Some((operation, operation.last().node?)))
+        .take(OPERATIONS_MAX)
+        .collect();
     let mut arrows: Vec<Arrow> = operations.iter().flat_map(requests).collect();
-    let arrow = |message: &Message| Arrow {
-        from: (&message.from).into(),
-        to: (&message.to).into(),
-        start: message.sent.unwrap_or(0),
-        end: message.received,
-        text: label(&words(&message.text)),
-        is_evidence: false,
-    };
-    arrows.extend(messages(run, &operations).map(arrow));
+    let first_message = arrows.len();
+    for message in messages(run, &operations) {
+        arrows.push(Arrow::of_message(message, label(&words(&message.text))));
+    }
 
-    let ends = arrows.iter().flat_map(|it| [(&it.from, Some(it.start)), (&it.to, it.end)]);
-    let moments: Vec<(Column, u64)> =
-        ends.filter_map(|(at, time)| Some((at.clone(), time?))).collect();
-    let times: Vec<u64> = moments.iter().map(|it| it.1).collect();
+    // Of a line and a message at the same time, the line usually comes first.
+    let notes = notes(run, &arrows);
+    arrows.splice(first_message..first_message, notes);
+    arrows
+}
+
+/// The lines that nodes have printed when one of the arrows left or reached them.
+fn notes(run: &Run, arrows: &[Arrow]) -> Vec<Arrow> {
+    let mut moments = Vec::new();
+    for arrow in arrows {
+        moments.push((arrow.from.clone(), arrow.start));
+        if let Some(end) = arrow.end {
+            moments.push((arrow.to.clone(), end));
+        }
+    }
+
+    let times: Vec<u64> = moments.iter().map(|(_, time)| *time).collect();
     let lines = run.printed_near(&times, NOTES_MAX, |line| {
         let is_at = |(at, time): &(Column, u64)| {
             *at == Column::Node(line.node) && time.abs_diff(line.time) <= AFTER_NS
@@ -49,20 +61,18 @@ pub(super) fn arrows(run: &Run, finding: &Finding) -> Vec<Arrow> {
         // The line of a server begins with a date and a level, which would fill the label.
         line.source.is_none() && moments.iter().any(is_at)
     });
-    // Of a line and a message at the same time, the line usually comes first.
-    let first = 2 * operations.len();
-    arrows.splice(
-        first..first,
-        lines.into_iter().map(|line| Arrow {
+
+    lines
+        .into_iter()
+        .map(|line| Arrow {
             from: Column::Node(line.node),
             to: Column::Node(line.node),
             start: line.time,
             end: Some(line.time),
             text: label(&line.text),
             is_evidence: false,
-        }),
-    );
-    arrows
+        })
+        .collect()
 }
 
 /// The marked messages, if they follow the first operation. Otherwise those of each operation's
@@ -76,39 +86,46 @@ fn messages<'r>(
         run.messages
             .iter()
             .flatten()
-            .filter(|it| it.received.is_some() || it.lost.is_some())
+            .filter(|message| message.received.is_some() || message.lost.is_some())
             .enumerate()
     };
-    let first = operations.iter().map(|it| it.0.start).min();
-    let last = operations.iter().map(|it| it.0.end).max();
-    let meanwhile = || all().filter(|(_, it)| first <= it.sent && it.sent <= last);
+    let first = operations.iter().map(|(operation, _)| operation.start).min();
+    let last = operations.iter().map(|(operation, _)| operation.end).max();
+    let meanwhile = || all().filter(|(_, message)| first <= message.sent && message.sent <= last);
+
     let mut chosen: BTreeMap<usize, &Message> =
-        meanwhile().filter(|(_, it)| it.evidence).take(MESSAGES_MAX).collect();
-    if chosen.is_empty() {
-        for (operation, node) in operations {
-            let during = operation.start..=operation.end.saturating_add(AFTER_NS);
-            let is_its =
-                |it: &Message| it.involves(*node) && it.sent.is_some_and(|it| during.contains(&it));
-            chosen.extend(all().filter(|(_, it)| is_its(it)).take(EACH_MAX));
-        }
-        let mut links = BTreeSet::new();
-        let lost = meanwhile().filter(|(_, it)| {
-            let is_near = operations.iter().any(|(_, node)| it.involves(*node));
-            it.lost.is_some() && is_near && links.insert((&it.from, &it.to))
-        });
-        chosen.extend(lost.take(LOST_MAX));
+        meanwhile().filter(|(_, message)| message.evidence).take(MESSAGES_MAX).collect();
+    if !chosen.is_empty() {
+        return chosen.into_values();
     }
+
+    for (operation, node) in operations {
+        let during = operation.start..=operation.end.saturating_add(AFTER_NS);
+        let of_operation = all().filter(|(_, message)| {
+            message.involves(*node) && message.sent.is_some_and(|sent| during.contains(&sent))
+        });
+        chosen.extend(of_operation.take(EACH_MAX));
+    }
+
+    let mut links = BTreeSet::new();
+    let lost = meanwhile().filter(|(_, message)| {
+        let is_near = operations.iter().any(|(_, node)| message.involves(*node));
+        message.lost.is_some() && is_near && links.insert((&message.from, &message.to))
+    });
+    chosen.extend(lost.take(LOST_MAX));
     chosen.into_values()
 }
 
 /// The request of an operation, and its reply.
 fn requests(&(operation, node): &(&Recorded, u64)) -> [Arrow; 2] {
-    let (client, node) = (Column::Client(operation.client()), Column::Node(node));
-    let (invoke, last) = (&operation.invoke, operation.last());
+    let invoke = &operation.invoke;
+    let last = operation.last();
     let key = invoke.key.as_ref().map_or(String::new(), |key| format!(" key {key}"));
     let argument =
         if invoke.value.is_null() { String::new() } else { format!(" {}", invoke.value) };
+
     let reply = match operation.outcome() {
+        // A completion that only repeats its argument has no result, except that of an echo.
         EventKind::Ok
             if last.value.is_null() || (last.value == invoke.value && &*last.f != "echo") =>
         {
@@ -117,23 +134,22 @@ fn requests(&(operation, node): &(&Recorded, u64)) -> [Arrow; 2] {
         EventKind::Ok => format!("ok: {}", last.value),
         _ => last.error.clone().unwrap_or_default(),
     };
-    let arrow = |from: &Column, to: &Column, start, text: &str| Arrow {
-        from: from.clone(),
-        to: to.clone(),
-        start,
-        end: Some(start),
-        text: label(text),
-        is_evidence: true,
-    };
-    let request = arrow(&client, &node, operation.start, &format!("{}{key}{argument}", invoke.f));
-    let mut reply = arrow(&node, &client, operation.end, &reply);
-    reply.end = reply.end.filter(|_| operation.outcome() != EventKind::Info);
+
+    let client = Column::Client(operation.client());
+    let node = Column::Node(node);
+    let request = format!("{}{key}{argument}", invoke.f);
+    let request = Arrow::of_evidence(&client, &node, operation.start, label(&request));
+    let mut reply = Arrow::of_evidence(&node, &client, operation.end, label(&reply));
+    if operation.outcome() == EventKind::Info {
+        reply.end = None;
+    }
     [request, reply]
 }
 
 /// The body of a message without its punctuation and its ids: `gossip message=17`.
 fn words(body: &str) -> String {
     let Ok(Value::Object(fields)) = serde_json::from_str(body) else { return body.to_owned() };
+
     let mut words = fields.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
     let is_shown = |name: &str| !["type", "msg_id", "in_reply_to"].contains(&name);
     for (name, value) in fields.iter().filter(|(name, _)| is_shown(name)) {

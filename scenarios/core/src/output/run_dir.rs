@@ -257,7 +257,7 @@ struct VerdictFile<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     statistics: Vec<String>,
     replay: String,
-    /// Only if the run can be repeated.
+    /// Present exactly if the run can be repeated. Only then does the page offer `replay`.
     #[serde(skip_serializing_if = "Option::is_none")]
     shrink: Option<String>,
 }
