@@ -93,7 +93,7 @@ pub trait Cluster: Send + Sync {
     /// Repairs a disk, also after [`break_disk`](Self::break_disk) was cancelled.
     async fn repair_disk(&self, node: u64, fault: DiskFault);
 
-    /// Waits until one of these nodes reaches a point, and returns it. All nodes then stand still
+    /// Waits until one of these nodes reaches a point, and returns it. All nodes are then paused
     /// for a millisecond, in which the caller injects its fault.
     async fn reach(&self, _point: &Point, _nodes: BTreeSet<u64>) -> Result<u64, Unsupported> {
         Err(Unsupported)

@@ -15,6 +15,7 @@ const KINDS_MAX: usize = 1_000;
 pub struct Calls {
     /// The calls in their order.
     pub made: Vec<MadeCall>,
+    /// The shared copy of each kind.
     kinds: BTreeMap<CallKind, Arc<CallKind>>,
 }
 
@@ -36,10 +37,12 @@ impl Calls {
             return;
         }
 
+        // Beyond the limit, new kinds are told apart only by their system call.
         let mut kind = CallKind::of(call, subject);
         if self.kinds.len() >= KINDS_MAX && !self.kinds.contains_key(&kind) {
             kind.pattern.clear();
         }
+
         let kind = self.kinds.entry(kind).or_insert_with_key(|kind| Arc::new(kind.clone()));
         self.made.push(MadeCall { time, node, kind: kind.clone() });
     }
@@ -50,7 +53,7 @@ impl Calls {
         self.made.len() < CALLS_MAX
     }
 
-    /// Each kind once.
+    /// The distinct kinds of the calls, sorted.
     pub fn kinds(&self) -> impl Iterator<Item = &CallKind> {
         self.kinds.keys()
     }

@@ -94,6 +94,7 @@ impl ResolvedFault {
     /// The fault as a scenario would state it.
     fn in_scenario(&self) -> Fault<Endpoint> {
         use Endpoint::Node;
+
         match self.clone() {
             Self::Cut { from, to } => Fault::OneWay { from, to: Some(to) },
             Self::Network { from, to, conditions } => {

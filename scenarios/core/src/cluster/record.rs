@@ -4,10 +4,11 @@
 //! events of the cluster, since faults wait for these.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use checker::{Event, EventKind, NodeEvent, NodeEventKind};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -85,19 +86,21 @@ impl RunRecorder {
             _ => None,
         });
         let state = State { watches: triggers.collect(), ..State::default() };
+        let shared =
+            Shared::new(scenario.workload.clone(), scenario.abilities(), scenario.shards() > 1);
         let record = Self {
             origin: cluster.now(),
             cluster,
             state: Mutex::new(state),
-            shared: Arc::new(Shared::new(
-                scenario.workload.clone(),
-                scenario.abilities(),
-                scenario.shards() > 1,
-            )),
+            shared: Arc::new(shared),
         };
+
+        // Earlier events trigger nothing, but the watches compare later ones with them.
         record.collect();
-        // Earlier events trigger nothing.
-        record.state().watches.iter_mut().for_each(|watch| watch.is_seen = false);
+        for watch in &mut record.state.lock().watches {
+            watch.is_seen = false;
+        }
+
         Arc::new(record)
     }
 
@@ -122,17 +125,6 @@ impl RunRecorder {
             event.value = completion.value.clone();
         }
 
-        // The prefix of a scan may equal a key, but its slot is not that of the key.
-        if let Some(key) = invocation.key.as_ref().filter(|_| invocation.function != Function::SCAN)
-        {
-            if let Some(shard) = completion.shard {
-                self.shared.learn_shard(key, shard);
-            }
-            if let Some(slot) = completion.slot {
-                self.state().slots.entry(key.clone()).or_insert(slot);
-            }
-        }
-
         event.version = completion.version;
         event.version_shard = completion.version_shard;
         event.token = completion.token;
@@ -140,18 +132,42 @@ impl RunRecorder {
         event.node = completion.node;
         event.error = completion.error.clone();
         event.refusal = completion.refusal.filter(|_| invocation.function == Function::CAS);
+
+        self.learn_placement(invocation, completion);
         if let Some(what) = &completion.violation {
-            let (seconds, session) = (self.now().as_secs_f64(), client_id.session);
-            let what = format!("at {seconds:.3} s, client {session} {what}");
-            self.state().violation.get_or_insert(what);
+            let seconds = self.now().as_secs_f64();
+            let what = format!("at {seconds:.3} s, client {} {what}", client_id.session);
+            self.state.lock().violation.get_or_insert(what);
         }
         self.push(event);
+
         if completion.kind == EventKind::Ok {
-            let counts = &mut self.state().counts;
-            *(if invocation.is_read() { &mut counts.reads } else { &mut counts.writes }) += 1;
+            let counts = &mut self.state.lock().counts;
+            if invocation.is_read() {
+                counts.reads += 1;
+            } else {
+                counts.writes += 1;
+            }
         }
     }
 
+    /// Remembers the shard and the slot that a completion reports for its key.
+    fn learn_placement(&self, invocation: &Invocation, completion: &Completion) {
+        let Some(key) = &invocation.key else { return };
+        // The prefix of a scan may equal a key, but its slot is not that of the key.
+        if invocation.function == Function::SCAN {
+            return;
+        }
+
+        if let Some(shard) = completion.shard {
+            self.shared.learn_shard(key, shard);
+        }
+        if let Some(slot) = completion.slot {
+            self.state.lock().slots.entry(key.clone()).or_insert(slot);
+        }
+    }
+
+    /// Creates an event with the fields that an invocation and its completion have in common.
     fn event(&self, client_id: ClientId, kind: EventKind, invocation: &Invocation) -> Event {
         let mut event = Event::new(
             client_id.process,
@@ -169,7 +185,8 @@ impl RunRecorder {
     }
 
     fn push(&self, mut event: Event) {
-        let mut state = self.state();
+        // The index is taken under the lock, so that the history is in the order of its indexes.
+        let mut state = self.state.lock();
         event.index = Some(self.cluster.stamp());
         state.history.push(event);
     }
@@ -178,8 +195,9 @@ impl RunRecorder {
     pub fn note(&self, node: Option<u64>, kind: NodeEventKind) {
         let time = nanoseconds(self.now());
         let index = self.cluster.stamp();
+
         self.collect(); // Earlier events of the nodes come first.
-        self.state().events.push(NodeEvent {
+        self.state.lock().events.push(NodeEvent {
             index,
             time,
             node,
@@ -191,11 +209,14 @@ impl RunRecorder {
 
     /// Adds the new events of the nodes.
     fn collect(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let origin = nanoseconds(self.origin);
+
         for mut event in self.cluster.drain() {
             event.time = event.time.saturating_sub(origin);
-            state.watches.iter_mut().for_each(|watch| watch.see(&event.kind));
+            for watch in &mut state.watches {
+                watch.see(&event.kind);
+            }
             state.events.push(event);
         }
     }
@@ -207,19 +228,20 @@ impl RunRecorder {
             let role = Target::Role(role, trigger.shard);
             return self.cluster.roles(&[role]).await.named.contains_key(&role);
         }
+
         self.collect();
-        self.state().watches.iter().any(|watch| watch.trigger == trigger && watch.is_seen)
+        self.state.lock().watches.iter().any(|watch| watch.trigger == trigger && watch.is_seen)
     }
 
     /// The numbers of `ok` operations so far.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        self.state().counts
+        self.state.lock().counts
     }
 
     /// Looks at the history so far.
     pub(crate) fn with_history<T>(&self, look: impl FnOnce(&[Event]) -> T) -> T {
-        look(&self.state().history)
+        look(&self.state.lock().history)
     }
 
     /// Takes the whole record: the history and the nodes' events, both in the order of their
@@ -227,20 +249,23 @@ impl RunRecorder {
     #[must_use]
     pub fn finish(&self) -> (Vec<Event>, Vec<NodeEvent>) {
         self.collect();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut events = std::mem::take(&mut state.events);
         events.sort_by_key(|event| event.index);
+
+        // A slot is known only from a completion, so the invocations get theirs now.
         let mut history = std::mem::take(&mut state.history);
         for event in history.iter_mut().filter(|event| event.kind == EventKind::Invoke) {
             event.slot = event.key.as_ref().and_then(|key| state.slots.get(key)).copied();
         }
+
         (history, events)
     }
 
     /// Takes the first broken invariant of a client, if there is one.
     #[must_use]
     pub fn violation(&self) -> Option<String> {
-        self.state().violation.take()
+        self.state.lock().violation.take()
     }
 
     /// Makes the times of messages relative to the start of the workload, like all other times.
@@ -248,10 +273,6 @@ impl RunRecorder {
     pub fn align(&self, messages: Vec<Message>) -> Vec<Message> {
         let origin = nanoseconds(self.origin);
         messages.into_iter().filter_map(|message| message.since(origin)).collect()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -264,20 +285,27 @@ struct Watch {
 }
 
 impl Watch {
+    /// Checks whether an event sets off the trigger.
     fn see(&mut self, event: &NodeEventKind) {
         let Trigger { rule, shard, .. } = self.trigger;
         if self.is_seen || rule.event.as_ref().is_none_or(|kind| !event.has_name(kind)) {
             return;
         }
+
         let event = serde_json::to_value(event).expect("an event is JSON");
-        let has = |(field, wanted): (&String, &Value)| {
-            event[field] == *wanted
-                || wanted.as_str().is_some_and(|it| event[field].get(it).is_some())
-        };
-        if shard.is_some_and(|shard| event["shard"] != shard) || !rule.with.iter().all(has) {
+        let is_of_shard = shard.is_none_or(|shard| event["shard"] == shard);
+        let has_fields = rule.with.iter().all(|(field, wanted)| is_match(&event[field], wanted));
+        if !is_of_shard || !has_fields {
             return;
         }
+
         let fields: Vec<Value> = rule.changed.iter().map(|field| event[field].clone()).collect();
-        self.is_seen = fields.is_empty() || *self.first.get_or_insert(fields.clone()) != fields;
+        let first = self.first.get_or_insert_with(|| fields.clone());
+        self.is_seen = fields.is_empty() || *first != fields;
     }
+}
+
+/// Whether a value equals the wanted one, or is an object with a field of that name.
+fn is_match(value: &Value, wanted: &Value) -> bool {
+    value == wanted || wanted.as_str().is_some_and(|name| value.get(name).is_some())
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use checker::{EventKind, Level};
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::record::{ClientId, RunRecorder};
 use crate::seed::stream;
@@ -44,7 +44,8 @@ impl Session {
         seed: u64,
     ) -> Self {
         let workload = &scenario.workload;
-        let client = Box::new(DeadlineGuard(client, workload.deadline));
+        let client = Box::new(DeadlineGuard { client, deadline: workload.deadline });
+
         Self {
             client: workload.kind.adapt(client, &record.shared),
             generator: workload.kind.generator(record.shared.clone(), workload.is_reader(session)),
@@ -55,7 +56,7 @@ impl Session {
         }
     }
 
-    /// Its number.
+    /// Number of the session, from 0.
     pub(crate) fn number(&self) -> u64 {
         self.client_id.session
     }
@@ -87,15 +88,18 @@ impl Session {
 
     async fn follow_script(mut self) {
         let scenario = self.scenario.clone();
-        let (end, session) = (scenario.workload.duration, self.number());
-        let script = scenario.workload.script.iter();
-        for step in script.filter(|step| u64::from(step.client) == session) {
+        let workload = &scenario.workload;
+        let end = workload.duration;
+        let session = self.number();
+
+        for step in workload.script.iter().filter(|step| u64::from(step.client) == session) {
             sleep(step.at.saturating_sub(self.now())).await;
             if self.now() >= end {
                 return;
             }
             self.perform_single(step.function, &step.key, step.level).await;
         }
+
         sleep(end.saturating_sub(self.now())).await;
     }
 
@@ -103,14 +107,15 @@ impl Session {
         let end = self.scenario.workload.duration;
         let is_steady = self.scenario.description().client().has_steady_rate();
         let mut due = Duration::ZERO;
-        let mut rest_of_burst = 0..0;
+        let mut rest_of_burst = 0;
 
         loop {
             let mut think = self.think_time();
-            if rest_of_burst.next().is_some() {
+            if rest_of_burst > 0 {
+                rest_of_burst -= 1;
                 think = Duration::ZERO;
             } else if self.scenario.workload.together || self.scenario.workload.burst > 1 {
-                rest_of_burst = 1..self.scenario.workload.burst;
+                rest_of_burst = self.scenario.workload.burst.saturating_sub(1);
                 think = self.time_until_beat();
             } else if is_steady {
                 // As in Jepsen, the rate counts from one request to the next.
@@ -118,6 +123,7 @@ impl Session {
                 think = due.saturating_sub(self.now());
             }
             think += self.generator.pause(&mut self.rng);
+
             sleep(think.min(end.saturating_sub(self.now()))).await;
             if self.now() >= end {
                 return;
@@ -154,7 +160,8 @@ impl Session {
     fn time_until_beat(&self) -> Duration {
         let workload = &self.scenario.workload;
         let period = Duration::from_secs_f64(f64::from(workload.burst) / workload.ops_per_second);
-        period - Duration::from_nanos((self.now().as_nanos() % period.as_nanos()) as u64)
+        let since_last_ns = self.now().as_nanos() % period.as_nanos();
+        period - Duration::from_nanos(since_last_ns as u64)
     }
 
     /// Performs a single operation on a register.
@@ -174,6 +181,7 @@ impl Session {
         self.generator.observe(invocation, &completion);
         self.record.complete(self.client_id, invocation, &completion);
 
+        // With this step, no two sessions ever use the same process number.
         if completion.kind == EventKind::Info {
             self.client_id.process += self.scenario.sessions();
         }
@@ -182,16 +190,20 @@ impl Session {
 }
 
 /// A client that panics instead of missing its deadline.
-struct DeadlineGuard(Box<dyn Client>, Duration);
+struct DeadlineGuard {
+    client: Box<dyn Client>,
+    deadline: Duration,
+}
 
 #[async_trait::async_trait]
 impl Client for DeadlineGuard {
     async fn prepare(&mut self) {
-        self.0.prepare().await;
+        self.client.prepare().await;
     }
 
     async fn invoke(&mut self, invocation: &Invocation) -> Completion {
-        let completion = tokio::time::timeout(self.1 + GRACE, self.0.invoke(invocation)).await;
-        completion.expect("a client answers at its deadline at the latest")
+        timeout(self.deadline + GRACE, self.client.invoke(invocation))
+            .await
+            .expect("a client answers at its deadline at the latest")
     }
 }
