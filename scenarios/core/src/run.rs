@@ -11,6 +11,7 @@
 pub mod assertions;
 pub mod backend;
 mod cause;
+mod effect;
 mod ending;
 pub mod fit;
 mod promises;
@@ -32,7 +33,7 @@ use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
 use crate::cluster::record::{Counts, RunRecorder};
 use crate::cluster::session::Session;
-use crate::nemesis::{Actions, Nemesis, clients, effect};
+use crate::nemesis::{Actions, Nemesis, clients};
 use crate::run::result::{Failure, RunResult};
 use crate::spec::scenario::Scenario;
 use crate::workload::Client;
@@ -120,7 +121,7 @@ impl Run {
         for fault in faults {
             results.push(fault.await.expect("the nemesis does not panic"));
         }
-        self.failures.extend(nemesis.failures(results));
+        self.failures.extend(effect::failures(&self.scenario, &nemesis, results));
         self.notes = nemesis.notes();
         self.damaged = nemesis.damaged().await;
         self.failures.extend(traffic::too_few(&scenario, self.record.counts()));

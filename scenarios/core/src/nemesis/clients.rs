@@ -62,7 +62,14 @@ impl ClientFaults {
     /// Waits until a write is refused for lack of space, by this node or by an unknown one.
     pub(super) async fn refusal_for_space(&self, node: u64) {
         let mut refusals = self.refusals.subscribe();
-        while !refusals.recv().await.is_ok_and(|by| by.is_none_or(|by| by == node)) {}
+        loop {
+            // The channel stays open, so an error only says that some refusals were missed.
+            if let Ok(refuser) = refusals.recv().await
+                && refuser.is_none_or(|refuser| refuser == node)
+            {
+                return;
+            }
+        }
     }
 }
 
@@ -92,6 +99,7 @@ impl Nemesis {
         let faults = self.clients.clone();
         let killable =
             Killable { client: Some(client), connect: Box::new(connect), faults: faults.clone() };
+
         // The pause wraps all else, so that no deadline runs during it.
         create(Box::new(killable)).wrap_client(|client| Box::new(Pausable { client, faults }))
     }
@@ -130,21 +138,21 @@ impl Client for Killable {
     }
 
     async fn invoke(&mut self, invocation: &Invocation) -> Completion {
-        if let Some(mut client) = self.client.take() {
-            let killed = pin!(wait_until(&self.faults.is_killed, true));
-            let completion = match select(client.invoke(invocation), killed).await {
-                Either::Left((completion, _)) => Some(completion),
-                Either::Right(_) => None,
-            };
-            if let Some(completion) = completion {
-                if completion.error.as_deref().is_some_and(tells_of_full_disk) {
-                    let _ = self.faults.refusals.send(completion.node); // Nobody may be waiting.
-                }
-                self.client = Some(client);
-                return completion;
-            }
+        // The client is put back only if it survives the operation.
+        let Some(mut client) = self.client.take() else {
+            return Completion::info(CLIENT_KILLED);
+        };
+        let killed = pin!(wait_until(&self.faults.is_killed, true));
+        let completion = match select(client.invoke(invocation), killed).await {
+            Either::Left((completion, _)) => completion,
+            Either::Right(_) => return Completion::info(CLIENT_KILLED),
+        };
+        self.client = Some(client);
+
+        if completion.error.as_deref().is_some_and(tells_of_full_disk) {
+            let _ = self.faults.refusals.send(completion.node); // Nobody may be waiting.
         }
-        Completion::info(CLIENT_KILLED)
+        completion
     }
 }
 

@@ -21,44 +21,25 @@ use futures::future::{Either, join_all, select};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use super::{ActiveFaults, FaultResult, Nemesis, POLL_INTERVAL};
+use super::active::{ActiveFaults, Disk};
+use super::{FaultResult, Nemesis, POLL_INTERVAL};
 use crate::cluster::{Endpoint, ResolvedFault, Unsupported};
 use crate::seed::stream;
-use crate::spec::scenario::{BitFlipTarget, DiskFault, End};
+use crate::spec::scenario::{BitFlipTarget, DiskFault, End, ScheduledFault};
 
 /// Time within which a node must stop after its disk has failed.
-const STOPS_TIMEOUT: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a full disk does not count.
 const NOT_MET: &str = "no write met the full disk; write more with `value_bytes` or \
                        `ops_per_second`, or let the system preallocate less";
 
-/// Disk of a node, with its fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Disk {
-    /// Index of the scheduled fault.
-    pub(super) index: usize,
-    pub(super) node: u64,
-    pub(super) fault: DiskFault,
-}
-
-impl Disk {
-    pub(super) fn process(self) -> Endpoint {
-        Endpoint::Node(self.node)
-    }
-}
-
-impl ActiveFaults {
-    /// Whether a node is down because an active fault has filled its disk.
-    fn has_full_disk(&self, node: u64) -> bool {
-        self.failed_disks.iter().any(|disk| disk.node == node && disk.fault == DiskFault::Full)
-    }
-
-    /// Lets the fault of a disk no longer keep its node down.
-    fn release(&mut self, disk: Disk) {
-        self.failed_disks.retain(|other| *other != disk);
-        self.remove(disk.index, &ResolvedFault::Kill(disk.process()));
-    }
+/// Reason why a node has stopped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Exit {
+    ByItself,
+    /// Another fault has killed it.
+    Killed,
 }
 
 impl Nemesis {
@@ -70,34 +51,59 @@ impl Nemesis {
         nodes: Vec<u64>,
     ) -> FaultResult {
         let scheduled = &self.scenario.faults[index];
-        let disks = nodes.into_iter().map(|node| Disk { index, node, fault });
-        let disks: Vec<Disk> = disks.collect();
+        let disks: Vec<Disk> = nodes.into_iter().map(|node| Disk { index, node, fault }).collect();
+
         let start_timeout = self.start_timeout(index);
-        let timeout = match scheduled.end {
+        let wait_max = match scheduled.end {
             End::Until(_) => start_timeout.min(self.time_until(scheduled.end)),
             End::For(_) | End::WithTheWorkload => start_timeout,
         };
-        let results = join_all(disks.iter().map(|disk| self.break_disk(*disk, timeout))).await;
-        let mut unexpected = results.iter().find(|result| **result != FaultResult::Fired).cloned();
-        if unexpected == Some(FaultResult::Never) {
-            if self.may_miss(scheduled) {
-                unexpected =
-                    (!results.contains(&FaultResult::Fired)).then_some(FaultResult::Skipped);
-            } else if let Some(why) = self.why_not_met(fault) {
-                unexpected = Some(FaultResult::NoEffect(why.to_owned()));
-            }
-        }
+        let results = join_all(disks.iter().map(|disk| self.break_disk(*disk, wait_max))).await;
+        let mut overall = self.overall_result(scheduled, fault, &results);
 
-        let disks = disks.into_iter().zip(results);
-        let failed = disks.filter(|(_, result)| *result != FaultResult::Never);
-        let failed: Vec<_> = failed.collect();
+        // The disks that never failed are repaired already.
+        let failed: Vec<Disk> = disks
+            .into_iter()
+            .zip(results)
+            .filter(|(_, result)| *result != FaultResult::Never)
+            .map(|(disk, _)| disk)
+            .collect();
         if !failed.is_empty() {
             sleep(self.time_until(scheduled.end)).await;
         }
-        for (disk, _) in failed {
-            unexpected = unexpected.or(self.restart_after_failure(disk).await);
+
+        for disk in failed {
+            let result = self.restart_after_failure(disk).await;
+            if overall == FaultResult::Fired {
+                overall = result;
+            }
         }
-        unexpected.unwrap_or(FaultResult::Fired)
+        overall
+    }
+
+    /// Combines the results of the single disks. The first one that is not `Fired` decides.
+    fn overall_result(
+        &self,
+        scheduled: &ScheduledFault,
+        fault: DiskFault,
+        results: &[FaultResult],
+    ) -> FaultResult {
+        let has_fired = results.contains(&FaultResult::Fired);
+
+        match results.iter().find(|result| **result != FaultResult::Fired) {
+            None => FaultResult::Fired,
+            Some(FaultResult::Never) if self.may_miss(scheduled) => {
+                if has_fired {
+                    FaultResult::Fired
+                } else {
+                    FaultResult::Skipped
+                }
+            }
+            Some(FaultResult::Never) if let Some(why) = self.why_not_met(fault) => {
+                FaultResult::NoEffect(why.to_owned())
+            }
+            Some(result) => result.clone(),
+        }
     }
 
     /// Why a fault has not hit, if the user can do something about it.
@@ -128,18 +134,19 @@ impl Nemesis {
             self.findings.refuse(format!("{}: {error}", fault.describe(&disk.process())));
         }
         let Ok(Ok(what)) = failed else {
-            // At once: the next operation would still fail.
+            // Repair the disk at once, or its next operation would still fail.
             self.repair(disk, &mut *self.active.lock().await).await;
             return FaultResult::Never;
         };
         self.note_disk("hit", disk, &what);
+
         let mut result = FaultResult::Fired;
         match fault {
             DiskFault::LostWrites | DiskFault::LowSpace => {} // The node keeps running.
             DiskFault::FailedFsync | DiskFault::Full => {
                 self.active.lock().await.failed_disks.push(disk);
                 if self.scenario.description().disk.stops_on_error
-                    && timeout(STOPS_TIMEOUT, self.stops(node)).await.is_err()
+                    && timeout(EXIT_TIMEOUT, self.wait_for_exit(node)).await.is_err()
                 {
                     result = FaultResult::NodeKeptRunning(node);
                 }
@@ -147,6 +154,7 @@ impl Nemesis {
             // If the power is off, this is a power loss.
             _ => self.inject(index, ResolvedFault::Kill(disk.process())).await,
         }
+
         self.note_links().await;
         result
     }
@@ -186,18 +194,15 @@ impl Nemesis {
         self.record.note(None, NodeEventKind::other("fault", fields));
     }
 
-    /// Waits until a node has stopped. Returns `true` if it stopped by itself, and `false` if
-    /// another fault killed it.
-    async fn stops(&self, node: u64) -> bool {
+    /// Waits until a node has stopped.
+    async fn wait_for_exit(&self, node: u64) -> Exit {
         loop {
             if self.cluster.exited().await.contains_key(&node) {
-                return true;
+                return Exit::ByItself;
             }
-            let active = self.active.lock().await;
-            if active.killed.contains(&Endpoint::Node(node)) {
-                return false;
+            if self.active.lock().await.killed.contains(&Endpoint::Node(node)) {
+                return Exit::Killed;
             }
-            drop(active);
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -211,24 +216,28 @@ impl Nemesis {
         }
     }
 
-    /// Repairs a disk that has failed, and starts its node again. Returns a result if the node does
-    /// not react as it must.
-    async fn restart_after_failure(&self, disk: Disk) -> Option<FaultResult> {
+    /// Repairs a disk that has failed, and starts its node again. Returns `Fired` if the node
+    /// reacts as it must.
+    async fn restart_after_failure(&self, disk: Disk) -> FaultResult {
         let Disk { index, node, fault } = disk;
         let process = disk.process();
         let mut active = self.active.lock().await;
+
+        // Writes that were never made durable go missing only with a power loss.
         if fault == DiskFault::LostWrites {
             self.apply(&ResolvedFault::PowerLoss(node)).await;
             self.repair(disk, &mut active).await;
             if !active.is_down(process) {
                 self.start(process, &mut active).await;
             }
-            return None;
+            return FaultResult::Fired;
         }
+
         self.repair(disk, &mut active).await;
         if fault == DiskFault::LowSpace {
-            return None;
+            return FaultResult::Fired; // The node has kept running.
         }
+
         let is_damaged = matches!(
             fault,
             DiskFault::BitFlip(BitFlipTarget::Sealed | BitFlipTarget::Engine)
@@ -239,29 +248,40 @@ impl Nemesis {
         }
         if active.down(process).any(|other| other != index) {
             active.release(disk);
-            return None; // Another fault keeps it down.
+            return FaultResult::Fired; // Another fault keeps it down.
         }
+
         // This also ends the incarnation that stopped by itself.
         self.apply(&ResolvedFault::Kill(process)).await;
         self.start(process, &mut active).await;
         active.release(disk);
         if !is_damaged {
-            return None;
+            return FaultResult::Fired;
         }
+
+        // The disk counts as failed until the node has shown that it can run on it.
         active.failed_disks.push(disk);
         drop(active);
-        let stopped = timeout(STOPS_TIMEOUT, self.stops(node)).await;
-        if stopped == Ok(true) {
-            // The node refuses to start, and stays down.
-            let why = self.cluster.exited().await.remove(&node);
+        self.watch_damaged_start(disk).await
+    }
+
+    /// Waits to see whether a node that was started on damaged data refuses to run.
+    async fn watch_damaged_start(&self, disk: Disk) -> FaultResult {
+        let exit = timeout(EXIT_TIMEOUT, self.wait_for_exit(disk.node)).await;
+        if exit == Ok(Exit::ByItself) {
+            // The disk is never released, so the node stays down.
+            let why = self.cluster.exited().await.remove(&disk.node);
             self.note_disk("refusal", disk, &why.unwrap_or_default());
-            return None;
+            return FaultResult::Fired;
         }
         self.active.lock().await.release(disk);
+
         // A bit in the engine's files may be unused. Every bit of a sealed log segment is needed.
         // If another fault has killed the process first, nothing is known.
-        let kept_running = stopped.is_err() && fault == DiskFault::BitFlip(BitFlipTarget::Sealed);
-        kept_running.then_some(FaultResult::NodeKeptRunning(node))
+        if exit.is_err() && disk.fault == DiskFault::BitFlip(BitFlipTarget::Sealed) {
+            return FaultResult::NodeKeptRunning(disk.node);
+        }
+        FaultResult::Fired
     }
 
     /// Nodes that may refuse to start, because a bit of their data has flipped.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::targets::ResolvedTargets;
 use crate::cluster::{Endpoint, ResolvedFault};
-use crate::spec::scenario::{Action, DiskFault, Fault, Group};
+use crate::spec::scenario::{Action, DiskFault, Fault, Group, LinkConditions};
 
-/// One direction of a link.
+/// One direction of a link: its sender and its receiver.
 type Link = (Endpoint, Endpoint);
 
 /// What the nemesis does for a fault.
@@ -48,24 +48,11 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
             cuts(both_ways(&inside, &others(from.as_ref(), targets, &inside)))
         }
         Fault::Split(groups) => cuts(split(&groups.iter().map(endpoints).collect::<Vec<_>>())),
-        Fault::OneWay { from, to } => {
-            let from = endpoints(from);
-            cuts(match to.as_ref().map(endpoints).filter(|to| to.is_subset(&from)) {
-                // From `all` to one of them.
-                Some(to) => one_way(&from.difference(&to).copied().collect(), &to),
-                None => one_way(&from, &others(to.as_ref(), targets, &from)),
-            })
-        }
+        Fault::OneWay { from, to } => cuts(one_way_partition(from, to.as_ref(), targets)),
         Fault::Bridge(group) => cuts(bridge(&endpoints(group), targets)),
         Fault::Ring(group) => cuts(ring(&endpoints(group), targets)),
         Fault::Network { conditions, from, to } => {
-            let all = || targets.nodes.iter().copied().collect();
-            let side = |group: &Option<Group>| group.as_ref().map_or_else(all, endpoints);
-            let change = |(from, to): Link| {
-                let conditions = *conditions;
-                Some(ResolvedFault::Network { from: from.node()?, to: to.node()?, conditions })
-            };
-            one_way(&side(from), &side(to)).into_iter().filter_map(change).collect()
+            network(*conditions, from.as_ref(), to.as_ref(), targets)
         }
 
         Fault::Kill(group) => endpoints(group).into_iter().map(ResolvedFault::Kill).collect(),
@@ -90,14 +77,53 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
 
         Fault::Restart(group) => return Plan::Restart(endpoints(group).into_iter().collect()),
         Fault::Disk { node, fault } => return Plan::BreakDisks(*fault, nodes(node).collect()),
-        Fault::Action(Action { name, rule, target, argument }) => {
-            let at = |target| Action { name, rule, target, argument: argument.clone() };
-            return Plan::Perform(match target {
-                Some(group) => endpoints(group).into_iter().map(Some).map(at).collect(),
-                None => vec![at(None)],
-            });
-        }
+        Fault::Action(action) => return Plan::Perform(actions(action, targets)),
     })
+}
+
+/// Sets the conditions of the links between two groups of nodes. Each is all nodes by default.
+fn network(
+    conditions: LinkConditions,
+    from: Option<&Group>,
+    to: Option<&Group>,
+    targets: &ResolvedTargets,
+) -> Vec<ResolvedFault> {
+    let side = |group: Option<&Group>| match group {
+        Some(group) => targets.endpoints(group),
+        None => targets.nodes.iter().copied().collect(),
+    };
+
+    let mut faults = Vec::new();
+    for link in one_way(&side(from), &side(to)) {
+        if let (Endpoint::Node(from), Endpoint::Node(to)) = link {
+            faults.push(ResolvedFault::Network { from, to, conditions });
+        }
+    }
+    faults
+}
+
+/// One action for each endpoint of the target, or a single one if there is no target.
+fn actions(action: &Action, targets: &ResolvedTargets) -> Vec<Action<Endpoint>> {
+    let Action { name, rule, target, argument } = action;
+    let at = |target| Action { name, rule, target, argument: argument.clone() };
+
+    match target {
+        Some(group) => targets.endpoints(group).into_iter().map(Some).map(at).collect(),
+        None => vec![at(None)],
+    }
+}
+
+/// The links that `one_way` cuts. An endpoint in both groups normally counts as a sender.
+fn one_way_partition(from: &Group, to: Option<&Group>, targets: &ResolvedTargets) -> Vec<Link> {
+    let senders = targets.endpoints(from);
+
+    // In a cut such as from `all` to `leader`, that rule would leave no receiver.
+    if let Some(receivers) = to.map(|to| targets.endpoints(to))
+        && receivers.is_subset(&senders)
+    {
+        return one_way(&senders.difference(&receivers).copied().collect(), &receivers);
+    }
+    one_way(&senders, &others(to, targets, &senders))
 }
 
 /// Endpoints of the named group without those in `but`. If no group is named: every node and
@@ -115,9 +141,12 @@ fn others(
     endpoints.difference(but).copied().collect()
 }
 
+/// The links from each sender to each receiver.
 fn one_way(from: &BTreeSet<Endpoint>, to: &BTreeSet<Endpoint>) -> Vec<Link> {
-    let links = from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to)));
-    links.filter(|(from, to)| from != to).collect()
+    from.iter()
+        .flat_map(|from| to.iter().map(move |to| (*from, *to)))
+        .filter(|(from, to)| from != to)
+        .collect()
 }
 
 fn both_ways(a: &BTreeSet<Endpoint>, b: &BTreeSet<Endpoint>) -> Vec<Link> {
@@ -126,6 +155,7 @@ fn both_ways(a: &BTreeSet<Endpoint>, b: &BTreeSet<Endpoint>) -> Vec<Link> {
     links
 }
 
+/// All links between different groups.
 fn split(groups: &[BTreeSet<Endpoint>]) -> Vec<Link> {
     let mut links = Vec::new();
     for (index, group) in groups.iter().enumerate() {
@@ -151,11 +181,14 @@ fn bridge(bridge: &BTreeSet<Endpoint>, targets: &ResolvedTargets) -> Vec<Link> {
 
 /// Arranges the nodes in a ring. Returns the links between nodes that are not neighbours.
 fn ring(nodes: &BTreeSet<Endpoint>, targets: &ResolvedTargets) -> Vec<Link> {
-    let nodes = targets.nodes.iter().filter(|node| nodes.contains(*node));
-    let ring: Vec<Endpoint> = nodes.copied().collect();
+    // The ring has the order of `targets.nodes`, which is drawn from the seed.
+    let ring: Vec<Endpoint> =
+        targets.nodes.iter().copied().filter(|node| nodes.contains(node)).collect();
+
     let mut links = Vec::new();
     for (index, node) in ring.iter().enumerate() {
         for (distance, other) in ring[index..].iter().enumerate() {
+            // The first node and the last are neighbours, too.
             if distance > 1 && distance + 1 < ring.len() {
                 links.extend([(*node, *other), (*other, *node)]);
             }
@@ -178,6 +211,7 @@ mod tests {
             ResolvedFault::Cut { from, to } => format!("{from}>{to}"),
             other => panic!("{other:?} is no cut"),
         };
+
         let Plan::Hold(faults) = resolve(&scenario.faults[0].fault, &targets(&scenario)) else {
             panic!("a partition lasts");
         };
@@ -230,6 +264,7 @@ mod tests {
     fn in_a_ring_each_reaches_two_others_and_all_are_joined() {
         let cuts = cuts("ring = \"all\"");
         assert_eq!(cuts.len(), 6 * 3);
+
         let mut reached = BTreeSet::from([1]);
         let mut last = 1;
         while let Some(next) = (1..=6)

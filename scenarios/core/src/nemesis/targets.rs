@@ -38,22 +38,27 @@ impl ResolvedTargets {
             services: scenario.description().services.names().map(Endpoint::Service).collect(),
             ..Self::default()
         };
+
         for (shard, Shard { members, .. }) in &roles.shards {
             // The order is drawn from the seed: the first half and one more are the majority.
             let mut members: Vec<Endpoint> = members.iter().copied().map(Endpoint::Node).collect();
             members.shuffle(&mut rng);
             targets.members.insert(*shard, members);
         }
+
+        // A target that is named twice is drawn once, so that both mean the same nodes.
         for &target in wanted {
             if !targets.endpoints.contains_key(&target) {
                 let endpoints = targets.resolve(target, roles, &mut rng)?;
                 targets.endpoints.insert(target, endpoints);
             }
         }
+
         targets.nodes.shuffle(&mut rng);
         Some(targets)
     }
 
+    /// The endpoints of one target, or `None` if it is vacant.
     fn resolve(
         &self,
         target: Target,
@@ -62,10 +67,7 @@ impl ResolvedTargets {
     ) -> Option<BTreeSet<Endpoint>> {
         let node = |id| BTreeSet::from([Endpoint::Node(id)]);
         let all = |nodes: &[Endpoint]| nodes.iter().copied().collect();
-        let halves = |shard| {
-            let members = self.members.get(&shard)?;
-            Some(members.split_at(members.len() / 2 + 1))
-        };
+
         Some(match target.in_full() {
             Target::Short(_) | Target::InGroup(..) => unreachable!("it stands for another target"),
             Target::Writer(shard) => node(roles.shards.get(&shard)?.leader?),
@@ -79,21 +81,26 @@ impl ResolvedTargets {
                 roles.named.get(&target)?.iter().copied().map(Endpoint::Node).collect()
             }
             Target::Shard(shard) => all(self.members.get(&shard)?),
-            Target::Majority(shard) => all(halves(shard)?.0),
-            Target::Minority(shard) => all(halves(shard)?.1),
+            Target::Majority(shard) => {
+                let members = self.members.get(&shard)?;
+                all(&members[..members.len() / 2 + 1])
+            }
+            Target::Minority(shard) => {
+                let members = self.members.get(&shard)?;
+                all(&members[members.len() / 2 + 1..])
+            }
             Target::AnyOf(shard) => all(self.members.get(&shard)?.get(..1)?),
             Target::Any => {
-                [self.nodes[rng.random_range(1..=self.nodes.len() as u64) as usize - 1]].into()
+                let number = rng.random_range(1..=self.nodes.len() as u64);
+                [self.nodes[number as usize - 1]].into()
             }
             Target::Caller => BTreeSet::new(), // It is known only at the point.
             Target::Node(id) => node(u64::from(id)),
             Target::Idle(count) => {
-                let has_role =
-                    |node: &&Endpoint| self.members.values().flatten().any(|it| it == *node);
-                let mut idle: Vec<Endpoint> =
-                    self.nodes.iter().filter(|node| !has_role(node)).copied().collect();
+                let mut idle = self.nodes.clone();
+                idle.retain(|node| !self.members.values().any(|members| members.contains(node)));
                 idle.shuffle(rng);
-                idle.get(..usize::from(count))?.iter().copied().collect()
+                all(idle.get(..usize::from(count))?)
             }
             Target::All => all(&self.nodes),
             Target::Service(name) => [Endpoint::Service(name)].into(),
@@ -111,17 +118,15 @@ impl ResolvedTargets {
 
     /// Endpoints of a group.
     pub(super) fn endpoints(&self, group: &Group) -> BTreeSet<Endpoint> {
-        let of = |target| self.endpoints.get(target).into_iter().flatten().copied();
-        group.0.iter().flat_map(of).collect()
+        group.0.iter().filter_map(|target| self.endpoints.get(target)).flatten().copied().collect()
     }
 
     /// Every resolved target that includes nodes, with their ids.
     pub(super) fn roles(&self) -> impl Iterator<Item = (String, Vec<u64>)> {
-        let roles = self.endpoints.iter().map(|(target, endpoints)| {
-            let ids = endpoints.iter().filter_map(|endpoint| endpoint.node());
-            (target.to_string(), ids.collect::<Vec<u64>>())
-        });
-        roles.filter(|(_, ids)| !ids.is_empty())
+        self.endpoints.iter().filter_map(|(target, endpoints)| {
+            let ids: Vec<u64> = endpoints.iter().filter_map(|endpoint| endpoint.node()).collect();
+            (!ids.is_empty()).then(|| (target.to_string(), ids))
+        })
     }
 }
 
@@ -151,10 +156,13 @@ pub(super) mod tests {
         let scenario = scenario(text);
         let found = targets(&scenario);
         assert_eq!(found, targets(&scenario));
+
         let nodes = |target| found.endpoints(&Group(vec![target]));
         assert_eq!(nodes(Target::Replica(1, 1)), [Endpoint::Node(6)].into());
         assert_eq!(nodes(Target::AnyOf(0)).len(), 1);
-        let (majority, minority) = (nodes(Target::Majority(1)), nodes(Target::Minority(1)));
+
+        let majority = nodes(Target::Majority(1));
+        let minority = nodes(Target::Minority(1));
         assert_eq!((majority.len(), minority.len()), (2, 1));
         assert!(majority.is_disjoint(&minority));
     }

@@ -1,0 +1,155 @@
+//! The health of the cluster, as the checker learns it from the event `Links`: which nodes and
+//! links are down, slow or lossy.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checker::NodeEventKind;
+use checker::limits::LINK_GRACE_NS;
+
+use super::Nemesis;
+use super::active::ActiveFaults;
+use crate::cluster::{Endpoint, ResolvedFault};
+use crate::spec::scenario::{Action, DiskFault, Scenario};
+
+/// Delay of a disk or a link above which it counts as failed. The bound of `availability` includes
+/// the cost of shorter ones.
+const SLOW: Duration = Duration::from_millis(300);
+
+impl Nemesis {
+    /// Records the nodes and links that are faulty from now on, if they have changed.
+    pub async fn note_links(&self) {
+        self.note_links_of(&mut *self.active.lock().await);
+    }
+
+    /// Same as [`note_links`](Self::note_links), for a caller that holds the lock.
+    ///
+    /// Healing is recorded before it begins. While it is in flight, a link may be open or not, and
+    /// the checker must not report a node that has already used the open link. A service is the
+    /// exception: it counts as healed only when it answers, because the guarantees that depend on
+    /// it apply from then on.
+    pub(super) fn note_links_of(&self, active: &mut ActiveFaults) {
+        let links = self.health(active).into_event(&self.scenario);
+        if active.recorded.as_ref() != Some(&links) {
+            self.record.note(None, links.clone());
+            active.recorded = Some(links);
+        }
+    }
+
+    fn health(&self, active: &ActiveFaults) -> Health {
+        let mut health = Health { down: active.starting.clone(), ..Health::default() };
+        for fault in active.faults() {
+            health.add(fault);
+        }
+
+        for disk in &active.broken_disks {
+            if disk.fault == DiskFault::LowSpace {
+                health.low_space.insert(disk.node);
+            }
+        }
+        for disk in &active.failed_disks {
+            if self.is_dead(disk.process(), active) {
+                health.down.insert(disk.process());
+            } else {
+                // The node may still serve. For the checker, a slow disk means just that.
+                health.slow_disks.insert(disk.node);
+            }
+        }
+
+        // The copy of a machine may serve instead of the original, but it may also lack its
+        // services.
+        for fault in active.faults() {
+            if let ResolvedFault::Clone(node) = *fault
+                && health.down.remove(&Endpoint::Node(node))
+            {
+                for service in services(&self.scenario) {
+                    health.cut.insert((Endpoint::Node(node), service));
+                }
+            }
+        }
+        health
+    }
+}
+
+/// The combined effect of all active faults. A link is a pair of sender and receiver.
+#[derive(Default)]
+struct Health {
+    /// Processes that do not answer, the paused ones included.
+    down: BTreeSet<Endpoint>,
+    cut: BTreeSet<(Endpoint, Endpoint)>,
+    slow_links: BTreeSet<(u64, u64)>,
+    lossy_links: BTreeSet<(u64, u64)>,
+    slow_disks: BTreeSet<u64>,
+    low_space: BTreeSet<u64>,
+}
+
+impl Health {
+    fn add(&mut self, fault: &ResolvedFault) {
+        self.down.extend(fault.takes_down());
+
+        match *fault {
+            ResolvedFault::Pause(process) => {
+                self.down.insert(process);
+            }
+            ResolvedFault::Cut { from, to } => {
+                self.cut.insert((from, to));
+            }
+            ResolvedFault::Action(Action { rule, target, .. }) => {
+                if let Some(service) = &rule.isolates
+                    && let Some(target) = target
+                {
+                    self.cut.insert((target, Endpoint::Service(service.get_ref())));
+                }
+                if let Some(service) = &rule.disables {
+                    self.down.insert(Endpoint::Service(service.get_ref()));
+                }
+            }
+            ResolvedFault::SlowDisk { node, delay } if delay > SLOW => {
+                self.slow_disks.insert(node);
+            }
+            // Holds add up without a bound, so the node may or may not serve.
+            ResolvedFault::SlowThreads { node, .. } => {
+                self.slow_disks.insert(node);
+            }
+            ResolvedFault::Network { from, to, conditions } => {
+                if conditions.delay + conditions.reorder_delay.unwrap_or_default() > SLOW {
+                    self.slow_links.insert((from, to));
+                } else {
+                    self.lossy_links.insert((from, to));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a peer is down, or its link to a node is cut in either direction.
+    fn is_without(&self, node: u64, peer: Endpoint) -> bool {
+        let node = Endpoint::Node(node);
+        self.down.contains(&peer)
+            || self.cut.contains(&(node, peer))
+            || self.cut.contains(&(peer, node))
+    }
+
+    fn into_event(self, scenario: &Scenario) -> NodeEventKind {
+        let lacks_service =
+            |&node: &u64| services(scenario).any(|service| self.is_without(node, service));
+        let lacks_clients = |&node: &u64| self.is_without(node, Endpoint::Clients);
+        let between_nodes = |(from, to): &(Endpoint, Endpoint)| Some((from.node()?, to.node()?));
+
+        NodeEventKind::Links {
+            down: self.down.iter().filter_map(|process| process.node()).collect(),
+            cut: self.cut.iter().filter_map(between_nodes).collect(),
+            grace_ns: LINK_GRACE_NS,
+            without_coordination: Some(scenario.nodes().filter(lacks_service).collect()),
+            without_clients: Some(scenario.nodes().filter(lacks_clients).collect()),
+            slow_disks: self.slow_disks.into_iter().collect(),
+            slow_links: self.slow_links.into_iter().collect(),
+            lossy_links: self.lossy_links.into_iter().collect(),
+            low_space: self.low_space.into_iter().collect(),
+        }
+    }
+}
+
+fn services(scenario: &Scenario) -> impl Iterator<Item = Endpoint> {
+    scenario.description().services.names().map(Endpoint::Service)
+}

@@ -1,0 +1,105 @@
+//! Whether the faults of a run took effect, and did so under traffic.
+//!
+//! Every scripted fault must fire, and a lasting one must meet an operation. A fault that a seed
+//! has drawn may be skipped, as long as one of them fires.
+
+use std::time::Duration;
+
+use checker::{Event, EventKind, NodeEvent, NodeEventKind};
+
+use super::result::Failure;
+use crate::nemesis::{FaultResult, Nemesis};
+use crate::spec::scenario::Scenario;
+
+/// The failures that follow from the results of all faults.
+pub(super) fn failures(
+    scenario: &Scenario,
+    nemesis: &Nemesis,
+    results: Vec<FaultResult>,
+) -> Vec<Failure> {
+    let mut failures = Vec::new();
+    if let Some(why) = nemesis.refusal() {
+        failures.push(Failure::FaultFailed { why });
+    }
+
+    let drawn = results.get(scenario.drawn.first()..).unwrap_or_default();
+    if !drawn.is_empty() && drawn.iter().all(|result| *result == FaultResult::Skipped) {
+        failures.push(Failure::NoDrawnFault { drawn: drawn.len() });
+    }
+
+    for (index, result) in results.into_iter().enumerate() {
+        let fault = index + 1;
+        let what = nemesis.describe(index);
+        failures.push(match result {
+            FaultResult::Fired | FaultResult::Skipped => continue,
+            FaultResult::Failed(why) => Failure::Operator { what: format!("{what}: {why}") },
+            FaultResult::Never => Failure::NeverFired { fault, what },
+            FaultResult::NoEffect(why) => Failure::NoEffect { fault, what, why },
+            FaultResult::Vacant(target) => {
+                let why = format!("no node was {target} before the workload ended");
+                Failure::NoTarget { fault, what, why }
+            }
+            FaultResult::NodeKeptRunning(node) => Failure::NodeKeptRunning { node, what },
+        });
+    }
+    failures
+}
+
+/// Finds the scripted, lasting faults during which no operation was open.
+pub(super) fn without_traffic(
+    scenario: &Scenario,
+    history: &[Event],
+    events: &[NodeEvent],
+) -> Vec<Failure> {
+    // Shrinking removes operations on purpose.
+    let workload = &scenario.workload;
+    let is_shrunk = !workload.script.is_empty() || workload.min_ok() == 0;
+    if is_shrunk || scenario.is_simulated() {
+        return Vec::new();
+    }
+
+    let mut failures = Vec::new();
+    for (index, scheduled) in scenario.faults.iter().enumerate() {
+        // Drawn faults have `start_by`, too. A fault at a point has met what it was meant for.
+        if scheduled.start_by.is_some()
+            || scheduled.point.is_some()
+            || scheduled.fault.is_instantaneous()
+        {
+            continue;
+        }
+
+        let fault = index + 1;
+        if let Some(begin) = time_of(events, fault, "begin")
+            && let Some(end) = time_of(events, fault, "end")
+            && !has_traffic(history, begin, end)
+        {
+            let why = format!(
+                "no operation was open from {:.3} s to {:.3} s; let it last longer, or raise \
+                 `ops_per_second`",
+                Duration::from_nanos(begin).as_secs_f64(),
+                Duration::from_nanos(end).as_secs_f64(),
+            );
+            let what = scheduled.fault.describe(scenario);
+            failures.push(Failure::NoEffect { fault, what, why });
+        }
+    }
+    failures
+}
+
+/// The time at which the fault of this number has reached a phase.
+fn time_of(events: &[NodeEvent], fault: usize, phase: &str) -> Option<u64> {
+    events.iter().find_map(|event| match &event.kind {
+        NodeEventKind::Other { kind, fields } if kind == "fault" => {
+            (*fields.get("fault")? == fault && *fields.get("phase")? == phase).then_some(event.time)
+        }
+        _ => None,
+    })
+}
+
+/// Whether more operations were invoked until `end` than were complete before `begin`.
+fn has_traffic(history: &[Event], begin: u64, end: u64) -> bool {
+    let is_invocation = |event: &Event| event.kind == EventKind::Invoke;
+    let invoked = history.iter().filter(|event| is_invocation(event) && event.time <= end);
+    let complete = history.iter().filter(|event| !is_invocation(event) && event.time < begin);
+    invoked.count() > complete.count()
+}
