@@ -346,7 +346,7 @@ fn list_systems() -> Result<(), Error> {
 
 fn show(name: &str) -> Result<ExitCode, Error> {
     let system = SHIPPED.iter().find(|(known, _)| *known == name).map(|(_, text)| *text);
-    let scenario = suite::find(name).map(|(_, text)| text);
+    let scenario = suite::find(name).map(|shipped| shipped.text);
     let Some(text) = system.or(scenario) else {
         return Err(Error::Usage(format!(
             "no system or scenario is called \"{name}\"; run `list` to see the names"

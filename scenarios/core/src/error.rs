@@ -27,8 +27,8 @@ pub enum Error {
     },
     /// The run to shrink does not violate the guarantee.
     #[error(
-        "nothing to shrink: {address} does not violate {guarantee} with seed {seed} under {variant}; \
-         find a seed that does with `{program} run {address} --{variant}`"
+        "nothing to shrink: {address} does not violate {guarantee} with seed {seed} under \
+         {variant}; find a seed that does with `{program} run {address} --{variant}`"
     )]
     NothingToShrink {
         /// The scenario.
@@ -50,8 +50,8 @@ pub enum Error {
     },
     /// The run does not contain the focus that `--around` names.
     #[error(
-        "there is nothing around \"{around}\" in this run; name `verdict` (if something is violated), a key such as k0, \
-         a time such as 12.5s, or the index of an event"
+        "there is nothing around \"{around}\" in this run; name `verdict` (if something is \
+         violated), a key such as k0, a time such as 12.5s, or the index of an event"
     )]
     NothingThere {
         /// Value of `--around`.
@@ -89,8 +89,8 @@ pub enum Error {
     },
     /// A run would need too much memory.
     #[error(
-        "a run of {scenario} needs about {needed} of memory, and the limit is {limit}; use fewer clients or nodes, \
-         a lower rate or a shorter duration, or raise --memory-limit"
+        "a run of {scenario} needs about {needed} of memory, and the limit is {limit}; use fewer \
+         clients or nodes, a lower rate or a shorter duration, or raise --memory-limit"
     )]
     TooLarge {
         /// The scenario.
@@ -120,7 +120,10 @@ pub enum Error {
     #[error("interrupted: all started processes were stopped")]
     Interrupted,
     /// A result cannot be written.
-    #[error("cannot write {}: {source}; use --out to name a writable directory with free space", path.display())]
+    #[error(
+        "cannot write {}: {source}; use --out to name a writable directory with free space",
+        path.display()
+    )]
     Unwritable {
         /// File or directory.
         path: PathBuf,

@@ -27,6 +27,7 @@
 
 pub mod cluster;
 pub mod error;
+mod named;
 pub mod nemesis;
 pub mod output;
 pub mod problem;

@@ -50,6 +50,11 @@ pub enum Problem {
 }
 
 impl Problem {
+    /// Creates the error that a message, or another error, describes.
+    pub fn invalid(message: impl ToString) -> Self {
+        Self::Invalid(message.to_string())
+    }
+
     /// Creates the error for a value outside the allowed range.
     pub fn range(field: &str, given: impl ToString, allowed: impl Into<String>) -> Self {
         Self::Range { field: field.to_owned(), given: given.to_string(), allowed: allowed.into() }
@@ -65,8 +70,7 @@ impl Problem {
     /// whether that field was given.
     #[must_use]
     pub fn exactly_one(what: &'static str, fields: &[(&str, bool)], allowed: &str) -> Self {
-        let given: Vec<&str> = fields.iter().filter(|it| it.1).map(|it| it.0).collect();
-        let given = if given.is_empty() { "none".to_owned() } else { given.join(", ") };
+        let given = listed(fields.iter().filter(|(_, is_given)| *is_given).map(|(name, _)| name));
         Self::ExactlyOne { what, given, allowed: allowed.to_owned() }
     }
 }
@@ -80,14 +84,26 @@ pub fn out_of_range<T: std::fmt::Debug>(
     (given.span(), Problem::range(field, format!("{:?}", given.get_ref()), allowed))
 }
 
+/// The error of a field that contradicts another, at the position of its value.
+pub(crate) fn contradiction<T>(
+    given: &Spanned<T>,
+    field: &str,
+    why: impl Into<String>,
+) -> (Span, Problem) {
+    (given.span(), Problem::contradiction(field, why))
+}
+
 /// Converts a TOML error to one line, in the style of the other errors.
 #[must_use]
 pub fn of_toml(error: toml::de::Error) -> (Span, Problem) {
     let mut message = error.message().trim().replace('\n', "; ");
+
+    // Serde reports these two errors only as text.
     if message.starts_with("unknown field") || message.starts_with("unknown variant") {
         message = message.replacen(", expected one of ", "; allowed: ", 1);
         message = message.replacen(", expected ", "; allowed: ", 1);
     }
+
     (error.span().unwrap_or(0..0), Problem::Invalid(message))
 }
 
@@ -109,13 +125,14 @@ pub struct LineError {
 }
 
 impl LineError {
+    /// Finds the line of a problem in the text of its file.
     pub(crate) fn new(file: &str, text: &str, (span, problem): (Span, Problem)) -> Self {
         let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
         Self { file: file.to_owned(), line, problem }
     }
 }
 
-/// Lists names for a message.
+/// Lists names for a message: `a, b`, or `none`.
 pub fn listed<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
     let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }

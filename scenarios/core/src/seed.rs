@@ -5,20 +5,27 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
+/// Parameters of the 64-bit hash FNV-1a (Fowler, Noll, Vo).
+const FNV_OFFSET_BASIS: u64 = 0xCBF2_9CE4_8422_2325;
+const FNV_PRIME: u64 = 0x0100_0000_01B3;
+
 /// Returns the random stream of a seed for a purpose. `index` distinguishes several users with the
 /// same purpose. The generator is ChaCha with 12 rounds.
 #[must_use]
 pub fn stream(seed: u64, purpose: &str, index: u64) -> StdRng {
-    // FNV-1a (Fowler, Noll, Vo), 64 bits. The generator mixes the hash further.
-    let bytes = seed.to_le_bytes().into_iter().chain(index.to_le_bytes());
-    let bytes = bytes.chain(purpose.bytes());
-    let hash = bytes.fold(0xCBF2_9CE4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3)
-    });
+    let mut hash = FNV_OFFSET_BASIS;
+    for byte in seed.to_le_bytes().into_iter().chain(index.to_le_bytes()).chain(purpose.bytes()) {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    }
+
+    // A weak hash is enough, since the generator mixes it further.
     StdRng::seed_from_u64(hash)
 }
 
-/// Draws one of the choices, of which there must be some.
+/// Draws one of the choices.
+///
+/// # Panics
+/// If there are none.
 pub fn one_of<T: Copy>(choices: &[T], rng: &mut StdRng) -> T {
     *choices.choose(rng).expect("there are choices")
 }

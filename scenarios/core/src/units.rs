@@ -6,9 +6,17 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
+use serde::ser::{Serialize, Serializer};
 
 const DURATION: &str = "a duration such as \"30s\" (units: us, ms, s, m, h)";
 const BYTE_SIZE: &str = "a whole number of bytes such as \"8KiB\" (units: B, KiB, MiB, GiB)";
+
+/// Units of time with their lengths in microseconds, the shortest first.
+const TIME_UNITS: [(&str, u64); 5] =
+    [("us", 1), ("ms", 1_000), ("s", 1_000_000), ("m", 60_000_000), ("h", 3_600_000_000)];
+/// Units of size with their numbers of bytes, the smallest first.
+const SIZE_UNITS: [(&str, u64); 4] =
+    [("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)];
 
 /// Maximum duration. It is longer than any useful run, and short enough to prevent overflows.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -21,47 +29,63 @@ pub struct HumanDuration(pub Duration);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
-impl FromStr for HumanDuration {
-    type Err = String;
+/// Error: a text is not a duration, or not a size.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("\"{text}\" is invalid; write {expected}")]
+pub struct InvalidQuantity {
+    text: String,
+    expected: &'static str,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let time = humantime::parse_duration(text).ok().filter(|time| *time <= WEEK);
-        time.map(Self).ok_or_else(|| format!("\"{text}\" is invalid; write {DURATION}"))
+impl FromStr for HumanDuration {
+    type Err = InvalidQuantity;
+
+    fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
+        match humantime::parse_duration(text) {
+            Ok(time) if time <= WEEK => Ok(Self(time)),
+            _ => Err(InvalidQuantity { text: text.to_owned(), expected: DURATION }),
+        }
     }
 }
 
 impl FromStr for ByteSize {
-    type Err = String;
+    type Err = InvalidQuantity;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let unit = text.trim_start_matches(|it: char| it.is_ascii_digit());
-        let size = text.parse::<bytesize::ByteSize>().ok();
-        let size = size.filter(|_| ["B", "KiB", "MiB", "GiB"].contains(&unit));
-        size.map(|it| Self(it.0)).ok_or_else(|| format!("\"{text}\" is invalid; write {BYTE_SIZE}"))
+    fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
+        // The library also accepts fractions, decimal units and bare numbers.
+        let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit());
+        let is_known = SIZE_UNITS.iter().any(|(name, _)| *name == unit);
+
+        match text.parse::<bytesize::ByteSize>() {
+            Ok(size) if is_known => Ok(Self(size.0)),
+            _ => Err(InvalidQuantity { text: text.to_owned(), expected: BYTE_SIZE }),
+        }
     }
 }
 
-/// Writes an amount in the largest unit that divides it.
-fn exactly(f: &mut fmt::Formatter<'_>, amount: u64, units: &[(&str, u64)]) -> fmt::Result {
-    let unit = units.iter().rfind(|(_, size)| amount > 0 && amount.is_multiple_of(*size));
-    let (unit, size) = unit.unwrap_or(&units[0]);
+/// Writes an amount in the largest unit that divides it, so that nothing is lost by rounding.
+fn write_exactly(f: &mut fmt::Formatter<'_>, amount: u64, units: &[(&str, u64)]) -> fmt::Result {
+    let (unit, size) = units
+        .iter()
+        .rfind(|(_, size)| amount > 0 && amount.is_multiple_of(*size))
+        .unwrap_or(&units[0]);
     write!(f, "{}{unit}", amount / size)
 }
 
 impl fmt::Display for HumanDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let units =
-            [("us", 1), ("ms", 1_000), ("s", 1_000_000), ("m", 60_000_000), ("h", 3_600_000_000)];
-        match nanoseconds(self.0) {
-            ns if ns.is_multiple_of(1000) => exactly(f, ns / 1000, &units),
-            ns => write!(f, "{ns}ns"),
+        let ns = nanoseconds(self.0);
+        if ns.is_multiple_of(1000) {
+            write_exactly(f, ns / 1000, &TIME_UNITS)
+        } else {
+            write!(f, "{ns}ns")
         }
     }
 }
 
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        exactly(f, self.0, &[("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)])
+        write_exactly(f, self.0, &SIZE_UNITS)
     }
 }
 
@@ -71,26 +95,41 @@ pub fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// Converts a duration to whole milliseconds, the unit in which faults are drawn.
+pub(crate) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Serialize for HumanDuration {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
 impl<'de> Deserialize<'de> for HumanDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_str(Text(DURATION, PhantomData))
+        deserializer.deserialize_str(TextVisitor { expected: DURATION, output: PhantomData })
     }
 }
 
 impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_str(Text(BYTE_SIZE, PhantomData))
+        deserializer.deserialize_str(TextVisitor { expected: BYTE_SIZE, output: PhantomData })
     }
 }
 
-/// Parses a value from text. Holds the description of a valid text.
-struct Text<T>(&'static str, PhantomData<T>);
+/// Parses a quantity from text.
+struct TextVisitor<T> {
+    /// Description of a valid text, for the error about a value that is not a string.
+    expected: &'static str,
+    output: PhantomData<T>,
+}
 
-impl<T: FromStr<Err = String>> Visitor<'_> for Text<T> {
+impl<T: FromStr<Err = InvalidQuantity>> Visitor<'_> for TextVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
+        f.write_str(self.expected)
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {

@@ -309,7 +309,7 @@ fn trigger(common: &mut Generator<'_>, members: u16, earlier: &[ScheduledFault])
             Some(when(common.one_of(&turns), shard))
         }
         2 => {
-            let (what, _) = common.one_of(&Counted::ALL);
+            let what = common.one_of(&Counted::ALL);
             Some(Start::After(Count { count: common.rng.random_range(1..=OK_COUNT_MAX), what }))
         }
         _ => None,

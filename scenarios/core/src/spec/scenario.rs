@@ -3,8 +3,8 @@
 //!
 //! Scenarios are written as TOML (`suite/*.toml` are examples with comments) and run unchanged on
 //! every backend. A [`Scenario`] value is always valid: all its targets exist, and its times are
-//! in order. An error in a file is reported in one line that names the
-//! file, the line, and the allowed values.
+//! in order. An error in a file is reported in one line that names the file, the line, and the
+//! allowed values.
 //!
 //! A file is read for one [`Subject`], which supplies parameters, roles, triggers and actions.
 //! `file.rs` defines the file format with the default of each field. `validate.rs` converts a file
@@ -31,15 +31,17 @@ use std::collections::BTreeMap;
 
 pub use self::error::ScenarioError;
 pub use self::expect::{Expectations, Expected, SEEDS_TO_SHOW_VIOLATION};
-pub use self::fault::disk::{BitFlipTarget, DiskFault, FilePattern, UnknownDiskFault};
+pub use self::fault::disk::{
+    BitFlipTarget, DiskFault, FilePattern, InvalidFilePattern, UnknownDiskFault,
+};
 pub use self::fault::{Action, Fault, FaultKind, Holds, LinkConditions};
 pub use self::installed::{NotInstalled, search_path};
 pub use self::periodic::{Periodic, Recurring};
 pub use self::point::{Call, CallKind, Point, Side};
 pub use self::random::{Drawn, Generator, Random, Rhythm, Survey, Varied};
-pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger};
+pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::subject::{Rules, Subject};
-pub use self::target::{Group, Target};
+pub use self::target::{Group, GroupTarget, ShortTarget, Target};
 use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{Abilities, WorkloadSettings};
@@ -123,8 +125,11 @@ impl Scenario {
     /// System and variant, for reports. A program that has one system names only the variant.
     #[must_use]
     pub fn label(&self) -> String {
+        if self.is_simulated() {
+            return self.variant.to_owned();
+        }
+
         match self.system().variants() {
-            _ if self.is_simulated() => self.variant.to_owned(),
             [only] if only.name == UNNAMED => self.system().name.clone(),
             _ => format!("{}:{}", self.system().name, self.variant),
         }
@@ -133,8 +138,12 @@ impl Scenario {
     /// The variants that have all actions of the scenario.
     #[must_use]
     pub fn variants(&self) -> Vec<&'static str> {
-        let names = self.system().variants().iter().map(|it| it.name.as_str());
-        names.filter(|name| self.actions().all(|action| action.exists_in(name))).collect()
+        self.system()
+            .variants()
+            .iter()
+            .map(|variant| variant.name.as_str())
+            .filter(|name| self.actions().all(|action| action.exists_in(name)))
+            .collect()
     }
 
     /// The variant that the file names, and any other for which it states expectations.
@@ -181,8 +190,10 @@ impl Scenario {
     /// A fault of the scenario that its system does not claim to survive.
     #[must_use]
     pub fn untolerated(&self) -> Option<String> {
-        let mut faults = self.faults.iter().map(|scheduled| scheduled.fault.name());
-        faults.find(|name| !self.description().tolerates(name))
+        self.faults
+            .iter()
+            .map(|scheduled| scheduled.fault.name())
+            .find(|name| !self.description().tolerates(name))
     }
 
     /// The scenario as it is read from its own file at `address`. That has the multiplied rate.
@@ -193,7 +204,10 @@ impl Scenario {
 
     /// A number in `systems/stdio.toml`, if the nodes are programs.
     pub fn number(&self, parameter: &str) -> Option<i64> {
-        self.parameter(parameter).filter(|_| self.has_stdio_nodes())?.as_integer()
+        if !self.has_stdio_nodes() {
+            return None;
+        }
+        self.parameter(parameter)?.as_integer()
     }
 
     /// Whether the nodes are programs in two groups.
@@ -230,6 +244,7 @@ impl Scenario {
         self.description().client().abilities()
     }
 
+    /// Value of a parameter that counts shards or members: at least 1.
     fn count(&self, parameter: &str) -> u16 {
         let count = self.parameter(parameter).and_then(toml::Value::as_integer).unwrap_or(1);
         u16::try_from(count.max(1)).unwrap_or(u16::MAX)
@@ -239,18 +254,20 @@ impl Scenario {
     #[must_use]
     pub fn shards(&self) -> u16 {
         let system = self.description();
-        system
-            .sharding
-            .as_ref()
-            .map_or(system.group_count(), |sharding| self.count(sharding.shards.get_ref()))
+        match &system.sharding {
+            Some(sharding) => self.count(sharding.shards.get_ref()),
+            None => system.group_count(),
+        }
     }
 
     /// Number of members of a shard at the start.
     #[must_use]
     pub fn members(&self) -> u16 {
-        let sharding = self.description().sharding.as_ref();
-        let of_group = self.cluster.nodes / self.description().group_count();
-        sharding.map_or(of_group, |sharding| self.count(sharding.members.get_ref()))
+        let system = self.description();
+        match &system.sharding {
+            Some(sharding) => self.count(sharding.members.get_ref()),
+            None => self.cluster.nodes / system.group_count(),
+        }
     }
 
     /// Number of shards if every idle node is used. Only an action adds shards.

@@ -1,28 +1,28 @@
 //! A system: what is tested. A TOML file says how its nodes start, how clients reach them, and
 //! which parameters, roles, triggers and further faults its scenarios can use.
 //!
-//! `system/file.rs` is the format. A variant is the file with the tables of `[variant.NAME]` merged
-//! into it. The files in `systems/` are compiled in, so that their names work in any directory.
+//! `system/file.rs` and `system/client.rs` are the format, and `system/variants.rs` reads it. The
+//! files in `systems/` are compiled in, so that their names work in any directory.
 
+mod client;
 mod file;
 mod parameter;
 mod program;
 mod template;
 mod validate;
+mod variants;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use toml::Spanned;
-use toml::de::{DeTable, DeValue};
-
+pub use self::client::{Builtin, Client, Isolation, Serves};
 pub use self::file::*;
 pub use self::parameter::{Parameter, text};
-pub use self::program::Program;
-pub use self::program::{LEADER_OR_ANY, NEW_LEADER};
+pub use self::program::{LEADER_OR_ANY, NEW_LEADER, NotRunnable, Program};
 pub use self::template::Template;
-use crate::problem::{LineError, Located, Problem, deserialize, listed, of_toml};
+pub use crate::named::Named;
+use crate::problem::{LineError, Problem, listed};
 use crate::workload::Check;
 
 /// Name and text of the system files that come with the program.
@@ -44,18 +44,6 @@ const SHIPPED_FILES: [(&str, &str); 1] =
 
 /// Name of the only variant of a file without `[variant.NAME]`.
 pub(crate) const UNNAMED: &str = "default";
-
-/// The fields that a variant cannot change, since a scenario is read once for all variants.
-const SHARED: [&str; 8] = [
-    "nodes",
-    "workload",
-    "groups",
-    "sharding",
-    "triggers",
-    "events",
-    "variant_parameter",
-    "variant",
-];
 
 /// A valid system file.
 pub struct System {
@@ -101,7 +89,7 @@ pub enum SystemError {
     /// The file cannot be read.
     #[error(
         "cannot read the system file {}: {source}; name a file, or a shipped system: {}",
-        path.display(), listed(SHIPPED.map(|it| it.0))
+        path.display(), listed(SHIPPED.map(|(name, _)| name))
     )]
     Unreadable {
         /// The file.
@@ -128,7 +116,7 @@ pub enum SystemError {
         /// The program.
         name: String,
         /// Reason, and what to do.
-        why: String,
+        why: NotRunnable,
     },
     /// A value of `--set` is invalid.
     #[error("--set for {system}: {problem}")]
@@ -152,10 +140,12 @@ impl System {
                 ..Self::parse(name, name, &[text])?
             });
         }
+
         let path = Path::new(name_or_file);
         let unreadable = |source| SystemError::Unreadable { path: path.to_owned(), source };
         let text = std::fs::read_to_string(path).map_err(unreadable)?;
         let dir = std::path::absolute(path).map_err(unreadable)?.parent().map(Path::to_owned);
+
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         let system = Self::parse(&name, name_or_file, &[&text])?;
         Ok(Self { dir, text: Some(text), ..system })
@@ -167,16 +157,22 @@ impl System {
     /// As [`System::find`].
     pub fn parse(name: &str, address: &str, texts: &[&str]) -> Result<Self, SystemError> {
         // Positions decide the order of entries, so each text begins where the last one has ended.
-        let (mut all, mut shifted) = (String::new(), Vec::new());
+        let mut all = String::new();
+        let mut shifted = Vec::new();
         for text in texts {
             shifted.push(" ".repeat(all.len()) + text);
             all += text;
         }
-        let variants = variants(&shifted).map_err(|error| LineError::new(address, &all, error))?;
-        let (name, address) = (name.to_owned(), address.to_owned());
-        Ok(Self {
-            name,
-            address,
+
+        let variants =
+            variants::read(&shifted).map_err(|error| LineError::new(address, &all, error))?;
+        Ok(Self::new(name, address, variants))
+    }
+
+    fn new(name: &str, address: &str, variants: Vec<Variant>) -> Self {
+        Self {
+            name: name.to_owned(),
+            address: address.to_owned(),
             dir: None,
             settings: BTreeMap::new(),
             program: None,
@@ -184,7 +180,7 @@ impl System {
             runs: None,
             keep_data_in: None,
             variants,
-        })
+        }
     }
 
     /// Sets a parameter, or `nodes`, for all scenarios.
@@ -192,25 +188,28 @@ impl System {
     /// # Errors
     /// If the system has no such parameter, or the value is not allowed.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), SystemError> {
-        let invalid = |problem| SystemError::Setting { system: self.name.clone(), problem };
-        let value = match (name, self.base().parameters.get(name)) {
-            ("nodes", _) => {
-                let nodes = value.parse::<u16>().ok().filter(|it| (1..=1000).contains(it));
-                let nodes =
-                    nodes.ok_or_else(|| invalid(Problem::range(name, value, "1 to 1000")))?;
-                i64::from(nodes).into()
-            }
-            (_, Some(parameter)) => {
-                let value = parameter.parse(value);
-                parameter.check(name, &value).map_err(invalid)?;
-                value
-            }
-            (_, None) => return Err(invalid(self.no_parameter(name))),
-        };
+        let value = self
+            .parse_setting(name, value)
+            .map_err(|problem| SystemError::Setting { system: self.name.clone(), problem })?;
         self.settings.insert(name.to_owned(), value);
         Ok(())
     }
 
+    fn parse_setting(&self, name: &str, text: &str) -> Result<toml::Value, Problem> {
+        if name == "nodes" {
+            return match text.parse::<u16>() {
+                Ok(nodes @ 1..=1000) => Ok(i64::from(nodes).into()),
+                _ => Err(Problem::range(name, text, "1 to 1000")),
+            };
+        }
+
+        let parameter = self.base().parameters.get(name).ok_or_else(|| self.no_parameter(name))?;
+        let value = parameter.parse(text);
+        parameter.check(name, &value)?;
+        Ok(value)
+    }
+
+    /// The error for an unknown parameter. It lists the known ones.
     pub(crate) fn no_parameter(&self, name: &str) -> Problem {
         let base = self.base();
         let known = base.parameters.names().chain(["nodes", self.variant_field()]);
@@ -241,10 +240,12 @@ impl System {
     /// # Errors
     /// If there is none.
     pub fn variant(&self, name: &str) -> Result<&Variant, SystemError> {
-        self.variants.iter().find(|it| it.name == name).ok_or_else(|| SystemError::NoVariant {
-            system: self.name.clone(),
-            variant: name.to_owned(),
-            known: listed(self.variants.iter().map(|it| &it.name)),
+        self.variants.iter().find(|variant| variant.name == name).ok_or_else(|| {
+            SystemError::NoVariant {
+                system: self.name.clone(),
+                variant: name.to_owned(),
+                known: listed(self.variants.iter().map(|variant| &variant.name)),
+            }
         })
     }
 
@@ -257,8 +258,10 @@ impl System {
     /// The text of a file to which a shipped system refers.
     #[must_use]
     pub fn shipped_file(&self, name: &str) -> Option<&'static str> {
-        let file = SHIPPED_FILES.iter().find(|(known, _)| *known == name);
-        file.filter(|_| self.dir.is_none()).map(|(_, text)| *text)
+        if self.dir.is_some() {
+            return None;
+        }
+        SHIPPED_FILES.iter().find(|(known, _)| *known == name).map(|(_, text)| *text)
     }
 }
 
@@ -282,8 +285,9 @@ impl Description {
         if fault == "slow_threads" && self.tolerates("pause") {
             return true;
         }
+
         match &self.tolerates {
-            Some(faults) => faults.iter().any(|it| it.get_ref() == fault),
+            Some(faults) => faults.iter().any(|name| name.get_ref() == fault),
             None => validate::TOLERATED.contains(&fault),
         }
     }
@@ -291,7 +295,7 @@ impl Description {
     /// Whether the system promises that a check holds.
     #[must_use]
     pub fn is_promised(&self, check: Check) -> bool {
-        self.promises.as_ref().is_none_or(|all| all.iter().any(|it| *it.get_ref() == check))
+        self.promises.is_none() || self.named_promises().any(|promise| promise == check)
     }
 
     /// The promises that the file lists. A file without the list promises everything.
@@ -302,7 +306,8 @@ impl Description {
     /// Whether the file lists a promise under which no read is stale.
     #[must_use]
     pub fn names_real_time_order(&self) -> bool {
-        self.named_promises().any(|it| matches!(it.name(), "linearizable" | "strict-serializable"))
+        self.named_promises()
+            .any(|promise| matches!(promise.name(), "linearizable" | "strict-serializable"))
     }
 
     /// The nodes that must answer the final reads.
@@ -328,10 +333,13 @@ impl Description {
     /// The placeholders whose values differ between nodes.
     #[must_use]
     pub fn node_placeholders(&self) -> Vec<String> {
-        let of_groups = self.groups.iter().flat_map(|_| validate::OF_GROUP);
-        let lists = self.lists.entries().filter(|(_, list)| list.of_group).map(|(name, _)| name);
-        let all = validate::OF_HOST.into_iter().chain(of_groups).chain(lists);
-        all.map(str::to_owned).collect()
+        let mut names = validate::OF_HOST.to_vec();
+        if self.groups.is_some() {
+            names.extend(validate::OF_GROUP);
+        }
+        names.extend(self.lists.entries().filter(|(_, list)| list.of_group).map(|(name, _)| name));
+
+        names.into_iter().map(str::to_owned).collect()
     }
 
     /// Whether the runner can find the leader.
@@ -347,72 +355,5 @@ impl Description {
              registers are checked for {}",
             listed(Check::WITHOUT_EVENTS)
         )
-    }
-}
-
-fn variants(texts: &[String]) -> Located<Vec<Variant>> {
-    let mut base = Spanned::new(0..0, DeTable::new());
-    for text in texts {
-        merge(base.get_mut(), DeTable::parse(text).map_err(of_toml)?.into_inner());
-    }
-    let mut changes = Vec::new();
-    if let Some(written) = base.get_mut().remove("variant") {
-        let invalid = |span| (span, Problem::Invalid("write a variant as [variant.NAME]".into()));
-        for (name, table) in written.get_ref().as_table().ok_or_else(|| invalid(written.span()))? {
-            let is_letter = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
-            let is_name = name.get_ref().chars().all(is_letter) && name.get_ref() != "all";
-            let table =
-                table.get_ref().as_table().filter(|_| is_name && !name.get_ref().is_empty());
-            let table = table.ok_or_else(|| invalid(name.span()))?;
-            check_changes(base.get_ref(), table)?;
-            changes.push((name.span().start, name.get_ref().to_string(), table.clone()));
-        }
-    }
-    changes.sort_by_key(|(position, ..)| *position);
-    if changes.is_empty() {
-        changes.push((0, UNNAMED.to_owned(), DeTable::new()));
-    }
-    let names: Vec<String> = changes.iter().map(|(_, name, _)| name.clone()).collect();
-    let variant = |(_, name, table)| {
-        let mut document = base.clone();
-        merge(document.get_mut(), table);
-        let description = deserialize(document)?;
-        validate::check(&description, &names)?;
-        Ok(Variant { name, description })
-    };
-    changes.into_iter().map(variant).collect()
-}
-
-/// Refuses a variant under which a scenario would mean something else.
-fn check_changes(base: &DeTable<'_>, changes: &DeTable<'_>) -> Located<()> {
-    for (field, change) in changes {
-        let name: &str = field.get_ref();
-        let is_new = |entry: &str| base.get(name).and_then(|it| it.get_ref().get(entry)).is_none();
-        let entries = change.get_ref().as_table().into_iter().flat_map(|it| it.keys());
-        let fixed = entries.into_iter().find(|entry| match name {
-            "parameters" | "roles" | "actions" | "services" => is_new(entry.get_ref()),
-            "client" => ["operations", "levels", "odd_keys"].contains(&&**entry.get_ref()),
-            _ => false,
-        });
-        if let Some(field) = SHARED.contains(&name).then_some(field).or(fixed) {
-            let why = "must be the same in all variants; write it outside of them";
-            return Err((field.span(), Problem::contradiction(field.get_ref(), why)));
-        }
-    }
-    Ok(())
-}
-
-/// Merges tables field by field. Any other value replaces the old one, or the default of a
-/// parameter.
-fn merge<'a>(base: &mut DeTable<'a>, changes: DeTable<'a>) {
-    for (name, change) in changes {
-        let span = change.span();
-        match (base.get_mut(&name).map(Spanned::get_mut), change.into_inner()) {
-            (Some(DeValue::Table(old)), DeValue::Table(new)) => merge(old, new),
-            (Some(DeValue::Table(old)), new) if old.contains_key("default") => {
-                old.insert(Spanned::new(name.span(), "default".into()), Spanned::new(span, new));
-            }
-            (_, new) => drop(base.insert(name, Spanned::new(span, new))),
-        }
     }
 }

@@ -30,8 +30,8 @@ use super::check::{Check, Claims, Judge};
 use super::protocol::Message;
 use super::settings::{Abilities, Setting, WorkloadSettings};
 use super::{ALL, Client, Function, Generator, Invocation, Shared, Workload, WorkloadKind};
+use crate::named::Named;
 use crate::problem::{LineError, Located, Problem, deserialize, listed, of_toml, out_of_range};
-use crate::spec::system::Named;
 use crate::units::HumanDuration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -19,34 +19,42 @@ impl Scenario {
         if !self.is_simulated() {
             checks.extend([Check::ONE_LEADER_PER_TERM, Check::ASSERTIONS]);
             // A script may hold just the operations that a fault must refuse.
-            checks.extend(self.workload.script.is_empty().then_some(PROGRESS));
+            if self.workload.script.is_empty() {
+                checks.push(PROGRESS);
+            }
         }
+
         checks.extend(self.limits.checks());
         checks
     }
 
     /// The checks of the workload, and those of its final reads.
     pub(crate) fn judges(&self) -> Vec<Judge> {
-        let (kind, claims) = (self.workload.kind, self.claims());
+        let kind = self.workload.kind;
+        let claims = self.claims();
         let mut judges = kind.checks(&claims);
 
-        // Nothing is worse than a loss, so it is told first.
+        // Nothing is worse than a loss, so it is reported first.
         if kind.data() != Data::Nothing {
-            let own = judges.iter().position(|judge| judge.check == Guarantee::NoLostWrite);
-            let loss =
-                own.map_or_else(|| Judge::no_lost_write(kind.data()), |own| judges.remove(own));
+            let loss = match judges.iter().position(|judge| judge.check == Guarantee::NoLostWrite) {
+                Some(index) => judges.remove(index),
+                None => Judge::no_lost_write(kind.data()),
+            };
             judges.insert(0, loss);
         }
+
         if kind.has_final_reads() && !claims.has_events {
             judges.push(self.answers_again());
         }
         judges
     }
 
-    /// A server that refuses reads may simply be a follower. Only its file can say so.
+    /// The check `answers_again`, with a hint: a server that refuses reads may simply be a
+    /// follower, and only its file can say so.
     fn answers_again(&self) -> Judge {
         let client = self.description().client();
         let may_be_intended = client.run.is_some() && client.serves.is_none();
+
         Judge::new(Promise::AnswersAgain, move |recorded| {
             let mut verdict = recorded.check(&Promise::AnswersAgain)?;
             if let Verdict::Violated(evidence) = &mut verdict
@@ -59,14 +67,18 @@ impl Scenario {
         })
     }
 
+    /// The facts about the system and the scenario from which a workload selects its checks.
     pub(crate) fn claims(&self) -> Claims {
         let system = self.description();
+
+        // An isolation level in [expect] overrides the strongest one that the system promises.
         let stated = self.expect.get(self.variant).into_iter().flat_map(|stated| stated.keys());
         let stronger =
             |one: Consistency, other: Consistency| if other.implies(one) { other } else { one };
         let promised = system.named_promises().filter_map(Check::level).reduce(stronger);
-        let promises_real_time_order = system.promises.is_none() || system.names_real_time_order();
+        let level = stated.copied().find_map(Check::level).or(promised).unwrap_or_default();
 
+        let promises_real_time_order = system.promises.is_none() || system.names_real_time_order();
         let drifts = self.faults.iter().map(|scheduled| match scheduled.fault {
             Fault::Clock { drift_ppm, .. } => drift_ppm,
             _ => 0,
@@ -74,7 +86,7 @@ impl Scenario {
 
         Claims {
             drift_ppm: drifts.fold(0, i64::max),
-            level: stated.copied().find_map(Check::level).or(promised).unwrap_or_default(),
+            level,
             forbids_stale_reads: promises_real_time_order && system.client().stale != Some(true),
             has_events: system.events.is_some(),
             has_cas: self.workload.mix.cas > 0,

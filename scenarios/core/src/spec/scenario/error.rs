@@ -9,7 +9,10 @@ use crate::problem::LineError;
 #[derive(Debug, thiserror::Error)]
 pub enum ScenarioError {
     /// A scenario file cannot be read.
-    #[error("cannot read {}: {source}; name a scenario file, or a scenario of the suite: {known}", path.display())]
+    #[error(
+        "cannot read {}: {source}; name a scenario file, or a scenario of the suite: {known}",
+        path.display()
+    )]
     Unreadable {
         /// The file.
         path: PathBuf,

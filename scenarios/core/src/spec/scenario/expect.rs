@@ -1,16 +1,17 @@
 //! Expected verdict of each guarantee, by variant.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use checker::Guarantee;
 use checker::maelstrom::Promise;
+use strum::{Display, EnumString, IntoStaticStr};
 
 use super::Scenario;
 use crate::workload::Check;
 
 /// Expected verdict of a guarantee over all seeds of a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display, EnumString, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Expected {
     /// Holds in every seed.
     Holds,
@@ -25,24 +26,10 @@ pub enum Expected {
 pub const SEEDS_TO_SHOW_VIOLATION: usize = 100;
 
 impl Expected {
-    /// All values with their names in a file.
-    pub(super) const ALL: [(Self, &'static str); 3] =
-        [(Self::Holds, "holds"), (Self::Violated, "violated"), (Self::Any, "any")];
-
     /// Name in a file.
     #[must_use]
     pub fn word(self) -> &'static str {
-        match self {
-            Self::Holds => "holds",
-            Self::Violated => "violated",
-            Self::Any => "any",
-        }
-    }
-}
-
-impl fmt::Display for Expected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        self.into()
     }
 }
 
@@ -60,8 +47,11 @@ impl Scenario {
             return *expected;
         }
 
-        let mut allowed = stated.into_iter().flatten().filter(|(_, it)| **it != Expected::Holds);
-        let is_excused = allowed.any(|(other, _)| other.excuses(check));
+        // A violation that the scenario allows may bring others with it.
+        let is_excused = stated
+            .into_iter()
+            .flatten()
+            .any(|(other, expected)| *expected != Expected::Holds && other.excuses(check));
         if self.is_promised(check) && !is_excused { Expected::Holds } else { Expected::Any }
     }
 

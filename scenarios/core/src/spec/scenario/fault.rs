@@ -1,10 +1,9 @@
-//! Faults: their type and their text. `fault/file.rs` has their fields in a file.
+//! Faults: their type and their text. `file/fault.rs` has their fields in a file.
 //!
 //! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the
 //! nemesis resolves it to [`ResolvedFault`](crate::cluster::ResolvedFault)s for the backend.
 
 pub(super) mod disk;
-pub(super) mod file;
 
 use std::fmt;
 use std::time::Duration;
@@ -121,13 +120,14 @@ impl<T> Action<T> {
     /// Whether a variant has the action.
     #[must_use]
     pub fn exists_in(&self, variant: &str) -> bool {
-        self.rule.variants.as_ref().is_none_or(|all| all.iter().any(|it| it.get_ref() == variant))
+        let Some(variants) = &self.rule.variants else { return true };
+        variants.iter().any(|name| name.get_ref() == variant)
     }
 }
 
 impl<T: PartialEq> PartialEq for Action<T> {
     fn eq(&self, other: &Self) -> bool {
-        (self.name, &self.target, &self.argument) == (other.name, &other.target, &other.argument)
+        self.name == other.name && self.target == other.target && self.argument == other.argument
     }
 }
 
@@ -172,7 +172,8 @@ pub struct Holds {
 }
 
 /// Type of a fault, by the name of its field in a file. Backends state the types that they support.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum FaultKind {
     /// Cuts links.
     Partition,
@@ -226,21 +227,8 @@ impl FaultKind {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::Partition => "partition",
-            Self::Network => "network",
-            Self::PowerLoss => "power_loss",
-            Self::Kill => "kill",
-            Self::Restart => "restart",
-            Self::Stop => "stop",
-            Self::Pause => "pause",
-            Self::Suspend => "suspend",
-            Self::Clone => "clone",
             Self::Action(name) => name,
-            Self::Clock => "clock",
-
-            Self::SlowDisk => "slow_disk",
-            Self::SlowThreads => "slow_threads",
-            Self::Disk => "disk",
+            common => common.into(),
         }
     }
 }
@@ -271,7 +259,6 @@ impl<T> Fault<T> {
             Self::Clone(_) => FaultKind::Clone,
             Self::Action(action) => FaultKind::Action(action.name),
             Self::Clock { .. } => FaultKind::Clock,
-
             Self::SlowDisk { .. } => FaultKind::SlowDisk,
             Self::SlowThreads { .. } => FaultKind::SlowThreads,
             Self::Disk { .. } => FaultKind::Disk,
@@ -290,7 +277,11 @@ impl<T> Fault<T> {
     /// Whether the fault is instantaneous, so that a scenario gives it no end.
     #[must_use]
     pub fn is_instantaneous(&self) -> bool {
-        matches!(self, Self::Restart(_)) || matches!(self, Self::Action(it) if !it.rule.has_end())
+        match self {
+            Self::Restart(_) => true,
+            Self::Action(action) => !action.rule.has_end(),
+            _ => false,
+        }
     }
 
     /// Whether the fault is an operator's command.
@@ -326,7 +317,6 @@ impl<T> Fault<T> {
             Self::Clock { node, offset, drift_ppm } => {
                 Fault::Clock { node: change(node), offset, drift_ppm }
             }
-
             Self::SlowDisk { node, delay } => Fault::SlowDisk { node: change(node), delay },
             Self::SlowThreads { node, holds } => Fault::SlowThreads { node: change(node), holds },
             Self::Disk { node, fault } => Fault::Disk { node: change(node), fault },
@@ -348,9 +338,10 @@ impl Fault {
     /// Whether the fault kills a service without which the system must work.
     #[must_use]
     pub fn kills_optional_service(&self, scenario: &Scenario) -> bool {
-        let is_optional =
-            |name| scenario.description().services.get(name).is_some_and(|it| it.optional);
-        matches!(self, Self::Kill(group) if matches!(group.0[..], [Target::Service(it)] if is_optional(it)))
+        let Self::Kill(group) = self else { return false };
+        let [Target::Service(name)] = group.0[..] else { return false };
+
+        scenario.description().services.get(name).is_some_and(|service| service.optional)
     }
 
     /// Describes the fault, and names the services that a partition affects by default.
@@ -390,9 +381,9 @@ impl<T: fmt::Display> fmt::Display for Fault<T> {
                 write!(f, "{group} form a ring, and each reaches only its two neighbours")
             }
             Self::Network { conditions, from, to } => {
-                let (from, to) = (or(from, "all"), or(to, "all"));
-                write!(f, "messages from {from} to {to}: {conditions}")
+                write!(f, "messages from {} to {}: {conditions}", or(from, "all"), or(to, "all"))
             }
+
             Self::PowerLoss(target) => write!(f, "{target} loses power"),
             Self::Kill(target) => write!(f, "{target} is killed"),
             Self::Restart(target) => write!(f, "{target} is killed and starts again"),
@@ -425,10 +416,15 @@ impl fmt::Display for LinkConditions {
             [("lost", self.loss), ("duplicated", self.duplicate), ("reordered", self.reorder)]
         {
             if rate > 0.0 {
-                parts.push(format!("{}% {name}", (rate * 1e8).round() / 1e6));
+                // Without rounding, 0.07 would be 7.000000000000001%.
+                let percent = (rate * 1e8).round() / 1e6;
+                parts.push(format!("{percent}% {name}"));
             }
         }
-        parts.extend(self.reorder_delay.map(|most| format!("by up to {}", HumanDuration(most))));
+
+        if let Some(most) = self.reorder_delay {
+            parts.push(format!("by up to {}", HumanDuration(most)));
+        }
         if !self.delay.is_zero() {
             parts.push(format!("delayed by up to {}", HumanDuration(self.delay)));
         }

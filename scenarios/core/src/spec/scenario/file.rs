@@ -3,11 +3,12 @@
 //! These types only hold the values and their positions in the text. `validate.rs` converts them to
 //! a [`Scenario`](super::Scenario).
 
-use serde::Deserialize;
+pub(super) mod fault;
+
+use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
-use super::fault::file::FaultFields;
-use super::periodic::WrittenPeriodic;
+use self::fault::FaultFields;
 use super::random::Varied;
 use crate::spec::system::{DiskModel, Named};
 use crate::units::{ByteSize, HumanDuration};
@@ -53,6 +54,16 @@ pub(super) struct Random {
     pub(super) vary: Vec<Varied>,
     /// The faults to draw from, by their names in `tolerates`; default those that are tolerated.
     pub(super) kinds: Option<Vec<String>>,
+}
+
+/// `nemesis = {…}`: faults that recur.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WrittenPeriodic {
+    /// Names of the faults. Only the system knows all that are allowed.
+    pub(super) faults: Vec<String>,
+    /// Mean time for which a fault lasts, and until the next.
+    pub(super) interval: HumanDuration,
 }
 
 /// `[workload]`: operations of the clients.
@@ -117,4 +128,11 @@ pub(super) struct Step {
     pub(super) delete: Option<Spanned<String>>,
     /// Read level; default lease.
     pub(super) level: Option<Spanned<String>>,
+}
+
+/// The text of a value on one line. A struct becomes an inline table without its absent fields.
+pub(super) fn inline(value: &impl Serialize) -> String {
+    let mut text = String::new();
+    value.serialize(toml::ser::ValueSerializer::new(&mut text)).expect("TOML has such a value");
+    text
 }

@@ -39,6 +39,7 @@ impl Scenario {
     pub fn installed_version(&self) -> Option<Result<String, NotInstalled>> {
         let system = self.system();
         let install = self.description().install.as_ref()?;
+
         let output = Command::new("sh")
             .args(["-c", &install.version.render(|name| self.parameter(name).map(text))])
             .current_dir(system.dir.as_deref().unwrap_or(Path::new(".")))

@@ -10,17 +10,17 @@ use std::time::Duration;
 use clap::ValueEnum;
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use serde::Deserialize;
 
+use super::file::{WrittenPeriodic, inline};
 use super::random::{Generator, Random};
 use super::{
-    Action, DiskFault, Drawn, End, Fault, FaultKind, Group, LinkConditions, Scenario,
-    ScheduledFault, Target,
+    Action, DiskFault, Drawn, End, Fault, FaultKind, LinkConditions, Scenario, ScheduledFault,
+    Target,
 };
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
 use crate::spec::system::{System, Takes};
-use crate::units::HumanDuration;
+use crate::units::{HumanDuration, millis};
 
 /// Minimum time in milliseconds for which a fault lasts, and between two.
 const SHORTEST_MS: u64 = 50;
@@ -37,32 +37,27 @@ pub struct Periodic {
     pub interval: HumanDuration,
 }
 
-/// `nemesis` as a file has it. Only the system knows all names.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct WrittenPeriodic {
-    faults: Vec<String>,
-    interval: HumanDuration,
-}
-
 impl WrittenPeriodic {
     /// Finds the faults by their names. An action can recur if it has a command and takes nodes.
     pub(super) fn read(self, system: &'static System) -> Result<Periodic, Problem> {
-        let actions = system.base().actions.entries();
-        let actions =
-            actions.filter(|(_, rule)| rule.run.is_some() && rule.takes != Takes::Argument);
-        let common = Recurring::value_variants().iter().copied();
-        let known: Vec<_> =
-            common.chain(actions.map(|(name, _)| Recurring::Action(name))).collect();
+        let mut known = Recurring::value_variants().to_vec();
+        for (name, rule) in system.base().actions.entries() {
+            if rule.run.is_some() && rule.takes != Takes::Argument {
+                known.push(Recurring::Action(name));
+            }
+        }
 
-        let find = |name: &String| {
-            let found = known.iter().copied().find(|recurring| recurring.name() == *name);
-            found.or(Recurring::from_str(name, false).ok()).ok_or_else(|| {
+        let mut faults = Vec::new();
+        for name in &self.faults {
+            let by_name = known.iter().copied().find(|recurring| recurring.name() == *name);
+            let by_alias = Recurring::from_str(name, false).ok();
+            let Some(recurring) = by_name.or(by_alias) else {
                 let allowed = listed(known.iter().map(|recurring| recurring.name()));
-                Problem::Invalid(format!("the fault \"{name}\" cannot recur; allowed: {allowed}"))
-            })
-        };
-        let faults = self.faults.iter().map(find).collect::<Result<_, _>>()?;
+                let message = format!("the fault \"{name}\" cannot recur; allowed: {allowed}");
+                return Err(Problem::Invalid(message));
+            };
+            faults.push(recurring);
+        }
         Ok(Periodic { faults, interval: self.interval })
     }
 }
@@ -108,11 +103,14 @@ pub enum Recurring {
 impl Recurring {
     /// Its name in a file.
     fn name(self) -> String {
-        let common = self.to_possible_value();
-        common.map_or_else(|| self.kind().to_string(), |value| value.get_name().to_owned())
+        match self.to_possible_value() {
+            Some(common) => common.get_name().to_owned(),
+            None => self.kind().to_string(),
+        }
     }
 
-    /// The random numbers of its schedule.
+    /// The random stream of its schedule. It depends on the order of the variants, so add new ones
+    /// after the others.
     fn stream(self, seed: u64) -> StdRng {
         match Self::value_variants().iter().position(|common| *common == self) {
             Some(position) => stream(seed, "nemesis", position as u64),
@@ -158,70 +156,99 @@ impl Periodic {
     /// The field of a scenario file.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        let names = self.faults.iter().map(|recurring| format!("\"{}\"", recurring.name()));
-        format!("nemesis = {{ faults = [{}], interval = \"{}\" }}", listed(names), self.interval)
+        let faults = self.faults.iter().map(|recurring| recurring.name()).collect();
+        format!("nemesis = {}", inline(&WrittenPeriodic { faults, interval: self.interval }))
     }
 
     /// The actions of the system that recur, each with some target.
     pub(crate) fn actions(&self, scenario: &Scenario) -> Vec<Action> {
-        let of = |recurring: &Recurring| match recurring {
-            Recurring::Action(name) => Some(action(scenario, name, Target::Any.into())),
-            _ => None,
-        };
-        self.faults.iter().filter_map(of).collect()
+        let known = &scenario.system().base().actions;
+
+        let mut actions = Vec::new();
+        for recurring in &self.faults {
+            if let Recurring::Action(name) = *recurring {
+                let rule = known.get(name).expect("only the system's actions recur");
+                actions.push(Action {
+                    name,
+                    rule,
+                    target: Some(Target::Any.into()),
+                    argument: None,
+                });
+            }
+        }
+        actions
     }
 
     /// Adds the faults of a seed to a scenario.
     pub(super) fn draw(&self, mut scenario: Scenario, seed: u64) -> Scenario {
         let mut types = self.faults.clone();
-        types.retain(|it| it.affects(scenario.cluster.nodes));
+        types.retain(|recurring| recurring.affects(scenario.cluster.nodes));
         types.sort();
         // One fault sets all conditions of a link.
-        types.dedup_by(|a, b| [a.kind(), b.kind()] == [FaultKind::Network; 2] || a == b);
-        let [interval, end] =
-            [self.interval.0, scenario.workload.duration].map(|it| it.as_millis() as u64);
+        let is_network = |recurring: &Recurring| recurring.kind() == FaultKind::Network;
+        types.dedup_by(|one, other| one == other || (is_network(one) && is_network(other)));
+
         let mut faults = Vec::new();
         for recurring in types {
-            let rng = &mut recurring.stream(seed);
-            let first = interval.min(end / 4);
-            let (mut at, mut least) = (rng.random_range(first / 2..=first), interval / 2);
-            // A node that is down for most of a run shows little.
-            let most = match recurring.kind() {
-                FaultKind::Kill | FaultKind::Pause | FaultKind::PowerLoss | FaultKind::Disk => {
-                    end / 3
-                }
-                _ => end,
-            };
-            while at + SHORTEST_MS < end {
-                let fault =
-                    self.fault(recurring, Generator::new(&scenario, &Random::default(), rng));
-                let lasts = rng.random_range(least..=2 * interval).min(most).max(SHORTEST_MS);
-                let lasts = if fault.is_instantaneous() { 0 } else { lasts };
-                let next = at + lasts + rng.random_range(0..=2 * interval).max(SHORTEST_MS);
-
-                // An instantaneous fault may wait for its target until the next one is due.
-                let until = if lasts == 0 { next } else { at + lasts };
-                let start = Duration::from_millis(at);
-                let mut fault =
-                    ScheduledFault::within(fault, start, Duration::from_millis(until.min(end)));
-                if until >= end {
-                    fault.end = End::WithTheWorkload;
-                }
-                faults.push((at, fault));
-                at = next;
-                least = 0;
-            }
+            faults.extend(self.schedule(recurring, &scenario, &mut recurring.stream(seed)));
         }
+        faults.sort_by_key(ScheduledFault::due);
 
-        faults.sort_by_key(|(at, _)| *at);
         scenario.drawn = Drawn::after(&scenario);
-        scenario.faults.extend(faults.into_iter().map(|(_, fault)| fault));
+        scenario.faults.extend(faults);
         scenario
+    }
+
+    /// Draws all faults of one type. Times are in milliseconds.
+    fn schedule(
+        &self,
+        recurring: Recurring,
+        scenario: &Scenario,
+        rng: &mut StdRng,
+    ) -> Vec<ScheduledFault> {
+        let interval = millis(self.interval.0);
+        let end = millis(scenario.workload.duration);
+
+        // A node that is down for most of a run shows little.
+        let longest = match recurring.kind() {
+            FaultKind::Kill | FaultKind::Pause | FaultKind::PowerLoss | FaultKind::Disk => end / 3,
+            _ => end,
+        };
+
+        // The first fault may be the only one, so it comes early and is not brief.
+        let first_by = interval.min(end / 4);
+        let mut at = rng.random_range(first_by / 2..=first_by);
+        let mut shortest = interval / 2;
+
+        let mut faults = Vec::new();
+        while at + SHORTEST_MS < end {
+            let fault = self.fault(recurring, Generator::new(scenario, &Random::default(), rng));
+            let lasts = rng.random_range(shortest..=2 * interval).min(longest).max(SHORTEST_MS);
+            let gap = rng.random_range(0..=2 * interval).max(SHORTEST_MS);
+
+            // An instantaneous fault may wait for its target until the next one is due.
+            let next = if fault.is_instantaneous() { at + gap } else { at + lasts + gap };
+            let until = if fault.is_instantaneous() { next } else { at + lasts };
+            let mut scheduled = ScheduledFault::within(
+                fault,
+                Duration::from_millis(at),
+                Duration::from_millis(until.min(end)),
+            );
+            if until >= end {
+                scheduled.end = End::WithTheWorkload;
+            }
+            faults.push(scheduled);
+
+            at = next;
+            shortest = 0;
+        }
+        faults
     }
 
     /// The generator's fault, narrowed to what the name of the type promises.
     fn fault(&self, recurring: Recurring, mut generator: Generator<'_>) -> Fault {
         let node = generator.one_node();
+
         match recurring {
             Recurring::Partition => loop {
                 let fault = generator.partition();
@@ -251,9 +278,4 @@ impl Periodic {
             }
         }
     }
-}
-
-fn action(scenario: &Scenario, name: &str, target: Group) -> Action {
-    let (name, rule) = scenario.system().base().actions.find(name).expect("it was found there");
-    Action { name, rule, target: Some(target), argument: None }
 }

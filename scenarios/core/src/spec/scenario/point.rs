@@ -1,6 +1,6 @@
 //! `point = { before = "sync", nth = 3 }`: a fault waits for one system call of a node.
 //!
-//! Calls count from the start of the fault. When the call comes, all nodes stand still until the
+//! Calls count from the start of the fault. When the call comes, all nodes are paused until the
 //! fault is injected, so it hits exactly between two instructions of the caller.
 
 use std::fmt;
@@ -26,7 +26,8 @@ pub struct Point {
 }
 
 /// The two points of a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Side {
     /// The call has had no effect.
     Before,
@@ -72,13 +73,16 @@ impl CallKind {
             Call::Send => type_in_json(subject).or_else(|| first_word(subject)).unwrap_or_default(),
             _ => {
                 let tokens = subject.split(|letter: char| !letter.is_ascii_alphanumeric());
-                Vec::from_iter(tokens.filter(|token| is_word(token)).take(WORDS_MAX)).join(".*")
+                let words: Vec<&str> =
+                    tokens.filter(|token| is_word(token)).take(WORDS_MAX).collect();
+                words.join(".*")
             }
         };
         Self { call, pattern }
     }
 }
 
+/// Whether a token is unlikely to be a number or an id. `beef` may be a hexadecimal one.
 fn is_word(token: &str) -> bool {
     (2..40).contains(&token.len())
         && token.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_')
@@ -91,11 +95,13 @@ fn type_in_json(message: &str) -> Option<String> {
     let mut depth = 0;
     let mut counted = 0;
     let (start, _) = message.match_indices("\"type\"").min_by_key(|&(start, _)| {
-        let passed = &message[std::mem::replace(&mut counted, start)..start];
+        let passed = &message[counted..start];
+        counted = start;
         depth += passed.matches('{').count() as i64 - passed.matches('}').count() as i64;
         depth
     })?;
 
+    // The fourth quote closes the value.
     let (end, _) = message[start..].match_indices('"').nth(3)?;
     Some(regex_lite::escape(&message[start..=start + end]))
 }
@@ -106,32 +112,16 @@ fn first_word(message: &str) -> Option<String> {
     is_word(word.trim_start_matches(['+', '-'])).then(|| format!("^{}", regex_lite::escape(word)))
 }
 
-impl Point {
-    /// Value of the field `point` in a file.
-    pub(super) fn to_toml(&self) -> String {
-        let Self { side, call, matching, nth, node } = self;
-        let matching = matching.as_ref().map_or(String::new(), |pattern| {
-            format!(", matching = {}", toml::Value::from(pattern.to_string()))
-        });
-        format!("{{ {side} = \"{call}\"{matching}, nth = {nth}, node = {} }}", node.to_toml())
-    }
-}
-
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { side, call, matching, nth, node } = self;
         let line = if *call == Call::Log { " line" } else { "" };
         write!(f, "{side} {call}{line} {nth} of {node}")?;
-        matching.iter().try_for_each(|pattern| write!(f, " that matches {pattern}"))
-    }
-}
 
-impl fmt::Display for Side {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Before => "before",
-            Self::After => "after",
-        })
+        if let Some(pattern) = matching {
+            write!(f, " that matches {pattern}")?;
+        }
+        Ok(())
     }
 }
 

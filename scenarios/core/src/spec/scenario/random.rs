@@ -9,14 +9,13 @@
 //! | file | what it draws |
 //! |---|---|
 //! | `generator.rs` | one fault and its target |
-//! | `timing.rs` | when faults come: alone, or in bursts |
+//! | `generator/timing.rs` | when faults come: alone, or in bursts |
 //! | `style.rs` | the faults that belong together, and their points |
 //! | `settings.rs` | the cluster and the workload |
 
 mod generator;
 mod settings;
 mod style;
-mod timing;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,15 +23,14 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use serde_json::json;
 
-pub use self::generator::Generator;
+pub use self::generator::{Generator, Rhythm};
 pub use self::settings::Varied;
 use self::style::{Composer, Style};
-pub use self::timing::Rhythm;
 use super::{CallKind, DiskFault, Fault, FaultKind, Scenario, ScheduledFault, Target};
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
 use crate::spec::system::{NEW_LEADER, Takes};
-use crate::units::HumanDuration;
+use crate::units::{HumanDuration, millis};
 
 /// The faults of disks that are drawn. Those that destroy synced data are not among them, since two
 /// of them may lose data in any system.
@@ -109,6 +107,7 @@ impl Drawn {
         self.0.unwrap_or(usize::MAX)
     }
 
+    /// Whether the fault of this index was drawn.
     pub(crate) fn contains(self, index: usize) -> bool {
         index >= self.first()
     }
@@ -127,11 +126,13 @@ impl Scenario {
         if let Some(nemesis) = &self.nemesis {
             return Arc::new(nemesis.draw(Self { nemesis: None, ..Self::clone(self) }, seed));
         }
+
         let Some(limits) = &self.random else { return self.clone() };
         let plain = Self { random: None, ..Self::clone(self) };
         Arc::new(self.subject.rules.draw(plain, limits, seed))
     }
 
+    /// Whether a fault is among the stated `kinds`, or else among those that the system tolerates.
     fn may_draw(&self, limits: &Random, name: &str) -> bool {
         match &limits.kinds {
             Some(kinds) => kinds.iter().any(|kind| kind == name),
@@ -157,8 +158,11 @@ impl Scenario {
             FaultKind::Partition | FaultKind::Network if self.cluster.nodes < 2 => false,
             _ => self.may_draw(limits, kind.name()),
         };
-        let possible = self.drawable_kinds().filter(is_possible);
-        possible.filter(|kind| !limits.without.contains(kind)).collect()
+
+        self.drawable_kinds()
+            .filter(is_possible)
+            .filter(|kind| !limits.without.contains(kind))
+            .collect()
     }
 
     /// The names of all that `random` may draw, as `tolerates` has them.
@@ -169,9 +173,11 @@ impl Scenario {
 
     /// The common faults, and those of the system. The commands of operators are not among them.
     fn drawable_kinds(&self) -> impl Iterator<Item = FaultKind> {
-        let actions = self.description().actions.entries();
-        let actions =
-            actions.filter(|(_, rule)| rule.takes != Takes::Argument && !rule.is_command());
+        let actions = self
+            .description()
+            .actions
+            .entries()
+            .filter(|(_, rule)| rule.takes != Takes::Argument && !rule.is_command());
         let common = FaultKind::COMMON.into_iter().filter(|kind| *kind != FaultKind::Clone);
         common.chain(actions.map(|(name, _)| FaultKind::Action(name)))
     }
@@ -187,19 +193,21 @@ impl Scenario {
         }
 
         let known = names(self.drawable_kinds(), &DISK_FAULTS);
-        kinds.iter().find(|kind| !known.contains(kind)).map_or(Ok(()), |unknown| {
+        if let Some(unknown) = kinds.iter().find(|kind| !known.contains(kind)) {
             let allowed = listed(&known);
-            Err(Problem::Invalid(format!(
-                "the fault \"{unknown}\" cannot be drawn; allowed: {allowed}"
-            )))
-        })
+            let message = format!("the fault \"{unknown}\" cannot be drawn; allowed: {allowed}");
+            return Err(Problem::Invalid(message));
+        }
+        Ok(())
     }
 }
 
+/// Name of a disk fault in `tolerates`, such as `disk-full`.
 fn name_of(fault: DiskFault) -> String {
     Fault::Disk { node: Target::Any, fault }.name()
 }
 
+/// Names of these kinds in `tolerates`, where each disk fault has its own.
 fn names(kinds: impl IntoIterator<Item = FaultKind>, of_disks: &[DiskFault]) -> Vec<String> {
     let others = kinds.into_iter().filter(|kind| *kind != FaultKind::Disk);
     others.map(|kind| kind.to_string()).chain(of_disks.iter().copied().map(name_of)).collect()
@@ -212,7 +220,9 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     scenario.drawn = Drawn::after(&scenario);
 
     let mut faults = faults(&scenario, limits, style, &mut stream(seed, "scenario", 0));
-    faults.sort_by_key(timing::due);
+    faults.sort_by_key(ScheduledFault::due);
+
+    // A file with two equal faults is refused, and this scenario must be valid as a file.
     for fault in faults {
         if !scenario.faults.contains(&fault) {
             scenario.faults.push(fault);
@@ -236,11 +246,14 @@ fn faults(
     let survey = limits.survey.get().unwrap_or(&unknown);
 
     let mut generator = Generator::new(scenario, limits, rng);
-    generator.earliest_ms = timing::millis(survey.warm_up);
-    generator.role = (survey.knows_leaders && scenario.has_stdio_nodes()).then_some(NEW_LEADER);
+    generator.earliest_ms = millis(survey.warm_up);
+    if survey.knows_leaders && scenario.has_stdio_nodes() {
+        generator.role = Some(NEW_LEADER);
+    }
     if !survey.timeouts.is_empty() {
         generator.timeouts.clone_from(&survey.timeouts);
     }
+
     Composer { generator, survey, allowed: &allowed }.faults(style, limits.faults)
 }
 
@@ -267,7 +280,7 @@ mod tests {
                 let drawn = scenario.drawn(seed);
                 let again = subject.parse("random", "random", &drawn.to_toml()).unwrap();
                 assert_eq!(again, *drawn);
-                for fault in drawn.faults.iter().map(|it| &it.fault) {
+                for fault in drawn.faults.iter().map(|scheduled| &scheduled.fault) {
                     assert!(drawn.description().tolerates(&fault.name()), "{name}: {fault}");
                     kinds.insert(fault.kind());
                 }

@@ -29,6 +29,11 @@ pub struct ScheduledFault {
 }
 
 impl ScheduledFault {
+    /// The earliest time at which the fault can fire.
+    pub(super) fn due(&self) -> Duration {
+        self.start.earliest()
+    }
+
     /// Completes a description of the fault with its point.
     pub(crate) fn with_point(&self, what: String) -> String {
         match &self.point {
@@ -55,6 +60,16 @@ pub enum Start {
     When(Trigger),
     /// As soon as the clients have completed this number of operations.
     After(Count),
+}
+
+impl Start {
+    /// The earliest time at which the condition can hold.
+    pub(super) fn earliest(&self) -> Duration {
+        match *self {
+            Self::At(at) => at,
+            Self::When(_) | Self::After(_) => Duration::ZERO,
+        }
+    }
 }
 
 /// End condition of a fault.
@@ -89,23 +104,30 @@ impl Trigger {
     /// If the system has none. The message lists its triggers.
     pub fn parse(system: &'static System, text: &str) -> Result<Self, Problem> {
         let triggers = &system.base().triggers;
-        let matching = |(name, rule): (&'static str, _)| {
-            let Some((before, after)) = name.split_once(SHARD) else {
-                return (name == text.trim()).then_some(Self { name, rule, shard: None });
-            };
-            let shard = text.trim().strip_prefix(before)?.strip_suffix(after)?.trim();
-            Some(Self { name, rule, shard: Some(shard.parse().ok()?) })
+        for (name, rule) in triggers.entries() {
+            if let Some(trigger) = Self::matching(name, rule, text.trim()) {
+                return Ok(trigger);
+            }
+        }
+
+        let allowed = listed(triggers.names().map(|name| format!("\"{name}\"")));
+        Err(Problem::Invalid(format!("unknown trigger \"{text}\"; allowed: {allowed}")))
+    }
+
+    /// The trigger of a rule, if the text is its name with a number in place of any `SHARD`.
+    fn matching(name: &'static str, rule: &'static TriggerRule, text: &str) -> Option<Self> {
+        let Some((before, after)) = name.split_once(SHARD) else {
+            return (name == text).then_some(Self { name, rule, shard: None });
         };
-        triggers.entries().find_map(matching).ok_or_else(|| {
-            let allowed = listed(triggers.names().map(|name| format!("\"{name}\"")));
-            Problem::Invalid(format!("unknown trigger \"{text}\"; allowed: {allowed}"))
-        })
+
+        let shard = text.strip_prefix(before)?.strip_suffix(after)?.trim().parse().ok()?;
+        Some(Self { name, rule, shard: Some(shard) })
     }
 }
 
 impl PartialEq for Trigger {
     fn eq(&self, other: &Self) -> bool {
-        (self.name, self.shard) == (other.name, other.shard)
+        self.name == other.name && self.shard == other.shard
     }
 }
 
@@ -128,7 +150,8 @@ pub struct Count {
 }
 
 /// Operations that a [`Count`] counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "lowercase")]
 pub enum Counted {
     /// Acknowledged sets and deletes.
     Writes,
@@ -139,45 +162,46 @@ pub enum Counted {
 }
 
 impl Counted {
-    /// All values with their names in a file.
-    pub const ALL: [(Self, &'static str); 3] =
-        [(Self::Writes, "writes"), (Self::Reads, "reads"), (Self::Operations, "operations")];
+    /// All values.
+    pub const ALL: [Self; 3] = [Self::Writes, Self::Reads, Self::Operations];
+}
+
+/// Error: a text is not a [`Count`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "unknown count \"{text}\"; allowed: \"N ok writes\", \"N ok reads\", \"N ok operations\", such \
+     as \"100 ok writes\""
+)]
+pub struct UnknownCount {
+    text: String,
 }
 
 impl FromStr for Count {
-    type Err = String;
+    type Err = UnknownCount;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let parse = || {
-            let words: Vec<&str> = text.split_whitespace().collect();
-            let [count, "ok", what] = words.as_slice() else {
-                return None;
-            };
-            let (what, _) = Counted::ALL.into_iter().find(|(_, name)| name == what)?;
-            let count = count.parse().ok().filter(|count| *count > 0)?;
-            Some(Self { count, what })
-        };
-        parse().ok_or_else(|| {
-            format!(
-                "unknown count \"{text}\"; allowed: \"N ok writes\", \"N ok reads\", \"N ok operations\", such as \"100 ok writes\""
-            )
-        })
+    fn from_str(text: &str) -> Result<Self, UnknownCount> {
+        let words: Vec<&str> = text.split_whitespace().collect();
+        if let [count, "ok", what] = words[..]
+            && let Ok(count @ 1..) = count.parse::<u64>()
+            && let Ok(what) = what.parse()
+        {
+            return Ok(Self { count, what });
+        }
+        Err(UnknownCount { text: text.to_owned() })
     }
 }
 
 impl TryFrom<String> for Count {
-    type Error = String;
+    type Error = UnknownCount;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, UnknownCount> {
         text.parse()
     }
 }
 
 impl fmt::Display for Count {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = Counted::ALL.iter().find(|(what, _)| *what == self.what);
-        let (_, name) = name.expect("everything that is counted has a name");
-        write!(f, "{} ok {name}", self.count)
+        write!(f, "{} ok {}", self.count, self.what)
     }
 }
 

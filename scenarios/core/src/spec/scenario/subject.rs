@@ -7,7 +7,7 @@ use std::time::Duration;
 use checker::Event;
 
 use super::{Fault, Random, Scenario, ScenarioError, ScheduledFault, random, suite, validate};
-use crate::problem::{Located, Problem};
+use crate::problem::{Located, Problem, listed};
 use crate::spec::system::System;
 use crate::workload::WorkloadKind;
 
@@ -87,6 +87,7 @@ pub trait Rules: Sync {
     }
 }
 
+/// The rules of a system that is nothing but its file.
 struct OfFile;
 
 impl Rules for OfFile {}
@@ -108,6 +109,7 @@ impl Subject {
             source,
             known: self.names(),
         })?;
+
         let id = path.file_stem().unwrap_or(path.as_os_str());
         self.parse(&id.to_string_lossy(), &path.display().to_string(), &text)
     }
@@ -132,11 +134,13 @@ impl Subject {
     }
 
     fn find_as_written(self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
-        if let Some((suite, text)) = suite::find(name_or_file) {
-            let file = format!("scenarios/suite/{suite}/{name_or_file}.toml");
+        if let Some(suite::Shipped { dir, text }) = suite::find(name_or_file) {
+            let file = format!("scenarios/suite/{dir}/{name_or_file}.toml");
             let scenario = self.parse(name_or_file, &file, text)?;
             return Ok(Scenario { address: name_or_file.to_owned(), ..scenario });
         }
+
+        // A bare word that names no file is more likely a misspelled scenario.
         let path = Path::new(name_or_file);
         if path.components().count() > 1 || path.extension().is_some() || path.is_file() {
             return self.load(path);
@@ -146,9 +150,12 @@ impl Subject {
 
     /// Names of the shipped scenarios that are written for this system, its own first.
     fn names(self) -> String {
-        let own = suite::Suite::Kv.names().filter(|_| self.system.name == "kv");
-        let common = suite::Suite::Common.names();
-        crate::problem::listed(own.filter(|name| *name != suite::RANDOM).chain(common))
+        let mut names = Vec::new();
+        if self.system.name == "kv" {
+            names.extend(suite::Suite::Kv.names().filter(|name| *name != suite::RANDOM));
+        }
+        names.extend(suite::Suite::Common.names());
+        listed(names)
     }
 }
 

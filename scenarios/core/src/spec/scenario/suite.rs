@@ -48,112 +48,112 @@ const COMMON: &[(&str, &str)] = suite!["common":
 /// The same for the store. The first fifteen cover every part of it, so that most mistakes show
 /// soon.
 const KV: &[(&str, &str)] = suite!["kv":
-"calm",
-"writer-isolated",
-"writer-cut-from-replicas",
-"power-loss-of-writer",
-"rolling-partitions",
-"late-messages",
-"late-rollbacks",
-"promise-after-restart",
-"clock-drift-within",
-"disk-replaced-replica",
-"disk-checkpoint-crash",
-"reshard-grow-and-shrink",
-"reshard-without-coordination",
-"reshard-again",
-"members-replaced",
-"writer-cut-from-coordination",
-"lossy-network",
-"pause-past-lease",
-"suspend-past-lease",
-"suspend-without-leases",
-"pause-replica",
-"pause-coordination",
-"coordination-down",
-"elector-crash",
-"one-way-writer-to-replicas",
-"one-way-replicas-to-writer",
-"bridge",
-"no-quorum",
-"kill-each-in-turn",
-"power-loss-of-shard",
-"rolling-restart",
-"two-failovers",
-"power-loss-in-election",
-"power-loss-in-truncation",
-"diverged-rejoins",
-"late-confirmations",
-"new-writer-cut-off",
-"slow-coordination",
-"slow-replica",
-"slow-writer-disk",
-"slow-writer-links",
-"slow-shard",
-"admin-contradictions",
-"admin-dead-voter",
-"admin-automatic",
-"lost-disks-after-moves",
-"lost-records-in-a-move",
-"lost-records-stale-member",
-"lost-records-while-running",
-"clock-drift-beyond",
-"clock-drift-beyond-quorum",
-"rollback-succeeds",
-"rollback-fails",
-"disk-torn-tail-of-writer",
-"disk-torn-tail-of-replica",
-"disk-torn-tail-of-shard",
-"disk-checkpoint-crash-memory",
-"disk-full-writer",
-"disk-full-replicas",
-"disk-failed-fsync",
-"disk-slow-replica",
-"disk-bit-flip-sealed",
-"disk-bit-flip-tail",
-"disk-replaced-writer",
-"disk-replaced-twice",
-"disk-replaced-no-election",
-"disk-old-copy",
-"cloned-machine",
-"disk-snapshot",
-"snapshots-over-a-bad-network",
-"single-node",
-"five-nodes",
-"reshard-crashes",
-"reshard-bad-network",
-"reshard-members",
-"reshard-and-return",
-"counter",
-"scans",
-"reshard-under-faults",
-"members-behind",
-"members-unanswered",
-"links-reconnect",
-"restarts-with-other-sizes",
-"restarts-in-repair",
-"step-down-in-rollback",
-"step-down-under-load",
-"reshard-small-logs",
-"large-values",
-"reshard-extreme-sizes",
-"reshard-full-target",
-"lost-minority",
-"fast-failovers",
-"replica-far-behind",
-"replicas-without-sessions",
-"failovers-under-load",
-"disk-low-space",
-"epochs-in-repair",
-"restarts-after-damage",
-"restarts-at-other-addresses",
-"reshard-interrupted",
-"reshard-in-steps",
-"disk-stalled-writer",
-"elector-restart",
-"last-writer-retries",
-"repair-on-a-slow-disk",
-"reshard-target-cut-off",
+    "calm",
+    "writer-isolated",
+    "writer-cut-from-replicas",
+    "power-loss-of-writer",
+    "rolling-partitions",
+    "late-messages",
+    "late-rollbacks",
+    "promise-after-restart",
+    "clock-drift-within",
+    "disk-replaced-replica",
+    "disk-checkpoint-crash",
+    "reshard-grow-and-shrink",
+    "reshard-without-coordination",
+    "reshard-again",
+    "members-replaced",
+    "writer-cut-from-coordination",
+    "lossy-network",
+    "pause-past-lease",
+    "suspend-past-lease",
+    "suspend-without-leases",
+    "pause-replica",
+    "pause-coordination",
+    "coordination-down",
+    "elector-crash",
+    "one-way-writer-to-replicas",
+    "one-way-replicas-to-writer",
+    "bridge",
+    "no-quorum",
+    "kill-each-in-turn",
+    "power-loss-of-shard",
+    "rolling-restart",
+    "two-failovers",
+    "power-loss-in-election",
+    "power-loss-in-truncation",
+    "diverged-rejoins",
+    "late-confirmations",
+    "new-writer-cut-off",
+    "slow-coordination",
+    "slow-replica",
+    "slow-writer-disk",
+    "slow-writer-links",
+    "slow-shard",
+    "admin-contradictions",
+    "admin-dead-voter",
+    "admin-automatic",
+    "lost-disks-after-moves",
+    "lost-records-in-a-move",
+    "lost-records-stale-member",
+    "lost-records-while-running",
+    "clock-drift-beyond",
+    "clock-drift-beyond-quorum",
+    "rollback-succeeds",
+    "rollback-fails",
+    "disk-torn-tail-of-writer",
+    "disk-torn-tail-of-replica",
+    "disk-torn-tail-of-shard",
+    "disk-checkpoint-crash-memory",
+    "disk-full-writer",
+    "disk-full-replicas",
+    "disk-failed-fsync",
+    "disk-slow-replica",
+    "disk-bit-flip-sealed",
+    "disk-bit-flip-tail",
+    "disk-replaced-writer",
+    "disk-replaced-twice",
+    "disk-replaced-no-election",
+    "disk-old-copy",
+    "cloned-machine",
+    "disk-snapshot",
+    "snapshots-over-a-bad-network",
+    "single-node",
+    "five-nodes",
+    "reshard-crashes",
+    "reshard-bad-network",
+    "reshard-members",
+    "reshard-and-return",
+    "counter",
+    "scans",
+    "reshard-under-faults",
+    "members-behind",
+    "members-unanswered",
+    "links-reconnect",
+    "restarts-with-other-sizes",
+    "restarts-in-repair",
+    "step-down-in-rollback",
+    "step-down-under-load",
+    "reshard-small-logs",
+    "large-values",
+    "reshard-extreme-sizes",
+    "reshard-full-target",
+    "lost-minority",
+    "fast-failovers",
+    "replica-far-behind",
+    "replicas-without-sessions",
+    "failovers-under-load",
+    "disk-low-space",
+    "epochs-in-repair",
+    "restarts-after-damage",
+    "restarts-at-other-addresses",
+    "reshard-interrupted",
+    "reshard-in-steps",
+    "disk-stalled-writer",
+    "elector-restart",
+    "last-writer-retries",
+    "repair-on-a-slow-disk",
+    "reshard-target-cut-off",
 ];
 
 impl Suite {
@@ -167,18 +167,30 @@ impl Suite {
     }
 }
 
-/// Directory and text of a shipped scenario.
-pub fn find(name: &str) -> Option<(&'static str, &'static str)> {
-    let find = |(dir, files): (_, &[(&str, &'static str)])| {
-        files.iter().find(|(id, _)| *id == name).map(|(_, text)| (dir, *text))
-    };
-    [("common", COMMON), ("kv", KV)].into_iter().find_map(find)
+/// The file of a shipped scenario.
+#[derive(Clone, Copy, Debug)]
+pub struct Shipped {
+    /// Its directory in `suite/`.
+    pub dir: &'static str,
+    /// Its text.
+    pub text: &'static str,
+}
+
+/// The shipped scenario of a name.
+#[must_use]
+pub fn find(name: &str) -> Option<Shipped> {
+    for (dir, files) in [("common", COMMON), ("kv", KV)] {
+        if let Some((_, text)) = files.iter().find(|(id, _)| *id == name) {
+            return Some(Shipped { dir, text });
+        }
+    }
+    None
 }
 
 /// The one-line description of a shipped scenario.
 #[must_use]
 pub fn title(name: &str) -> Option<String> {
-    let file: toml::Table = find(name)?.1.parse().ok()?;
+    let file: toml::Table = find(name)?.text.parse().ok()?;
     Some(file.get("name")?.as_str()?.to_owned())
 }
 
@@ -192,11 +204,13 @@ mod tests {
     fn every_file_is_in_its_suite_under_a_name_of_its_own() {
         for (dir, files) in [("common", COMMON), ("kv", KV)] {
             let path = format!("{}/../suite/{dir}", env!("CARGO_MANIFEST_DIR"));
-            let stems: BTreeSet<String> = (std::fs::read_dir(path).unwrap())
-                .map(|it| it.unwrap().path().file_stem().unwrap().to_string_lossy().into_owned())
+            let stems: BTreeSet<String> = std::fs::read_dir(path)
+                .unwrap()
+                .map(|entry| entry.unwrap().path())
+                .map(|file| file.file_stem().unwrap().to_string_lossy().into_owned())
                 .collect();
             assert_eq!(stems, files.iter().map(|(id, _)| (*id).to_owned()).collect());
-            assert!(files.iter().all(|(id, _)| find(id).is_some_and(|it| it.0 == dir)));
+            assert!(files.iter().all(|(id, _)| find(id).is_some_and(|shipped| shipped.dir == dir)));
         }
     }
 }

@@ -7,6 +7,8 @@
 
 use std::fmt;
 
+use strum::{Display, EnumString};
+
 use super::Scenario;
 use crate::problem::{Problem, listed};
 use crate::spec::system::System;
@@ -29,9 +31,9 @@ pub enum Target {
     /// One member of the shard, drawn from the seed.
     AnyOf(u16),
     /// `leader`, `follower`, `majority` or `minority`: that target of shard 0.
-    Short(&'static str),
+    Short(ShortTarget),
     /// `leader(1)`, `follower(1)` or `group(1)`, in a system with groups.
-    InGroup(&'static str, u16),
+    InGroup(GroupTarget, u16),
     /// One node of the cluster, drawn from the seed.
     Any,
     /// The node that has reached the point of the fault.
@@ -48,12 +50,31 @@ pub enum Target {
     Clients,
 }
 
-const SHORT: [(&str, Target); 4] = [
-    ("leader", Target::Writer(0)),
-    ("follower", Target::Replica(0, 0)),
-    ("majority", Target::Majority(0)),
-    ("minority", Target::Minority(0)),
-];
+/// A target that is written without a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumString)]
+#[strum(serialize_all = "lowercase")]
+pub enum ShortTarget {
+    /// `replica(0, 0)`.
+    Follower,
+    /// `writer(0)`.
+    Leader,
+    /// `majority(0)`.
+    Majority,
+    /// `minority(0)`.
+    Minority,
+}
+
+/// A target that is written with the number of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumString)]
+#[strum(serialize_all = "lowercase")]
+pub enum GroupTarget {
+    /// The first member that does not lead.
+    Follower,
+    /// Every member.
+    Group,
+    /// The member that leads.
+    Leader,
+}
 
 impl Target {
     /// Finds the target of a system that a text names.
@@ -64,6 +85,7 @@ impl Target {
         let target = parse(system, text).ok_or_else(|| {
             Problem::Invalid(format!("unknown target \"{text}\"; allowed: {}", allowed(system)))
         })?;
+
         if target.needs_leader() && !system.base().has_leader() {
             let why = match system.base().nodes.as_ref().map(|nodes| *nodes.get_ref()) {
                 Some(1) => "has only one node, and no `leader` in its [roles]",
@@ -81,13 +103,14 @@ impl Target {
     #[must_use]
     pub fn in_full(self) -> Self {
         match self {
-            Self::InGroup("leader", group) => Self::Writer(group),
-            Self::InGroup("follower", group) => Self::Replica(group, 0),
-            Self::InGroup(_, group) => Self::Shard(group),
-            _ => SHORT
-                .iter()
-                .find(|(name, _)| self == Self::Short(name))
-                .map_or(self, |short| short.1),
+            Self::Short(ShortTarget::Leader) => Self::Writer(0),
+            Self::Short(ShortTarget::Follower) => Self::Replica(0, 0),
+            Self::Short(ShortTarget::Majority) => Self::Majority(0),
+            Self::Short(ShortTarget::Minority) => Self::Minority(0),
+            Self::InGroup(GroupTarget::Leader, group) => Self::Writer(group),
+            Self::InGroup(GroupTarget::Follower, group) => Self::Replica(group, 0),
+            Self::InGroup(GroupTarget::Group, group) => Self::Shard(group),
+            _ => self,
         }
     }
 
@@ -114,47 +137,61 @@ impl Target {
 
     /// Checks that the target can exist in the cluster of a scenario.
     pub(super) fn check(self, scenario: &Scenario) -> Result<(), Problem> {
-        let (shards, n, nodes) =
-            (scenario.shards_max(), scenario.members(), scenario.cluster.nodes);
+        match self.in_full().why_impossible(scenario) {
+            Some(why) => Err(Problem::Invalid(format!("{self} cannot exist: {why}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// The reason why a target in its full form cannot exist, in the terms of the system.
+    fn why_impossible(mut self, scenario: &Scenario) -> Option<String> {
+        let shards = scenario.shards_max();
+        let members = scenario.members();
+        let nodes = scenario.cluster.nodes;
         let sharding = scenario.description().sharding.as_ref();
-        let size = sharding.map_or("nodes", |it| it.members.get_ref());
-        let lacks_shard = self.in_full().shard_mut().is_some_and(|shard| *shard >= shards);
         let part = match (sharding, shards) {
             (Some(_), _) => "shard",
             (None, 1) => "cluster",
             (None, _) => "group",
         };
 
-        let why = match self.in_full() {
-            _ if lacks_shard && part == "cluster" => {
-                "all nodes form one group, number 0".to_owned()
-            }
-            _ if lacks_shard && shards == 1 => "the only shard is 0".to_owned(),
-            _ if lacks_shard => format!("the {part}s are 0 to {}", shards - 1),
-            Self::Replica(_, index) if index >= n - 1 && sharding.is_none() => {
-                let followers = checker::text::counted(usize::from(n - 1), "follower");
-                format!("with nodes {nodes} the {part} has {followers}")
-            }
-            Self::Replica(_, index) if index >= n - 1 => {
-                let replicas = match n {
+        if self.shard_mut().is_some_and(|shard| *shard >= shards) {
+            return Some(match (sharding, shards) {
+                (None, 1) => "all nodes form one group, number 0".to_owned(),
+                (Some(_), 1) => "the only shard is 0".to_owned(),
+                _ => format!("the {part}s are 0 to {}", shards - 1),
+            });
+        }
+
+        Some(match self {
+            Self::Replica(_, index) if index >= members - 1 => {
+                let Some(sharding) = sharding else {
+                    let followers = checker::text::counted(usize::from(members - 1), "follower");
+                    return Some(format!("with nodes {nodes} the {part} has {followers}"));
+                };
+
+                let replicas = match members {
                     1 => "a writer and no replica".to_owned(),
                     2 => "one replica, counted from 0".to_owned(),
-                    _ => format!("the replicas 0 to {}", n - 2),
+                    _ => format!("the replicas 0 to {}", members - 2),
                 };
-                format!("with {size} {n} a shard has {replicas}")
+                format!("with {} {members} a shard has {replicas}", sharding.members.get_ref())
             }
-            Self::Minority(_) if n < 3 => format!("a majority of {n} is the whole {part}"),
+            Self::Minority(_) if members < 3 => {
+                format!("a majority of {members} is the whole {part}")
+            }
             Self::Node(id) if !scenario.nodes().contains(&id.into()) => {
                 let (first, last) = scenario.nodes().into_inner();
                 format!("the nodes are node({first}) to node({last})")
             }
-            Self::Idle(_) if nodes <= n || sharding.is_none() => "no node can be idle".to_owned(),
-            Self::Idle(count) if !(1..=nodes - n).contains(&count) => {
-                format!("from 1 to {} nodes can be idle", nodes - n)
+            Self::Idle(_) if nodes <= members || sharding.is_none() => {
+                "no node can be idle".to_owned()
             }
-            _ => return Ok(()),
-        };
-        Err(Problem::Invalid(format!("{self} cannot exist: {why}")))
+            Self::Idle(count) if !(1..=nodes - members).contains(&count) => {
+                format!("from 1 to {} nodes can be idle", nodes - members)
+            }
+            _ => return None,
+        })
     }
 
     /// Whether the target is always a single node, a service, or the clients. The machines of the
@@ -174,6 +211,7 @@ impl Target {
     }
 }
 
+/// The roles of the system file, except `leader`, which is a target of every system.
 fn own_roles(system: &'static System) -> impl Iterator<Item = &'static str> {
     system.base().roles.names().filter(|name| *name != "leader")
 }
@@ -181,34 +219,49 @@ fn own_roles(system: &'static System) -> impl Iterator<Item = &'static str> {
 /// The targets of a system, for messages.
 pub(super) fn allowed(system: &'static System) -> String {
     let base = system.base();
-    let of_shards = "writer(SHARD), replica(SHARD, INDEX), shard(SHARD), majority(SHARD), \
-                     minority(SHARD), any(SHARD), idle(COUNT)";
-    let of_shards = base.sharding.as_ref().map(|_| of_shards);
-    let of_groups = "leader(GROUP), follower(GROUP), group(GROUP), majority(GROUP), \
-                     minority(GROUP), any(GROUP)";
-    let of_groups = base.groups.as_ref().map(|_| of_groups);
-    let common = ["leader, follower, majority, minority, any, node(ID), all"];
-    let own = own_roles(system).chain(base.services.names());
-    listed(of_shards.into_iter().chain(of_groups).chain(common).chain(own).chain(["clients"]))
+
+    let mut targets = Vec::new();
+    if base.sharding.is_some() {
+        targets.push("writer(SHARD), replica(SHARD, INDEX), shard(SHARD)");
+        targets.push("majority(SHARD), minority(SHARD), any(SHARD), idle(COUNT)");
+    }
+    if base.groups.is_some() {
+        targets.push("leader(GROUP), follower(GROUP), group(GROUP)");
+        targets.push("majority(GROUP), minority(GROUP), any(GROUP)");
+    }
+
+    targets.push("leader, follower, majority, minority, any, node(ID), all");
+    targets.extend(own_roles(system).chain(base.services.names()));
+    targets.push("clients");
+    listed(targets)
+}
+
+/// Splits `replica(0, 1)` into its name and its numbers.
+fn split_numbers(text: &str) -> Option<(&str, Vec<u16>)> {
+    let Some((name, rest)) = text.split_once('(') else { return Some((text, Vec::new())) };
+
+    let mut numbers = Vec::new();
+    for number in rest.strip_suffix(')')?.split(',') {
+        numbers.push(number.trim().parse().ok()?);
+    }
+    Some((name.trim(), numbers))
 }
 
 fn parse(system: &'static System, text: &str) -> Option<Target> {
-    let (role, numbers) = match text.trim().split_once('(') {
-        Some((role, rest)) => {
-            let numbers = rest.strip_suffix(')')?.split(',').map(|it| it.trim().parse().ok());
-            (role.trim(), numbers.collect::<Option<Vec<u16>>>()?)
-        }
-        None => (text.trim(), Vec::new()),
-    };
-    if let Some(role) = own_roles(system).find(|name| *name == role).filter(|_| numbers.len() < 2) {
+    let (role, numbers) = split_numbers(text.trim())?;
+
+    if numbers.len() < 2
+        && let Some(role) = own_roles(system).find(|name| *name == role)
+    {
         return Some(Target::Role(role, numbers.first().copied()));
     }
     if system.base().groups.is_some()
         && let [group] = numbers[..]
-        && let Some(name) = ["leader", "follower", "group"].into_iter().find(|name| *name == role)
+        && let Ok(name) = role.parse()
     {
         return Some(Target::InGroup(name, group));
     }
+
     Some(match (role, numbers.as_slice()) {
         ("writer", [shard]) => Target::Writer(*shard),
         ("replica", [shard, index]) => Target::Replica(*shard, *index),
@@ -222,10 +275,8 @@ fn parse(system: &'static System, text: &str) -> Option<Target> {
         ("idle", [count]) => Target::Idle(*count),
         ("all", []) => Target::All,
         ("clients", []) => Target::Clients,
-        (_, []) => match SHORT.iter().find(|(name, _)| *name == role) {
-            Some((name, _)) => Target::Short(name),
-            None => Target::Service(system.base().services.find(role)?.0),
-        },
+        (_, []) if let Ok(short) = role.parse() => Target::Short(short),
+        (_, []) => Target::Service(system.base().services.names().find(|name| *name == role)?),
         _ => return None,
     })
 }
@@ -235,10 +286,10 @@ impl fmt::Display for Target {
         match self {
             Self::Writer(shard) => write!(f, "writer({shard})"),
             Self::Replica(shard, index) => write!(f, "replica({shard}, {index})"),
-            Self::Role(name, Some(shard)) | Self::InGroup(name, shard) => {
-                write!(f, "{name}({shard})")
-            }
-            Self::Role(name, None) | Self::Short(name) | Self::Service(name) => f.write_str(name),
+            Self::Role(name, Some(shard)) => write!(f, "{name}({shard})"),
+            Self::Role(name, None) | Self::Service(name) => f.write_str(name),
+            Self::Short(name) => write!(f, "{name}"),
+            Self::InGroup(name, group) => write!(f, "{name}({group})"),
             Self::Shard(shard) => write!(f, "shard({shard})"),
             Self::Majority(shard) => write!(f, "majority({shard})"),
             Self::Minority(shard) => write!(f, "minority({shard})"),
@@ -257,17 +308,6 @@ impl fmt::Display for Target {
 /// `["leader", "clients"]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group(pub Vec<Target>);
-
-impl Group {
-    /// Text of the group in a file.
-    pub(super) fn to_toml(&self) -> String {
-        let targets = self.0.iter().map(|target| format!("\"{target}\""));
-        match &targets.collect::<Vec<_>>()[..] {
-            [target] => target.clone(),
-            targets => format!("[{}]", targets.join(", ")),
-        }
-    }
-}
 
 impl From<Target> for Group {
     fn from(target: Target) -> Self {
@@ -319,6 +359,7 @@ mod tests {
         for text in ["writer(1)", "replica(1,1)", "node(6)", "minority(0)", "clients"] {
             assert_eq!(check(text), Ok(()), "{text}");
         }
+
         let message = |text: &str| check(text).unwrap_err().to_string();
         assert_eq!(message("writer(7)"), "writer(7) cannot exist: the shards are 0 to 1");
         assert_eq!(

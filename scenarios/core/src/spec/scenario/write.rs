@@ -1,29 +1,39 @@
 //! Writes a scenario as a file, with all fields and in the usual order.
+//!
+//! The layout is written by hand, since people read and edit these files. The serializer would
+//! give each inline table, and each step of a script, a section of its own.
 
-use std::fmt::Write;
+use std::fmt::{self, Write};
 
+use super::file::inline;
 use super::{End, Scenario, ScheduledFault, Start};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{Abilities, Levels, Mix, Setting, Values, WorkloadSettings};
 
+/// The text of a scenario's file.
 pub(super) fn write(scenario: &Scenario) -> String {
     let mut text = String::new();
-    head(&mut text, scenario).expect("a string takes everything");
-    for fault in &scenario.faults {
-        self::fault(&mut text, fault).expect("a string takes everything");
-    }
-    text += &scenario.sections;
-    expectations(&mut text, scenario).expect("a string takes everything");
+    sections(&mut text, scenario).expect("writing to a string cannot fail");
     text
 }
 
-fn quoted(text: &str) -> String {
-    toml::Value::String(text.to_owned()).to_string()
+fn sections(text: &mut String, scenario: &Scenario) -> fmt::Result {
+    head(text, scenario)?;
+    cluster(text, scenario)?;
+    workload(text, &scenario.workload, &scenario.abilities())?;
+    limits(text, scenario.limits)?;
+
+    for scheduled in &scenario.faults {
+        fault(text, scheduled)?;
+    }
+    text.push_str(&scenario.sections);
+    expectations(text, scenario)
 }
 
-fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
-    writeln!(text, "name = {}", quoted(&scenario.title))?;
+/// Writes the fields before the first table.
+fn head(text: &mut String, scenario: &Scenario) -> fmt::Result {
+    writeln!(text, "name = {}", inline(&scenario.title))?;
     if let Some(seed) = scenario.seed {
         writeln!(text, "seed = {seed}")?;
     }
@@ -34,21 +44,32 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
         writeln!(text, "{}", nemesis.to_toml())?;
     }
     if let Some(model) = scenario.disk_model {
-        writeln!(text, "disk_model = \"{}\"", model.name())?;
+        writeln!(text, "disk_model = \"{model}\"")?;
     }
-    let (field, variant) = (scenario.system().variant_field(), scenario.variant);
-    writeln!(text, "\n[cluster]\n{field} = \"{variant}\"\nnodes = {}", scenario.cluster.nodes)?;
+    Ok(())
+}
+
+fn cluster(text: &mut String, scenario: &Scenario) -> fmt::Result {
+    writeln!(text, "\n[cluster]")?;
+    writeln!(text, "{} = \"{}\"", scenario.system().variant_field(), scenario.variant)?;
+    writeln!(text, "nodes = {}", scenario.cluster.nodes)?;
+
+    // Parameters keep the order of the system file.
     for name in scenario.description().parameters.names() {
         if let Some(value) = scenario.cluster.parameters.get(name) {
             writeln!(text, "{name} = {value}")?;
         }
     }
-    workload(text, &scenario.workload, &scenario.abilities())?;
-    limits(text, scenario.limits)
+    Ok(())
 }
 
-fn limits(text: &mut String, limits: Limits) -> std::fmt::Result {
-    let (number, length) = (|it: f64| format!("{it:?}"), |it: HumanDuration| format!("\"{it}\""));
+fn limits(text: &mut String, limits: Limits) -> fmt::Result {
+    if limits == Limits::default() {
+        return Ok(());
+    }
+
+    let number = |number: f64| format!("{number:?}");
+    let length = |length: HumanDuration| inline(&length);
     let fields = [
         ("availability", limits.availability.map(number)),
         ("msgs_per_op", limits.msgs_per_op.map(number)),
@@ -56,21 +77,21 @@ fn limits(text: &mut String, limits: Limits) -> std::fmt::Result {
         ("max_latency", limits.max_latency.map(length)),
         ("max_outage", limits.max_outage.map(length)),
     ];
-    if limits != Limits::default() {
-        writeln!(text, "\n[limits]")?;
+
+    writeln!(text, "\n[limits]")?;
+    for (name, value) in fields {
+        if let Some(value) = value {
+            writeln!(text, "{name} = {value}")?;
+        }
     }
-    fields
-        .into_iter()
-        .try_for_each(|(name, value)| value.map_or(Ok(()), |it| writeln!(text, "{name} = {it}")))
+    Ok(())
 }
 
-fn workload(
-    text: &mut String,
-    workload: &WorkloadSettings,
-    client: &Abilities,
-) -> std::fmt::Result {
-    writeln!(text, "\n[workload]\nkind = {}", quoted(&workload.kind.address()))?;
+fn workload(text: &mut String, workload: &WorkloadSettings, client: &Abilities) -> fmt::Result {
+    writeln!(text, "\n[workload]\nkind = {}", inline(&workload.kind.address()))?;
     writeln!(text, "clients = {}", workload.clients)?;
+
+    // A setting that the workload does not obey would be refused when the file is read.
     let counts = [
         (Setting::Keys, "keys", workload.keys),
         (Setting::TxnLength, "max_txn_length", workload.max_txn_length),
@@ -81,9 +102,11 @@ fn workload(
             writeln!(text, "{name} = {count}")?;
         }
     }
+
     operations(text, workload, client)?;
     writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
     writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
+
     if let Some(min_ok) = workload.stated_min_ok {
         writeln!(text, "min_ok = {min_ok}")?;
     }
@@ -105,6 +128,7 @@ fn workload(
     if workload.value_bytes > 0 {
         writeln!(text, "value_bytes = \"{}\"", ByteSize(workload.value_bytes))?;
     }
+
     if workload.kind.is_eventual() {
         writeln!(text, "convergence = \"{}\"", HumanDuration(workload.convergence))?;
     }
@@ -113,11 +137,7 @@ fn workload(
 }
 
 /// Writes the script, or the parameters of random operations.
-fn operations(
-    text: &mut String,
-    workload: &WorkloadSettings,
-    client: &Abilities,
-) -> std::fmt::Result {
+fn operations(text: &mut String, workload: &WorkloadSettings, client: &Abilities) -> fmt::Result {
     if !workload.script.is_empty() {
         writeln!(text, "script = [")?;
         for step in &workload.script {
@@ -125,23 +145,30 @@ fn operations(
         }
         return writeln!(text, "]");
     }
+
     if workload.kind.obeys(Setting::Operations, client) {
         let Mix { get, set, delete, cas, scan } = workload.mix;
-        let rare = [("cas", cas), ("scan", scan)].into_iter().filter(|(_, share)| *share > 0);
-        let rare: String = rare.map(|(name, share)| format!(", {name} = {share}")).collect();
-        writeln!(text, "mix = {{ get = {get}, set = {set}, delete = {delete}{rare} }}")?;
+        write!(text, "mix = {{ get = {get}, set = {set}, delete = {delete}")?;
+        for (name, share) in [("cas", cas), ("scan", scan)] {
+            if share > 0 {
+                write!(text, ", {name} = {share}")?;
+            }
+        }
+        writeln!(text, " }}")?;
+
         let Levels { lease, quorum, local, replica } = workload.levels;
         if workload.levels != Levels::default() {
             writeln!(
                 text,
-                "levels = {{ lease = {lease}, quorum = {quorum}, local = {local}, replica = {replica} }}"
+                "levels = {{ lease = {lease}, quorum = {quorum}, local = {local}, \
+                 replica = {replica} }}"
             )?;
         }
     }
     writeln!(text, "ops_per_second = {:?}", workload.ops_per_second)
 }
 
-fn fault(text: &mut String, fault: &ScheduledFault) -> std::fmt::Result {
+fn fault(text: &mut String, fault: &ScheduledFault) -> fmt::Result {
     writeln!(text, "\n[[fault]]")?;
     match &fault.start {
         Start::At(at) => writeln!(text, "at = \"{}\"", HumanDuration(*at))?,
@@ -154,6 +181,7 @@ fn fault(text: &mut String, fault: &ScheduledFault) -> std::fmt::Result {
     if let Some(start_by) = fault.start_by {
         writeln!(text, "start_by = \"{}\"", HumanDuration(start_by))?;
     }
+
     let value = fault.fault.to_toml();
     writeln!(text, "{} = {value}", fault.fault.kind())?;
     match fault.end {
@@ -163,7 +191,7 @@ fn fault(text: &mut String, fault: &ScheduledFault) -> std::fmt::Result {
     }
 }
 
-fn expectations(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
+fn expectations(text: &mut String, scenario: &Scenario) -> fmt::Result {
     for (variant, stated) in &scenario.expect {
         if *variant == scenario.system().base().name {
             writeln!(text, "\n[expect]")?;

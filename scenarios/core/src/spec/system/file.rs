@@ -1,18 +1,14 @@
 //! The format of a system file: every field with its default. `docs/systems.md` is the reference.
 
 use std::collections::BTreeMap;
-use std::ops::Deref;
 
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
-use super::{Parameter, Template};
-use crate::problem::listed;
+use super::{Client, Named, Parameter, Template};
 use crate::spec::pattern::Pattern;
 use crate::units::{ByteSize, HumanDuration};
-use crate::workload::protocol::Message;
-use crate::workload::settings::{Abilities, Levels};
-use crate::workload::{Check, Function, request_types};
+use crate::workload::Check;
 
 /// A system under one of its variants.
 #[derive(Debug, Deserialize)]
@@ -94,57 +90,6 @@ pub struct Description {
     pub docker: Option<Docker>,
 }
 
-/// The entries of a table, in the order of the file.
-#[derive(Debug)]
-pub struct Named<T>(Vec<(Spanned<String>, T)>);
-
-impl<T> Named<T> {
-    /// The entry of a name.
-    #[must_use]
-    pub fn get(&self, name: &str) -> Option<&T> {
-        self.find(name).map(|(_, entry)| entry)
-    }
-
-    /// The entry of a name, with the name as the table holds it.
-    #[must_use]
-    pub fn find(&self, name: &str) -> Option<(&str, &T)> {
-        self.entries().find(|(known, _)| *known == name)
-    }
-
-    /// Names and entries.
-    pub fn entries(&self) -> impl Iterator<Item = (&str, &T)> {
-        self.0.iter().map(|(name, entry)| (name.get_ref().as_str(), entry))
-    }
-
-    /// The names.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.entries().map(|(name, _)| name)
-    }
-}
-
-impl<T> Default for Named<T> {
-    fn default() -> Self {
-        Self(Vec::new())
-    }
-}
-
-impl<T> Deref for Named<T> {
-    type Target = [(Spanned<String>, T)];
-
-    fn deref(&self) -> &Self::Target {
-        &self.0
-    }
-}
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Named<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut entries =
-            Vec::from_iter(BTreeMap::<Spanned<String>, T>::deserialize(deserializer)?);
-        entries.sort_by_key(|(name, _)| name.span().start);
-        Ok(Self(entries))
-    }
-}
-
 /// `[install]`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -219,25 +164,15 @@ pub struct Disk {
 }
 
 /// When creations, renames and removals of files become durable.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, strum::Display)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum DiskModel {
     /// At once, as if the journal of the file system had just been written.
     #[default]
     Journaled,
     /// With a sync of their directory, which is all that `fsync(2)` promises.
     Strict,
-}
-
-impl DiskModel {
-    /// Name in a file.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Journaled => "journaled",
-            Self::Strict => "strict",
-        }
-    }
 }
 
 /// `[probe]`.
@@ -265,16 +200,23 @@ pub enum Role {
 impl<'de> Deserialize<'de> for Role {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let written = Spanned::<toml::Value>::deserialize(deserializer)?;
-        let (span, value) = (written.span(), written.into_inner());
-        let event = value.as_table().filter(|it| it.len() == 1).and_then(|it| it.get("event"));
-        match (value.as_str(), event.and_then(toml::Value::as_str)) {
-            (Some(command), _) => Ok(Self::Command(Template::new(span, command))),
-            (_, Some(event)) => Ok(Self::Event(event.to_owned())),
-            _ => Err(serde::de::Error::custom(
-                "a role is a command, or { event = \"KIND\" }; if this is not a role, move it \
-                 above the first table",
-            )),
+        let value = written.get_ref();
+
+        if let Some(command) = value.as_str() {
+            return Ok(Self::Command(Template::new(written.span(), command)));
         }
+        if let Some(table) = value.as_table()
+            && table.len() == 1
+            && let Some(toml::Value::String(event)) = table.get("event")
+        {
+            return Ok(Self::Event(event.clone()));
+        }
+
+        // TOML puts a top-level field into [roles] if it is written below that header.
+        Err(serde::de::Error::custom(
+            "a role is a command, or { event = \"KIND\" }; if this is not a role, move it above \
+             the first table",
+        ))
     }
 }
 
@@ -355,178 +297,6 @@ pub struct Events {
     pub messages: Option<String>,
     /// The text of a heartbeat. The page leaves out those that arrive.
     pub heartbeat: Option<String>,
-}
-
-/// `[client]`. It has `builtin` or `run`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Client {
-    /// A client of this program.
-    pub builtin: Option<Builtin>,
-    /// `HOST:PORT` for a built-in client. Default: the node, with the usual port.
-    pub address: Option<Template>,
-    /// A program that speaks JSON over stdin and stdout.
-    pub run: Option<Template>,
-    /// The requests that it knows. Default: `read` and `write`, or all of a built-in client.
-    #[serde(default, deserialize_with = "requests")]
-    pub operations: Option<Vec<&'static str>>,
-    /// The nodes that must answer the final reads. Default: all, or with `[events]` the leader.
-    pub serves: Option<Serves>,
-    /// Whether a node may lack data for a while after healing. Default: yes, unless the system has
-    /// `[events]`, or lists `linearizable` or `strict-serializable` among its promises.
-    pub stale: Option<bool>,
-    /// Whether `ops_per_second` counts from one request to the next, and not from the reply.
-    /// Default: yes.
-    pub steady_rate: Option<bool>,
-    /// Default shares of the read levels, if it has levels.
-    pub levels: Option<Levels>,
-    /// Whether keys may be long, and have spaces and other alphabets.
-    #[serde(default)]
-    pub odd_keys: bool,
-    /// etcd: whether a member answers reads from its own state.
-    #[serde(default)]
-    pub serializable: bool,
-    /// ZooKeeper: whether `sync` precedes each read.
-    #[serde(default)]
-    pub sync: bool,
-    /// Redis: the name of the primary, if `address` is that of a Sentinel.
-    pub sentinel: Option<String>,
-    /// Redis: the number of replicas that `WAIT` must report after each write.
-    #[serde(default)]
-    pub wait: u32,
-    /// Redis: whether `WAITAOF` must report each write as synced.
-    #[serde(default)]
-    pub wait_aof: bool,
-    /// etcd, Redis: whether the holder of a lock ignores its fencing token.
-    #[serde(default)]
-    pub unfenced: bool,
-    /// NATS: whether any replica may answer a read.
-    #[serde(default)]
-    pub direct: bool,
-    /// SQL: the isolation level. Default: serializable.
-    pub isolation: Option<Isolation>,
-    /// SQL: the account. Default: the server's usual administrator.
-    pub user: Option<Template>,
-    /// SQL: its password.
-    pub password: Option<Template>,
-    /// SQL: the database, which must exist.
-    pub database: Option<Template>,
-    /// SQL: addresses, with commas between them. Writes go to the one that is not read-only.
-    pub primaries: Option<Template>,
-}
-
-/// The nodes that must answer the final reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Serves {
-    /// Every node.
-    All,
-    /// The leader of each group.
-    Leader,
-}
-
-/// Reads the names of requests that some workload sends.
-fn requests<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Option<Vec<&'static str>>, D::Error> {
-    let known = request_types();
-    let find = |name: String| {
-        known.iter().copied().find(|known| *known == name).ok_or_else(|| {
-            let message = format!("unknown operation `{name}`; allowed: {}; those of your own workload are not listed", listed(&known));
-            serde::de::Error::custom(message)
-        })
-    };
-    Vec::deserialize(deserializer)?.into_iter().map(find).collect::<Result<_, _>>().map(Some)
-}
-
-/// The field of Maelstrom's counters. The built-in clients have their request `add` only for sets.
-const DELTA: &str = "delta";
-
-impl Client {
-    /// What the client can do.
-    #[must_use]
-    pub fn abilities(&self) -> Abilities {
-        let requests = match (&self.operations, self.builtin, &self.run) {
-            (Some(operations), ..) => operations.clone(),
-            (None, Some(builtin), _) => builtin.requests(),
-            (None, None, Some(_)) => vec!["read", "write"],
-            // Stdio nodes are asked for any workload, but Maelstrom's stores lack these two.
-            (None, None, None) => {
-                request_types().into_iter().filter(|it| !matches!(*it, "delete" | "scan")).collect()
-            }
-        };
-        Abilities { requests, has_levels: self.levels.is_some(), has_odd_keys: self.odd_keys }
-    }
-
-    /// Whether the client supports an operation.
-    #[must_use]
-    pub fn has(&self, function: Function) -> bool {
-        self.abilities().has(function)
-    }
-
-    /// Whether the client can send a message.
-    #[must_use]
-    pub fn knows(&self, message: &Message) -> bool {
-        self.has(message.function) && (self.builtin.is_none() || !message.fields.contains(&DELTA))
-    }
-
-    /// Whether `ops_per_second` counts from one request to the next.
-    #[must_use]
-    pub fn has_steady_rate(&self) -> bool {
-        self.steady_rate.unwrap_or(true)
-    }
-}
-
-/// The built-in clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum Builtin {
-    /// etcd's JSON gateway.
-    Etcd,
-    /// Redis, with or without Sentinel.
-    Redis,
-    /// ZooKeeper.
-    Zookeeper,
-    /// PostgreSQL, and servers with its protocol.
-    Postgres,
-    /// MySQL and MariaDB.
-    Mysql,
-    /// NATS JetStream.
-    Nats,
-}
-
-impl Builtin {
-    /// The types of the requests of built-in workloads that it knows.
-    #[must_use]
-    pub fn requests(self) -> Vec<&'static str> {
-        const STORE: &[&str] = &["read", "write", "delete", "cas", "add"];
-        const LOCKS: &[&str] = &["lock", "unlock"];
-        const QUEUE: &[&str] = &["enqueue", "dequeue", "ack"];
-        const LOG: &[&str] = &["send", "poll", "commit_offsets", "list_committed_offsets"];
-
-        match self {
-            Self::Etcd => [STORE, LOCKS, &["watch"]].concat(),
-            Self::Redis => [STORE, LOCKS, QUEUE, LOG].concat(),
-            Self::Zookeeper => STORE.to_vec(),
-            Self::Postgres | Self::Mysql => [STORE, &["txn", "transfer"]].concat(),
-            Self::Nats => [&["read", "write", "cas"], QUEUE, LOG].concat(),
-        }
-    }
-}
-
-/// The isolation levels of SQL. What each one provides depends on the server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub enum Isolation {
-    /// `READ UNCOMMITTED`.
-    ReadUncommitted,
-    /// `READ COMMITTED`.
-    ReadCommitted,
-    /// `REPEATABLE READ`.
-    RepeatableRead,
-    /// `SERIALIZABLE`.
-    #[default]
-    Serializable,
 }
 
 /// `[docker]`.

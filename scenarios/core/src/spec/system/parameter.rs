@@ -24,19 +24,24 @@ struct Fields {
 }
 
 impl TryFrom<Value> for Parameter {
-    type Error = String;
+    type Error = Problem;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, Problem> {
         let parameter = Self(match value {
-            Value::Table(fields) => fields.try_into().map_err(|it| it.message().to_owned())?,
+            Value::Table(fields) => {
+                fields.try_into().map_err(|error| Problem::invalid(error.message()))?
+            }
             default => Fields { default: Some(default), ..Fields::default() },
         });
+
         let Fields { default, min, max, .. } = &parameter.0;
         if min.is_some() != max.is_some() {
-            return Err("a parameter needs both min and max, or neither".to_owned());
+            return Err(Problem::invalid("a parameter needs both min and max, or neither"));
         }
+
+        // Checking the bounds themselves refuses those of another type, or in the wrong order.
         for value in [default, min, max].into_iter().flatten() {
-            parameter.check("the parameter", value).map_err(|problem| problem.to_string())?;
+            parameter.check("the parameter", value)?;
         }
         Ok(parameter)
     }
@@ -62,34 +67,51 @@ impl Parameter {
 
     /// Reads the value of `--set`, which has no quotes.
     pub(super) fn parse(&self, text: &str) -> Value {
-        let typed = text.parse().ok().filter(|_| !self.example().is_some_and(Value::is_str));
-        typed.unwrap_or_else(|| text.into())
+        // A string stays one even if it looks like a number.
+        if self.example().is_some_and(Value::is_str) {
+            return text.into();
+        }
+        text.parse().unwrap_or_else(|_| text.into())
     }
 
     /// Checks the type and the range of a value.
     pub(crate) fn check(&self, name: &str, value: &Value) -> Result<(), Problem> {
-        let example = self.example().unwrap_or(value);
-        let is_number = |it: &Value| it.is_integer() || it.is_float();
         if value.is_table() || value.is_array() {
             return Err(Problem::range(name, value, "a string, a number, true or false"));
         }
-        if !(example.same_type(value) || (example.is_float() && is_number(value))) {
+
+        let example = self.example().unwrap_or(value);
+        let has_right_type = example.same_type(value) || (example.is_float() && value.is_integer());
+        if !has_right_type {
             let allowed = format!("a value of the type {}, such as {example}", example.type_str());
             return Err(Problem::range(name, value, allowed));
         }
-        if let Some(values) = self.0.values.as_ref().filter(|values| !values.contains(value)) {
+
+        if let Some(values) = &self.0.values
+            && !values.contains(value)
+        {
             return Err(Problem::range(name, value, listed(values.iter().map(text))));
         }
-        let (Some(min), Some(max)) = (&self.0.min, &self.0.max) else { return Ok(()) };
+        self.check_bounds(name, value)
+    }
+
+    fn check_bounds(&self, name: &str, value: &Value) -> Result<(), Problem> {
+        let Fields { min: Some(min), max: Some(max), .. } = &self.0 else { return Ok(()) };
+
+        // The unit of the lower bound says whether strings are sizes or durations.
         let is_size = text(min).ends_with('B');
-        let amount = |value: &Value| match value {
-            Value::Integer(number) => Ok(*number as f64),
-            Value::Float(number) => Ok(*number),
-            _ if is_size => text(value).parse().map(|it: ByteSize| it.0 as f64),
-            _ => text(value).parse().map(|it: HumanDuration| it.0.as_secs_f64()),
+        let amount = |value: &Value| {
+            let parsed = match value {
+                Value::Integer(number) => Ok(*number as f64),
+                Value::Float(number) => Ok(*number),
+                _ if is_size => text(value).parse().map(|ByteSize(bytes)| bytes as f64),
+                _ => text(value).parse().map(|HumanDuration(time)| time.as_secs_f64()),
+            };
+            parsed.map_err(Problem::invalid)
         };
-        let [least, given, most] = [min, value, max].map(|it| amount(it).map_err(Problem::Invalid));
-        if (least?..=most?).contains(&given?) {
+
+        let allowed = amount(min)?..=amount(max)?;
+        if allowed.contains(&amount(value)?) {
             return Ok(());
         }
         Err(Problem::range(name, text(value), format!("{} to {}", text(min), text(max))))

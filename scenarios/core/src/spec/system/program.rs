@@ -1,7 +1,7 @@
 //! A program that runs as a node: it exchanges JSON over stdin and stdout, as in Maelstrom.
 
-use std::collections::BTreeMap;
-use std::io::Read as _;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -17,6 +17,9 @@ pub const LEADER_OR_ANY: &str = "leader_or_any";
 /// The role of a leader right after its election.
 pub const NEW_LEADER: &str = "new_leader";
 
+/// Number of bytes at the start of a file in which its interpreter is looked for.
+const HEAD_BYTES: u64 = 256;
+
 /// A program with its arguments.
 #[derive(Clone, Debug)]
 pub struct Program {
@@ -30,43 +33,86 @@ pub struct Program {
     pub has_private_tmp: bool,
 }
 
+/// Reason why a file cannot be run.
+#[derive(Debug, thiserror::Error)]
+pub enum NotRunnable {
+    /// The path does not exist, or cannot be accessed.
+    #[error("{0}; check the path, or build it first")]
+    Missing(io::Error),
+    /// The path is not a regular file.
+    #[error("it is a directory; name the built program or the script")]
+    Directory,
+    /// The file of this name has no execute permission.
+    #[error("it is not executable; run `chmod +x {}`", quoted(.0))]
+    NotExecutable(String),
+    /// The `#!` line ends with a carriage return.
+    #[error("it has Windows line endings; save it with Unix line endings (LF)")]
+    WindowsLineEndings,
+    /// The `#!` line names this interpreter, which does not exist.
+    #[error("its first line names {0}, which does not exist; install it, or correct the line")]
+    MissingInterpreter(String),
+    /// A text file has no `#!` line.
+    #[error(
+        "it is a script without an interpreter; begin it with a line such as \
+         `#!/usr/bin/env python3`"
+    )]
+    NoInterpreter,
+}
+
 impl Program {
     /// Finds a file by its path, or else in `PATH`.
     ///
     /// # Errors
     /// If there is none, or it cannot be run.
     pub fn locate(name: &str) -> Result<PathBuf, SystemError> {
-        let refuse = |why: String| Err(SystemError::Program { name: name.to_owned(), why });
-        let dirs = std::env::var_os("PATH").filter(|_| !name.contains('/')).unwrap_or_default();
-        let mut in_path = std::env::split_paths(&dirs).map(|dir| dir.join(name));
-        let path = Some(PathBuf::from(name)).filter(|it| it.is_file());
-        let path = path.or_else(|| in_path.find(|it| it.is_file())).unwrap_or(name.into());
-        let mode = match path.metadata() {
-            Ok(it) if it.is_file() => it.permissions().mode(),
-            Ok(_) => {
-                return refuse("it is a directory; name the built program or the script".into());
-            }
-            Err(error) => return refuse(format!("{error}; check the path, or build it first")),
-        };
-        if mode & 0o111 == 0 {
-            return refuse(format!("it is not executable; run `chmod +x {}`", quoted(name)));
-        }
-        let mut head = Vec::new();
-        let _ = std::fs::File::open(&path).and_then(|it| it.take(256).read_to_end(&mut head));
-        let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        match line.strip_prefix(b"#!").map(String::from_utf8_lossy).as_deref() {
-            Some(line) if line.ends_with('\r') => {
-                refuse("it has Windows line endings; save it with Unix line endings (LF)".into())
-            }
-            Some(line) if let Some(it) = line.split_whitespace().next().filter(|it| !Path::new(it).exists()) => {
-                refuse(format!("its first line names {it}, which does not exist; install it, or correct the line"))
-            }
-            None if !head.contains(&0) => {
-                refuse("it is a script without an interpreter; begin it with a line such as `#!/usr/bin/env python3`".into())
-            }
-            _ => Ok(std::path::absolute(&path).unwrap_or(path)),
-        }
+        let path = find_file(name).unwrap_or_else(|| name.into());
+        check_runnable(name, &path)
+            .map_err(|why| SystemError::Program { name: name.to_owned(), why })?;
+
+        Ok(std::path::absolute(&path).unwrap_or(path))
     }
+}
+
+fn find_file(name: &str) -> Option<PathBuf> {
+    if Path::new(name).is_file() {
+        return Some(name.into());
+    }
+
+    // As in a shell, only a name without a slash is looked up.
+    if name.contains('/') {
+        return None;
+    }
+    let dirs = std::env::var_os("PATH")?;
+    std::env::split_paths(&dirs).map(|dir| dir.join(name)).find(|path| path.is_file())
+}
+
+/// Looks for the usual mistakes, which the error of `execve` would not tell apart.
+fn check_runnable(name: &str, path: &Path) -> Result<(), NotRunnable> {
+    let metadata = path.metadata().map_err(NotRunnable::Missing)?;
+    if !metadata.is_file() {
+        return Err(NotRunnable::Directory);
+    }
+    if metadata.permissions().mode() & 0o111 == 0 {
+        return Err(NotRunnable::NotExecutable(name.to_owned()));
+    }
+
+    let mut head = Vec::new();
+    let _ = File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+    let first_line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let Some(command) = first_line.strip_prefix(b"#!").map(String::from_utf8_lossy) else {
+        let is_binary = head.contains(&0);
+        return if is_binary { Ok(()) } else { Err(NotRunnable::NoInterpreter) };
+    };
+
+    if command.ends_with('\r') {
+        return Err(NotRunnable::WindowsLineEndings);
+    }
+    if let Some(interpreter) = command.split_whitespace().next()
+        && !Path::new(interpreter).exists()
+    {
+        return Err(NotRunnable::MissingInterpreter(interpreter.to_owned()));
+    }
+    Ok(())
 }
 
 impl System {
@@ -75,20 +121,15 @@ impl System {
     pub fn of_program(address: &str, program: Program) -> Self {
         let text = DeTable::parse(include_str!("../../../../systems/stdio.toml"));
         let description = deserialize(text.expect("the file is TOML")).expect("the file is valid");
+        let variants = vec![Variant { name: UNNAMED.to_owned(), description }];
+
         // `python3 raft.py` is called raft.py.
-        let script = program.arguments.iter().map(Path::new).find(|it| it.is_file());
-        let script = script.filter(|_| !Path::new(address).is_file());
-        let name = script.unwrap_or(&program.path).file_name().unwrap_or_default();
-        Self {
-            name: name.to_string_lossy().into_owned(),
-            address: address.to_owned(),
-            dir: None,
-            settings: BTreeMap::new(),
-            program: Some(program),
-            text: None,
-            runs: None,
-            keep_data_in: None,
-            variants: vec![Variant { name: UNNAMED.to_owned(), description }],
-        }
+        let file = match program.arguments.iter().map(Path::new).find(|path| path.is_file()) {
+            Some(script) if !Path::new(address).is_file() => script,
+            _ => &program.path,
+        };
+        let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
+
+        Self { program: Some(program), ..Self::new(&name, address, variants) }
     }
 }

@@ -13,36 +13,41 @@ use crate::problem::{Located, Problem, Span, listed};
 #[serde(transparent)]
 pub struct Template(Spanned<String>);
 
+/// A piece of a template.
+#[derive(PartialEq)]
 enum Part<'a> {
     Text(&'a str),
     Placeholder(&'a str),
 }
 
+/// Splits a text at its placeholders.
 fn parts(mut text: &str) -> Vec<Part<'_>> {
     let mut parts = Vec::new();
     while let Some((before, rest)) = text.split_once('{') {
-        let is_letter = |it: char| it.is_ascii_alphanumeric() || it == '_';
-        let (word, after) = rest.split_at(rest.find(|it| !is_letter(it)).unwrap_or(rest.len()));
-        let is_word = word.starts_with(|it: char| it.is_ascii_alphabetic());
         let is_doubled = before.is_empty() && matches!(parts.last(), Some(Part::Text("{")));
         parts.push(Part::Text(before));
-        text = match (after.strip_prefix('}'), is_word && !before.ends_with('$')) {
-            (Some(after), true) if is_doubled && after.starts_with('}') => {
-                parts.push(Part::Text(word));
-                after
-            }
-            (Some(after), true) => {
-                parts.push(Part::Placeholder(word));
-                after
-            }
-            _ => {
-                parts.push(Part::Text("{"));
-                rest
-            }
-        };
+
+        if let Some((word, after)) = rest.split_once('}')
+            && is_word(word)
+            && !before.ends_with('$')
+        {
+            // Of `{{word}}`, the outer braces remain as text.
+            let is_escaped = is_doubled && after.starts_with('}');
+            parts.push(if is_escaped { Part::Text(word) } else { Part::Placeholder(word) });
+            text = after;
+        } else {
+            parts.push(Part::Text("{"));
+            text = rest;
+        }
     }
+
     parts.push(Part::Text(text));
     parts
+}
+
+fn is_word(text: &str) -> bool {
+    text.starts_with(|letter: char| letter.is_ascii_alphabetic())
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
 }
 
 impl Template {
@@ -59,17 +64,18 @@ impl Template {
     /// Whether the text has this placeholder.
     #[must_use]
     pub fn uses(&self, name: &str) -> bool {
-        parts(self.text()).iter().any(|part| matches!(part, Part::Placeholder(it) if *it == name))
+        parts(self.text()).contains(&Part::Placeholder(name))
     }
 
     /// Refuses placeholders that are not known.
     pub(super) fn check(&self, known: &[String]) -> Located<()> {
         for part in parts(self.text()) {
             if let Part::Placeholder(name) = part
-                && !known.iter().any(|it| it == name)
+                && !known.iter().any(|other| other == name)
             {
                 let message = format!(
-                    "unknown placeholder {{{name}}}; write {{{{{name}}}}} for the text itself, or use one of: {}",
+                    "unknown placeholder {{{name}}}; write {{{{{name}}}}} for the text itself, or \
+                     use one of: {}",
                     listed(known)
                 );
                 return Err((self.0.span(), Problem::Invalid(message)));
@@ -80,14 +86,18 @@ impl Template {
 
     /// Replaces the placeholders. A line with a placeholder that has no value is left out.
     pub fn render(&self, value: impl Fn(&str) -> Option<String>) -> String {
-        let line = |line| {
-            let text = |part| match part {
-                Part::Text(text) => Some(text.to_owned()),
-                Part::Placeholder(name) => value(name),
-            };
-            parts(line).into_iter().map(text).collect::<Option<String>>()
+        let render_line = |line| {
+            let mut rendered = String::new();
+            for part in parts(line) {
+                match part {
+                    Part::Text(text) => rendered += text,
+                    Part::Placeholder(name) => rendered += &value(name)?,
+                }
+            }
+            Some(rendered)
         };
-        self.text().split_inclusive('\n').filter_map(line).collect()
+
+        self.text().split_inclusive('\n').filter_map(render_line).collect()
     }
 }
 

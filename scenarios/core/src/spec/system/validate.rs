@@ -2,8 +2,7 @@
 
 use toml::Spanned;
 
-use super::file::Serves;
-use super::{Builtin, Description, Named, Role, Takes, Template};
+use super::{Builtin, Client, Description, Named, Role, Serves, Takes, Template};
 use crate::problem::{Located, Problem, Span, listed, out_of_range};
 use crate::workload;
 
@@ -49,17 +48,27 @@ fn invalid<T>(span: Span, message: impl Into<String>) -> Located<T> {
     Err((span, Problem::Invalid(message.into())))
 }
 
+/// Checks one variant of a system, and returns its first error. `variants` has the names of all.
 pub(super) fn check(system: &Description, variants: &[String]) -> Located<()> {
-    if let Some(nodes) = system.nodes.as_ref().filter(|it| !(1..=1000).contains(it.get_ref())) {
+    if let Some(nodes) = &system.nodes
+        && !(1..=1000).contains(nodes.get_ref())
+    {
         return Err(out_of_range(nodes, "nodes", "1 to 1000"));
     }
     if system.process.is_empty() && system.docker.is_none() {
         return invalid(0..0, "nothing starts a node; add [[process]] with `run`, or [docker]");
     }
+
     groups(system)?;
     client(system)?;
     names(system)?;
-    references(system, variants)?;
+    paths(system)?;
+    scenario_defaults(system)?;
+    promises(system)?;
+    sharding(system)?;
+    actions(system, variants)?;
+    triggers(system)?;
+    containers(system)?;
     placeholders(system)
 }
 
@@ -77,26 +86,47 @@ fn groups(system: &Description) -> Located<()> {
     if system.sharding.is_some() {
         return invalid(groups.span(), "groups and sharding both divide the nodes; remove one");
     }
-    match system.nodes.as_ref().filter(|nodes| nodes.get_ref() % groups.get_ref() != 0) {
-        Some(nodes) => {
-            Err(out_of_range(nodes, "nodes", format!("a multiple of groups, which is {groups}")))
-        }
-        None => Ok(()),
+    if let Some(nodes) = &system.nodes
+        && !nodes.get_ref().is_multiple_of(*groups.get_ref())
+    {
+        let allowed = format!("a multiple of groups, which is {groups}");
+        return Err(out_of_range(nodes, "nodes", allowed));
     }
+    Ok(())
 }
 
 fn client(system: &Description) -> Located<()> {
-    let (span, client) = (system.client.span(), system.client.get_ref());
+    let span = system.client.span();
+    let client = system.client();
+
     if client.builtin.is_some() == client.run.is_some() {
         let fields = [("builtin", client.builtin.is_some()), ("run", client.run.is_some())];
         return Err((span, Problem::exactly_one("[client]", &fields, "builtin, run")));
     }
-    let is = |builtin| client.builtin == Some(builtin);
+    if let Some(field) = misplaced_field(client) {
+        return invalid(span, format!("{field} does not apply to this client; remove it"));
+    }
+
     let abilities = client.abilities();
+    let has_workload = workload::ALL
+        .iter()
+        .any(|kind| kind.required(&abilities).iter().all(|message| client.knows(message)));
+    if !has_workload {
+        let why = "operations fit no workload; list all requests of one, such as read and write, \
+                   read and add, or txn";
+        return invalid(span, why);
+    }
+    Ok(())
+}
+
+/// The first field or operation of `[client]` that belongs to another kind of client.
+fn misplaced_field(client: &Client) -> Option<&'static str> {
+    let is = |builtin| client.builtin == Some(builtin);
     let is_sql = is(Builtin::Postgres) || is(Builtin::Mysql);
     let known = client.builtin.map(Builtin::requests).unwrap_or_default();
-    let foreign = abilities.requests.iter().copied().find(|request| !known.contains(request));
-    let misplaced = [
+    let foreign = client.abilities().requests.into_iter().find(|request| !known.contains(request));
+
+    let fields = [
         ("address", client.address.is_some() && client.run.is_some()),
         ("levels", client.levels.is_some() && client.builtin.is_some()),
         (foreign.unwrap_or_default(), foreign.is_some() && client.builtin.is_some()),
@@ -113,67 +143,79 @@ fn client(system: &Description) -> Located<()> {
         ("database", client.database.is_some() && !is_sql),
         ("primaries", client.primaries.is_some() && !is_sql),
     ];
-    if let Some((field, _)) = misplaced.iter().find(|(_, is_misplaced)| *is_misplaced) {
-        return invalid(span, format!("{field} does not apply to this client; remove it"));
-    }
-    if !workload::ALL.iter().any(|kind| kind.required(&abilities).iter().all(|it| client.knows(it)))
-    {
-        let why = "operations fit no workload; list all requests of one, such as read and write, \
-                   read and add, or txn";
-        return invalid(span, why);
-    }
-    Ok(())
+    fields.into_iter().find(|(_, is_misplaced)| *is_misplaced).map(|(field, _)| field)
 }
 
+/// The names in a table, with their positions.
 fn keys<T>(table: &Named<T>) -> impl Iterator<Item = &Spanned<String>> {
     table.iter().map(|(name, _)| name)
 }
 
-/// Refuses names that would be ambiguous, and paths that leave the directory of a node.
+/// Refuses names that would be ambiguous: in a scenario, or as placeholders.
 fn names(system: &Description) -> Located<()> {
-    let words = keys(&system.roles).chain(keys(&system.services)).chain(keys(&system.actions));
-    let placeholders = keys(&system.parameters).chain(keys(&system.lists));
-    let of_groups = system.groups.iter().flat_map(|_| OF_GROUP);
-    let of_ours = OF_CLUSTER.into_iter().chain(OF_HOST).chain(of_groups).chain(["argument"]);
-    let groups: [(Vec<_>, Vec<&str>); 2] = [
-        (words.collect(), RESERVED.split_whitespace().collect()),
-        (placeholders.collect(), of_ours.collect()),
-    ];
-    for (names, mut taken) in groups {
-        for name in names {
-            let text = name.get_ref().as_str();
-            let is_word = text.starts_with(|it: char| it.is_ascii_lowercase())
-                && text.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
-            if !is_word {
-                return Err(out_of_range(name, "the name", "a word of letters, digits and _"));
-            }
-            if taken.contains(&text) {
-                return invalid(name.span(), format!("the name {text} is in use; choose another"));
-            }
-            taken.push(text);
-        }
+    let mut words: Vec<&str> = RESERVED.split_whitespace().collect();
+    for name in keys(&system.roles).chain(keys(&system.services)).chain(keys(&system.actions)) {
+        claim(name, &mut words)?;
     }
-    let of_services = system.services.entries().flat_map(|(_, it)| keys(&it.files));
-    let leaves = |path: &&Spanned<String>| {
-        path.get_ref().split('/').any(|part| matches!(part, "" | "." | ".."))
-    };
-    match keys(&system.files).chain(of_services).find(leaves) {
-        Some(path) => Err(out_of_range(path, "the file", "a path in {dir}, such as \"data/myid\"")),
-        None => Ok(()),
+
+    let mut placeholders = [&OF_CLUSTER[..], &OF_HOST, &["argument"]].concat();
+    if system.groups.is_some() {
+        placeholders.extend(OF_GROUP);
     }
+    for name in keys(&system.parameters).chain(keys(&system.lists)) {
+        claim(name, &mut placeholders)?;
+    }
+    Ok(())
 }
 
-fn references(system: &Description, variants: &[String]) -> Located<()> {
-    let among = |name: &Spanned<String>, field, known: Vec<&str>| {
-        let is_known = known.contains(&name.get_ref().as_str());
-        if is_known { Ok(()) } else { Err(out_of_range(name, field, listed(known))) }
-    };
+/// Adds a name to those that are taken. It must be a word, and still free.
+fn claim<'a>(name: &'a Spanned<String>, taken: &mut Vec<&'a str>) -> Located<()> {
+    let text = name.get_ref().as_str();
+    let is_word = text.starts_with(|letter: char| letter.is_ascii_lowercase())
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
+    if !is_word {
+        return Err(out_of_range(name, "the name", "a word of letters, digits and _"));
+    }
+
+    if taken.contains(&text) {
+        return invalid(name.span(), format!("the name {text} is in use; choose another"));
+    }
+    taken.push(text);
+    Ok(())
+}
+
+/// Refuses paths that could leave the directory of a node or a service.
+fn paths(system: &Description) -> Located<()> {
+    let of_services = system.services.entries().flat_map(|(_, service)| keys(&service.files));
+    for path in keys(&system.files).chain(of_services) {
+        if path.get_ref().split('/').any(|part| matches!(part, "" | "." | "..")) {
+            return Err(out_of_range(path, "the file", "a path in {dir}, such as \"data/myid\""));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a name that is not among the known ones.
+fn among(name: &Spanned<String>, field: &str, known: Vec<&str>) -> Located<()> {
+    if known.contains(&name.get_ref().as_str()) {
+        return Ok(());
+    }
+    Err(out_of_range(name, field, listed(known)))
+}
+
+/// Checks what a scenario may leave to the system: its faults, its workload and its size.
+fn scenario_defaults(system: &Description) -> Located<()> {
     for fault in system.tolerates.iter().flatten() {
         among(fault, "the fault", FAULTS.into_iter().chain(system.actions.names()).collect())?;
     }
-    if let Some(name) = system.workload.as_ref().filter(|name| !name.get_ref().ends_with(".toml")) {
+
+    // The file of a user's workload is read with the scenario.
+    if let Some(name) = &system.workload
+        && !name.get_ref().ends_with(".toml")
+    {
         among(name, "workload", workload::ALL.iter().map(|kind| kind.name()).collect())?;
     }
+
     for size in &system.sizes {
         let nodes = *size.get_ref();
         if !(1..=100).contains(&nodes) || !nodes.is_multiple_of(system.group_count()) {
@@ -183,25 +225,45 @@ fn references(system: &Description, variants: &[String]) -> Located<()> {
             return invalid(size.span(), "the shards decide the number of nodes; remove sizes");
         }
     }
+    Ok(())
+}
+
+/// Checks that the runner can observe what the promises and the final reads need.
+fn promises(system: &Description) -> Located<()> {
     for promise in system.promises.iter().flatten() {
         if promise.get_ref().needs_events() && system.events.is_none() {
             return invalid(promise.span(), system.needs_events(*promise.get_ref()));
         }
     }
+
     if system.client().serves == Some(Serves::Leader) && !system.has_leader() {
         let why =
             "serves = \"leader\" needs the role `leader`; add it to [roles], or remove serves";
         return invalid(system.client.span(), why);
     }
-    for name in system.sharding.iter().flat_map(|it| [&it.shards, &it.members]) {
-        let is_count = |it: &toml::Value| matches!(it.as_integer(), Some(1..));
-        let counts = system.parameters.entries();
-        let counts = counts.filter(|(_, it)| it.default_value().is_some_and(is_count));
-        among(name, "the parameter", counts.map(|(name, _)| name).collect())?;
+    Ok(())
+}
+
+fn sharding(system: &Description) -> Located<()> {
+    let Some(sharding) = &system.sharding else { return Ok(()) };
+
+    let mut counts = Vec::new();
+    for (name, parameter) in system.parameters.entries() {
+        if let Some(toml::Value::Integer(1..)) = parameter.default_value() {
+            counts.push(name);
+        }
+    }
+
+    for name in [&sharding.shards, &sharding.members] {
+        among(name, "the parameter", counts.clone())?;
         if system.events.is_none() {
             return invalid(name.span(), "sharding needs [events], which name the members");
         }
     }
+    Ok(())
+}
+
+fn actions(system: &Description, variants: &[String]) -> Located<()> {
     for (name, action) in system.actions.iter() {
         for service in [&action.isolates, &action.disables].into_iter().flatten() {
             among(service, "the service", system.services.names().collect())?;
@@ -213,6 +275,10 @@ fn references(system: &Description, variants: &[String]) -> Located<()> {
             return invalid(name.span(), "isolates needs a target; remove `takes`");
         }
     }
+    Ok(())
+}
+
+fn triggers(system: &Description) -> Located<()> {
     for (name, trigger) in system.triggers.iter() {
         let role = trigger.role.as_ref().map(|role| Spanned::new(name.span(), role.clone()));
         match (&trigger.event, role) {
@@ -221,70 +287,99 @@ fn references(system: &Description, variants: &[String]) -> Located<()> {
             _ => return invalid(name.span(), "a trigger needs exactly one of event, role"),
         }
     }
+    Ok(())
+}
+
+fn containers(system: &Description) -> Located<()> {
     for name in system.docker.iter().flat_map(|docker| keys(&docker.services)) {
         among(name, "the service", system.services.names().collect())?;
     }
     Ok(())
 }
 
+/// Checks that each template uses only the placeholders that have a value where it is rendered.
 fn placeholders(system: &Description) -> Located<()> {
-    let addresses = system.services.names().map(|name| format!("{name}_ip"));
+    // These two are rendered before a cluster exists.
     let parameters: Vec<String> = system.parameters.names().map(str::to_owned).collect();
-    let without_lists = [&parameters[..], &OF_CLUSTER.map(str::to_owned)].concat();
-    let without_lists: Vec<String> = without_lists.into_iter().chain(addresses).collect();
-    let lists: Vec<String> = system
-        .lists
-        .entries()
-        .filter(|(_, list)| !list.of_group)
-        .map(|(name, _)| name.to_owned())
-        .collect();
-    let host = system.node_placeholders();
-    let argument = ["argument".to_owned()];
-    let check = |template: &Template, more: &[String]| {
-        template.check(&[more, &lists, &without_lists].concat())
-    };
+    if let Some(detection) = &system.failure_detection {
+        detection.check(&parameters)?;
+    }
+    if let Some(install) = &system.install {
+        install.version.check(&parameters)?;
+    }
 
-    system.failure_detection.iter().try_for_each(|it| it.check(&parameters))?;
-    system.install.iter().try_for_each(|install| install.version.check(&parameters))?;
-    let mut in_lists = [&host[..], &without_lists].concat();
+    let of_node = system.node_placeholders();
+    let mut of_cluster = parameters;
+    of_cluster.extend(OF_CLUSTER.map(str::to_owned));
+    of_cluster.extend(system.services.names().map(|name| format!("{name}_ip")));
+
+    // Lists cannot be nested.
+    let mut in_lists = [&of_node[..], &of_cluster].concat();
     in_lists.retain(|name| system.lists.get(name).is_none());
-    for (_, list) in system.lists.entries() {
+    let mut lists = Vec::new();
+    for (name, list) in system.lists.entries() {
         list.each.check(&in_lists)?;
-    }
-    for observer in &system.observer {
-        check(&observer.run, &[])?;
-    }
-    for (_, action) in system.actions.entries() {
-        let more = if action.takes == Takes::Argument { &argument[..] } else { &host };
-        action.run.iter().chain(&action.heal).try_for_each(|it| check(it, more))?;
-        let value = if action.takes == Takes::Argument { "argument" } else { "target" };
-        action.title.iter().try_for_each(|it| it.check(&[value.to_owned()]))?;
+        if !list.of_group {
+            lists.push(name.to_owned());
+        }
     }
 
-    let (client, probe) = (system.client.get_ref(), &system.probe);
-    let single =
+    let everywhere = [lists, of_cluster].concat();
+    for observer in &system.observer {
+        observer.run.check(&everywhere)?;
+    }
+
+    let at_node = [&of_node[..], &everywhere].concat();
+    let with_argument = [&["argument".to_owned()], &everywhere[..]].concat();
+    for (_, action) in system.actions.entries() {
+        let takes_argument = action.takes == Takes::Argument;
+        for command in action.run.iter().chain(&action.heal) {
+            command.check(if takes_argument { &with_argument } else { &at_node })?;
+        }
+        if let Some(title) = &action.title {
+            let value = if takes_argument { "argument" } else { "target" };
+            title.check(&[value.to_owned()])?;
+        }
+    }
+
+    // A service belongs to no group.
+    let at_service = [&OF_HOST.map(str::to_owned), &everywhere[..]].concat();
+    for (_, service) in system.services.entries() {
+        let files = service.files.entries().map(|(_, file)| file);
+        for template in service.run.iter().chain(&service.ready).chain(files) {
+            template.check(&at_service)?;
+        }
+    }
+
+    node_templates(system).into_iter().try_for_each(|template| template.check(&at_node))
+}
+
+/// The templates that may use the placeholders of a node, apart from those of actions.
+fn node_templates(system: &Description) -> Vec<&Template> {
+    let client = system.client();
+    let probe = &system.probe;
+    let commands =
         [&system.setup, &system.bootstrap, &probe.ready, &probe.settled, &probe.last, &client.run];
     let of_builtin =
         [&client.address, &client.user, &client.password, &client.database, &client.primaries];
-    let mut of_hosts: Vec<&Template> = single.into_iter().chain(of_builtin).flatten().collect();
-    of_hosts.extend(system.process.iter().map(|it| &it.run));
-    of_hosts.extend(system.files.entries().map(|(_, it)| it));
-    for (_, service) in system.services.entries() {
-        // A service belongs to no group.
-        let files = service.files.entries().map(|(_, file)| file);
-        let mut texts = service.run.iter().chain(&service.ready).chain(files);
-        texts.try_for_each(|text| check(text, &OF_HOST.map(str::to_owned)))?;
-    }
+
+    let mut templates: Vec<&Template> = commands.into_iter().chain(of_builtin).flatten().collect();
+    templates.extend(system.process.iter().map(|process| &process.run));
+    templates.extend(system.files.entries().map(|(_, file)| file));
     for (_, role) in system.roles.entries() {
         if let Role::Command(command) = role {
-            of_hosts.push(command);
+            templates.push(command);
         }
     }
+
     if let Some(docker) = &system.docker {
-        for it in docker.services.entries().map(|(_, it)| it).chain([&docker.node]) {
-            of_hosts.extend(it.command.iter().flatten().chain(&it.user).chain(&it.volumes));
-            of_hosts.push(&it.service);
+        let of_services = docker.services.entries().map(|(_, container)| container);
+        for container in of_services.chain([&docker.node]) {
+            templates.extend(container.command.iter().flatten());
+            templates.extend(&container.user);
+            templates.extend(&container.volumes);
+            templates.push(&container.service);
         }
     }
-    of_hosts.into_iter().try_for_each(|it| check(it, &host))
+    templates
 }

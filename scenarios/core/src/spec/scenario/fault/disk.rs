@@ -27,7 +27,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::units::HumanDuration;
 
@@ -35,8 +35,9 @@ use crate::units::HumanDuration;
 const COPY_AGE: Duration = Duration::from_secs(2);
 
 /// Type of a disk fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[serde(try_from = "String", into = "&'static str")]
+#[strum(serialize_all = "kebab-case")]
 pub enum DiskFault {
     /// The next sync fails, and the pages that it covered are lost.
     FailedFsync,
@@ -55,6 +56,7 @@ pub enum DiskFault {
     /// A durable bit flips while the node is down.
     BitFlip(BitFlipTarget),
     /// The same in one of these files, for a system whose files have no known roles.
+    #[strum(serialize = "bit-flip")]
     BitFlipIn(FilePattern),
     /// The data directory is replaced by an empty one.
     Replaced,
@@ -64,7 +66,7 @@ pub enum DiskFault {
 }
 
 /// Part of the data in which a bit flips.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BitFlipTarget {
     /// A log file that is full: a later one exists.
@@ -73,16 +75,6 @@ pub enum BitFlipTarget {
     Tail,
     /// The engine's files.
     Engine,
-}
-
-impl BitFlipTarget {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Sealed => "sealed",
-            Self::Tail => "tail",
-            Self::Engine => "engine",
-        }
-    }
 }
 
 /// Pattern of files, such as `wal/*.log`. It matches the end of a path.
@@ -94,15 +86,25 @@ impl FilePattern {
     /// Whether it matches a relative path, or a part of it that begins after a slash.
     #[must_use]
     pub fn matches(self, path: &Path) -> bool {
-        let mut ends = path.ancestors().skip(1).filter_map(|above| path.strip_prefix(above).ok());
-        ends.any(|end| self.0.matches_path(end))
+        path.ancestors()
+            .skip(1)
+            .filter_map(|above| path.strip_prefix(above).ok())
+            .any(|end| self.0.matches_path(end))
     }
 }
 
-impl TryFrom<String> for FilePattern {
-    type Error = String;
+/// Error: a text is not a [`FilePattern`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("\"{text}\" is no pattern of files: {why}; write one such as \"wal/*.log\"")]
+pub struct InvalidFilePattern {
+    text: String,
+    why: &'static str,
+}
 
-    fn try_from(text: String) -> Result<Self, String> {
+impl TryFrom<String> for FilePattern {
+    type Error = InvalidFilePattern;
+
+    fn try_from(text: String) -> Result<Self, InvalidFilePattern> {
         let why = match glob::Pattern::new(&text) {
             Err(error) => error.msg,
             Ok(_) if text.is_empty() || text.starts_with(['/', '{']) || text.contains("./") => {
@@ -111,7 +113,7 @@ impl TryFrom<String> for FilePattern {
             // Like the system, it lives as long as the program.
             Ok(pattern) => return Ok(Self(Box::leak(Box::new(pattern)))),
         };
-        Err(format!("\"{text}\" is no pattern of files: {why}; write one such as \"wal/*.log\""))
+        Err(InvalidFilePattern { text, why })
     }
 }
 
@@ -121,11 +123,18 @@ impl fmt::Display for FilePattern {
     }
 }
 
+impl Serialize for FilePattern {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
 /// Error: unknown disk fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown disk fault \"{0}\"; allowed: failed-fsync, full, low-space, lost-writes, torn-tail, power-loss-in-checkpoint, \
-     power-loss-in-snapshot, bit-flip, replaced, old-copy (a slow disk is slow_disk = {{ node = \"writer(0)\", delay = \"50ms\" }})"
+    "unknown disk fault \"{0}\"; allowed: failed-fsync, full, low-space, lost-writes, torn-tail, \
+     power-loss-in-checkpoint, power-loss-in-snapshot, bit-flip, replaced, old-copy (a slow disk \
+     is slow_disk = {{ node = \"writer(0)\", delay = \"50ms\" }})"
 )]
 pub struct UnknownDiskFault(pub String);
 
@@ -134,8 +143,10 @@ impl FromStr for DiskFault {
 
     /// Finds a fault by its name. Its other fields have default values.
     fn from_str(text: &str) -> Result<Self, UnknownDiskFault> {
-        let known = Self::ALL.into_iter().find(|fault| fault.name() == text);
-        known.ok_or_else(|| UnknownDiskFault(text.to_owned()))
+        Self::ALL
+            .into_iter()
+            .find(|fault| fault.name() == text)
+            .ok_or_else(|| UnknownDiskFault(text.to_owned()))
     }
 }
 
@@ -167,27 +178,7 @@ impl DiskFault {
     /// Name in a file.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Self::FailedFsync => "failed-fsync",
-            Self::Full => "full",
-            Self::LowSpace => "low-space",
-            Self::LostWrites => "lost-writes",
-            Self::TornTail => "torn-tail",
-            Self::PowerLossInCheckpoint => "power-loss-in-checkpoint",
-            Self::PowerLossInSnapshot => "power-loss-in-snapshot",
-            Self::BitFlip(_) | Self::BitFlipIn(_) => "bit-flip",
-            Self::Replaced => "replaced",
-            Self::OldCopy(_) => "old-copy",
-        }
-    }
-
-    /// Name of the part in which a bit flips, for a `bit-flip`.
-    #[must_use]
-    pub fn part(self) -> Option<&'static str> {
-        match self {
-            Self::BitFlip(target) => Some(target.name()),
-            _ => None,
-        }
+        self.into()
     }
 
     /// Age of the copy that replaces the data directory, for an `old-copy`.

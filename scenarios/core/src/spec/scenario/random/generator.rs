@@ -1,5 +1,7 @@
 //! The generator of faults, for nodes, servers and the simulator. This file draws what happens and
-//! to whom, and `timing.rs` when.
+//! to whom, and `generator/timing.rs` when.
+
+pub(super) mod timing;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -8,12 +10,14 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
+pub use self::timing::Rhythm;
 use super::Random;
-use super::timing::millis;
 use crate::spec::scenario::{
-    Action, DiskFault, Fault, FaultKind, Group, Holds, LinkConditions, Scenario, Target,
+    Action, DiskFault, Fault, FaultKind, Group, GroupTarget, Holds, LinkConditions, Scenario,
+    ShortTarget, Target,
 };
 use crate::spec::system::{LEADER_OR_ANY, Takes};
+use crate::units::millis;
 
 /// The timeout of a system that has shown none.
 const USUAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -153,15 +157,17 @@ impl<'a> Generator<'a> {
 
         // Without a service, a cut around all nodes would cut nothing.
         let group = if service.is_some() { self.group() } else { self.one_node() };
+
+        // A shape that the cluster is too small for falls through to a simpler one.
         match (self.rng.random_range(0..8), service) {
-            (5, _) if members > 3 => Fault::Ring(self.plainly(Target::Shard(shard)).into()),
+            (5, _) if members > 3 => Fault::Ring(self.translate(Target::Shard(shard)).into()),
             (5 | 6, Some(_)) if self.scenario.cluster.nodes > 3 => Fault::Ring(Target::All.into()),
             (4..=6, Some(_)) => Fault::Bridge(group),
             (4, None) if members > 2 => Fault::Bridge(group),
 
             (2, _) | (6, None) if members > 2 => {
-                let majority = self.plainly(Target::Majority(shard));
-                let minority = [self.plainly(Target::Minority(shard))].into_iter().chain(service);
+                let majority = self.translate(Target::Majority(shard));
+                let minority = [self.translate(Target::Minority(shard))].into_iter().chain(service);
                 Fault::Split(vec![majority.into(), Group(minority.collect())])
             }
             (2 | 3, _) => self.one_way(group),
@@ -177,12 +183,13 @@ impl<'a> Generator<'a> {
 
     /// The loss of all messages from a group, or to it.
     pub(crate) fn one_way(&mut self, group: Group) -> Fault {
-        let others =
-            Group(match (self.rng.random_range(0..3), self.service.map(Target::Service)) {
-                (0, Some(service)) => vec![service],
-                (1, Some(service)) => vec![Target::All, service],
-                _ => vec![Target::All],
-            });
+        let service = self.service.map(Target::Service);
+        let others = match (self.rng.random_range(0..3), service) {
+            (0, Some(service)) => Group(vec![service]),
+            (1, Some(service)) => Group(vec![Target::All, service]),
+            _ => Group(vec![Target::All]),
+        };
+
         if self.rng.random_bool(0.5) {
             Fault::OneWay { from: group, to: Some(others) }
         } else {
@@ -190,7 +197,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Rare holds are long, and frequent ones short, so that the program keeps up.
+    /// Holds of threads. Rare ones are long, and frequent ones short, so that the program keeps up.
     pub(super) fn holds(&mut self) -> Holds {
         let one_in = self.one_of(&[3, 10, 30, 100, 300]);
         Holds { one_in, delay: Duration::from_millis(one_in.into()) }
@@ -199,14 +206,15 @@ impl<'a> Generator<'a> {
     /// A delay of a disk or a link: an ordinary one, one near a timeout, or one near half a
     /// timeout, since a round trip has two delays.
     pub fn delay(&mut self, usual_ms: RangeInclusive<u64>) -> Duration {
-        Duration::from_millis(if self.rng.random_bool(VERY_SLOW_SHARE) {
+        let delay_ms = if self.rng.random_bool(VERY_SLOW_SHARE) {
             self.near_timeout() / self.rng.random_range(1..=2)
         } else {
             self.rng.random_range(usual_ms)
-        })
+        };
+        Duration::from_millis(delay_ms)
     }
 
-    /// With much loss, TCP backs off for longer than a run lasts.
+    /// Maximum share of lost messages. With much loss, TCP backs off for longer than a run lasts.
     pub(super) fn loss_percent_max(&self) -> u32 {
         if self.scenario.has_servers() { 10 } else { 30 }
     }
@@ -255,6 +263,7 @@ impl<'a> Generator<'a> {
         let members = self.scenario.members();
         let (first, last) = self.scenario.nodes().into_inner();
 
+        // The leader gets a third of the draws. A target that cannot exist becomes any member.
         let target = match self.rng.random_range(0..12) {
             0..=3 => Target::Writer(shard),
             4 | 5 if members > 1 => Target::Replica(shard, self.rng.random_range(0..members - 1)),
@@ -270,11 +279,11 @@ impl<'a> Generator<'a> {
             11 => Target::Any,
             _ => Target::AnyOf(shard),
         };
-        self.plainly(target)
+        self.translate(target)
     }
 
     /// Translates a target of a shard into the nearest one that the system has.
-    pub(super) fn plainly(&self, target: Target) -> Target {
+    pub(super) fn translate(&self, target: Target) -> Target {
         let system = self.scenario.description();
         let is_stdio = self.scenario.has_stdio_nodes();
         let has_groups = system.groups.is_some();
@@ -285,15 +294,17 @@ impl<'a> Generator<'a> {
             _ if target.needs_leader() && (is_stdio || !system.has_leader()) => Target::Any,
             _ if system.sharding.is_some() => target,
 
-            Target::Writer(group) if has_groups => Target::InGroup("leader", group),
-            Target::Replica(group, _) if has_groups => Target::InGroup("follower", group),
-            Target::Shard(group) if has_groups => Target::InGroup("group", group),
+            Target::Writer(group) if has_groups => Target::InGroup(GroupTarget::Leader, group),
+            Target::Replica(group, _) if has_groups => {
+                Target::InGroup(GroupTarget::Follower, group)
+            }
+            Target::Shard(group) if has_groups => Target::InGroup(GroupTarget::Group, group),
             _ if has_groups => target,
 
-            Target::Writer(_) => Target::Short("leader"),
-            Target::Replica(..) => Target::Short("follower"),
-            Target::Majority(_) => Target::Short("majority"),
-            Target::Minority(_) => Target::Short("minority"),
+            Target::Writer(_) => Target::Short(ShortTarget::Leader),
+            Target::Replica(..) => Target::Short(ShortTarget::Follower),
+            Target::Majority(_) => Target::Short(ShortTarget::Majority),
+            Target::Minority(_) => Target::Short(ShortTarget::Minority),
             Target::Shard(_) => Target::All,
             Target::AnyOf(_) => Target::Any,
             Target::Role(name, _) => Target::Role(name, None),

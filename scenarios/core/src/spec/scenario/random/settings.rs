@@ -28,6 +28,7 @@ pub enum Varied {
     Values,
 }
 
+/// Draws the settings that `vary` names, in the order in which it names them.
 pub(super) fn draw(scenario: &mut Scenario, limits: &Random, style: Style, rng: &mut StdRng) {
     for varied in &limits.vary {
         match varied {
@@ -70,18 +71,19 @@ fn rate(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
 
     // Operations cost most of the time of a run. Between failovers they also even out the
     // differences between the nodes, which are what these styles are after.
-    let factor = one_of(
-        match style {
-            Style::Storm | Style::Ambush => &[0.125, 0.125, 0.25, 0.5],
-            Style::Crashes | Style::Races if is_cheap => &[1.0, 2.0, 2.0, 4.0],
-            Style::Crashes | Style::Mixed => &[0.5, 0.5, 1.0, 1.0],
-            Style::Races => &[1.0, 1.0, 1.0, 2.0],
-        },
-        rng,
-    );
+    let factors = match style {
+        Style::Storm | Style::Ambush => &[0.125, 0.125, 0.25, 0.5],
+        Style::Crashes | Style::Races if is_cheap => &[1.0, 2.0, 2.0, 4.0],
+        Style::Crashes | Style::Mixed => &[0.5, 0.5, 1.0, 1.0],
+        Style::Races => &[1.0, 1.0, 1.0, 2.0],
+    };
+    let factor = one_of(factors, rng);
     let mut ops_per_second = workload.ops_per_second * factor;
-    workload.stated_min_ok =
-        workload.stated_min_ok.map(|ok| (ok as f64 * f64::min(factor * factor, 0.5)).ceil() as u64);
+
+    if let Some(min_ok) = &mut workload.stated_min_ok {
+        let share = f64::min(factor * factor, 0.5);
+        *min_ok = (*min_ok as f64 * share).ceil() as u64;
+    }
 
     // A wrong answer often comes several failovers late. More clients keep up the rate meanwhile.
     if matches!(style, Style::Storm | Style::Ambush) && rng.random_ratio(3, 4) {
@@ -92,12 +94,14 @@ fn rate(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
         workload.clients = (2 * workload.clients).min(1000);
         ops_per_second /= 2.0;
     }
+
     // Bursts stay as frequent as they were, so that the faults meet them.
     if workload.burst > 1 {
         let burst = f64::from(workload.burst) * ops_per_second / workload.ops_per_second;
         workload.burst = (burst.ceil() as u32).min(1000);
     }
 
+    // Like the limits above, this keeps the value within what a file may state.
     workload.ops_per_second = ops_per_second.clamp(0.01, 10_000.0);
 }
 
@@ -107,15 +111,14 @@ fn contention(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
         Style::Crashes | Style::Mixed => 0.4,
         Style::Storm | Style::Ambush => 0.0, // Their windows would mostly fall between two beats.
     });
+
     if obeys(scenario, Setting::Keys) {
-        scenario.workload.keys = one_of(
-            match style {
-                Style::Races => &[1, 1, 2, 3],
-                Style::Storm | Style::Ambush => &[1, 2, 4, 8],
-                Style::Crashes | Style::Mixed => &[3, 8, 16, 16],
-            },
-            rng,
-        );
+        let counts = match style {
+            Style::Races => &[1, 1, 2, 3],
+            Style::Storm | Style::Ambush => &[1, 2, 4, 8],
+            Style::Crashes | Style::Mixed => &[3, 8, 16, 16],
+        };
+        scenario.workload.keys = one_of(counts, rng);
     }
 
     // A key that is replaced soon keeps its last value, so a loss is not overwritten.

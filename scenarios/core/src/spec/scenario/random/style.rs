@@ -10,11 +10,12 @@ use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use super::Survey;
 use super::generator::Generator;
-use super::timing::{Rhythm, between, due, is_certain, millis};
+use super::generator::timing::{Rhythm, between, is_certain};
 use crate::spec::scenario::FaultKind::{self, Disk, Kill, Partition, Pause, PowerLoss, Restart};
 use crate::spec::scenario::{
     CallKind, Fault, Group, LinkConditions, Point, ScheduledFault, Side, Target,
 };
+use crate::units::millis;
 
 /// The length of a crash after which the node is back before any other has noticed, in timeouts.
 const BRIEF: f64 = 0.005;
@@ -80,6 +81,8 @@ impl Composer<'_> {
             ],
             Style::Mixed => self.mixed(most),
         };
+
+        // The other styles sometimes borrow from these two.
         if style != Style::Races {
             let share = if style == Style::Crashes { 0.3 } else { 0.1 };
             parts.push(self.sometimes(share, Self::slow_threads));
@@ -87,6 +90,7 @@ impl Composer<'_> {
         if style != Style::Crashes {
             parts.push(self.sometimes(0.3, Self::last_crash));
         }
+
         parts.retain(|part| !part.is_empty());
         parts.truncate(most as usize);
 
@@ -98,6 +102,7 @@ impl Composer<'_> {
         parts.concat()
     }
 
+    /// Draws a part with this probability.
     fn sometimes(&mut self, share: f64, draw: fn(&mut Self) -> Part) -> Part {
         if self.generator.rng.random_bool(share) { draw(self) } else { Vec::new() }
     }
@@ -105,10 +110,10 @@ impl Composer<'_> {
     /// One of these kinds or, if none of them is allowed, any other.
     fn kind(&mut self, wanted: &[FaultKind]) -> FaultKind {
         let possible = wanted.iter().filter(|kind| self.allowed.contains(kind));
-        possible
-            .choose(self.generator.rng)
-            .copied()
-            .unwrap_or_else(|| self.generator.one_of(self.allowed))
+        match possible.choose(self.generator.rng) {
+            Some(kind) => *kind,
+            None => self.generator.one_of(self.allowed),
+        }
     }
 
     /// A fault of one of these kinds for a target. A partition is mostly complete.
@@ -141,10 +146,11 @@ impl Composer<'_> {
         }
 
         let shard = self.generator.shard();
-        let fault = self.fault(wanted, self.generator.plainly(Target::Writer(shard)));
+        let fault = self.fault(wanted, self.generator.translate(Target::Writer(shard)));
         self.generator.burst(&fault, rhythm)
     }
 
+    /// A burst whose faults last about as long as the time between their starts.
     fn storm(&mut self) -> Part {
         let length = self.generator.one_of(&[1.0, 1.0, 1.3, 1.3, 1.7, 3.5]);
         let period = length * self.generator.one_of(&[0.8, 0.8, 1.0, 1.0, 1.5]);
@@ -156,10 +162,11 @@ impl Composer<'_> {
         // Any shape of a partition, and any victim. Nodes that have led need time to do harm.
         let kind = self.kind(&[Partition, Partition, Partition, Kill]);
         let fault = self.generator.fault(kind);
-        self.generator
-            .burst(&fault, Rhythm { length: 1.5 * length, period: 1.5 * period.max(length) })
+        let slower = Rhythm { length: 1.5 * length, period: 1.5 * period.max(length) };
+        self.generator.burst(&fault, slower)
     }
 
+    /// Takes each leader away for longer than a timeout, and then leaves as long for the recovery.
     fn failovers(&mut self) -> Part {
         self.against_leaders(&[Pause, Partition], Rhythm { length: 1.4, period: 2.8 })
     }
@@ -168,14 +175,18 @@ impl Composer<'_> {
     fn ambushes(&mut self) -> Part {
         let Generator { earliest_ms, latest_ms, .. } = self.generator;
         let turn_of = |fault: &ScheduledFault| {
-            (millis(due(fault)) - earliest_ms) * AMBUSHES / (latest_ms - earliest_ms)
+            (millis(fault.due()) - earliest_ms) * AMBUSHES / (latest_ms - earliest_ms)
         };
 
-        let turns = (0..AMBUSHES)
-            .flat_map(|turn| self.ambush().into_iter().filter(move |fault| turn_of(fault) == turn));
-        turns.collect()
+        // Each ambush is drawn for the whole run, and keeps the faults that fall into its turn.
+        let mut faults = Vec::new();
+        for turn in 0..AMBUSHES {
+            faults.extend(self.ambush().into_iter().filter(|fault| turn_of(fault) == turn));
+        }
+        faults
     }
 
+    /// A burst that hits whichever node takes one particular step of a failover.
     fn ambush(&mut self) -> Part {
         let steps = if self.survey.of_failover.is_empty() {
             &self.survey.calls
@@ -192,15 +203,20 @@ impl Composer<'_> {
         self.at_calls(&fault, Rhythm { length, period: 0.8 }, step, side)
     }
 
+    /// A burst of brief crashes, at system calls if the survey has seen any.
     fn crashes(&mut self) -> Part {
         // Replicas hide what one node loses, unless they fail with it.
         let has_points = !self.survey.calls.is_empty();
         let is_single = self.generator.rng.random_ratio(1, 4);
-        let one = if has_points { Target::Caller } else { Target::Any };
-        let fault = self.fault(
-            &[PowerLoss, PowerLoss, PowerLoss, PowerLoss, Restart, Disk],
-            if is_single { one } else { Target::All },
-        );
+        let target = if !is_single {
+            Target::All
+        } else if has_points {
+            Target::Caller
+        } else {
+            Target::Any
+        };
+        let fault =
+            self.fault(&[PowerLoss, PowerLoss, PowerLoss, PowerLoss, Restart, Disk], target);
 
         let is_alone = self.generator.scenario.cluster.nodes == 1;
         let rhythm =
@@ -217,6 +233,7 @@ impl Composer<'_> {
                 .flat_map(|crash| self.with_earlier_kill(crash))
                 .collect();
         }
+
         for crash in &mut crashes {
             crash.point = Some(self.crash_point(if is_alone { 0.3 } else { 0.6 }));
         }
@@ -251,24 +268,29 @@ impl Composer<'_> {
         [kill, ScheduledFault { point: Some(second), ..crash }]
     }
 
-    /// Only a restart shows whether the files have what the memory had.
+    /// A crash of all nodes at the end. Only a restart shows whether the files have what the memory
+    /// had.
     fn last_crash(&mut self) -> Part {
         let fault = self.fault(&[PowerLoss, PowerLoss, Restart], Target::All);
         vec![between(fault, self.generator.latest_ms - 200, self.generator.latest_ms)]
     }
 
+    /// Independent single faults: at least half of `most`.
     fn mixed(&mut self, most: u32) -> Vec<Part> {
         let generator = &mut self.generator;
         let kinds = generator.subset(self.allowed);
+        let count = generator.rng.random_range(most.div_ceil(2)..=most);
 
-        let faults = (0..generator.rng.random_range(most.div_ceil(2)..=most)).map(|_| {
+        let mut parts = Vec::new();
+        for _ in 0..count {
             let kind = generator.one_of(&kinds);
             let fault = generator.fault(kind);
-            vec![generator.schedule(fault, |_| None)]
-        });
-        faults.collect()
+            parts.push(vec![generator.schedule(fault, |_| None)]);
+        }
+        parts
     }
 
+    /// A burst in which each fault waits for the next call of a kind.
     fn at_calls(&mut self, fault: &Fault, rhythm: Rhythm, kind: &CallKind, side: Side) -> Part {
         let mut faults = self.generator.burst(fault, rhythm);
         for fault in &mut faults {
@@ -281,6 +303,7 @@ impl Composer<'_> {
         if self.generator.rng.random_ratio(1, 5) { Side::Before } else { Side::After }
     }
 
+    /// A network that is unreliable or slow for the whole run.
     fn network(&mut self) -> Part {
         if self.generator.rng.random_ratio(2, 5) {
             return self.unreliable_network();
@@ -340,6 +363,6 @@ impl Composer<'_> {
 
 /// A point at a call of any node.
 fn point(CallKind { call, pattern }: &CallKind, side: Side, nth: u32) -> Point {
-    let matching = pattern.clone().try_into().ok().filter(|_| !pattern.is_empty());
+    let matching = if pattern.is_empty() { None } else { pattern.clone().try_into().ok() };
     Point { side, call: *call, matching, nth, node: Target::All.into() }
 }

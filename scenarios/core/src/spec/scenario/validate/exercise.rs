@@ -2,7 +2,7 @@
 //! and the operations that each expected verdict needs. Otherwise the scenario would fail in every
 //! run, or hold in every run and prove nothing.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use checker::Guarantee;
 
@@ -22,9 +22,9 @@ pub(super) fn operations_max(workload: &WorkloadSettings, what: Counted) -> u64 
         Counted::Operations => true,
     };
     if !workload.script.is_empty() {
-        let script = workload.script.iter();
-        return script.filter(|step| is_counted(step.function)).count() as u64;
+        return workload.script.iter().filter(|step| is_counted(step.function)).count() as u64;
     }
+
     let clients = f64::from(workload.clients);
     let each = workload.ops_per_second * workload.duration.as_secs_f64();
     let slack = 10.0;
@@ -34,14 +34,16 @@ pub(super) fn operations_max(workload: &WorkloadSettings, what: Counted) -> u64 
 /// Returns the reason if the clients can never complete this number of operations.
 pub(super) fn never_reached(workload: &WorkloadSettings, wanted: Count) -> Option<String> {
     let most = operations_max(workload, wanted.what);
-    (wanted.count > most).then(|| {
-        let by = if workload.script.is_empty() {
-            "at their ops_per_second the clients do"
-        } else {
-            "the script has"
-        };
-        format!("{wanted}: {by} at most {most}; ask for fewer, or let them do more")
-    })
+    if wanted.count <= most {
+        return None;
+    }
+
+    let by = if workload.script.is_empty() {
+        "at their ops_per_second the clients do"
+    } else {
+        "the script has"
+    };
+    Some(format!("{wanted}: {by} at most {most}; ask for fewer, or let them do more"))
 }
 
 /// Returns the reason if no run of the workload can test a guarantee.
@@ -53,60 +55,61 @@ pub(super) fn why_not_exercised(
     workload: &WorkloadSettings,
     guarantee: Guarantee,
 ) -> Option<&'static str> {
-    let shown = if workload.script.is_empty() {
+    let is_exercised = if workload.script.is_empty() {
         by_shares(workload.levels, guarantee)
     } else {
         by_steps(&workload.script, guarantee)
     };
-    if shown {
+    if is_exercised {
         return None;
     }
-    Some(match (guarantee, workload.script.is_empty()) {
-        (Guarantee::Linearizable, true) => {
-            "is about reads of the levels lease and quorum, and levels has none; give one of them a share"
+
+    Some(match guarantee {
+        Guarantee::Linearizable if workload.script.is_empty() => {
+            "is about reads of the levels lease and quorum, and levels has none; give one of them \
+             a share"
         }
-        (Guarantee::ReadYourWrites | Guarantee::ReadYourWritesStable, _) => {
-            "is about a client that writes a key and reads it afterwards, and no client of the script does; add a step"
+        Guarantee::ReadYourWrites | Guarantee::ReadYourWritesStable => {
+            "is about a client that writes a key and reads it afterwards, and no client of the \
+             script does; add a step"
         }
-        (Guarantee::MonotonicReads, _) => {
+        Guarantee::MonotonicReads => {
             "is about a client that reads a key twice, and no client of the script does; add a step"
         }
-        (Guarantee::MonotonicWrites, _) => {
-            "is about a client that writes a key twice, and no client of the script does; add a step"
+        Guarantee::MonotonicWrites => {
+            "is about a client that writes a key twice, and no client of the script does; add a \
+             step"
         }
-        (Guarantee::WritesFollowReads, _) => {
-            "is about a client that reads a key and writes it afterwards, and no client of the script does; add a step"
+        Guarantee::WritesFollowReads => {
+            "is about a client that reads a key and writes it afterwards, and no client of the \
+             script does; add a step"
         }
         _ => "is about writes, and the script has none; add a set or a delete",
     })
 }
 
-/// Random operations always include reads and writes, since a mix needs both get and set.
+/// Whether random operations exercise a guarantee. They always include reads and writes, since a
+/// mix needs both get and set.
 fn by_shares(levels: Levels, guarantee: Guarantee) -> bool {
     guarantee != Guarantee::Linearizable
         || levels.lease + levels.quorum > 0
         || levels == Levels::default()
 }
 
+/// Whether a script exercises a guarantee.
 fn by_steps(script: &[Step], guarantee: Guarantee) -> bool {
     let is_write = |step: &Step| step.function != Function::READ;
     // Levels do not matter here: the checker uses reads of every level that carry a token or are
     // served by the writer.
     let is_read = |step: &Step| step.function == Function::READ;
-    let twice = |first: &dyn Fn(&Step) -> bool, then: &dyn Fn(&Step) -> bool| {
-        let mut begun: BTreeMap<(u32, &str), bool> = BTreeMap::new();
-        script.iter().any(|step| {
-            let is_begun = begun.entry((step.client, &step.key)).or_default();
-            let is_there = *is_begun && then(step);
-            *is_begun |= first(step);
-            is_there
-        })
-    };
+
     match guarantee {
-        Guarantee::ReadYourWrites | Guarantee::ReadYourWritesStable => twice(&is_write, &is_read),
-        Guarantee::MonotonicReads => twice(&is_read, &is_read),
-        Guarantee::MonotonicWrites => twice(&is_write, &is_write),
-        Guarantee::WritesFollowReads => twice(&is_read, &is_write),
+        Guarantee::ReadYourWrites | Guarantee::ReadYourWritesStable => {
+            has_sequence(script, is_write, is_read)
+        }
+        Guarantee::MonotonicReads => has_sequence(script, is_read, is_read),
+        Guarantee::MonotonicWrites => has_sequence(script, is_write, is_write),
+        Guarantee::WritesFollowReads => has_sequence(script, is_read, is_write),
         // The last session writes to each shard after the last fault.
         Guarantee::Recovery | Guarantee::QuorumDurability | Guarantee::OneLog => true,
         Guarantee::Availability | Guarantee::Convergence => true,
@@ -115,4 +118,19 @@ fn by_steps(script: &[Step], guarantee: Guarantee) -> bool {
         | Guarantee::NoPhantom
         | Guarantee::Linearizable => script.iter().any(is_write),
     }
+}
+
+/// Whether some client takes a step `first`, and later a step `then` on the same key.
+fn has_sequence(script: &[Step], first: fn(&Step) -> bool, then: fn(&Step) -> bool) -> bool {
+    let mut begun = BTreeSet::new();
+    for step in script {
+        let client_and_key = (step.client, &step.key);
+        if then(step) && begun.contains(&client_and_key) {
+            return true;
+        }
+        if first(step) {
+            begun.insert(client_and_key);
+        }
+    }
+    false
 }

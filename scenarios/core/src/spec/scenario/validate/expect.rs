@@ -7,85 +7,117 @@ use toml::Spanned;
 use toml::de::{DeString, DeValue};
 
 use super::exercise;
-use crate::problem::{Located, Problem, listed};
+use crate::problem::{Located, Problem, contradiction, listed};
 use crate::spec::scenario::{Expectations, Expected, Scenario};
 use crate::workload::{Check, WorkloadKind};
 
-pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Located<Expectations> {
-    let system = scenario.system();
-    let table = written.get_ref().as_table().ok_or_else(|| {
-        let message = "write a table [expect] with lines such as linearizable = \"holds\"";
-        (written.span(), Problem::Invalid(message.to_owned()))
-    })?;
-    let mut lines = Vec::new();
-    for (name, value) in table {
-        let Some(of_variant) = value.get_ref().as_table() else {
-            lines.push((system.base(), name, value));
-            continue;
-        };
-        let (owner, variant) =
-            name.get_ref().split_once(':').unwrap_or((&system.name, name.get_ref()));
-        if owner == system.name && !(scenario.has_stdio_nodes() && name.get_ref().contains(':')) {
-            let variant = system.variant(variant);
-            let variant = variant.map_err(|it| (name.span(), Problem::Invalid(it.to_string())))?;
-            lines.extend(of_variant.iter().map(|(name, value)| (variant, name, value)));
-        }
-    }
-    lines.sort_by_key(|(_, name, _)| name.span().start);
+/// One line of `[expect]` or `[expect.NAME]`, such as `linearizable = "holds"`.
+struct Line<'a> {
+    variant: &'static str,
+    name: &'a Spanned<DeString<'a>>,
+    value: &'a Spanned<DeValue<'a>>,
+}
 
+/// Reads the expectations for all variants of the scenario's system.
+pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Located<Expectations> {
     let mut all = Expectations::new();
-    for (variant, name, value) in lines {
-        let Some((check, expected)) = one(scenario, name, value)? else { continue };
-        let stated = all.entry(&variant.name).or_default();
-        let is_level = |it: &Check| it.level().is_some();
-        let why = if stated.insert(check, expected).is_some() {
-            "is named twice; remove one"
-        } else if stated.keys().filter(|it| is_level(it)).count() > 1 {
-            "is a second isolation level, and a run checks only one; remove it"
-        } else {
+    for line in lines(scenario, written)? {
+        let (check, expected) = parse(scenario, &line)?;
+        if !applies(scenario, check, expected).map_err(|problem| (line.name.span(), problem))? {
             continue;
-        };
-        return Err((name.span(), Problem::contradiction(check.name(), why)));
+        }
+
+        let stated = all.entry(line.variant).or_default();
+        if stated.insert(check, expected).is_some() {
+            return Err(contradiction(line.name, check.name(), "is named twice; remove one"));
+        }
+        if stated.keys().filter(|check| check.level().is_some()).count() > 1 {
+            let why = "is a second isolation level, and a run checks only one; remove it";
+            return Err(contradiction(line.name, check.name(), why));
+        }
     }
     Ok(all)
 }
 
-/// Reads one line. Returns `None` if it is about the workload that `--workload` has replaced.
-fn one(
-    scenario: &Scenario,
-    name: &Spanned<DeString<'_>>,
-    value: &Spanned<DeValue<'_>>,
-) -> Located<Option<(Check, Expected)>> {
-    let check = scenario.workload.kind.check(name.get_ref());
-    let check = check.map_err(|why| (name.span(), Problem::Invalid(why)))?;
+/// The lines that are about the scenario's system, in the order of the file.
+fn lines<'a>(scenario: &Scenario, written: &'a Spanned<DeValue<'a>>) -> Located<Vec<Line<'a>>> {
+    let system = scenario.system();
+    let Some(table) = written.get_ref().as_table() else {
+        let message = "write a table [expect] with lines such as linearizable = \"holds\"";
+        return Err((written.span(), Problem::invalid(message)));
+    };
+
+    let mut lines = Vec::new();
+    for (name, value) in table {
+        let Some(of_variant) = value.get_ref().as_table() else {
+            lines.push(Line { variant: &system.base().name, name, value });
+            continue;
+        };
+
+        let variant: &str = match name.get_ref().split_once(':') {
+            None => name.get_ref(),
+            // A program of `--bin` is never meant, even if it has the name of a system.
+            Some((owner, variant)) if owner == system.name && !scenario.has_stdio_nodes() => {
+                variant
+            }
+            Some(_) => continue,
+        };
+        let variant =
+            system.variant(variant).map_err(|error| (name.span(), Problem::invalid(error)))?;
+        for (name, value) in of_variant {
+            lines.push(Line { variant: &variant.name, name, value });
+        }
+    }
+
+    lines.sort_by_key(|line| line.name.span().start);
+    Ok(lines)
+}
+
+fn parse(scenario: &Scenario, line: &Line<'_>) -> Located<(Check, Expected)> {
+    let Line { name, value, .. } = line;
+    let kind = scenario.workload.kind;
+    let check =
+        kind.check(name.get_ref()).map_err(|error| (name.span(), Problem::invalid(error)))?;
+
     let word = value.get_ref().as_str().unwrap_or(value.get_ref().type_str());
-    let Some((expected, _)) = Expected::ALL.into_iter().find(|(_, allowed)| *allowed == word)
-    else {
+    let Ok(expected) = word.parse() else {
         let message = format!(
             "{check} cannot be expected to be \"{word}\"; allowed: \"holds\", \"violated\", \"any\""
         );
         return Err((value.span(), Problem::Invalid(message)));
     };
-    let (workload, checks) = (&scenario.workload, scenario.checks());
-    let is_register = workload.kind == WorkloadKind::REGISTER;
-    let has_levels = checks.iter().any(|other| other.level().is_some());
-    let problem = match (check.guarantee().filter(|_| is_register), workload.kind) {
-        (Some(_), _) if !checks.contains(&check) => {
-            Some(Problem::Invalid(scenario.description().needs_events(check)))
+    Ok((check, expected))
+}
+
+/// Checks that a run can give a verdict on an expectation. Returns `false` if the expectation is
+/// about the workload that `--workload` has replaced.
+fn applies(scenario: &Scenario, check: Check, expected: Expected) -> Result<bool, Problem> {
+    let kind = scenario.workload.kind;
+    let checks = scenario.checks();
+
+    if kind == WorkloadKind::REGISTER
+        && let Some(guarantee) = check.guarantee()
+    {
+        if !checks.contains(&check) {
+            return Err(Problem::Invalid(scenario.description().needs_events(check)));
         }
-        (Some(guarantee), _) => {
-            let why = exercise::why_not_exercised(workload, guarantee);
-            why.filter(|_| expected != Expected::Any)
-                .map(|it| Problem::contradiction(check.name(), it))
+        if expected != Expected::Any
+            && let Some(why) = exercise::why_not_exercised(&scenario.workload, guarantee)
+        {
+            return Err(Problem::contradiction(check.name(), why));
         }
-        _ if has_levels && check.level().is_some() => None,
-        _ if checks.contains(&check) => None,
-        _ if scenario.subject.workload.is_some() => return Ok(None),
-        (_, kind) => {
-            let why =
-                format!("does not apply to the workload {kind}, which has: {}", listed(checks));
-            Some(Problem::contradiction(check.name(), why))
-        }
-    };
-    problem.map_or(Ok(Some((check, expected))), |problem| Err((name.span(), problem)))
+        return Ok(true);
+    }
+
+    // A stated isolation level replaces the one that the run would check otherwise.
+    let is_level = |check: &Check| check.level().is_some();
+    if checks.contains(&check) || (is_level(&check) && checks.iter().any(is_level)) {
+        return Ok(true);
+    }
+    if scenario.subject.workload.is_some() {
+        return Ok(false);
+    }
+
+    let why = format!("does not apply to the workload {kind}, which has: {}", listed(checks));
+    Err(Problem::contradiction(check.name(), why))
 }

@@ -4,7 +4,7 @@
 use checker::Level;
 use toml::Spanned;
 
-use crate::problem::{Located, Problem, out_of_range};
+use crate::problem::{Located, Problem, contradiction, out_of_range};
 use crate::spec::scenario::file;
 use crate::spec::system::Client;
 use crate::units::HumanDuration;
@@ -20,6 +20,7 @@ pub(super) fn check_alone(written: &file::Workload) -> Located<()> {
     if written.script.is_none() {
         return Ok(());
     }
+
     let beside = [
         ("mix", written.mix.as_ref().map(Spanned::span)),
         ("levels", written.levels.as_ref().map(Spanned::span)),
@@ -44,14 +45,19 @@ pub(super) fn steps(
     let Some(written) = written else {
         return Ok(Vec::new());
     };
-    let (span, written) = (written.span(), written.into_inner());
+
+    let span = written.span();
+    let written = written.into_inner();
     if written.is_empty() || written.len() > STEPS_MAX {
         let given = format!("{} operations long", written.len());
         let problem = Problem::range("script", given, format!("1 to {STEPS_MAX} operations"));
         return Err((span, problem));
     }
-    let steps = written.into_iter().map(|written| step(written, workload, client));
-    let mut steps = steps.collect::<Located<Vec<Step>>>()?;
+
+    let mut steps = written
+        .into_iter()
+        .map(|written| step(written, workload, client))
+        .collect::<Located<Vec<Step>>>()?;
     steps.sort_by_key(|step| step.at);
     Ok(steps)
 }
@@ -63,27 +69,28 @@ fn step(written: file::Step, workload: &WorkloadSettings, client: &Client) -> Lo
             "is not before the end of the workload ({}): it would never run",
             HumanDuration(workload.duration)
         );
-        let problem = Problem::contradiction("at", why);
-        return Err((written.at.span(), problem));
+        return Err(contradiction(&written.at, "at", why));
     }
     if *written.client.get_ref() >= workload.clients {
         let allowed = format!("0 to {}", workload.clients - 1);
         return Err(out_of_range(&written.client, "client", allowed));
     }
+
     let (function, key) = operation(&written)?;
     if !client.has(function) {
         let why = "is not an operation of the system's client; remove the step";
-        return Err((key.span(), Problem::contradiction(function.name(), why)));
+        return Err(contradiction(key, function.name(), why));
     }
-    let mut numbers = 0..workload.keys;
+
     let is_known = |number| {
         let key = key.get_ref();
         *key == format!("k{number}") || (client.odd_keys && *key == odd_key(number))
     };
-    if !numbers.any(is_known) {
+    if !(0..workload.keys).any(is_known) {
         let allowed = format!("\"k0\" to \"k{}\"", workload.keys - 1);
         return Err(out_of_range(key, "the key", allowed));
     }
+
     let level = read_level(&written, function, client)?;
     Ok(Step {
         at: at.0,
@@ -94,6 +101,7 @@ fn step(written: file::Step, workload: &WorkloadSettings, client: &Client) -> Lo
     })
 }
 
+/// The function of a step, and its key.
 fn operation(written: &file::Step) -> Located<(Function, &Spanned<String>)> {
     match (&written.get, &written.set, &written.delete) {
         (Some(key), None, None) => Ok((Function::READ, key)),
@@ -108,21 +116,25 @@ fn operation(written: &file::Step) -> Located<(Function, &Spanned<String>)> {
     }
 }
 
+/// The level of a step. Only a read has one, and only if the client has levels.
 fn read_level(written: &file::Step, function: Function, client: &Client) -> Located<Option<Level>> {
-    match (&written.level, function) {
-        (None, Function::READ) => Ok(client.levels.map(|_| Level::Lease)),
-        (Some(name), _) if client.levels.is_none() => {
-            let why = "does not apply: the system's client has no read levels; remove it";
-            Err((name.span(), Problem::contradiction("level", why)))
-        }
-        (None, _) => Ok(None),
-        (Some(name), Function::READ) => match level(name.get_ref()) {
-            Some(level) => Ok(Some(level)),
-            None => Err(out_of_range(name, "level", "lease, quorum, local, replica")),
-        },
-        (Some(name), _) => {
-            let why = "applies only to reads, and this step is not a read; remove it";
-            Err((name.span(), Problem::contradiction("level", why)))
-        }
+    let is_read = function == Function::READ;
+    let has_levels = client.levels.is_some();
+    let Some(name) = &written.level else {
+        return Ok((is_read && has_levels).then_some(Level::Lease));
+    };
+
+    if !has_levels {
+        let why = "does not apply: the system's client has no read levels; remove it";
+        return Err(contradiction(name, "level", why));
+    }
+    if !is_read {
+        let why = "applies only to reads, and this step is not a read; remove it";
+        return Err(contradiction(name, "level", why));
+    }
+
+    match level(name.get_ref()) {
+        Some(level) => Ok(Some(level)),
+        None => Err(out_of_range(name, "level", "lease, quorum, local, replica")),
     }
 }

@@ -9,13 +9,14 @@ use std::time::Duration;
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 
-use super::generator::Generator;
+use super::Generator;
 use crate::spec::scenario::{End, Fault, FaultKind, ScheduledFault, Start, Target};
 use crate::spec::system::LEADER_OR_ANY;
+use crate::units::millis;
 
 const SECOND_MS: u64 = 1_000;
 
-/// Maximum duration of an ordinary single fault.
+/// Maximum duration of an ordinary single fault, in milliseconds.
 const LASTS_MS_MAX: u64 = 9_000;
 
 /// Maximum distance from a timeout for a time to count as near it.
@@ -41,17 +42,8 @@ pub struct Rhythm {
     pub period: f64,
 }
 
-pub(super) fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// The earliest time at which a fault can fire.
-pub(super) fn due(scheduled: &ScheduledFault) -> Duration {
-    if let Start::At(at) = scheduled.start { at } else { Duration::ZERO }
-}
-
 /// Whether a fault can fire in a healthy cluster without waiting for anything but its time.
-pub(super) fn is_certain(scheduled: &ScheduledFault) -> bool {
+pub(crate) fn is_certain(scheduled: &ScheduledFault) -> bool {
     let fault = &scheduled.fault;
     let always_exists = fault.targets().contains(&Target::Role(LEADER_OR_ANY, None).into());
     scheduled.point.is_none()
@@ -59,6 +51,7 @@ pub(super) fn is_certain(scheduled: &ScheduledFault) -> bool {
         && (always_exists || finds_targets(fault, true))
 }
 
+/// Whether a fault is sure to find its targets when it is due.
 fn finds_targets(fault: &Fault, has_leaders: bool) -> bool {
     let may_be_vacant = |target: Target| {
         matches!(target, Target::Role(..)) || (target.needs_leader() && !has_leaders)
@@ -76,6 +69,7 @@ impl Generator<'_> {
         fault: Fault,
         trigger: impl FnOnce(&mut Self) -> Option<Start>,
     ) -> ScheduledFault {
+        // An old copy hits only once it has reached its age, so it must start that much earlier.
         let age = match fault {
             Fault::Disk { fault, .. } => fault.age().map_or(0, millis),
             _ => 0,
@@ -93,7 +87,11 @@ impl Generator<'_> {
         };
 
         let trigger = trigger(self);
-        self.changes_ms.extend(trigger.is_none().then_some(at));
+        if trigger.is_none() {
+            self.changes_ms.push(at);
+        }
+
+        // A fault that may have to wait gets a length in place of a fixed end.
         if trigger.is_some() || !finds_targets(&fault, self.has_sure_leaders) {
             let lasts = lasts.min(self.latest_ms - at - age - 1);
             let start = trigger.unwrap_or(Start::At(Duration::from_millis(at)));
@@ -101,11 +99,16 @@ impl Generator<'_> {
         }
 
         let until = (at + lasts).min(self.latest_ms);
-        self.changes_ms.extend((!fault.is_instantaneous()).then_some(until));
+        if !fault.is_instantaneous() {
+            self.changes_ms.push(until);
+        }
         let mut scheduled = between(fault, at, until);
 
-        // Among real programs, such a fault may still meet no operation, or cut no link.
-        scheduled.start_by.take_if(|_| self.scenario.is_simulated());
+        // Among real programs, such a fault may still meet no operation, or cut no link. So only a
+        // simulated one is required to fire.
+        if self.scenario.is_simulated() {
+            scheduled.start_by = None;
+        }
         scheduled
     }
 
@@ -121,6 +124,7 @@ impl Generator<'_> {
     /// The same fault again and again, each time with new holders of its roles. Each may wait for
     /// them, or for a point, until the next is due.
     pub fn burst(&mut self, fault: &Fault, rhythm: Rhythm) -> Vec<ScheduledFault> {
+        // A long timeout is shortened, so that several faults fit into the run.
         let span = self.latest_ms - self.earliest_ms;
         let timeout = self.timeout().min(span / 5) as f64;
 
@@ -140,12 +144,14 @@ impl Generator<'_> {
         faults
     }
 
+    /// Maximum number of repetitions of a fault. It is lower if each one restarts nodes.
     fn burst_size(&self, fault: &Fault) -> u64 {
         use FaultKind::{Disk, Kill, PowerLoss, Restart, Stop};
 
         if !matches!(fault.kind(), Kill | Restart | PowerLoss | Stop | Disk) {
             return BURST_FAULTS_MAX;
         }
+
         let nodes = u64::from(self.scenario.cluster.nodes);
         let most = if self.scenario.has_servers() && nodes > 1 {
             STARTS_OF_SERVERS_MAX
@@ -175,16 +181,20 @@ impl Generator<'_> {
         self.rng.random_range(timeout - distance..=timeout + distance)
     }
 
+    /// One of the timeouts, in milliseconds.
     fn timeout(&mut self) -> u64 {
         millis(*self.timeouts.choose(self.rng).expect("a system has a timeout"))
     }
 
     /// One of these multiples of a timeout.
-    pub(super) fn timeout_times(&mut self, factors: &[f64]) -> Duration {
-        Duration::from_millis((self.timeout() as f64 * self.one_of(factors)).ceil() as u64)
+    pub(crate) fn timeout_times(&mut self, factors: &[f64]) -> Duration {
+        let timeout_ms = self.timeout() as f64;
+        let factor = self.one_of(factors);
+        Duration::from_millis((timeout_ms * factor).ceil() as u64)
     }
 }
 
-pub(super) fn between(fault: Fault, at_ms: u64, until_ms: u64) -> ScheduledFault {
+/// [`ScheduledFault::within`], for times in milliseconds.
+pub(crate) fn between(fault: Fault, at_ms: u64, until_ms: u64) -> ScheduledFault {
     ScheduledFault::within(fault, Duration::from_millis(at_ms), Duration::from_millis(until_ms))
 }

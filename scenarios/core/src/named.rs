@@ -1,0 +1,58 @@
+//! TOML tables whose keys the author of the file chooses, such as `[roles]`.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+use serde::{Deserialize, Deserializer};
+use toml::Spanned;
+
+/// The entries of a table, in the order of the file.
+#[derive(Debug)]
+pub struct Named<T>(Vec<(Spanned<String>, T)>);
+
+impl<T> Named<T> {
+    /// The entry of a name.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&T> {
+        self.find(name).map(|(_, entry)| entry)
+    }
+
+    /// The entry of a name, with the name as the table holds it.
+    #[must_use]
+    pub fn find(&self, name: &str) -> Option<(&str, &T)> {
+        self.entries().find(|(known, _)| *known == name)
+    }
+
+    /// Names and entries.
+    pub fn entries(&self) -> impl Iterator<Item = (&str, &T)> {
+        self.0.iter().map(|(name, entry)| (name.get_ref().as_str(), entry))
+    }
+
+    /// The names.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.entries().map(|(name, _)| name)
+    }
+}
+
+impl<T> Default for Named<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T> Deref for Named<T> {
+    type Target = [(Spanned<String>, T)];
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Named<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut entries =
+            Vec::from_iter(BTreeMap::<Spanned<String>, T>::deserialize(deserializer)?);
+        entries.sort_by_key(|(name, _)| name.span().start);
+        Ok(Self(entries))
+    }
+}

@@ -1,0 +1,281 @@
+//! Fields of a fault in a scenario file. The same types read and write them. `validate/faults.rs`
+//! checks what was read.
+
+use serde::{Deserialize, Serialize};
+use toml::Spanned;
+
+use super::inline;
+use crate::spec::pattern::Pattern;
+use crate::spec::scenario::{
+    self, BitFlipTarget, Call, Count, DiskFault, Fault, FilePattern, Group, Holds, LinkConditions,
+    Side,
+};
+use crate::units::HumanDuration;
+
+/// The targets of a group, as they are written.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged, expecting = "expected a target such as \"leader\", or a list of them")]
+pub(crate) enum Names {
+    One(String),
+    More(Vec<String>),
+}
+
+impl Names {
+    fn of(group: &Group) -> Self {
+        match &group.0[..] {
+            [target] => Self::One(target.to_string()),
+            targets => Self::More(targets.iter().map(ToString::to_string).collect()),
+        }
+    }
+
+    pub(crate) fn all(&self) -> &[String] {
+        match self {
+            Self::One(name) => std::slice::from_ref(name),
+            Self::More(names) => names,
+        }
+    }
+}
+
+/// `[[fault]]`: one start, one type, at most one end. The system's actions are taken out before.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct FaultFields {
+    /// Start: at this time.
+    pub(crate) at: Option<Spanned<HumanDuration>>,
+    /// Start: at this event in the cluster.
+    pub(crate) when: Option<Spanned<String>>,
+    /// Start: when the clients have completed this number of operations.
+    pub(crate) after: Option<Spanned<Count>>,
+    /// The system call that it then waits for.
+    pub(crate) point: Option<Spanned<Point>>,
+    /// Latest start. Without it, a fault that never fires fails the run.
+    pub(crate) start_by: Option<Spanned<HumanDuration>>,
+    /// End: at this time.
+    pub(crate) until: Option<Spanned<HumanDuration>>,
+    /// End: after this time since the start.
+    #[serde(rename = "for")]
+    pub(crate) lasting: Option<Spanned<HumanDuration>>,
+
+    // The types of faults.
+    pub(crate) partition: Option<Spanned<Partition>>,
+    pub(crate) network: Option<Spanned<Network>>,
+    pub(crate) power_loss: Option<Spanned<Names>>,
+    pub(crate) kill: Option<Spanned<Names>>,
+    pub(crate) restart: Option<Spanned<Names>>,
+    pub(crate) stop: Option<Spanned<Names>>,
+    pub(crate) pause: Option<Spanned<Names>>,
+    pub(crate) suspend: Option<Spanned<Names>>,
+    pub(crate) clone: Option<Spanned<Names>>,
+    pub(crate) clock: Option<Spanned<Clock>>,
+    pub(crate) slow_disk: Option<Spanned<SlowDisk>>,
+    pub(crate) disk: Option<Spanned<Disk>>,
+    pub(crate) slow_threads: Option<Spanned<SlowThreads>>,
+}
+
+/// `point = {…}`: `before` or `after` a call. By default it is the first one of the fault's target.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Point {
+    pub(crate) before: Option<Call>,
+    pub(crate) after: Option<Call>,
+    pub(crate) matching: Option<Pattern>,
+    pub(crate) nth: Option<u32>,
+    pub(crate) node: Option<Names>,
+}
+
+/// `slow_threads = {…}`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SlowThreads {
+    pub(crate) node: Names,
+    pub(crate) one_in: u32,
+    pub(crate) delay: HumanDuration,
+}
+
+/// `partition = {…}`: `isolate` (with or without `from`), or `split`, or `one_way`, or `bridge`, or
+/// `ring`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Partition {
+    pub(crate) isolate: Option<Names>,
+    pub(crate) from: Option<Names>,
+    pub(crate) split: Option<Vec<Names>>,
+    pub(crate) one_way: Option<OneWay>,
+    pub(crate) bridge: Option<Names>,
+    pub(crate) ring: Option<Names>,
+}
+
+/// `one_way = {…}` in a partition.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OneWay {
+    pub(crate) from: Names,
+    pub(crate) to: Option<Names>,
+}
+
+/// `network = {…}`: at least one link condition. Applies between all nodes, unless `from` or `to`
+/// is given.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Network {
+    #[serde(default)]
+    pub(crate) loss: f64,
+    #[serde(default)]
+    pub(crate) duplicate: f64,
+    #[serde(default)]
+    pub(crate) reorder: f64,
+    pub(crate) reorder_delay: Option<HumanDuration>,
+    #[serde(default)]
+    pub(crate) delay: HumanDuration,
+    pub(crate) from: Option<Names>,
+    pub(crate) to: Option<Names>,
+}
+
+/// `clock = {…}`: at least one of `offset` and `drift_ppm`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Clock {
+    pub(crate) node: Names,
+    #[serde(default)]
+    pub(crate) offset: HumanDuration,
+    #[serde(default)]
+    pub(crate) drift_ppm: i64,
+}
+
+/// `slow_disk = {…}`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SlowDisk {
+    pub(crate) node: Names,
+    pub(crate) delay: HumanDuration,
+}
+
+/// `disk = {…}`: a disk fault. A `bit-flip` needs `files` or `where`. An `old-copy` has an `age`
+/// (default 2 s).
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Disk {
+    pub(crate) node: Names,
+    pub(crate) fault: DiskFault,
+    #[serde(rename = "where")]
+    pub(crate) part: Option<Spanned<BitFlipTarget>>,
+    pub(crate) files: Option<Spanned<FilePattern>>,
+    pub(crate) age: Option<Spanned<HumanDuration>>,
+}
+
+impl scenario::Point {
+    /// Value of the field `point` in a file.
+    pub(crate) fn to_toml(&self) -> String {
+        inline(&Point {
+            before: (self.side == Side::Before).then_some(self.call),
+            after: (self.side == Side::After).then_some(self.call),
+            matching: self.matching.clone(),
+            nth: Some(self.nth),
+            node: Some(Names::of(&self.node)),
+        })
+    }
+}
+
+impl Fault {
+    /// Value of the fault's field in a file.
+    pub(crate) fn to_toml(&self) -> String {
+        let empty = Partition::default();
+
+        match self.clone().map(|group| Names::of(&group)) {
+            Fault::Isolate { group, from } => {
+                inline(&Partition { isolate: Some(group), from, ..empty })
+            }
+            Fault::Split(groups) => inline(&Partition { split: Some(groups), ..empty }),
+            Fault::OneWay { from, to } => {
+                inline(&Partition { one_way: Some(OneWay { from, to }), ..empty })
+            }
+            Fault::Bridge(group) => inline(&Partition { bridge: Some(group), ..empty }),
+            Fault::Ring(group) => inline(&Partition { ring: Some(group), ..empty }),
+            Fault::Network { conditions, from, to } => network_to_toml(conditions, from, to),
+
+            Fault::PowerLoss(group)
+            | Fault::Kill(group)
+            | Fault::Restart(group)
+            | Fault::Stop(group)
+            | Fault::Pause(group)
+            | Fault::Suspend(group)
+            | Fault::Clone(group) => inline(&group),
+
+            Fault::Clock { node, offset, drift_ppm } => {
+                inline(&Clock { node, offset: HumanDuration(offset), drift_ppm })
+            }
+            Fault::SlowDisk { node, delay } => {
+                inline(&SlowDisk { node, delay: HumanDuration(delay) })
+            }
+            Fault::SlowThreads { node, holds: Holds { one_in, delay } } => {
+                inline(&SlowThreads { node, one_in, delay: HumanDuration(delay) })
+            }
+            Fault::Disk { node, fault } => disk_to_toml(node, fault),
+
+            Fault::Action(action) => match action.target {
+                Some(group) => inline(&group),
+                None => action.argument.map(|argument| argument.to_string()).unwrap_or_default(),
+            },
+        }
+    }
+}
+
+/// Formats `network` by hand. The serializer spells very small probabilities differently, and a
+/// replay compares the text of its scenario with the saved one.
+fn network_to_toml(conditions: LinkConditions, from: Option<Names>, to: Option<Names>) -> String {
+    let LinkConditions { loss, duplicate, reorder, reorder_delay, delay } = conditions;
+
+    let mut fields = format!("loss = {loss:?}, duplicate = {duplicate:?}, reorder = {reorder:?}");
+    if let Some(delay) = reorder_delay {
+        fields += &format!(", reorder_delay = \"{}\"", HumanDuration(delay));
+    }
+    fields += &format!(", delay = \"{}\"", HumanDuration(delay));
+
+    if let Some(from) = from {
+        fields += &format!(", from = {}", inline(&from));
+    }
+    if let Some(to) = to {
+        fields += &format!(", to = {}", inline(&to));
+    }
+    format!("{{ {fields} }}")
+}
+
+fn disk_to_toml(node: Names, fault: DiskFault) -> String {
+    let mut disk = Disk { node, fault, part: None, files: None, age: None };
+
+    // Positions are not written, so any will do.
+    match fault {
+        DiskFault::BitFlip(part) => disk.part = Some(Spanned::new(0..0, part)),
+        DiskFault::BitFlipIn(files) => disk.files = Some(Spanned::new(0..0, files)),
+        DiskFault::OldCopy(age) => disk.age = Some(Spanned::new(0..0, HumanDuration(age))),
+        _ => {}
+    }
+    inline(&disk)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::spec::scenario::Subject;
+    use crate::spec::system::System;
+
+    #[test]
+    fn faults_are_written_as_they_were_read() {
+        let etcd = Subject::new(System::find("etcd").unwrap().leak());
+
+        for line in [
+            r#"partition = { isolate = "leader", from = ["follower", "clients"] }"#,
+            r#"partition = { one_way = { from = "leader" } }"#,
+            r#"network = { loss = 1e-5, duplicate = 0.0, reorder = 0.5, delay = "1s" }"#,
+            r#"clock = { node = "any", offset = "1s", drift_ppm = -5 }"#,
+            r#"disk = { node = "any", fault = "bit-flip", files = "*.wal" }"#,
+            r#"disk = { node = "any", fault = "bit-flip", where = "tail" }"#,
+            r#"disk = { node = "any", fault = "old-copy", age = "3s" }"#,
+            "point = { after = \"log\", matching = \"a\", nth = 2, node = \"all\" }\n\
+             kill = \"any\"",
+        ] {
+            let text = format!("name = \"x\"\n[[fault]]\nat = \"1s\"\n{line}\n");
+            let written = etcd.parse("x", "x.toml", &text).unwrap().to_toml();
+            assert!(written.contains(line), "{written}");
+        }
+    }
+}

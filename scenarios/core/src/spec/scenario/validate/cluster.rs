@@ -1,0 +1,73 @@
+//! Validates `[cluster]`: the variant, the parameters of the system, and the number of nodes.
+
+use toml::{Spanned, Value};
+
+use crate::problem::{Located, Problem};
+use crate::spec::scenario::Scenario;
+use crate::spec::system::{Named, text};
+
+/// Sets the variant and the cluster of a scenario.
+pub(super) fn read(
+    scenario: &mut Scenario,
+    written: Option<Spanned<Named<Spanned<Value>>>>,
+) -> Located<()> {
+    let table_at = written.as_ref().map_or(0..0, Spanned::span);
+    let written = written.map(Spanned::into_inner).unwrap_or_default();
+    let span_of = |name: &str| written.get(name).map_or(table_at.clone(), Spanned::span);
+
+    for (name, value) in written.iter() {
+        set(scenario, name.get_ref(), value.get_ref()).map_err(|problem| (name.span(), problem))?;
+    }
+    // `--set` overrides the file.
+    scenario.cluster.parameters.extend(scenario.system().settings.clone());
+
+    // The number of nodes comes last, since it depends on the parameters of the shards.
+    let stated = scenario.cluster.parameters.remove("nodes");
+    scenario.cluster.nodes =
+        nodes(scenario, stated).map_err(|problem| (span_of("nodes"), problem))?;
+
+    let rules = scenario.subject.rules;
+    rules.check_cluster(scenario).map_err(|(field, problem)| (span_of(field), problem))
+}
+
+/// Applies one field of the table.
+fn set(scenario: &mut Scenario, name: &str, value: &Value) -> Result<(), Problem> {
+    let system = scenario.system();
+    if name == "variant" || name == system.variant_field() {
+        scenario.variant = &system.variant(&text(value)).map_err(Problem::invalid)?.name;
+        return Ok(());
+    }
+
+    match system.base().parameters.get(name) {
+        Some(parameter) => parameter.check(name, value)?,
+        None if name == "nodes" => {}
+        None => return Err(system.no_parameter(name)),
+    }
+    scenario.cluster.parameters.insert(name.to_owned(), value.clone());
+    Ok(())
+}
+
+/// The number of nodes. It must be enough for all shards, and divide evenly among the groups.
+fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
+    let system = scenario.system().base();
+    let groups = system.group_count();
+    let of_shards =
+        system.sharding.is_some().then(|| scenario.shards().saturating_mul(scenario.members()));
+    let of_system = system.nodes.as_ref().map(|nodes| *nodes.get_ref());
+    let mut nodes = of_shards.max(of_system).unwrap_or(3 * groups);
+
+    if let Some(stated) = stated {
+        let least = of_shards.unwrap_or(1);
+        let most = nodes.max(1000);
+        nodes = match stated.as_integer().map(u16::try_from) {
+            Some(Ok(count)) if (least..=most).contains(&count) => count,
+            _ => return Err(Problem::range("nodes", stated, format!("{least} to {most}"))),
+        };
+    }
+
+    if !nodes.is_multiple_of(groups) {
+        let allowed = format!("a multiple of groups, which is {groups}");
+        return Err(Problem::range("nodes", nodes, allowed));
+    }
+    Ok(nodes)
+}

@@ -1,0 +1,131 @@
+//! Validates the targets of a fault: they can exist, and the fault can affect them.
+
+use crate::problem::{Problem, listed};
+use crate::spec::scenario::file::fault::Names;
+use crate::spec::scenario::{Action, Fault, FaultKind, Group, Scenario, Target, target};
+use crate::spec::system::Takes;
+
+/// Minimum size of a ring. In a smaller one, each node still reaches all others.
+const RING_NODES_MIN: usize = 4;
+
+/// Replaces the names in a fault by targets, and checks these.
+pub(super) fn read(scenario: &Scenario, fault: Fault<Names>) -> Result<Fault, Problem> {
+    let fault = fault.map(|names| group(scenario, &names));
+    if let Some(problem) = fault.targets().into_iter().find_map(Result::err) {
+        return Err(problem);
+    }
+    let fault = fault.map(|group| group.expect("no target is invalid"));
+
+    check_types(scenario, &fault)?;
+    check_effect(scenario, &fault)?;
+    for target in fault.targets().into_iter().flat_map(|group| group.0) {
+        target.check(scenario)?;
+    }
+    Ok(fault)
+}
+
+/// Finds the targets of these names.
+pub(super) fn group(scenario: &Scenario, names: &Names) -> Result<Group, Problem> {
+    let mut targets = Vec::new();
+    for name in names.all() {
+        targets.push(Target::parse(scenario.system(), name)?);
+    }
+    Ok(Group(targets))
+}
+
+/// Refuses empty groups, and services or clients in a fault that applies only to nodes.
+fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
+    let needs_nodes = match fault {
+        Fault::Kill(_) | Fault::Pause(_) => false,
+        Fault::Ring(_) => true,
+        _ => fault.kind() != FaultKind::Partition,
+    };
+
+    for Group(targets) in fault.targets() {
+        if targets.is_empty() {
+            let allowed = target::allowed(scenario.system());
+            return Err(Problem::Invalid(format!("no target is named; allowed: {allowed}")));
+        }
+        if needs_nodes && let Some(target) = targets.iter().find(|target| !target.is_node()) {
+            let message = format!("{target} is not a node, and this fault hits nodes only");
+            return Err(Problem::Invalid(message));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a fault that is impossible, or has no effect, for any assignment of its roles.
+fn check_effect(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
+    let is_single = |group: &Group| group.0.iter().all(Target::is_single);
+
+    match fault {
+        Fault::Isolate { group, from: Some(from) }
+            if from.0.iter().all(|target| group.0.contains(target)) =>
+        {
+            let why = format!("cuts {group} off from itself; name another target in from");
+            Err(Problem::contradiction("isolate", why))
+        }
+        Fault::OneWay { from, to: Some(to) } if from == to && is_single(from) => {
+            let why = format!("cuts {from} off from itself; name another target in to");
+            Err(Problem::contradiction("one_way", why))
+        }
+        Fault::Network { from: Some(from), to: Some(to), .. } if from == to && is_single(from) => {
+            let why = format!("changes the link from {from} to itself; name another target in to");
+            Err(Problem::contradiction("network", why))
+        }
+        Fault::Split(groups) => check_split(groups),
+        Fault::Ring(group) => check_ring(scenario, group),
+        Fault::Action(action) => check_action(scenario, action),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a split that separates a target from itself.
+fn check_split(groups: &[Group]) -> Result<(), Problem> {
+    let mut seen: Vec<Target> = Vec::new();
+    for Group(targets) in groups {
+        if let Some(target) = targets.iter().find(|target| seen.contains(target)) {
+            let why = format!("has {target} on two sides; leave it on one");
+            return Err(Problem::contradiction("split", why));
+        }
+        seen.extend(targets);
+    }
+    Ok(())
+}
+
+/// Refuses a ring that cuts no link.
+fn check_ring(scenario: &Scenario, group: &Group) -> Result<(), Problem> {
+    let members = usize::from(scenario.members());
+    let majority = members / 2 + 1;
+    let count = |target: &Target| match target.in_full() {
+        Target::All => usize::from(scenario.cluster.nodes),
+        Target::Shard(_) => members,
+        Target::Majority(_) => majority,
+        Target::Minority(_) => members - majority,
+        _ => 1,
+    };
+
+    let nodes: usize = group.0.iter().map(count).sum();
+    if nodes < RING_NODES_MIN {
+        let why = format!(
+            "needs at least {RING_NODES_MIN} nodes, or it cuts nothing; {group} is {nodes} here"
+        );
+        return Err(Problem::contradiction("ring", why));
+    }
+    Ok(())
+}
+
+/// Refuses an action that the variant lacks, or that gets more nodes than it takes.
+fn check_action(scenario: &Scenario, action: &Action) -> Result<(), Problem> {
+    if !action.exists_in(scenario.variant) {
+        let variants = action.rule.variants.iter().flatten().map(|name| format!("\"{name}\""));
+        let why = format!("needs {} = {}", scenario.system().variant_field(), listed(variants));
+        return Err(Problem::contradiction(action.name, why));
+    }
+
+    let is_one = |group: &Group| matches!(group.0[..], [one] if one.is_single());
+    if action.rule.takes == Takes::Node && !action.target.as_ref().is_some_and(is_one) {
+        return Err(Problem::contradiction(action.name, "takes one member at a time; name one"));
+    }
+    Ok(())
+}

@@ -1,0 +1,190 @@
+//! `[client]` in a system file: how a session reaches the system, and which requests it can send.
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+
+use super::Template;
+use crate::problem::listed;
+use crate::workload::protocol::Message;
+use crate::workload::settings::{Abilities, Levels};
+use crate::workload::{Function, request_types};
+
+/// `[client]`. It has `builtin` or `run`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Client {
+    /// A client of this program.
+    pub builtin: Option<Builtin>,
+    /// `HOST:PORT` for a built-in client. Default: the node, with the usual port.
+    pub address: Option<Template>,
+    /// A program that speaks JSON over stdin and stdout.
+    pub run: Option<Template>,
+    /// The requests that it knows. Default: `read` and `write`, or all of a built-in client.
+    #[serde(default, deserialize_with = "requests")]
+    pub operations: Option<Vec<&'static str>>,
+    /// The nodes that must answer the final reads. Default: all, or with `[events]` the leader.
+    pub serves: Option<Serves>,
+    /// Whether a node may lack data for a while after healing. Default: yes, unless the system has
+    /// `[events]`, or lists `linearizable` or `strict-serializable` among its promises.
+    pub stale: Option<bool>,
+    /// Whether `ops_per_second` counts from one request to the next, and not from the reply.
+    /// Default: yes.
+    pub steady_rate: Option<bool>,
+    /// Default shares of the read levels, if it has levels.
+    pub levels: Option<Levels>,
+    /// Whether keys may be long, and have spaces and other alphabets.
+    #[serde(default)]
+    pub odd_keys: bool,
+    /// etcd: whether a member answers reads from its own state.
+    #[serde(default)]
+    pub serializable: bool,
+    /// ZooKeeper: whether `sync` precedes each read.
+    #[serde(default)]
+    pub sync: bool,
+    /// Redis: the name of the primary, if `address` is that of a Sentinel.
+    pub sentinel: Option<String>,
+    /// Redis: the number of replicas that `WAIT` must report after each write.
+    #[serde(default)]
+    pub wait: u32,
+    /// Redis: whether `WAITAOF` must report each write as synced.
+    #[serde(default)]
+    pub wait_aof: bool,
+    /// etcd, Redis: whether the holder of a lock ignores its fencing token.
+    #[serde(default)]
+    pub unfenced: bool,
+    /// NATS: whether any replica may answer a read.
+    #[serde(default)]
+    pub direct: bool,
+    /// SQL: the isolation level. Default: serializable.
+    pub isolation: Option<Isolation>,
+    /// SQL: the account. Default: the server's usual administrator.
+    pub user: Option<Template>,
+    /// SQL: its password.
+    pub password: Option<Template>,
+    /// SQL: the database, which must exist.
+    pub database: Option<Template>,
+    /// SQL: addresses, with commas between them. Writes go to the one that is not read-only.
+    pub primaries: Option<Template>,
+}
+
+/// The nodes that must answer the final reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Serves {
+    /// Every node.
+    All,
+    /// The leader of each group.
+    Leader,
+}
+
+/// Reads the names of requests that some workload sends.
+fn requests<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<&'static str>>, D::Error> {
+    let known = request_types();
+
+    let mut requests = Vec::new();
+    for name in Vec::<String>::deserialize(deserializer)? {
+        let Some(&request) = known.iter().find(|request| **request == name) else {
+            return Err(D::Error::custom(format!(
+                "unknown operation `{name}`; allowed: {}; those of your own workload are not \
+                 listed",
+                listed(&known)
+            )));
+        };
+        requests.push(request);
+    }
+    Ok(Some(requests))
+}
+
+/// The field of Maelstrom's counters. The built-in clients have their request `add` only for sets.
+const DELTA: &str = "delta";
+
+impl Client {
+    /// What the client can do.
+    #[must_use]
+    pub fn abilities(&self) -> Abilities {
+        let requests = if let Some(operations) = &self.operations {
+            operations.clone()
+        } else if let Some(builtin) = self.builtin {
+            builtin.requests()
+        } else if self.run.is_some() {
+            vec!["read", "write"]
+        } else {
+            // Stdio nodes are asked for any workload, but Maelstrom's stores lack these two.
+            request_types().into_iter().filter(|name| !matches!(*name, "delete" | "scan")).collect()
+        };
+
+        Abilities { requests, has_levels: self.levels.is_some(), has_odd_keys: self.odd_keys }
+    }
+
+    /// Whether the client supports an operation.
+    #[must_use]
+    pub fn has(&self, function: Function) -> bool {
+        self.abilities().has(function)
+    }
+
+    /// Whether the client can send a message.
+    #[must_use]
+    pub fn knows(&self, message: &Message) -> bool {
+        self.has(message.function) && (self.builtin.is_none() || !message.fields.contains(&DELTA))
+    }
+
+    /// Whether `ops_per_second` counts from one request to the next.
+    #[must_use]
+    pub fn has_steady_rate(&self) -> bool {
+        self.steady_rate.unwrap_or(true)
+    }
+}
+
+/// The built-in clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Builtin {
+    /// etcd's JSON gateway.
+    Etcd,
+    /// Redis, with or without Sentinel.
+    Redis,
+    /// ZooKeeper.
+    Zookeeper,
+    /// PostgreSQL, and servers with its protocol.
+    Postgres,
+    /// MySQL and MariaDB.
+    Mysql,
+    /// NATS JetStream.
+    Nats,
+}
+
+impl Builtin {
+    /// The types of the requests of built-in workloads that it knows.
+    #[must_use]
+    pub fn requests(self) -> Vec<&'static str> {
+        const STORE: &[&str] = &["read", "write", "delete", "cas", "add"];
+        const LOCKS: &[&str] = &["lock", "unlock"];
+        const QUEUE: &[&str] = &["enqueue", "dequeue", "ack"];
+        const LOG: &[&str] = &["send", "poll", "commit_offsets", "list_committed_offsets"];
+
+        match self {
+            Self::Etcd => [STORE, LOCKS, &["watch"]].concat(),
+            Self::Redis => [STORE, LOCKS, QUEUE, LOG].concat(),
+            Self::Zookeeper => STORE.to_vec(),
+            Self::Postgres | Self::Mysql => [STORE, &["txn", "transfer"]].concat(),
+            Self::Nats => [&["read", "write", "cas"], QUEUE, LOG].concat(),
+        }
+    }
+}
+
+/// The isolation levels of SQL. What each one provides depends on the server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Isolation {
+    /// `READ UNCOMMITTED`.
+    ReadUncommitted,
+    /// `READ COMMITTED`.
+    ReadCommitted,
+    /// `REPEATABLE READ`.
+    RepeatableRead,
+    /// `SERIALIZABLE`.
+    #[default]
+    Serializable,
+}

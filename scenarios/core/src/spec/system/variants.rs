@@ -1,0 +1,134 @@
+//! Reads the variants of a system. Each is the file with one `[variant.NAME]` merged into it.
+//!
+//! Tables are merged before they are deserialized, while each value still has its position. So an
+//! error in a variant names the line in which the value was written.
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::{UNNAMED, Variant, validate};
+use crate::problem::{Located, Problem, contradiction, deserialize, of_toml};
+
+/// The fields that a variant cannot change, since a scenario is read once for all variants.
+const SHARED: [&str; 8] = [
+    "nodes",
+    "workload",
+    "groups",
+    "sharding",
+    "triggers",
+    "events",
+    "variant_parameter",
+    "variant",
+];
+
+/// The same of the fields of `[client]`.
+const SHARED_OF_CLIENT: [&str; 3] = ["operations", "levels", "odd_keys"];
+
+/// One `[variant.NAME]`.
+struct Written<'a> {
+    /// Position of its name in the file, in bytes.
+    position: usize,
+    name: String,
+    changes: DeTable<'a>,
+}
+
+/// Merges the texts into one file, and returns its variants: at least one, all of them valid.
+pub(super) fn read(texts: &[String]) -> Located<Vec<Variant>> {
+    let mut base = Spanned::new(0..0, DeTable::new());
+    for text in texts {
+        merge(base.get_mut(), DeTable::parse(text).map_err(of_toml)?.into_inner());
+    }
+
+    let mut written = take_variants(base.get_mut())?;
+    if written.is_empty() {
+        written.push(Written { position: 0, name: UNNAMED.to_owned(), changes: DeTable::new() });
+    }
+    let names: Vec<String> = written.iter().map(|variant| variant.name.clone()).collect();
+
+    let mut variants = Vec::new();
+    for Written { name, changes, .. } in written {
+        let mut document = base.clone();
+        merge(document.get_mut(), changes);
+
+        let description = deserialize(document)?;
+        validate::check(&description, &names)?;
+        variants.push(Variant { name, description });
+    }
+    Ok(variants)
+}
+
+/// Removes the variants from a file, and returns them.
+fn take_variants<'a>(file: &mut DeTable<'a>) -> Located<Vec<Written<'a>>> {
+    let Some(all) = file.remove("variant") else { return Ok(Vec::new()) };
+    let invalid = |span| (span, Problem::invalid("write a variant as [variant.NAME]"));
+    let tables = all.get_ref().as_table().ok_or_else(|| invalid(all.span()))?;
+
+    let mut variants = Vec::new();
+    for (name, table) in tables {
+        let changes = match table.get_ref().as_table() {
+            Some(changes) if is_valid_name(name.get_ref()) => changes.clone(),
+            _ => return Err(invalid(name.span())),
+        };
+        check_changes(file, &changes)?;
+        variants.push(Written {
+            position: name.span().start,
+            name: name.get_ref().to_string(),
+            changes,
+        });
+    }
+
+    // The first variant in the file is the default.
+    variants.sort_by_key(|variant| variant.position);
+    Ok(variants)
+}
+
+fn is_valid_name(name: &str) -> bool {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+    !name.is_empty() && name != "all" && name.chars().all(is_allowed)
+}
+
+/// Refuses a variant under which a scenario would mean something else.
+fn check_changes(base: &DeTable<'_>, changes: &DeTable<'_>) -> Located<()> {
+    let why = "must be the same in all variants; write it outside of them";
+
+    for (field, change) in changes {
+        let name: &str = field.get_ref();
+        if SHARED.contains(&name) {
+            return Err(contradiction(field, name, why));
+        }
+
+        let Some(table) = change.get_ref().as_table() else { continue };
+        for key in table.keys() {
+            let entry: &str = key.get_ref();
+            let is_refused = match name {
+                // Scenarios use these by name, so a variant may change one, but not add one.
+                "parameters" | "roles" | "actions" | "services" => {
+                    base.get(name).and_then(|known| known.get_ref().get(entry)).is_none()
+                }
+                "client" => SHARED_OF_CLIENT.contains(&entry),
+                _ => false,
+            };
+            if is_refused {
+                return Err(contradiction(key, entry, why));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Merges tables field by field. Any other value replaces the old one, or the default of a
+/// parameter.
+fn merge<'a>(base: &mut DeTable<'a>, changes: DeTable<'a>) {
+    for (name, change) in changes {
+        let span = change.span();
+        match (base.get_mut(&name).map(Spanned::get_mut), change.into_inner()) {
+            (Some(DeValue::Table(old)), DeValue::Table(new)) => merge(old, new),
+            (Some(DeValue::Table(old)), new) if old.contains_key("default") => {
+                old.insert(Spanned::new(name.span(), "default".into()), Spanned::new(span, new));
+            }
+            (_, new) => {
+                base.insert(name, Spanned::new(span, new));
+            }
+        }
+    }
+}
