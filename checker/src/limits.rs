@@ -7,12 +7,13 @@
 use std::{
     fmt,
     num::NonZero,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     thread,
     time::Duration,
 };
 
 use bytesize::ByteSize;
+use parking_lot::Mutex;
 
 /// Limits of the searches for a linearization and for an order of transactions. All other checks
 /// take about linear time.
@@ -55,9 +56,8 @@ impl Limit {
 
 impl Default for Limits {
     fn default() -> Self {
-        let time = Duration::from_secs(60);
         Self {
-            time,
+            time: Duration::from_secs(60),
             memory: 1 << 30,
             threads: None,
             is_verdict_enough: false,
@@ -89,13 +89,13 @@ pub struct Progress(Arc<Mutex<String>>);
 impl Progress {
     /// Replaces the text.
     pub fn set(&self, stage: impl Into<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = stage.into();
+        *self.0.lock() = stage.into();
     }
 }
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        f.write_str(&self.0.lock())
     }
 }
 

@@ -44,11 +44,16 @@ const LONGEST_ORDER_STEPS: u64 = 2_000_000;
 pub struct Linearizable<M>(pub M);
 
 impl<M: Model> Linearizable<M> {
+    /// The operations on a key, parsed by a clone of the model.
     fn problem(&self, history: &History, key: KeyId) -> Result<Problem<M>, Invalid> {
-        let (mut model, mut calls) = (self.0.clone(), Vec::new());
+        let mut model = self.0.clone();
+        let mut calls = Vec::new();
         for operation in history.on_key(key).filter(|operation| !operation.is_failed()) {
-            calls.extend(model.parse(operation)?.map(|call| (operation, call)));
+            if let Some(call) = model.parse(operation)? {
+                calls.push((operation, call));
+            }
         }
+
         Ok(Problem::new(key, model, calls))
     }
 
@@ -63,8 +68,9 @@ impl<M: Model> Check for Linearizable<M> {
     }
 
     fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
-        let problems = history.key_ids().map(|key| self.problem(history, key));
-        Ok(keys::decide(history, problems.collect::<Result<_, _>>()?, limits).into())
+        let problems =
+            history.key_ids().map(|key| self.problem(history, key)).collect::<Result<_, _>>()?;
+        Ok(keys::decide(history, problems, limits).into())
     }
 }
 
@@ -105,7 +111,6 @@ pub struct LongestOrder {
 impl LongestOrder {
     fn of<M: Model>(problem: &Problem<M>) -> Option<Self> {
         let mut meter = Meter::new(None, Limits::default().memory, &|| false);
-        let (placed, misfit) = search::longest_order(problem, LONGEST_ORDER_STEPS, &mut meter)?;
-        Some(Self { placed, misfit })
+        search::longest_order(problem, LONGEST_ORDER_STEPS, &mut meter)
     }
 }

@@ -32,6 +32,7 @@ impl Kv {
     /// The state of a string. All strings with which no result begins behave the same, whatever is
     /// appended. They are one state, so that the search does not try the orders of unread appends.
     fn state(&self, text: Arc<str>) -> Option<Arc<str>> {
+        // The results that begin with the text sort directly after it, so one look-up suffices.
         let next = self.results.range::<str, _>((Bound::Included(&*text), Bound::Unbounded)).next();
         next?.starts_with(&*text).then_some(text)
     }
@@ -50,6 +51,7 @@ impl Model for Kv {
             _ => None,
         };
         let input = || text(operation.input()).ok_or_else(|| operation.invalid_input(EXPECTED));
+
         Ok(Some(match (operation.access, operation.output()) {
             (Access::Read, None) => return Ok(None),
             (Access::Read, Some(output)) => {

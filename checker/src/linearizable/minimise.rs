@@ -10,7 +10,7 @@
 
 use super::{
     model::Model,
-    problem::{Entry, Need, Problem, relaxed, window},
+    problem::{Entry, Need, Problem, last_deadline, relaxed, window},
     search::{Decision, Meter, Search, Stop},
 };
 use crate::{history::History, text::shortened, verdict::Evidence};
@@ -39,32 +39,38 @@ pub(super) fn evidence<M: Model>(
     let mut support = Vec::new();
     let reduced =
         meter.limited(CORE_STEPS, |meter| reduce(problem, &mut core, &mut support, meter));
-    let operation =
-        |entry: &Entry| history.invoked_at(entry.invoked).map(|(_, operation)| operation);
-    let last = core.iter().max_by_key(|entry| entry.deadline).and_then(operation);
-    let last = last.expect("no operations have a linearization");
-    let last = format!("`{}` of {}", shortened(&history.describe(last), CALL_MAX), last.session());
-    let (on, count) = (history.on(problem.key), core.len() + support.len());
     let is_minimal = matches!(reduced, Ok(Some(())));
     let hidden = if is_minimal { 0 } else { core.len().saturating_sub(SHOWN_MAX) };
-    let claim = |which| {
+
+    let operation =
+        |entry: &Entry| history.invoked_at(entry.invoked).map(|(_, operation)| operation);
+    let last = core
+        .iter()
+        .max_by_key(|entry| entry.deadline)
+        .and_then(operation)
+        .expect("no operations have a linearization");
+    let last = format!("`{}` of {}", shortened(&history.describe(last), CALL_MAX), last.session());
+
+    let on = history.on(problem.key);
+    let count = core.len() + support.len();
+    let which = if hidden == 0 { "these" } else { "some" };
+    let claim = format!(
+        "no order of {which} {count} operations{on} explains all their results, whether or not \
+         the others took effect"
+    );
+    let why = if count == 1 {
+        format!("{last} has a result that no order of the other operations{on} explains")
+    } else if is_minimal {
+        format!("{claim}; the last to complete is {last}")
+    } else if hidden == 0 {
+        format!("{claim}; the last to complete is {last}, and no smaller counterexample was found")
+    } else {
         format!(
-            "no order of {which}{count} operations{on} explains all their results, whether or not the others took effect"
+            "{claim}; no smaller counterexample was found, so these are the last {SHOWN_MAX}, up \
+             to {last}"
         )
     };
-    let why = match (count, hidden) {
-        (1, _) => format!("{last} has a result that no order of the other operations{on} explains"),
-        _ if is_minimal => format!("{}; the last to complete is {last}", claim("these ")),
-        (_, 0) => format!(
-            "{}; the last to complete is {last}, and no smaller counterexample was found",
-            claim("these ")
-        ),
-        _ => format!(
-            "{}; no smaller counterexample was found, so these are the last {SHOWN_MAX}, up to \
-             {last}",
-            claim("some ")
-        ),
-    };
+
     history.evidence(why, core[hidden..].iter().chain(&support).filter_map(operation))
 }
 
@@ -80,6 +86,8 @@ fn attempt<M: Model>(
     meter.limited(ATTEMPT_STEPS, |meter| Search::decide(problem, &entries, meter))
 }
 
+/// Whether a short search proves that these entries have no linearization while all others are
+/// optional.
 fn is_refuted<M: Model>(
     problem: &Problem<M>,
     required: &[Entry],
@@ -95,40 +103,69 @@ fn reduce<M: Model>(
     support: &mut Vec<Entry>,
     meter: &mut Meter<'_>,
 ) -> Result<(), Stop> {
-    let end = core.iter().map(|entry| entry.deadline).max().unwrap_or(0);
+    // A violation is usually local, so a short window at the end often contains all of it.
+    let end = last_deadline(core);
     for count in (0..).map(|power| 1 << (2 * power)) {
-        let (recent, is_all) = window(core, end, count);
-        if is_all || is_refuted(problem, &recent, meter)? {
-            *core = recent;
+        let recent = window(core, end, count);
+        if recent.is_all || is_refuted(problem, &recent.entries, meter)? {
+            *core = recent.entries;
             break;
         }
     }
+
     shrink(core, usize::MAX, |rest| is_refuted(problem, rest, meter))?;
-    let find_support = |core: &[Entry], meter: &mut Meter<'_>| {
-        let found = meter.limited(SUPPORT_STEPS, |meter| support_of(problem, core, meter));
-        found.ok().flatten().filter(|it| it.len() <= SUPPORT_MAX).unwrap_or_default()
-    };
-    *support = find_support(core, meter);
-    // A supporting write that is acknowledged may make a read of the core redundant.
-    let mut all: Vec<Entry> = core.iter().chain(&*support).copied().collect();
-    all.sort_by_key(|entry| entry.invoked);
-    all.retain(|entry| entry.need == Need::Required);
-    let count = all.len();
-    for read in core.iter().filter(|it| count > core.len() && !it.effect.is_always_possible()) {
-        let rest: Vec<Entry> =
-            all.iter().copied().filter(|it| it.invoked != read.invoked).collect();
-        if is_refuted(problem, &rest, meter)? {
-            all = rest;
-        }
-    }
-    if all.len() < count {
-        shrink(&mut all, usize::MAX, |rest| is_refuted(problem, rest, meter))?;
-        let new_support = find_support(&all, meter);
-        if all.len() + new_support.len() < core.len() + support.len() {
-            (*core, *support) = (all, new_support);
+    *support = small_support(problem, core, meter);
+
+    if let Some(other_core) = without_redundant_reads(problem, core, support, meter)? {
+        let other_support = small_support(problem, &other_core, meter);
+        if other_core.len() + other_support.len() < core.len() + support.len() {
+            *core = other_core;
+            *support = other_support;
         }
     }
     Ok(())
+}
+
+/// Another core, if an acknowledged write of the support makes a read of this one redundant.
+fn without_redundant_reads<M: Model>(
+    problem: &Problem<M>,
+    core: &[Entry],
+    support: &[Entry],
+    meter: &mut Meter<'_>,
+) -> Result<Option<Vec<Entry>>, Stop> {
+    let mut required = merged(core, support);
+    required.retain(|entry| entry.need == Need::Required);
+    let count = required.len();
+    if count <= core.len() {
+        return Ok(None);
+    }
+
+    for read in core.iter().filter(|entry| !entry.effect.is_always_possible()) {
+        let rest: Vec<Entry> =
+            required.iter().copied().filter(|entry| entry.invoked != read.invoked).collect();
+        if is_refuted(problem, &rest, meter)? {
+            required = rest;
+        }
+    }
+    if required.len() == count {
+        return Ok(None);
+    }
+
+    shrink(&mut required, usize::MAX, |rest| is_refuted(problem, rest, meter))?;
+    Ok(Some(required))
+}
+
+/// The support of a core. It is empty if it is too large, or too expensive to find: the core is a
+/// proof without it.
+fn small_support<M: Model>(
+    problem: &Problem<M>,
+    core: &[Entry],
+    meter: &mut Meter<'_>,
+) -> Vec<Entry> {
+    match meter.limited(SUPPORT_STEPS, |meter| support_of(problem, core, meter)) {
+        Ok(Some(support)) if support.len() <= SUPPORT_MAX => support,
+        _ => Vec::new(),
+    }
 }
 
 /// The fewest other operations with which the core is legal as soon as one of its own is optional.
@@ -137,26 +174,35 @@ fn support_of<M: Model>(
     core: &[Entry],
     meter: &mut Meter<'_>,
 ) -> Result<Vec<Entry>, Stop> {
-    let end = core.iter().map(|entry| entry.deadline).max().unwrap_or(0);
-    let is_other =
-        |entry: &&Entry| core.binary_search_by_key(&entry.invoked, |it| it.invoked).is_err();
-    let others = problem.entries.iter().take_while(|entry| entry.invoked < end).filter(is_other);
-    let mut others: Vec<Entry> = others.copied().collect();
+    let end = last_deadline(core);
+    let is_in_core = |invoked| core.binary_search_by_key(&invoked, |entry| entry.invoked).is_ok();
+    let mut others: Vec<Entry> = problem
+        .entries
+        .iter()
+        .take_while(|entry| entry.invoked < end)
+        .filter(|entry| !is_in_core(entry.invoked))
+        .copied()
+        .collect();
+
     shrink(&mut others, SUPPORT_MAX, |others| {
-        let mut entries = [others, core].concat();
-        entries.sort_by_key(|entry| entry.invoked);
+        let entries = merged(others, core);
         for optional in 0..core.len() {
             let required = [&core[..optional], &core[optional + 1..]].concat();
-            if !matches!(
-                attempt(problem, &entries, &required, meter)?,
-                Some(Decision::Linearizable)
-            ) {
+            let decision = attempt(problem, &entries, &required, meter)?;
+            if !matches!(decision, Some(Decision::Linearizable)) {
                 return Ok(false);
             }
         }
         Ok(true)
     })?;
     Ok(others)
+}
+
+/// The entries of both lists, by invocation.
+fn merged(first: &[Entry], second: &[Entry]) -> Vec<Entry> {
+    let mut entries = [first, second].concat();
+    entries.sort_by_key(|entry| entry.invoked);
+    entries
 }
 
 /// Removes ever smaller groups of entries, the earliest first, as long as the rest is `enough`.
@@ -171,14 +217,18 @@ fn shrink(
         let mut at = 0;
         while at < entries.len() {
             let rest = [&entries[..at], &entries[entries.len().min(at + size)..]].concat();
-            if enough(&rest)? { *entries = rest } else { at += size }
+            if enough(&rest)? {
+                *entries = rest;
+            } else {
+                at += size;
+            }
         }
+
         // Each group that is left has an entry that is needed.
-        size = if size == 1 || entries.len().div_ceil(size) > count_max {
-            0
-        } else {
-            size.min(entries.len()).div_ceil(2)
-        };
+        if size == 1 || entries.len().div_ceil(size) > count_max {
+            break;
+        }
+        size = size.min(entries.len()).div_ceil(2);
     }
     Ok(())
 }

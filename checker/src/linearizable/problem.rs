@@ -25,8 +25,9 @@ pub(super) struct Entry {
     pub(super) call: u32,
     pub(super) effect: Effect,
     pub(super) need: Need,
-    /// It also identifies the operation.
+    /// Position of the invocation. It also identifies the operation.
     pub(super) invoked: Position,
+    /// The position by which the call takes effect; see [`Need`].
     pub(super) deadline: Position,
 }
 
@@ -47,15 +48,26 @@ impl<M: Model> Problem<M> {
         operations: impl IntoIterator<Item = (&'h Operation, M::Call)>,
     ) -> Self {
         let mut calls = Set::default();
-        let entries = operations.into_iter().map(|(operation, call)| Entry {
-            effect: model.effect(&call),
-            call: calls.insert_full(call).0 as u32,
-            need: if operation.completed == NEVER { Need::Open } else { Need::Required },
-            invoked: operation.invoked,
-            deadline: operation.completed,
-        });
-        let entries = entries.filter(|it| it.need == Need::Required || it.effect != Effect::Read);
-        Self { entries: entries.collect(), key, model, calls, overwrites: Map::default() }
+        let mut entries = Vec::new();
+        for (operation, call) in operations {
+            let effect = model.effect(&call);
+            let (call, _) = calls.insert_full(call);
+            let need = if operation.completed == NEVER { Need::Open } else { Need::Required };
+
+            // A read that may never have happened constrains nothing.
+            if need == Need::Open && effect == Effect::Read {
+                continue;
+            }
+            entries.push(Entry {
+                call: call as u32,
+                effect,
+                need,
+                invoked: operation.invoked,
+                deadline: operation.completed,
+            });
+        }
+
+        Self { key, model, calls, entries, overwrites: Map::default() }
     }
 
     /// The entries with overwrites instead of the open calls that have one. That allows more
@@ -77,41 +89,63 @@ impl<M: Model> Problem<M> {
 /// What cannot matter is left out: optional reads, whatever begins after the last required call has
 /// ended, and whatever is overwritten before the first required result.
 pub(super) fn relaxed(entries: &[Entry], required: &[Entry]) -> Vec<Entry> {
-    let end = required.iter().map(|entry| entry.deadline).max().unwrap_or(0);
+    let end = last_deadline(required);
     let first_result = required.iter().find(|entry| !entry.effect.is_always_possible());
     let hides = |entry: &&Entry| {
         entry.effect == Effect::Overwrite
-            && first_result.is_none_or(|it| entry.deadline < it.invoked)
+            && first_result.is_none_or(|result| entry.deadline < result.invoked)
     };
     let start = required.iter().rfind(hides).map_or(0, |overwrite| overwrite.invoked);
+
     let mut required = required.iter().peekable();
-    let relax = |entry: &Entry| {
-        if let Some(entry) = required.next_if(|it| it.invoked == entry.invoked) {
-            return Some(*entry);
+    let mut relaxed = Vec::new();
+    for entry in entries.iter().take_while(|entry| entry.invoked < end) {
+        if let Some(kept) = required.next_if(|next| next.invoked == entry.invoked) {
+            relaxed.push(*kept);
+        } else if entry.effect != Effect::Read && entry.deadline > start {
+            let need = if entry.need == Need::Open { Need::Open } else { Need::Optional };
+            relaxed.push(Entry { need, ..*entry });
         }
-        let need = if entry.need == Need::Open { Need::Open } else { Need::Optional };
-        (entry.effect != Effect::Read && entry.deadline > start).then_some(Entry { need, ..*entry })
-    };
-    entries.iter().take_while(|entry| entry.invoked < end).filter_map(relax).collect()
+    }
+    relaxed
+}
+
+/// The latest deadline of the entries; 0 if there are none.
+pub(super) fn last_deadline(entries: &[Entry]) -> Position {
+    entries.iter().map(|entry| entry.deadline).max().unwrap_or(0)
 }
 
 /// The required entries that end by `end`.
 pub(super) fn ended(entries: &[Entry], end: Position) -> Vec<Entry> {
-    entries.iter().filter(|it| it.need == Need::Required && it.deadline <= end).copied().collect()
+    entries
+        .iter()
+        .filter(|entry| entry.need == Need::Required && entry.deadline <= end)
+        .copied()
+        .collect()
+}
+
+/// The last required entries before some position.
+pub(super) struct Window {
+    pub(super) entries: Vec<Entry>,
+    /// Whether the window reaches back to the beginning of the history.
+    pub(super) is_all: bool,
 }
 
 /// The last required entries that end by `end`: about `count`, and more to begin with an overwrite,
-/// which makes the earlier history irrelevant. Also returns whether these are all.
-pub(super) fn window(entries: &[Entry], end: Position, count: usize) -> (Vec<Entry>, bool) {
-    let mut window = ended(entries, end);
-    let first = window.len().saturating_sub(count);
-    let limit = window.get(first).map_or(0, |entry| entry.invoked);
+/// which makes the earlier history irrelevant.
+pub(super) fn window(entries: &[Entry], end: Position, count: usize) -> Window {
+    let mut entries = ended(entries, end);
+    let first = entries.len().saturating_sub(count);
+    let limit = entries.get(first).map_or(0, |entry| entry.invoked);
+
     let hides = |entry: &&Entry| entry.effect == Effect::Overwrite && entry.deadline < limit;
-    let Some(&overwrite) = window[..first].iter().rfind(hides) else {
-        return (window, true);
+    let Some(&overwrite) = entries[..first].iter().rfind(hides) else {
+        return Window { entries, is_all: true };
     };
-    window.retain(|entry| entry.invoked == overwrite.invoked || entry.invoked > overwrite.deadline);
-    (window, false)
+
+    entries
+        .retain(|entry| entry.invoked == overwrite.invoked || entry.invoked > overwrite.deadline);
+    Window { entries, is_all: false }
 }
 
 /// The required entries that end by `end`, and are at most `count` places from one with the same
@@ -125,6 +159,7 @@ pub(super) fn around_equal_calls(
     let ended = ended(entries, end);
     let call = ended.iter().max_by_key(|entry| entry.deadline)?.call;
     let places: Vec<usize> = (0..ended.len()).filter(|&at| ended[at].call == call).collect();
+
     let is_near = |at: &usize| {
         let next = places.get(places.partition_point(|place| place + count < *at));
         next.is_some_and(|place| *place <= at + count)

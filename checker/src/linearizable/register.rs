@@ -34,31 +34,36 @@ use crate::{
 
 /// Checks a history of reads and writes, as [`History::registers`] returns it.
 pub(crate) fn check(history: &History, limits: &Limits) -> Verdict {
+    let is_covered = |operation: &&Operation| {
+        (operation.is_write() && !operation.is_failed()) || operation.is_strong_read()
+    };
+    let compares =
+        |operation: &Operation| operation.access == Access::Cas || is_mismatch(history, operation);
+
     let mut problems = Vec::new();
     for key in history.key_ids() {
-        let is_covered =
-            |it: &&Operation| (it.is_write() && !it.is_failed()) || it.is_strong_read();
         let register = Register::new(history.on_key(key).filter(is_covered));
-        let compares = |it: &Operation| it.access == Access::Cas || is_mismatch(history, it);
         let decision = match zones::decide(&register) {
             Decision::Linearizable => Decision::Linearizable,
+            // Even if the zones have found a conflict, a stale read is the plainer evidence.
             other => stale::find(&register).map_or(other, Decision::Refuted),
         };
-        match decision {
+
+        let needs_search = match decision {
             Decision::Refuted(conflict) => {
-                return Verdict::Violated(explanation::evidence(
-                    history, key, &register, &conflict,
-                ));
+                let evidence = explanation::evidence(history, key, &register, &conflict);
+                return Verdict::Violated(evidence);
             }
-            _ if history.has("cas") && history.on_key(key).any(compares) => {
-                problems.push(problem(history, key))
-            }
-            Decision::Unknown if !witness::versions_explain(&register) => {
-                problems.push(problem(history, key));
-            }
-            _ => {}
+            // The fast paths do not check that a compare-and-set is atomic.
+            _ if history.has("cas") && history.on_key(key).any(compares) => true,
+            Decision::Unknown => !witness::versions_explain(&register),
+            Decision::Linearizable => false,
+        };
+        if needs_search {
+            problems.push(problem(history, key));
         }
     }
+
     keys::decide(history, problems, limits)
 }
 
@@ -72,13 +77,17 @@ fn is_mismatch(history: &History, operation: &Operation) -> bool {
 
 /// A key as the input of the general search.
 pub(super) fn problem(history: &History, key: KeyId) -> Problem<Interned> {
-    let call = |it: &Operation| match it.access {
-        Access::FailedCas => is_mismatch(history, it).then_some(Call::Mismatch(it.expected)),
-        _ => Call::of(it),
+    let call = |operation: &Operation| match operation.access {
+        Access::FailedCas => {
+            is_mismatch(history, operation).then_some(Call::Mismatch(operation.expected))
+        }
+        _ => Call::of(operation),
     };
     let calls = history.on_key(key).filter_map(|operation| Some((operation, call(operation)?)));
     let mut problem = Problem::new(key, Interned, calls);
     expire_open_calls(&mut problem);
+
+    // A plain write of the new value can do whatever a compare-and-set can.
     for entry in problem.entries.iter().filter(|entry| entry.need == Need::Open) {
         if let Call::Cas { to, .. } = problem.calls[entry.call as usize] {
             let (write, _) = problem.calls.insert_full(Call::Write(to));
@@ -96,11 +105,14 @@ fn expire_open_calls(problem: &mut Problem<Interned>) {
     for entry in &problem.entries {
         let until = match problem.calls[entry.call as usize] {
             Call::Read(value) | Call::Cas { from: value, .. } => noticed.entry(value).or_default(),
+            // Any other value explains a mismatch.
             Call::Mismatch(_) => &mut any_noticed,
             Call::Write(_) => continue,
         };
         *until = entry.deadline.max(*until);
     }
+
+    // An open call that begins after the last chance to notice it is dropped.
     problem.entries.retain_mut(|entry| {
         if let (Need::Open, Call::Write(value) | Call::Cas { to: value, .. }) =
             (entry.need, problem.calls[entry.call as usize])
@@ -115,6 +127,7 @@ fn expire_open_calls(problem: &mut Problem<Interned>) {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Interned;
 
+/// An operation of [`Interned`].
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(super) enum Call {
     Read(ValueId),
@@ -129,11 +142,14 @@ pub(super) enum Call {
 
 impl Call {
     fn of(operation: &Operation) -> Option<Self> {
-        let (from, value) = (operation.expected, operation.value);
+        let from = operation.expected;
+        let value = operation.value;
+
         match operation.access {
             _ if operation.is_failed() => None,
             Access::Read if operation.is_strong_read() => Some(Self::Read(value)),
             Access::Write | Access::Delete => Some(Self::Write(value)),
+            // It changes nothing, and the search places reads without branching.
             Access::Cas if from == value => Some(Self::Read(value)),
             Access::Cas => Some(Self::Cas { from, to: value }),
             _ => None,

@@ -27,6 +27,7 @@ use self::{
     sweep::{Bound, Swept},
 };
 use super::{
+    LongestOrder,
     model::Model,
     problem::{Entry, Need, Problem, around_equal_calls, ended, relaxed, window},
 };
@@ -49,9 +50,17 @@ pub(super) enum Decision {
     Refuted(Vec<Entry>),
 }
 
+impl Decision {
+    /// The refutation by the required entries up to a deadline that no order meets.
+    fn refuted(entries: &[Entry], deadline: Position) -> Self {
+        Self::Refuted(ended(entries, deadline))
+    }
+}
+
 /// A search that proceeds in rounds.
 #[derive(Clone, Debug)]
 pub(super) struct Search {
+    /// Number of rounds that have begun.
     rounds: u32,
     /// Number of ways to use the open calls that a sweep keeps apart.
     width: usize,
@@ -85,59 +94,83 @@ impl Search {
         entries: &[Entry],
         meter: &mut Meter<'_>,
     ) -> Result<Option<Decision>, Stop> {
-        let steps = FIRST_STEPS + FIRST_STEPS_PER_ENTRY * entries.len() as u64;
-        let steps = steps.saturating_mul(4u64.saturating_pow(self.rounds.saturating_sub(1)));
+        let steps = self.next_budget(entries.len());
         self.rounds += 1;
         meter.tick(entries.len() as u64)?;
-        let refuted = |end| Some(Decision::Refuted(ended(entries, end)));
 
         let mut space = Space::new(problem, entries);
         let found = meter.limited(steps, |meter| depth_first::search(&mut space, meter));
         self.reached = self.reached.max(space.reached());
         let is_out_of_memory = match found {
             Ok(Some(true)) => return Ok(Some(Decision::Linearizable)),
-            Ok(Some(false)) => return Ok(refuted(space.reached())),
+            Ok(Some(false)) => return Ok(Some(Decision::refuted(entries, space.reached()))),
             // Another key may be quicker to refute.
             Ok(None) if self.rounds == 1 => return Ok(None),
             Ok(None) => false,
+            // A sweep holds only two levels at a time, so it may still fit.
             Err(Stop::Memory) => true,
             Err(stop) => return Err(stop),
         };
+
         let steps = steps.saturating_mul(SWEEP_SHARE);
         if let Some(decision) = self.try_windows(problem, entries, steps / 4, meter)? {
             return Ok(Some(decision));
         }
 
-        let sweep = |entries: &[Entry], bound, end, meter: &mut Meter<'_>| {
-            let mut space = Space::new(problem, entries);
-            let swept = meter.limited(steps, |it| sweep::sweep(&mut space, bound, end, it));
-            (swept, space.reached())
-        };
-        let before = self.reached;
-        let (swept, reached) = sweep(entries, Bound::Under(self.width), NEVER, meter);
-        self.reached = self.reached.max(reached);
-        match swept {
+        let under = try_sweep(problem, entries, Bound::Under(self.width), NEVER, steps, meter);
+        let has_advanced = under.reached > self.reached;
+        self.reached = self.reached.max(under.reached);
+        match under.result {
             Ok(Some(Swept::Passed)) => return Ok(Some(Decision::Linearizable)),
-            Ok(Some(Swept::Refuted)) => return Ok(refuted(reached)),
+            Ok(Some(Swept::Refuted)) => return Ok(Some(Decision::refuted(entries, under.reached))),
             Ok(Some(Swept::Stuck)) => {}
+            Ok(None) => return Ok(None),
+            // The depth-first search may still decide with a larger budget.
             Err(Stop::Memory) if !is_out_of_memory => return Ok(None),
-            other => return other.map(|_| None),
+            Err(stop) => return Err(stop),
         }
-        if self.reached > before
+
+        // The search is now stuck at another operation, which has other windows.
+        if has_advanced
             && let Some(decision) = self.try_windows(problem, entries, steps / 4, meter)?
         {
             return Ok(Some(decision));
         }
+
+        self.try_merging(problem, entries, steps, meter)
+    }
+
+    /// Steps of the depth-first search in the next round. From the third on, they grow fourfold.
+    fn next_budget(&self, entry_count: usize) -> u64 {
+        let first = FIRST_STEPS + FIRST_STEPS_PER_ENTRY * entry_count as u64;
+        first.saturating_mul(4u64.saturating_pow(self.rounds.saturating_sub(1)))
+    }
+
+    /// Tries to refute the whole history up to where the search is stuck, by merging sweeps.
+    fn try_merging<M: Model>(
+        &mut self,
+        problem: &Problem<M>,
+        entries: &[Entry],
+        steps: u64,
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<Decision>, Stop> {
+        // The coarse entries allow more orders, so refuting them refutes the exact ones.
         let coarse = (!problem.overwrites.is_empty()).then(|| problem.coarse(entries));
+        let bound = Bound::Over(self.width);
         let mut has_finished = true;
-        for entries in coarse.as_deref().into_iter().chain([entries]) {
-            match sweep(entries, Bound::Over(self.width), self.reached, meter) {
-                (Ok(Some(Swept::Refuted)), end) => return Ok(refuted(end)),
-                (Ok(None), _) => has_finished = false,
-                (Ok(_) | Err(Stop::Memory), _) => {}
-                (Err(stop), _) => return Err(stop),
+        for variant in coarse.as_deref().into_iter().chain([entries]) {
+            let over = try_sweep(problem, variant, bound, self.reached, steps, meter);
+            match over.result {
+                Ok(Some(Swept::Refuted)) => {
+                    return Ok(Some(Decision::refuted(entries, over.reached)));
+                }
+                Ok(None) => has_finished = false,
+                Ok(Some(_)) | Err(Stop::Memory) => {}
+                Err(stop) => return Err(stop),
             }
         }
+
+        // If no sweep ran out of steps, a larger budget alone would change nothing.
         if has_finished {
             self.width = self.width.saturating_mul(4);
         }
@@ -155,48 +188,89 @@ impl Search {
     ) -> Result<Option<Decision>, Stop> {
         let refute = |meter: &mut Meter<'_>| {
             for count in (0..).map(|power| WINDOW_MIN << (2 * power)) {
-                let (recent, is_all) = window(entries, self.reached, count);
-                if is_all {
+                let recent = window(entries, self.reached, count);
+                if recent.is_all {
                     break;
                 }
+
                 let scattered = around_equal_calls(entries, self.reached, count / 2);
-                for mut required in [recent].into_iter().chain(scattered) {
-                    let part = relaxed(entries, &required);
-                    for (part, width) in
-                        [(&problem.coarse(&part), 1), (&part, self.width.saturating_mul(4))]
-                    {
-                        let mut space = Space::new(problem, part);
-                        let sweep = |it: &mut Meter<'_>| {
-                            sweep::sweep(&mut space, Bound::Over(width), NEVER, it)
-                        };
-                        if meter.limited(steps / 4, sweep)? == Some(Swept::Refuted) {
-                            required.retain(|entry| entry.deadline <= space.reached());
-                            return Ok(Some(Decision::Refuted(required)));
-                        }
+                for required in [recent.entries].into_iter().chain(scattered) {
+                    let decision = self.try_window(problem, entries, required, steps / 4, meter)?;
+                    if decision.is_some() {
+                        return Ok(decision);
                     }
                 }
             }
             Ok(None)
         };
+
         match meter.limited(steps, refute) {
+            // Windows are only a shortcut, so the search goes on without them.
             Err(Stop::Memory) => Ok(None),
             result => Ok(result?.flatten()),
         }
     }
+
+    /// Tries to refute some required entries while all others are optional: first by the cheapest
+    /// merging sweep, then by a precise one. Each has a budget of `steps`.
+    fn try_window<M: Model>(
+        &self,
+        problem: &Problem<M>,
+        entries: &[Entry],
+        mut required: Vec<Entry>,
+        steps: u64,
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<Decision>, Stop> {
+        let exact = relaxed(entries, &required);
+        let coarse = problem.coarse(&exact);
+
+        for (variant, width) in [(&coarse, 1), (&exact, self.width.saturating_mul(4))] {
+            let over = try_sweep(problem, variant, Bound::Over(width), NEVER, steps, meter);
+            if over.result? == Some(Swept::Refuted) {
+                required.retain(|entry| entry.deadline <= over.reached);
+                return Ok(Some(Decision::Refuted(required)));
+            }
+        }
+        Ok(None)
+    }
 }
 
-/// The longest beginning of an order that a short search finds, and the call that cannot follow.
-/// Both are given by their invocations.
+/// How a sweep with a budget has ended.
+struct Attempt {
+    /// `Ok(None)` if the budget did not suffice.
+    result: Result<Option<Swept>, Stop>,
+    /// The first deadline that the sweep has not met.
+    reached: Position,
+}
+
+/// Sweeps over the deadlines up to `end`, with a budget of `steps`.
+fn try_sweep<M: Model>(
+    problem: &Problem<M>,
+    entries: &[Entry],
+    bound: Bound,
+    end: Position,
+    steps: u64,
+    meter: &mut Meter<'_>,
+) -> Attempt {
+    let mut space = Space::new(problem, entries);
+    let result = meter.limited(steps, |meter| sweep::sweep(&mut space, bound, end, meter));
+    Attempt { result, reached: space.reached() }
+}
+
+/// The longest beginning of an order that a short search finds. `None` if it finds a whole order.
 pub(super) fn longest_order<M: Model>(
     problem: &Problem<M>,
     steps: u64,
     meter: &mut Meter<'_>,
-) -> Option<(Vec<Position>, Position)> {
+) -> Option<LongestOrder> {
     let mut space = Space::new(problem, &problem.entries);
-    let order = depth_first::longest(&mut space, steps, meter);
-    let is_next =
-        |entry: &&Entry| entry.need == Need::Required && entry.deadline == space.reached();
-    Some((order, problem.entries.iter().find(is_next)?.invoked))
+    let placed = depth_first::longest(&mut space, steps, meter);
+
+    let misfit = problem
+        .entries
+        .iter()
+        .find(|entry| entry.need == Need::Required && entry.deadline == space.reached())?;
+    Some(LongestOrder { placed, misfit: misfit.invoked })
 }
 
 /// The depth-first search decides small histories before the others begin, so the tests against
@@ -212,17 +286,40 @@ mod tests {
         map::{Map, Set},
     };
 
-    /// A register whose calls take effect in the given order. Each has its kind, a value, the time
-    /// that it is open before and after, and a number that may turn it into a timeout or a lie.
-    fn problem(plans: &[(u32, u32, u32, u32, u32)]) -> Problem<Interned> {
-        let (mut calls, mut overwrites, mut state) = (Set::default(), Map::default(), ValueId(0));
+    /// The random choices for one call.
+    #[derive(Clone, Copy, Debug)]
+    struct Plan {
+        /// 0 for a read, 1 for a write, 2 for a compare-and-set.
+        kind: u32,
+        value: u32,
+        /// How long the call is in flight before it takes effect.
+        before: u32,
+        /// How long it is in flight afterwards.
+        after: u32,
+        /// 0 makes up what the call found. Above 15 it times out, and with 19 it has no effect.
+        fate: u32,
+    }
+
+    fn plan() -> impl Strategy<Value = Plan> {
+        (0..3u32, 0..4u32, 0..3u32, 0..3u32, 0..20u32).prop_map(
+            |(kind, value, before, after, fate)| Plan { kind, value, before, after, fate },
+        )
+    }
+
+    /// A register whose calls take effect in the given order.
+    fn problem(plans: &[Plan]) -> Problem<Interned> {
+        let mut calls = Set::default();
+        let mut overwrites = Map::default();
         let mut entries = Vec::new();
-        for (number, &(kind, value, before, after, fate)) in (0..).zip(plans) {
-            let (to, from) =
-                (ValueId(value), if fate == 0 { ValueId((value + 1) % 4) } else { state });
+        let mut state = ValueId::INITIAL;
+
+        for (number, &Plan { kind, value, before, after, fate }) in (0..).zip(plans) {
+            let to = ValueId(value);
+            let from = if fate == 0 { ValueId((value + 1) % 4) } else { state };
             let call = [Call::Read(from), Call::Write(to), Call::Cas { from, to }][kind as usize];
             let is_open = fate > 15 && kind > 0;
             state = Interned.step(&state, &call).filter(|_| fate != 19).unwrap_or(state);
+
             let index = calls.insert_full(call).0 as u32;
             if kind == 2 {
                 overwrites.insert(index, calls.insert_full(Call::Write(to)).0 as u32);
@@ -235,24 +332,30 @@ mod tests {
                 deadline: if is_open { NEVER } else { 200 * (number + 10 + after) + 100 + number },
             });
         }
+
         entries.sort_by_key(|entry| entry.invoked);
         Problem { key: KeyId(0), model: Interned, calls, entries, overwrites }
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
         #[test]
         fn sweeps_and_windows_agree_with_the_depth_first_search(
-            plans in prop::collection::vec((0..3u32, 0..4u32, 0..3u32, 0..3u32, 0..20u32), 1..60),
+            plans in prop::collection::vec(plan(), 1..60),
         ) {
             let problem = problem(&plans);
-            let (entries, meter) = (&problem.entries, &mut Meter::new(None, usize::MAX, &|| false));
-            let mut space = Space::new(&problem, entries);
-            let Some(expected) = meter.limited(300_000, |it| depth_first::search(&mut space, it)).unwrap() else {
-                return Ok(());
+            let entries = &problem.entries;
+            let meter = &mut Meter::new(None, usize::MAX, &|| false);
+            let is_legal = |entries: &[Entry], meter: &mut Meter<'_>| {
+                let mut space = Space::new(&problem, entries);
+                meter.limited(300_000, |meter| depth_first::search(&mut space, meter)).unwrap()
             };
-            let mut swept = |entries: &[Entry], bound| sweep::sweep(&mut Space::new(&problem, entries), bound, NEVER, meter).unwrap();
+            let Some(expected) = is_legal(entries, meter) else { return Ok(()) };
+
+            let mut swept = |entries: &[Entry], bound| {
+                sweep::sweep(&mut Space::new(&problem, entries), bound, NEVER, meter).unwrap()
+            };
             for width in [1, 2, 16] {
                 let under = swept(entries, Bound::Under(width));
                 prop_assert!(under == Swept::Stuck || (under == Swept::Passed) == expected);
@@ -260,12 +363,14 @@ mod tests {
                     prop_assert!(swept(entries, Bound::Over(width)) == Swept::Passed || !expected);
                 }
             }
-            for entry in entries.iter().filter(|entry| entry.need == Need::Required).rev().step_by(7) {
+
+            let required = entries.iter().filter(|entry| entry.need == Need::Required);
+            for entry in required.rev().step_by(7) {
                 let search = Search { reached: entry.deadline, ..Search::new() };
-                if let Some(Decision::Refuted(part)) = search.try_windows(&problem, entries, 1 << 20, meter).unwrap() {
-                    let mut space = Space::new(&problem, &relaxed(entries, &part));
-                    let is_legal = meter.limited(300_000, |it| depth_first::search(&mut space, it));
-                    prop_assert!(!expected && is_legal != Ok(Some(true)));
+                let decision = search.try_windows(&problem, entries, 1 << 20, meter).unwrap();
+                if let Some(Decision::Refuted(part)) = decision {
+                    let part = relaxed(entries, &part);
+                    prop_assert!(!expected && is_legal(&part, meter) != Some(true));
                 }
             }
         }

@@ -21,7 +21,7 @@
 //! still refute one: each such operation takes effect between its invocation and its completion,
 //! and that must not be inside a forward zone of another value.
 
-use super::actions::{Conflict, Decision, Register};
+use super::actions::{BothSides, Conflict, Decision, INITIAL, Register};
 use crate::history::Position;
 
 /// Position in the order of lines, counted from 1, so that 0 is before everything.
@@ -38,6 +38,9 @@ struct Cluster {
 }
 
 impl Cluster {
+    /// The initial state, as a write that ends before everything.
+    const INITIAL: Self = Self { first_end: 0, first_ended: None, last_begin: 0, last_begun: 0 };
+
     fn of(index: u32, invoked: Position, completed: Position) -> Self {
         Self {
             first_end: Point::from(completed) + 1,
@@ -49,10 +52,12 @@ impl Cluster {
 
     fn join(&mut self, other: &Self) {
         if other.first_end < self.first_end {
-            (self.first_end, self.first_ended) = (other.first_end, other.first_ended);
+            self.first_end = other.first_end;
+            self.first_ended = other.first_ended;
         }
         if other.last_begin > self.last_begin {
-            (self.last_begin, self.last_begun) = (other.last_begin, other.last_begun);
+            self.last_begin = other.last_begin;
+            self.last_begun = other.last_begun;
         }
     }
 
@@ -63,26 +68,29 @@ impl Cluster {
 
 /// Decides a register as far as the zones of its values allow.
 pub(super) fn decide(register: &Register) -> Decision {
-    let mut by_value: Vec<u32> = (0..register.actions.len() as u32).collect();
-    let action = |index: &u32| &register.actions[*index as usize];
+    let action = |index: &u32| register.action(*index);
+    let single = |index: &u32| Cluster::of(*index, action(index).invoked, action(index).completed);
+    let mut by_value: Vec<u32> = register.indexes().collect();
     by_value
         .sort_by_key(|index| (action(index).value, !action(index).is_write, action(index).invoked));
+
     let mut clusters: Vec<Cluster> = Vec::new();
     let mut is_decided = true;
     for group in by_value.chunk_by(|a, b| action(a).value == action(b).value) {
         let (writes, reads) = group.split_at(group.partition_point(|index| action(index).is_write));
-        let begins = action(&group[0]).value == 0;
-        let single =
-            |index: &u32| Cluster::of(*index, action(index).invoked, action(index).completed);
         if reads.is_empty() {
             clusters.extend(writes.iter().map(single));
             continue;
         }
-        if writes.len() + usize::from(begins) > 1 {
+
+        // With several writes, it is unknown which of them a read belongs to.
+        let is_initial = action(&group[0]).value == INITIAL;
+        if writes.len() + usize::from(is_initial) > 1 {
             is_decided = false;
             clusters.extend(group.iter().filter(|index| !action(index).is_open()).map(single));
             continue;
         }
+
         let mut cluster = match writes {
             [write] => {
                 if let Some(&read) =
@@ -92,14 +100,15 @@ pub(super) fn decide(register: &Register) -> Decision {
                 }
                 single(write)
             }
-            _ if begins => {
-                Cluster { first_end: 0, first_ended: None, last_begin: 0, last_begun: 0 }
-            }
+            _ if is_initial => Cluster::INITIAL,
             _ => return Decision::Refuted(Conflict::NeverWritten { read: reads[0] }),
         };
-        reads.iter().for_each(|read| cluster.join(&single(read)));
+        for read in reads {
+            cluster.join(&single(read));
+        }
         clusters.push(cluster);
     }
+
     match conflict(&mut clusters) {
         Some(conflict) => Decision::Refuted(conflict),
         None if is_decided => Decision::Linearizable,
@@ -111,13 +120,21 @@ pub(super) fn decide(register: &Register) -> Decision {
 fn conflict(clusters: &mut [Cluster]) -> Option<Conflict> {
     clusters.sort_by_key(|cluster| (!cluster.is_forward(), cluster.first_end));
     let (forward, backward) = clusters.split_at(clusters.partition_point(Cluster::is_forward));
-    let both_sides = |outer: &Cluster, inner: &Cluster| Conflict::BothSides {
-        around: (outer.first_ended, outer.last_begun),
-        between: (inner.last_begun, inner.first_ended.unwrap_or(inner.last_begun)),
+    let both_sides = |outer: &Cluster, inner: &Cluster| {
+        Conflict::BothSides(BothSides {
+            before: outer.first_ended,
+            after: outer.last_begun,
+            begun: inner.last_begun,
+            ended: inner.first_ended.unwrap_or(inner.last_begun),
+        })
     };
+
+    // The zones are sorted, so if any two overlap, two neighbours do.
     if let Some(pair) = forward.windows(2).find(|pair| pair[1].first_end < pair[0].last_begin) {
         return Some(both_sides(&pair[0], &pair[1]));
     }
+
+    // The forward zones are disjoint, so only the last to start before a zone can contain it.
     backward.iter().find_map(|inner| {
         let before = forward.partition_point(|outer| outer.first_end < inner.last_begin);
         let outer = forward[..before].last().filter(|outer| inner.first_end < outer.last_begin)?;

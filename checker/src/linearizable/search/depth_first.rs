@@ -28,40 +28,58 @@ pub(super) fn longest<M: Model>(
     steps: u64,
     meter: &mut Meter<'_>,
 ) -> Vec<Position> {
-    let (mut level, mut moves) = (0, Vec::new());
+    let mut deepest = 0;
+    let mut moves = Vec::new();
     let on_dead_end = |path: &[Frame]| {
-        if let Some(last) = path.last().filter(|last| last.configuration.level > level) {
-            level = last.configuration.level;
-            let before = path.iter().take_while(|frame| frame.configuration.level < level);
-            moves = before.map(|frame| frame.tried - 1).collect();
+        if let Some(last) = path.last()
+            && last.configuration.level > deepest
+        {
+            deepest = last.configuration.level;
+            moves = path
+                .iter()
+                .take_while(|frame| frame.configuration.level < deepest)
+                .map(|frame| frame.tried - 1)
+                .collect();
         }
     };
     // However it ends, the best order so far is the result.
     let _ = meter.limited(steps, |meter| explore(space, meter, on_dead_end));
+
+    // A configuration does not know its order, so the moves are replayed with a trace.
     space.trace = Some(Vec::new());
-    moves.into_iter().fold(space.start(), |from, choice| {
-        space.moves(&from);
-        space.apply(&from, choice).expect("the move was made before")
-    });
-    // An update without an effect may have been placed twice.
-    let (mut order, mut overwrite) = (Set::default(), 0);
-    for placed in space.trace.take().unwrap_or_default() {
+    let mut configuration = space.start();
+    for choice in moves {
+        space.moves(&configuration);
+        configuration = space.apply(&configuration, choice).expect("the move was made before");
+    }
+
+    order_of(space.trace.take().unwrap_or_default())
+}
+
+/// The calls of a trace in the order in which they take effect, each once.
+fn order_of(trace: Vec<Placed>) -> Vec<Position> {
+    let mut order = Set::default();
+    let mut last_overwrite = 0;
+    for placed in trace {
         match placed {
             Placed::Call(call) => {
+                // An update without an effect may have been placed twice.
                 order.shift_remove(&call);
                 order.insert(call);
             }
-            Placed::Overwrite(call) => overwrite = order.insert_full(call).0,
+            Placed::Overwrite(call) => last_overwrite = order.insert_full(call).0,
             Placed::Hidden(call) if order.contains(&call) => {}
             Placed::Hidden(call) => {
-                order.shift_insert(overwrite.min(order.len()), call);
-                overwrite += 1;
+                order.shift_insert(last_overwrite.min(order.len()), call);
+                last_overwrite += 1;
             }
         }
     }
+
     order.into_iter().collect()
 }
 
+/// Whether there is a linearization. `on_dead_end` sees the path before each step back.
 fn explore<M: Model>(
     space: &mut Space<'_, M>,
     meter: &mut Meter<'_>,
@@ -69,10 +87,12 @@ fn explore<M: Model>(
 ) -> Result<bool, Stop> {
     let mut visited = Visited::default();
     let mut path = vec![Frame { configuration: space.start(), tried: 0 }];
+
     while let Some(Frame { configuration, tried }) = path.last_mut() {
         if space.is_goal(configuration) {
             return Ok(true);
         }
+
         let before = *tried;
         let next = (before..space.moves(configuration)).find_map(|choice| {
             *tried += 1;
@@ -80,8 +100,10 @@ fn explore<M: Model>(
         });
         meter.tick((*tried - before) as u64 + 1 + visited.take_steps())?;
         meter.hold(visited.size + space.size + 2 * path.len() * size_of::<Frame>())?;
+
         match next {
             Some(next) => {
+                // It is cloned only afterwards, since the estimate of its size omits shared memory.
                 visited.add(next);
                 let added = visited.all.last().cloned().flatten();
                 path.extend(added.map(|configuration| Frame { configuration, tried: 0 }));

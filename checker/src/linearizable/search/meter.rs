@@ -18,11 +18,14 @@ pub(in crate::linearizable) enum Stop {
     Cancelled,
 }
 
+/// The steps that a search has taken, and its limits.
 pub(in crate::linearizable) struct Meter<'a> {
     steps: u64,
     steps_max: u64,
+    /// The number of steps at which the clock is read next.
     next_reading: u64,
     deadline: Option<Instant>,
+    /// In bytes.
     memory_max: usize,
     is_cancelled: &'a dyn Fn() -> bool,
 }
@@ -36,11 +39,13 @@ impl<'a> Meter<'a> {
         Self { steps: 0, steps_max: u64::MAX, next_reading: 0, deadline, memory_max, is_cancelled }
     }
 
+    /// Counts steps. Fails if the budget or the time is used up, or if the search is cancelled.
     pub(in crate::linearizable) fn tick(&mut self, steps: u64) -> Result<(), Stop> {
         self.steps += steps;
         if self.steps > self.steps_max {
             return Err(Stop::Steps);
         }
+
         if self.steps >= self.next_reading {
             if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Err(Stop::Time);
@@ -68,7 +73,9 @@ impl<'a> Meter<'a> {
         self.steps_max = outer.min(self.steps.saturating_add(steps));
         let result = part(self);
         self.steps_max = outer;
+
         match result {
+            // If the outer budget is used up too, the caller must stop as well.
             Err(Stop::Steps) if self.steps <= outer => Ok(None),
             result => result.map(Some),
         }

@@ -20,7 +20,10 @@ use std::rc::Rc;
 
 use smallvec::{SmallVec, smallvec};
 
-use super::{intervals::Intervals, meter::size};
+use super::{
+    intervals::{Intervals, Span},
+    meter::size,
+};
 use crate::{
     history::{NEVER, Position},
     linearizable::{
@@ -46,6 +49,7 @@ enum Status {
 #[derive(Clone, Debug)]
 pub(super) struct Configuration {
     pub(super) level: u32,
+    /// Index in [`Space::states`].
     state: u32,
     /// Whether the last call could have waited, and nothing has depended on it yet (rule 2).
     is_unobserved: bool,
@@ -58,14 +62,27 @@ pub(super) struct Configuration {
 }
 
 /// The part of a configuration that must be equal for one to cover another.
-pub(super) type Key = (u32, u32, SmallVec<[u64; 1]>);
+#[derive(Eq, Hash, PartialEq)]
+pub(super) struct Key {
+    level: u32,
+    state: u32,
+    /// The set [`Status::Due`].
+    due: SmallVec<[u64; 1]>,
+}
 
 /// Cost of an open overwrite. It can do more than other calls, which cost one less.
 pub(super) const OVERWRITE_COST: u32 = 3;
 
 impl Configuration {
+    /// Number of words in each of the three sets.
+    fn words_per_set(&self) -> usize {
+        self.bits.len() / 3
+    }
+
+    /// The index of the word that holds a slot's status, and the mask of its bit.
     fn place_of(&self, status: Status, slot: u32) -> (usize, u64) {
-        (status as usize * (self.bits.len() / 3) + slot as usize / 64, 1 << (slot % 64))
+        let word = status as usize * self.words_per_set() + slot as usize / 64;
+        (word, 1 << (slot % 64))
     }
 
     fn has(&self, status: Status, slot: u32) -> bool {
@@ -83,7 +100,8 @@ impl Configuration {
     }
 
     pub(super) fn key(&self) -> Key {
-        (self.level, self.state, SmallVec::from_slice(&self.bits[..self.bits.len() / 3]))
+        let due = SmallVec::from_slice(&self.bits[..self.words_per_set()]);
+        Key { level: self.level, state: self.state, due }
     }
 
     /// Whether this can continue in every way that another with the same key can: it owes no more,
@@ -104,11 +122,12 @@ impl Configuration {
     pub(super) fn size(&self) -> usize {
         let bits = if self.bits.spilled() { 12 * self.bits.len() } else { 0 };
         let is_shared = Rc::strong_count(&self.used) > 1;
-        size_of::<Self>() + bits + if is_shared { 0 } else { 32 + 4 * self.used.len() }
+        let used = if is_shared { 0 } else { 32 + 4 * self.used.len() };
+        size_of::<Self>() + bits + used
     }
 }
 
-/// A move, for those who need the order itself.
+/// A placed call in the trace of an order, given by its invocation.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Placed {
     Call(Position),
@@ -120,13 +139,17 @@ pub(super) enum Placed {
 /// Equal open calls, by invocation.
 type Class = Vec<Entry>;
 
+/// The configurations of one problem, which are generated move by move.
 pub(super) struct Space<'p, M: Model> {
     problem: &'p Problem<M>,
     /// The closed calls, by deadline.
     closed: Vec<Entry>,
+    /// The levels at which each closed call is pending.
     pending: Intervals,
     classes: Vec<Class>,
+    /// The levels at which each class of open calls can be used.
     available: Intervals,
+    /// The states of the model so far. The first is the initial one.
     states: Set<M::State>,
     /// Estimated memory of the states, in bytes.
     pub(super) size: usize,
@@ -138,24 +161,25 @@ pub(super) struct Space<'p, M: Model> {
 
 impl<'p, M: Model> Space<'p, M> {
     pub(super) fn new(problem: &'p Problem<M>, entries: &[Entry]) -> Self {
-        let (open, mut closed): (Vec<Entry>, Vec<Entry>) =
-            entries.iter().partition(|entry| entry.need == Need::Open);
-        closed.sort_by_key(|entry| entry.deadline);
+        let closed = closed_calls(entries);
         let levels = closed.len() as u32;
-        let level_at = |position| closed.partition_point(|it| it.deadline < position) as u32;
-        let spans: Vec<_> = closed.iter().map(|entry| level_at(entry.invoked)).zip(0..).collect();
+        let spans: Vec<Span> = (0..)
+            .zip(&closed)
+            .map(|(level, entry)| Span { first: level_at(&closed, entry.invoked), last: level })
+            .collect();
         let pending = Intervals::new(&spans, levels);
 
-        let mut by_call: Map<u32, Class> = Map::default();
-        for entry in open.into_iter().filter(|entry| level_at(entry.invoked) < levels) {
-            by_call.entry(entry.call).or_default().push(entry);
-        }
-        let mut classes: Vec<Class> = by_call.into_values().collect();
-        classes.sort_by_key(|class| class[0].effect == Effect::Overwrite); // The cheap ones first.
-        let span = |class: &Class| {
-            (level_at(class[0].invoked), level_at(class[0].deadline).min(levels - 1))
-        };
-        let available = Intervals::new(&classes.iter().map(span).collect::<Vec<_>>(), levels);
+        // Equal open calls have the same deadline, so the first of a class spans all of it.
+        let classes = open_classes(entries, &closed);
+        let spans: Vec<Span> = classes
+            .iter()
+            .map(|class| Span {
+                first: level_at(&closed, class[0].invoked),
+                last: level_at(&closed, class[0].deadline).min(levels - 1),
+            })
+            .collect();
+        let available = Intervals::new(&spans, levels);
+
         let states = Set::from_iter([problem.model.init()]);
         Self {
             problem,
@@ -175,6 +199,7 @@ impl<'p, M: Model> Space<'p, M> {
         self.deadline(self.deepest)
     }
 
+    /// The deadline of a level's target; [`NEVER`] after the last level.
     pub(super) fn deadline(&self, level: u32) -> Position {
         self.closed.get(level as usize).map_or(NEVER, |entry| entry.deadline)
     }
@@ -183,6 +208,7 @@ impl<'p, M: Model> Space<'p, M> {
         configuration.level as usize == self.closed.len()
     }
 
+    /// The configuration of the empty order.
     pub(super) fn start(&mut self) -> Configuration {
         let mut start = Configuration {
             level: 0,
@@ -204,6 +230,9 @@ impl<'p, M: Model> Space<'p, M> {
         if !self.may_place(from, from.level) {
             return 1;
         }
+
+        // Unless something depends on the state, only the target is worth placing (rule 4). It
+        // has the first deadline, so that is move 1.
         let depends_on_state = |&call: &u32| match self.closed[call as usize].effect {
             Effect::Read | Effect::Conditional if from.must_place(self.slot(call)) => true,
             effect => call == from.level && effect != Effect::Overwrite,
@@ -211,37 +240,44 @@ impl<'p, M: Model> Space<'p, M> {
         if !self.pending.active.iter().any(depends_on_state) {
             return 2;
         }
+
         1 + self.pending.active.len() + self.available.active.len()
     }
 
     /// Makes a move, if it is possible and useful. [`Self::moves`] must have been called last for a
     /// configuration of this level.
     pub(super) fn apply(&mut self, from: &Configuration, choice: usize) -> Option<Configuration> {
-        let target = self.slot(from.level);
-        let Some(choice) = choice.checked_sub(1) else {
-            if from.must_place(target) || from.is_unobserved {
-                return None;
-            }
-            let Entry { need, effect, invoked, .. } = self.closed[from.level as usize];
-            if need == Need::Required
-                && effect.is_always_possible()
-                && !from.has(Status::Spent, target)
-            {
-                record(&mut self.trace, Placed::Hidden(invoked));
-            }
-            return Some(self.advanced(from.clone()));
+        let Some(choice) = choice.checked_sub(1) else { return self.skip_target(from) };
+
+        let pending_count = self.pending.active.len();
+        let mut next = if choice < pending_count {
+            self.place_closed(from, choice)?
+        } else {
+            self.place_open(from, self.available.active[choice - pending_count])?
         };
-        let mut next = match self.pending.active.get(choice) {
-            Some(_) => self.place_closed(from, choice)?,
-            None => {
-                self.place_open(from, self.available.active[choice - self.pending.active.len()])?
-            }
-        };
+
+        // Once the target is placed, all other calls can wait for the next level.
         if !self.may_place(&next, next.level) {
             next.is_unobserved = false;
             next = self.advanced(next);
         }
         Some(next)
+    }
+
+    /// Leaves the level without placing its target, if that is placed already or is optional.
+    fn skip_target(&mut self, from: &Configuration) -> Option<Configuration> {
+        let target = self.slot(from.level);
+        if from.must_place(target) || from.is_unobserved {
+            return None;
+        }
+
+        // A required call that was never placed has become optional by rule 2.
+        let Entry { need, effect, invoked, .. } = self.closed[from.level as usize];
+        if need == Need::Required && effect.is_always_possible() && !from.has(Status::Spent, target)
+        {
+            record(&mut self.trace, Placed::Hidden(invoked));
+        }
+        Some(self.advanced(from.clone()))
     }
 
     fn slot(&self, call: u32) -> u32 {
@@ -250,7 +286,8 @@ impl<'p, M: Model> Space<'p, M> {
 
     /// Whether a pending call can still be placed.
     fn may_place(&self, at: &Configuration, call: u32) -> bool {
-        let (entry, slot) = (&self.closed[call as usize], self.slot(call));
+        let entry = &self.closed[call as usize];
+        let slot = self.slot(call);
         match (entry.effect, entry.need) {
             (Effect::Read, _) | (Effect::Conditional, Need::Required) => at.must_place(slot),
             _ => !at.has(Status::Spent, slot),
@@ -260,10 +297,15 @@ impl<'p, M: Model> Space<'p, M> {
     /// Places the pending call with this index among the pending ones.
     fn place_closed(&mut self, from: &Configuration, place: usize) -> Option<Configuration> {
         let call = self.pending.active[place];
-        let (entry, slot) = (self.closed[call as usize], self.slot(call));
+        let entry = self.closed[call as usize];
+        let slot = self.slot(call);
+
+        // A read needs no move of its own (rule 1).
         if entry.effect == Effect::Read || !self.may_place(from, call) {
             return None;
         }
+
+        // An equal call with an earlier deadline goes first (rule 3).
         let is_twin = |&other: &u32| {
             self.closed[other as usize].call == entry.call
                 && self.may_place(from, other)
@@ -273,35 +315,45 @@ impl<'p, M: Model> Space<'p, M> {
         if self.pending.active[..place].iter().any(is_twin) {
             return None;
         }
+
         let is_due = from.has(Status::Due, slot);
-        let mut next =
-            self.placed(from, entry, !is_due && call != from.level, from.must_place(slot))?;
+        let can_wait = !is_due && call != from.level;
+        let mut next = self.placed(from, entry, can_wait, from.must_place(slot))?;
         next.set(Status::Due, slot, false);
         next.set(Status::Owed, slot, false);
+
         // An update without an effect here may also come later, so it only becomes optional.
         let is_idle =
             entry.effect == Effect::Update && next.state == from.state && call != from.level;
         next.set(Status::Spent, slot, !is_due && !is_idle);
-        next.is_unobserved = if is_idle { from.is_unobserved } else { next.is_unobserved };
+        if is_idle {
+            next.is_unobserved = from.is_unobserved;
+        }
         Some(next)
     }
 
+    /// Places the first unused call of a class, if it has been invoked.
     fn place_open(&mut self, from: &Configuration, class: u32) -> Option<Configuration> {
         let slot = self.available.slot[class as usize] as usize;
         let entry = *self.classes[class as usize].get(from.used[slot] as usize)?;
+
+        // An equal closed call goes first (rule 3).
         let is_twin = |&call: &u32| {
             self.closed[call as usize].call == entry.call && self.may_place(from, call)
         };
         if entry.invoked > self.deadline(from.level) || self.pending.active.iter().any(is_twin) {
             return None;
         }
+
+        // An open call can always wait, and is never owed.
         let mut next = self.placed(from, entry, true, false)?;
         Rc::make_mut(&mut next.used)[slot] += 1;
         next.cost += OVERWRITE_COST - u32::from(entry.effect != Effect::Overwrite);
         Some(next)
     }
 
-    /// The configuration after a call, except for the status of the call itself.
+    /// The configuration after a call, except for the status of the call itself. `None` if the
+    /// model forbids the call, or if a rule prunes it.
     fn placed(
         &mut self,
         from: &Configuration,
@@ -309,14 +361,18 @@ impl<'p, M: Model> Space<'p, M> {
         can_wait: bool,
         is_owed: bool,
     ) -> Option<Configuration> {
+        // The previous call would have been placed only to be overwritten (rule 2).
         let overwrites = entry.effect == Effect::Overwrite;
         if overwrites && from.is_unobserved {
             return None;
         }
+
         let (state, is_new) = self.states.insert_full(self.step(from.state, &entry)?);
         if is_new {
             self.size += size(&self.states[state]) + 32;
         }
+
+        // A call that can wait must change the state or meet an obligation (rule 4).
         let is_hidden = |&call: &u32| {
             self.closed[call as usize].effect.is_always_possible()
                 && from.must_place(self.slot(call))
@@ -325,12 +381,16 @@ impl<'p, M: Model> Space<'p, M> {
         if can_wait && state == from.state as usize && !is_owed && !hides() {
             return None;
         }
+
         let placed = if overwrites { Placed::Overwrite } else { Placed::Call };
         record(&mut self.trace, placed(entry.invoked));
         let mut next =
             Configuration { state: state as u32, is_unobserved: can_wait, ..from.clone() };
+
+        // The calls that this one hides (rule 2) and the reads that now fit (rule 1) are settled.
         for &call in &self.pending.active {
-            let (other, slot) = (&self.closed[call as usize], self.slot(call));
+            let other = &self.closed[call as usize];
+            let slot = self.slot(call);
             if overwrites && other.effect.is_always_possible() {
                 next.set(Status::Owed, slot, false);
             } else if other.effect == Effect::Read
@@ -353,6 +413,7 @@ impl<'p, M: Model> Space<'p, M> {
 
     /// Goes to the next level.
     fn advanced(&mut self, mut next: Configuration) -> Configuration {
+        // Later calls reuse the slots of those that end here.
         next.set(Status::Spent, self.slot(next.level), false);
         for class in self.available.ending(next.level) {
             let slot = self.available.slot[class as usize] as usize;
@@ -360,6 +421,7 @@ impl<'p, M: Model> Space<'p, M> {
                 Rc::make_mut(&mut next.used)[slot] = 0;
             }
         }
+
         next.level += 1;
         self.deepest = self.deepest.max(next.level);
         self.admit(&mut next);
@@ -369,7 +431,8 @@ impl<'p, M: Model> Space<'p, M> {
     /// Adds the calls that become pending at the level of a configuration.
     fn admit(&mut self, next: &mut Configuration) {
         for call in self.pending.beginning(next.level) {
-            let (entry, slot) = (&self.closed[call as usize], self.slot(call));
+            let entry = &self.closed[call as usize];
+            let slot = self.slot(call);
             match entry.effect {
                 _ if entry.need == Need::Optional => {}
                 Effect::Conditional => next.set(Status::Due, slot, true),
@@ -380,6 +443,33 @@ impl<'p, M: Model> Space<'p, M> {
             }
         }
     }
+}
+
+/// The closed calls, by deadline.
+fn closed_calls(entries: &[Entry]) -> Vec<Entry> {
+    let mut closed: Vec<Entry> =
+        entries.iter().filter(|entry| entry.need != Need::Open).copied().collect();
+    closed.sort_by_key(|entry| entry.deadline);
+    closed
+}
+
+/// The classes of the open calls that begin before the last deadline, the cheap ones first.
+fn open_classes(entries: &[Entry], closed: &[Entry]) -> Vec<Class> {
+    let mut by_call: Map<u32, Class> = Map::default();
+    for entry in entries.iter().filter(|entry| entry.need == Need::Open) {
+        if closed.last().is_some_and(|last| entry.invoked <= last.deadline) {
+            by_call.entry(entry.call).or_default().push(*entry);
+        }
+    }
+
+    let mut classes: Vec<Class> = by_call.into_values().collect();
+    classes.sort_by_key(|class| class[0].effect == Effect::Overwrite);
+    classes
+}
+
+/// The first level whose deadline is not before a position.
+fn level_at(closed: &[Entry], position: Position) -> u32 {
+    closed.partition_point(|entry| entry.deadline < position) as u32
 }
 
 fn record(trace: &mut Option<Vec<Placed>>, placed: Placed) {

@@ -11,13 +11,16 @@ const ENTRY_BYTES: usize = 200;
 /// Number of comparisons that take as long as a step of the search.
 const COMPARISONS_PER_STEP: usize = 8;
 
+/// The configurations that a search has reached.
 #[derive(Default)]
 pub(super) struct Visited {
     /// All that were added, in that order. Those that were replaced are `None`.
     pub(super) all: Vec<Option<Configuration>>,
+    /// Indexes in `all`.
     by_key: Map<Key, SmallVec<[u32; 4]>>,
     /// Estimated memory in bytes.
     pub(super) size: usize,
+    /// Number of comparisons that have not been counted as steps yet.
     comparisons: usize,
 }
 
@@ -37,9 +40,11 @@ impl Visited {
         indexes.filter_map(|&index| Some((index as usize, self.all[index as usize].as_ref()?)))
     }
 
+    /// Whether a known configuration covers this one.
     pub(super) fn covers(&mut self, new: &Configuration) -> bool {
         let mut comparisons = 0;
-        let covers = self.rivals(new).inspect(|_| comparisons += 1).any(|(_, it)| it.covers(new));
+        let covers =
+            self.rivals(new).inspect(|_| comparisons += 1).any(|(_, rival)| rival.covers(new));
         self.comparisons += 2 * comparisons;
         covers
     }
@@ -52,6 +57,7 @@ impl Visited {
             known.take_if(|known| new.covers(known));
             known.is_some()
         });
+
         rivals.push(self.all.len() as u32);
         self.size += new.size() + ENTRY_BYTES;
         self.all.push(Some(new));
