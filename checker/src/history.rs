@@ -20,7 +20,10 @@ use std::sync::Arc;
 use self::keys::Independent;
 pub(crate) use self::{
     builder::{Builder, ClientEvent, KeyTable, Name},
-    operation::{Details, KeyId, NEVER, Session, ValueId, invalid},
+    operation::{
+        Details, KeyId, NEVER, Session, ValueId, invalid, sort_by_completion, sort_by_invocation,
+        sort_by_value,
+    },
 };
 pub use self::{
     event::{Event, EventKind, KEY_DOES_NOT_EXIST, Level, PRECONDITION_FAILED, Refusal, Version},
@@ -60,11 +63,19 @@ pub struct History {
     operations: Vec<Operation>,
     /// The operations on each key, as indexes.
     by_key: Vec<Vec<u32>>,
-    /// Each key, and its name for messages.
-    keys: Arc<[(Value, String)]>,
+    /// The keys, by their ids.
+    keys: Arc<[Key]>,
     /// `keys` is `None` only if the history is ambiguous; it is then not split.
     reading: Reading,
     pub(crate) source: Arc<Source>,
+}
+
+/// A key of a history.
+#[derive(Debug)]
+struct Key {
+    value: Value,
+    /// Its name in messages.
+    name: String,
 }
 
 /// What is known of a history besides its operations.
@@ -104,9 +115,11 @@ impl History {
         let mut builder = Builder::default();
         for (line, event) in (1..).zip(events) {
             let key = event.key.as_deref().map_or_else(Name::default, |key| Name::Text(key.into()));
-            let pushed = builder.push(ClientEvent::new(event, &key, line));
-            pushed.map_err(|problem| Error::in_line(&file, line as usize, &problem))?;
+            builder
+                .push(ClientEvent::new(event, &key, line))
+                .map_err(|problem| Error::in_line(&file, line as usize, &problem))?;
         }
+
         let reading = Reading { keys: Some(Keys::None), ..Reading::default() };
         let mut history = Self::new(builder, Source { file, ..Source::default() }, reading);
         history.index();
@@ -120,20 +133,25 @@ impl History {
         reading: Reading,
     ) -> (Self, Option<Invalid>) {
         let mut history = Self::new(builder, source, reading);
-        let has_keys = history.keys.iter().any(|(key, _)| !key.is_null());
+
+        // The field `key` takes precedence over keys in the values.
+        let has_keys = history.keys.iter().any(|key| !key.value.is_null());
         let independent = match history.reading.keys {
             Some(Keys::Independent) if !has_keys => Independent::Yes,
             None if !has_keys => keys::detect(&history.operations),
             _ => Independent::No,
         };
+
         let error = match independent {
             Independent::Yes => history.split_keys().err(),
             Independent::No => {
                 history.reading.keys = Some(Keys::None);
                 history.missing_key()
             }
+            // The analysis checks both readings; see `alternative`.
             Independent::Ambiguous => None,
         };
+
         history.index();
         (history, error)
     }
@@ -148,6 +166,7 @@ impl History {
             end: builder.last_time,
             ..source
         };
+
         let keys = names(builder.keys);
         Self {
             operations: builder.operations,
@@ -158,31 +177,42 @@ impl History {
         }
     }
 
+    /// Moves the keys out of the values.
     fn split_keys(&mut self) -> Result<(), Invalid> {
         self.reading.keys = Some(Keys::Independent);
-        let split = keys::split(&mut self.operations);
-        if split.is_err() {
-            self.operations.iter_mut().for_each(|operation| operation.key = KeyId(0));
+        match keys::split(&mut self.operations) {
+            Ok(table) => {
+                self.keys = names(table);
+                Ok(())
+            }
+            Err(invalid) => {
+                // The history keeps its old table, which lacks the ids that were assigned so far.
+                for operation in &mut self.operations {
+                    operation.key = KeyId(0);
+                }
+                Err(invalid)
+            }
         }
-        self.keys = names(split?);
-        Ok(())
     }
 
     /// The first operation without a key, if others have one.
     fn missing_key(&self) -> Option<Invalid> {
-        let none = self.keys.iter().position(|(key, _)| key.is_null())?;
-        let with = self.operations.iter().find(|it| it.key.0 as usize != none)?;
-        let without = self.operations.iter().find(|it| it.key.0 as usize == none)?;
+        let no_key = KeyId(self.keys.iter().position(|key| key.value.is_null())? as u32);
+        let with = self.operations.iter().find(|operation| operation.key != no_key)?;
+        let without = self.operations.iter().find(|operation| operation.key == no_key)?;
+
         let expected =
             format!("a key, since the operation on line {} has one", with.invocation.line);
         Some(invalid(without.invocation, "key", &Value::Null, &expected))
     }
 
+    /// Groups the operations by key, and numbers their values.
     fn index(&mut self) {
         self.by_key = by_key(&self.operations, self.keys.len());
         self.intern_values();
     }
 
+    /// A history with the same keys and source, but other operations. Their values keep their ids.
     pub(crate) fn with_operations(&self, operations: Vec<Operation>) -> Self {
         Self {
             by_key: by_key(&operations, self.keys.len()),
@@ -200,7 +230,11 @@ impl History {
 
     /// The history with independent keys, if its values may be `[key, value]` and were not split.
     pub(crate) fn alternative(&self) -> Option<Self> {
-        let mut history = self.reading.keys.is_none().then(|| self.clone())?;
+        if self.reading.keys.is_some() {
+            return None;
+        }
+
+        let mut history = self.clone();
         history.split_keys().ok()?;
         history.index();
         Some(history)
@@ -213,7 +247,7 @@ impl History {
 
     /// The key of an operation; null if the history is about one object.
     pub fn key(&self, operation: &Operation) -> &Value {
-        &self.keys[operation.key.0 as usize].0
+        &self.keys[operation.key.0 as usize].value
     }
 
     /// Name of the history's file, as errors show it.
@@ -272,8 +306,11 @@ impl History {
             return false;
         }
 
-        let details = self.operations.iter().filter_map(|operation| operation.details.as_ref());
-        details.rev().any(|details| details.is_final)
+        self.operations
+            .iter()
+            .rev()
+            .filter_map(|operation| operation.details.as_ref())
+            .any(|details| details.is_final)
     }
 
     /// Reason why no check can show anything, if no operation ended as `ok` or `fail`.
@@ -281,6 +318,7 @@ impl History {
         if self.operations.is_empty() {
             return Some("the history has no operations");
         }
+
         let is_open = |operation: &Operation| operation.completed == NEVER;
         self.operations.iter().all(is_open).then_some("no operation has completed")
     }
@@ -297,21 +335,24 @@ impl History {
 
     /// Name of a key for messages.
     pub(crate) fn key_name(&self, key: KeyId) -> &str {
-        &self.keys[key.0 as usize].1
+        &self.keys[key.0 as usize].name
     }
 
     /// " on KEY" for messages; empty if the history has no keys.
     pub(crate) fn on(&self, key: KeyId) -> String {
-        match &self.keys[key.0 as usize] {
-            (Value::Null, _) => String::new(),
-            (Value::Int(_), name) => format!(" on {name}"),
-            (_, name) => format!(" on key {name}"),
+        let Key { value, name } = &self.keys[key.0 as usize];
+        match value {
+            Value::Null => String::new(),
+            // The name of a number already begins with "key".
+            Value::Int(_) => format!(" on {name}"),
+            _ => format!(" on key {name}"),
         }
     }
 
     /// The operation that was invoked at a position, and its index in [`Self::operations`].
     pub fn invoked_at(&self, position: Position) -> Option<(usize, &Operation)> {
-        let index = self.operations.binary_search_by_key(&position, |it| it.invoked).ok()?;
+        let index =
+            self.operations.binary_search_by_key(&position, |operation| operation.invoked).ok()?;
         Some((index, &self.operations[index]))
     }
 
@@ -319,6 +360,8 @@ impl History {
     pub fn events(&self, operation: &Operation) -> (Event, Option<Event>) {
         let details = operation.details.as_deref().cloned().unwrap_or_default();
         let key = self.key(operation);
+
+        // The shard and the node are those that replied, so they go with the completion, if any.
         let is_alone = operation.completion.is_none();
         let invocation = Event {
             index: operation.invocation.index,
@@ -340,6 +383,7 @@ impl History {
             refusal: None,
             is_final: details.is_final,
         };
+
         let completion = operation.completion.map(|mark| Event {
             index: mark.index,
             kind: operation.outcome,
@@ -359,15 +403,17 @@ impl History {
     }
 }
 
-fn names(table: KeyTable) -> Arc<[(Value, String)]> {
-    let name = |key: Value| match key {
-        Value::Null => (key, "the register".to_owned()),
-        Value::Int(number) => (key, format!("key {number}")),
-        _ => (key.clone(), shortened(&key.name(), KEY_MAX)),
+/// Gives each key its name for messages.
+fn names(table: KeyTable) -> Arc<[Key]> {
+    let name = |key: &Value| match key {
+        Value::Null => "the register".to_owned(),
+        Value::Int(number) => format!("key {number}"),
+        _ => shortened(&key.name(), KEY_MAX),
     };
-    table.keys.into_iter().map(name).collect()
+    table.keys.into_iter().map(|value| Key { name: name(&value), value }).collect()
 }
 
+/// The indexes of the operations on each key.
 fn by_key(operations: &[Operation], keys: usize) -> Vec<Vec<u32>> {
     let mut by_key = vec![Vec::new(); keys];
     for (index, operation) in operations.iter().enumerate() {

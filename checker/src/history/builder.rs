@@ -51,13 +51,16 @@ impl Name<'_> {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyTable {
     pub(super) keys: Set<Value>,
+    /// Finds a key that is text without allocating a [`Value`] for it.
     by_text: Map<Box<str>, KeyId>,
 }
 
 impl KeyTable {
+    /// The id of a key, which is added if it is new.
     pub(super) fn id(&mut self, key: &Name<'_>) -> KeyId {
         let mut intern = || KeyId(self.keys.insert_full(key.to_value()).0 as u32);
         let Name::Text(text) = key else { return intern() };
+
         match self.by_text.get(&**text) {
             Some(id) => *id,
             None => *self.by_text.entry((**text).into()).or_insert(intern()),
@@ -104,17 +107,22 @@ impl<'a> ClientEvent<'a> {
     }
 }
 
+/// What a process is doing, which decides what its next event may be.
 #[derive(Clone, Copy, Debug)]
 enum ProcessState {
+    /// It may invoke an operation.
     Idle,
-    /// `ended_start` is that of the builder when the operation began.
-    Open {
-        operation: usize,
-        ended_start: u64,
-    },
-    Retired {
-        line: usize,
-    },
+    /// It has an operation in flight. `ended_start` is that of the builder when it began.
+    Open { operation: usize, ended_start: u64 },
+    /// Its operation ended in `info` on this line, so it may have no more events.
+    Retired { line: usize },
+}
+
+/// A transaction without an invocation.
+#[derive(Clone, Copy)]
+pub(super) struct Uninvoked {
+    line: usize,
+    process: u64,
 }
 
 /// Builds a history event by event, and checks each against the earlier ones.
@@ -123,9 +131,11 @@ pub(crate) struct Builder {
     pub(super) operations: Vec<Operation>,
     pub(super) nemesis: Vec<Nemesis>,
     pub(super) keys: KeyTable,
+    /// Whether any event of a client lacks the field `index`.
     pub(super) is_unindexed: bool,
-    /// The first transaction of a history that has completions only: its line and its process.
-    pub(super) uninvoked: Option<(usize, u64)>,
+    /// The first transaction of a history that has completions only.
+    pub(super) uninvoked: Option<Uninvoked>,
+    /// Time of the last event of a client, in nanoseconds.
     pub(super) last_time: u64,
     /// The first line whose operation, by its times, ended before an earlier line's began.
     pub(super) disorder: Option<u32>,
@@ -133,6 +143,7 @@ pub(crate) struct Builder {
     processes: Map<u64, ProcessState>,
     sharing: Sharing,
     index_max: Option<u64>,
+    /// Number of events so far.
     events: Position,
     /// The latest start of the operations that have ended, in nanoseconds.
     ended_start: u64,
@@ -148,17 +159,21 @@ impl Builder {
     /// Adds an event. One that is refused leaves the builder as it was.
     pub(crate) fn push(&mut self, mut event: ClientEvent<'_>) -> Result<(), Problem> {
         event.mark.position = self.events;
-        let (process, mark) = (event.process, event.mark);
+        let ClientEvent { process, mark, .. } = event;
         if let (Some(index), Some(previous)) = (mark.index, self.index_max)
             && index <= previous
         {
             return Err(Problem::IndexNotIncreasing { index, previous });
         }
+
+        // The index of the entry saves a second look-up at the end.
         let entry = self.processes.entry(process);
-        let (place, state) = (entry.index(), *entry.or_insert(ProcessState::Idle));
+        let place = entry.index();
+        let state = *entry.or_insert(ProcessState::Idle);
+
         let next = match (event.kind, state) {
             (EventKind::Invoke, ProcessState::Idle) => {
-                if let Some((since, process)) = self.uninvoked {
+                if let Some(Uninvoked { line: since, process }) = self.uninvoked {
                     return Err(Problem::Uninvoked { process, since });
                 }
                 ProcessState::Open { operation: self.invoke(event), ended_start: self.ended_start }
@@ -172,6 +187,7 @@ impl Builder {
             }
             (kind, ProcessState::Open { operation, ended_start }) => {
                 self.complete(operation, event)?;
+                // The time 0 stands for none.
                 if (1..ended_start).contains(&mark.time) {
                     self.disorder.get_or_insert(mark.line);
                 }
@@ -182,7 +198,7 @@ impl Builder {
             }
             // Elle accepts transactions without invocations.
             _ if event.f == "txn" && (self.uninvoked.is_some() || self.operations.is_empty()) => {
-                self.uninvoked.get_or_insert((mark.line as usize, process));
+                self.uninvoked.get_or_insert(Uninvoked { line: mark.line as usize, process });
                 let value = event.value.clone();
                 let operation = self.invoke(ClientEvent { value, details: None, ..event });
                 self.complete(operation, event)?;
@@ -190,6 +206,7 @@ impl Builder {
             }
             _ => return Err(Problem::MissingInvoke { process }),
         };
+
         self.processes[place] = next;
         self.index_max = mark.index.or(self.index_max);
         self.is_unindexed |= mark.index.is_none();
@@ -198,6 +215,7 @@ impl Builder {
         Ok(())
     }
 
+    /// Adds an operation that is open until it is completed, and returns its index.
     fn invoke(&mut self, mut event: ClientEvent<'_>) -> usize {
         if self.operations.len().is_multiple_of(sharing::BATCH)
             && let Some(batch) = self.operations.rchunks_mut(sharing::BATCH).next()
@@ -211,11 +229,16 @@ impl Builder {
             self.functions.insert(f.clone());
             f
         });
+
+        // Only a completion can have these fields.
         let mut details = event.details;
         if let Some(details) = &mut details {
-            (details.version, details.version_shard, details.error) = (None, None, None);
+            details.version = None;
+            details.version_shard = None;
+            details.error = None;
             details.refusal = None;
         }
+
         self.operations.push(Operation {
             process: event.process,
             f,
@@ -235,24 +258,31 @@ impl Builder {
         self.operations.len() - 1
     }
 
+    /// Completes the operation with this index, if the event agrees with its invocation.
     fn complete(&mut self, operation: usize, event: ClientEvent<'_>) -> Result<(), Problem> {
         let operation = &mut self.operations[operation];
-        let (process, since) = (event.process, operation.invocation.line as usize);
+        let process = event.process;
+        let since = operation.invocation.line as usize;
         let mismatch = |field| Err(Problem::Mismatch { process, field, since });
+
         if event.f != &*operation.f {
             return mismatch("f");
         }
         let is_same_key = match (event.key, &self.keys.keys[operation.key.0 as usize]) {
             (Name::Text(here), there) => Some(&**here) == there.as_str(),
+            // A completion need not repeat the key.
             (Name::Other(here), there) => here.is_null() || here == there,
         };
         if !is_same_key {
             return mismatch("key");
         }
-        let (invoked, completed) = (operation.invocation.time, event.mark.time);
+
+        let invoked = operation.invocation.time;
+        let completed = event.mark.time;
         if completed != 0 && completed < invoked {
             return Err(Problem::NegativeInterval { process, invoked, completed, since });
         }
+
         if let Some(reply) = event.details {
             if reply.version.is_some_and(|version| version.offset == 0) {
                 return Err(Problem::OffsetZero);
@@ -261,20 +291,10 @@ impl Builder {
             if reply.session.zip(known.session).is_some_and(|(here, there)| here != there) {
                 return mismatch("session");
             }
-            **known = Details {
-                session: reply.session.or(known.session),
-                slot: reply.slot.or(known.slot),
-                shard: reply.shard.or(known.shard),
-                node: reply.node.or(known.node),
-                level: reply.level.or(known.level),
-                token: known.token,
-                reply_token: reply.token,
-                refusal: reply.refusal.or_else(|| Refusal::of_error(reply.error.as_ref()?)),
-                is_final: reply.is_final || known.is_final,
-                ..*reply
-            };
+            **known = merged(known, *reply);
         }
 
+        // After an `info` the operation may still take effect, so it stays open.
         if event.kind != EventKind::Info {
             operation.completed = event.mark.position;
             self.ended_start = self.ended_start.max(invoked);
@@ -284,5 +304,21 @@ impl Builder {
         sharing::share_output(&mut operation.output, &operation.input);
         operation.completion = Some(event.mark);
         Ok(())
+    }
+}
+
+/// The details of an operation. Those of its completion take precedence.
+fn merged(invocation: &Details, reply: Details) -> Details {
+    Details {
+        session: reply.session.or(invocation.session),
+        slot: reply.slot.or(invocation.slot),
+        shard: reply.shard.or(invocation.shard),
+        node: reply.node.or(invocation.node),
+        level: reply.level.or(invocation.level),
+        token: invocation.token,
+        reply_token: reply.token,
+        refusal: reply.refusal.or_else(|| Refusal::of_error(reply.error.as_ref()?)),
+        is_final: reply.is_final || invocation.is_final,
+        ..reply
     }
 }

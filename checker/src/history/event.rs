@@ -8,6 +8,7 @@
 use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
+use strum::{Display, EnumString};
 
 use crate::value::Value;
 
@@ -41,8 +42,9 @@ impl fmt::Display for Version {
 }
 
 /// Type of an event: the invocation of an operation, or its outcome.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize, Display, EnumString)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum EventKind {
     /// The process invokes an operation.
     Invoke,
@@ -56,8 +58,9 @@ pub enum EventKind {
 }
 
 /// Consistency level of a read.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize, Display, EnumString)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Level {
     /// At any node that believes to be the writer.
     Local,
@@ -70,8 +73,9 @@ pub enum Level {
 }
 
 /// Reason why a node refused a compare-and-set. Unlike other failures, it is a claim about the key.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize, EnumString)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Refusal {
     /// The comparison failed: the key does not have the expected value.
     Mismatch,
@@ -90,8 +94,10 @@ impl Refusal {
     pub(crate) fn of_error(error: &str) -> Option<Self> {
         if error.starts_with(KEY_DOES_NOT_EXIST) {
             Some(Self::Absent)
+        } else if error.starts_with(PRECONDITION_FAILED) {
+            Some(Self::Mismatch)
         } else {
-            error.starts_with(PRECONDITION_FAILED).then_some(Self::Mismatch)
+            None
         }
     }
 }
@@ -177,18 +183,6 @@ impl Event {
             refusal: None,
             is_final: false,
         }
-    }
-}
-
-impl fmt::Display for EventKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
-
-impl fmt::Display for Level {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
     }
 }
 

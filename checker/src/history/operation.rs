@@ -49,6 +49,7 @@ pub enum Access {
 }
 
 impl Access {
+    /// The access of the operation with this name.
     pub(crate) fn of(f: &str) -> Self {
         match f {
             "read" | "get" | "final-read" => Self::Read,
@@ -120,6 +121,7 @@ pub struct Operation {
     pub(crate) output: Value,
     /// `Ok`, `Fail`, or `Info`, which is also the outcome without a completion.
     pub(crate) outcome: EventKind,
+    /// Position of the invocation.
     pub(crate) invoked: Position,
     /// Position of the `ok` or `fail`; [`NEVER`] if there is none.
     pub(crate) completed: Position,
@@ -304,6 +306,23 @@ impl Operation {
     }
 }
 
+/// Sorts operations by their invocations. Like the other sorts here, it is stable. The checks share
+/// them, because the compiler generates a whole sort for each closure.
+pub(crate) fn sort_by_invocation(operations: &mut [&Operation]) {
+    operations.sort_by_key(|operation| operation.invoked);
+}
+
+/// Sorts operations by their completions. Open ones come last.
+pub(crate) fn sort_by_completion(operations: &mut [&Operation]) {
+    operations.sort_by_key(|operation| operation.completed);
+}
+
+/// Sorts the operations on one register by value, and then by invocation.
+pub(crate) fn sort_by_value(operations: &mut [&Operation]) {
+    operations.sort_by_key(|operation| (operation.value, operation.invoked));
+}
+
+/// Creates the error for a field of an event. `expected` describes a valid value.
 pub(crate) fn invalid(at: Mark, field: &'static str, found: &Value, expected: &str) -> Invalid {
     let problem = Problem::Expected { field, found: found.brief(), expected: expected.to_owned() };
     Invalid { line: at.line as usize, problem: problem.to_string() }

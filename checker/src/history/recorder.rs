@@ -1,6 +1,6 @@
 //! Records a history from concurrent code.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 use super::{Event, EventKind, History};
 use crate::{error::Error, value::Value};
@@ -58,7 +58,7 @@ impl Recorder {
     /// # Errors
     /// If a process had two operations in flight.
     pub fn finish(self) -> Result<History, Error> {
-        History::from_events(&self.events.into_inner().unwrap_or_else(PoisonError::into_inner))
+        History::from_events(&self.events.into_inner())
     }
 
     fn begin(&self, invocation: Event) -> Call<'_> {
@@ -67,7 +67,7 @@ impl Recorder {
     }
 
     fn push(&self, event: Event) {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);
+        self.events.lock().push(event);
     }
 }
 

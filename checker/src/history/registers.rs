@@ -21,8 +21,16 @@ use crate::{
 };
 
 /// A version, and the shard whose log has it.
-type Entry = (Version, Option<u32>);
+#[derive(Clone, Copy)]
+struct LogEntry {
+    version: Version,
+    shard: Option<u32>,
+}
 
+/// The log entry of each value of a key; `None` if it is unknown, or if there may be several.
+type LogEntries = Map<(KeyId, ValueId), Option<LogEntry>>;
+
+/// An `ok` operation with each version of a key; `None` if they disagree on its value.
 type Sources<'h> = Map<(KeyId, Version), Option<&'h Operation>>;
 
 /// Name of the operation that lists the keys with a prefix.
@@ -48,12 +56,33 @@ fn take_observation(failed: &mut Operation, sources: &Sources<'_>) -> Option<Ope
         }
         None => (ValueId::INITIAL, Value::Null),
     };
-    let (access, outcome) = (Access::Read, EventKind::Ok);
-    let read = Operation { access, outcome, value, output, ..failed.clone() };
-    if let Some(details) = failed.details.as_mut().filter(|_| value != failed.expected) {
+    let read =
+        Operation { access: Access::Read, outcome: EventKind::Ok, value, output, ..failed.clone() };
+
+    if value != failed.expected
+        && let Some(details) = &mut failed.details
+    {
         details.reply_token = None;
     }
     Some(read)
+}
+
+/// A successful compare-and-set as a read of the value that it expected.
+fn comparison(cas: &Operation, entries: &LogEntries) -> Operation {
+    let mut read = cas.clone();
+    read.access = Access::Compare;
+    read.value = cas.expected;
+
+    // The reply has the version of the write. That of the read is known only if a single operation
+    // has written the expected value, and that is not this one.
+    if let Some(details) = &mut read.details {
+        let source = entries.get(&(cas.key, cas.expected)).copied().flatten();
+        let source = source.filter(|_| cas.expected != cas.value);
+        details.version = source.map(|entry| entry.version);
+        details.version_shard = source.and_then(|entry| entry.shard);
+        details.level = None;
+    }
+    read
 }
 
 impl History {
@@ -63,13 +92,15 @@ impl History {
         for operations in &self.by_key {
             values.clear();
             let mut intern = |value: Value| ValueId(values.insert_full(value).0 as u32);
+            // It comes first, so that its id is `ValueId::INITIAL`.
             intern(self.reading.initial.clone());
+
             // A loop of its own lets the processor fetch many operations at once.
             let found: Vec<_> = operations
                 .iter()
-                .map(|&it| register_values(&self.operations[it as usize]))
+                .map(|&index| register_values(&self.operations[index as usize]))
                 .collect();
-            for (&index, (expected, value)) in operations.iter().zip(found) {
+            for (&index, RegisterValues { expected, value }) in operations.iter().zip(found) {
                 let operation = &mut self.operations[index as usize];
                 operation.expected = expected.map_or(ValueId::INITIAL, &mut intern);
                 operation.value = intern(value);
@@ -80,20 +111,24 @@ impl History {
     /// Checks that all operations are those of registers.
     pub(crate) fn validate_registers(&self) -> Result<(), Invalid> {
         for operation in &self.operations {
-            let is_changed =
-                || operation.output().is_some_and(|it| !it.is_null() && *it != operation.input);
+            let is_changed = || {
+                operation
+                    .output()
+                    .is_some_and(|output| !output.is_null() && *output != operation.input)
+            };
             match operation.access {
                 Access::Other => {
                     return Err(operation.unknown_function("read, write, delete or cas"));
                 }
-                Access::Scan if operation.output().is_some_and(|it| rows(it).is_none()) => {
+                Access::Scan if operation.output().is_some_and(|output| rows(output).is_none()) => {
                     return Err(operation.invalid_output("a list of [key, value]"));
                 }
                 Access::Cas if operation.input.as_pair().is_none() => {
                     return Err(operation.invalid_input("[from, to]"));
                 }
                 Access::Write | Access::Cas if is_changed() => {
-                    let (input, line) = (operation.input.brief(), operation.invocation.line);
+                    let input = operation.input.brief();
+                    let line = operation.invocation.line;
                     let expected = format!("{input}, as in the invocation on line {line}");
                     return Err(operation.invalid_output(&expected));
                 }
@@ -122,28 +157,33 @@ impl History {
 
     /// The history without what scans have read. Only linearizability covers them.
     pub(crate) fn without_scans(&self) -> Cow<'_, Self> {
-        let others = self.operations.iter().filter(|it| it.f() != SCAN).cloned();
-        if self.has(SCAN) {
-            Cow::Owned(self.with_operations(others.collect()))
-        } else {
-            Cow::Borrowed(self)
+        if !self.has(SCAN) {
+            return Cow::Borrowed(self);
         }
+
+        let others = self.operations.iter().filter(|operation| operation.f() != SCAN);
+        Cow::Owned(self.with_operations(others.cloned().collect()))
     }
 
+    /// Replaces each `ok` scan by a read of every written key with its prefix. Drops other scans.
     fn with_scans_as_reads(&self) -> Self {
-        let first_write = |key| self.on_key(key).find(|it| it.is_write());
+        let first_write = |key| self.on_key(key).find(|operation| operation.is_write());
         let written: Vec<&Operation> = self.key_ids().filter_map(first_write).collect();
+
         let mut operations = Vec::with_capacity(self.operations.len());
         for operation in &self.operations {
             if operation.access != Access::Scan {
                 operations.push(operation.clone());
                 continue;
             }
+
             let Some(rows) = operation.output().and_then(rows) else { continue };
             let prefix = self.key(operation).as_str().unwrap_or_default();
-            for write in written.iter().filter(|it| self.key(it).name().starts_with(prefix)) {
+            for write in written.iter().filter(|write| self.key(write).name().starts_with(prefix)) {
                 let mut details = operation.details.clone().unwrap_or_default();
                 details.slot = write.slot();
+
+                // A key that the scan did not return was read as absent.
                 let values = rows.get(self.key(write)).map_or(&[&Value::Null][..], Vec::as_slice);
                 operations.extend(values.iter().map(|value| Operation {
                     key: write.key,
@@ -154,22 +194,26 @@ impl History {
                 }));
             }
         }
+
         let mut history = self.with_operations(operations);
         history.intern_values();
         history
     }
 
+    /// Splits each compare-and-set into a read and a write, and drops the reads that say nothing.
     fn without_cas(&self) -> Cow<'_, Self> {
         let has_blind = || {
-            self.nil_read() == NilRead::Any && self.operations.iter().any(|it| self.is_blind(it))
+            self.nil_read() == NilRead::Any
+                && self.operations.iter().any(|read| self.is_blind(read))
         };
         if !self.has("cas") && !has_blind() {
             return Cow::Borrowed(self);
         }
-        let versions = self.versions_of_unique_values();
+
+        let entries = self.entries_of_unique_values();
         let sources = LazyCell::new(|| self.sources_of_versions());
         let mut operations = Vec::with_capacity(self.operations.len());
-        for operation in self.operations.iter().filter(|it| !self.is_blind(it)) {
+        for operation in self.operations.iter().filter(|operation| !self.is_blind(operation)) {
             let mut operation = operation.clone();
             match (operation.access, operation.outcome) {
                 (Access::Cas, EventKind::Fail) => {
@@ -178,29 +222,19 @@ impl History {
                         operations.extend(take_observation(&mut operation, &sources));
                     }
                 }
-                (Access::Cas, EventKind::Ok) => {
-                    let mut read = operation.clone();
-                    (read.access, read.value) = (Access::Compare, read.expected);
-                    if let Some(details) = &mut read.details {
-                        let source = versions.get(&(read.key, read.value)).copied().flatten();
-                        let source = source.filter(|_| read.value != operation.value);
-                        details.version = source.map(|(version, _)| version);
-                        details.version_shard = source.and_then(|(_, shard)| shard);
-                        details.level = None;
-                    }
-                    operations.push(read);
-                }
+                (Access::Cas, EventKind::Ok) => operations.push(comparison(&operation, &entries)),
                 _ => {}
             }
             operations.push(operation);
         }
+
         Cow::Owned(self.with_operations(operations))
     }
 
-    /// An `ok` operation with each version of a key; `None` if they disagree on its value.
+    /// Finds the operations that show the value of each version.
     fn sources_of_versions(&self) -> Sources<'_> {
         let mut sources = Sources::default();
-        for operation in self.operations.iter().filter(|it| it.is_ok()) {
+        for operation in self.operations.iter().filter(|operation| operation.is_ok()) {
             let Some(version) = operation.version() else { continue };
             let known = sources.entry((operation.key, version)).or_insert(Some(operation));
             known.take_if(|known| known.value != operation.value);
@@ -208,34 +242,42 @@ impl History {
         sources
     }
 
-    /// The version of each value that only one operation can have written.
-    fn versions_of_unique_values(&self) -> Map<(KeyId, ValueId), Option<Entry>> {
-        let mut versions = Map::default();
-        if self.operations.iter().any(|operation| operation.version().is_some()) {
-            for write in self.operations.iter().filter(|it| it.is_write() && !it.is_failed()) {
-                let version = write.version().filter(|_| write.value != ValueId::INITIAL);
-                let entry = versions.entry((write.key, write.value));
-                entry
-                    .and_modify(|known| *known = None)
-                    .or_insert(version.map(|it| (it, write.version_shard())));
-            }
+    /// The log entry of each value that only one operation can have written.
+    fn entries_of_unique_values(&self) -> LogEntries {
+        let mut entries = LogEntries::default();
+        if self.operations.iter().all(|operation| operation.version().is_none()) {
+            return entries;
         }
-        versions
+
+        for write in self.operations.iter().filter(|write| write.is_write() && !write.is_failed()) {
+            // The initial value was also there before any write.
+            let version = write.version().filter(|_| write.value != ValueId::INITIAL);
+            let entry = version.map(|version| LogEntry { version, shard: write.version_shard() });
+            entries
+                .entry((write.key, write.value))
+                .and_modify(|known| *known = None)
+                .or_insert(entry);
+        }
+        entries
     }
 
     /// The same registers, where some operations show nothing: writes among them are indeterminate,
     /// and reads have failed.
     pub(crate) fn without_outcomes(&self, is_chosen: impl Fn(&Operation) -> bool) -> Self {
         let mut operations = self.operations.clone();
-        operations.retain(|it| {
-            !(matches!(it.access, Access::Compare | Access::FailedCas) && is_chosen(it))
+        operations.retain(|operation| {
+            !(matches!(operation.access, Access::Compare | Access::FailedCas)
+                && is_chosen(operation))
         });
+
         for operation in operations.iter_mut().filter(|operation| is_chosen(operation)) {
             if let Some(details) = &mut operation.details {
-                (details.version, details.version_shard) = (None, None);
+                details.version = None;
+                details.version_shard = None;
             }
             if operation.is_write() {
-                (operation.outcome, operation.completed) = (EventKind::Info, NEVER);
+                operation.outcome = EventKind::Info;
+                operation.completed = NEVER;
             } else if operation.is_ok() {
                 operation.outcome = EventKind::Fail;
             }
@@ -259,7 +301,8 @@ impl History {
                 Some(Operation { output: Value::Null, ..operation.clone() })
             }
             (Access::Cas, None) if operation.has_observed() => Some(operation.clone()),
-            _ => (!operation.is_failed()).then(|| operation.clone()),
+            _ if operation.is_failed() => None,
+            _ => Some(operation.clone()),
         };
 
         // A refusal says that the key is absent, even where a read of nil says nothing.
@@ -282,21 +325,27 @@ impl History {
 
     /// What a read or a compare-and-set observed, as the beginning of a sentence.
     pub(crate) fn observation(&self, read: &Operation) -> String {
-        let (key, value) = (self.key_name(read.key), read.value_text());
-        match read.access {
-            _ if read.f() == "cas" => format!("a cas of {key} found {value}"),
-            _ if read.f() == SCAN && read.output.is_null() => {
-                format!("a scan did not return {key}")
-            }
-            _ if read.f() == SCAN => format!("a scan returned {key} = {value}"),
+        let key = self.key_name(read.key);
+        let value = read.value_text();
+
+        match read.f() {
+            "cas" => format!("a cas of {key} found {value}"),
+            SCAN if read.output.is_null() => format!("a scan did not return {key}"),
+            SCAN => format!("a scan returned {key} = {value}"),
             _ => format!("a read of {key} returned {value}"),
         }
     }
 }
 
-/// The value that an operation expects, if it is a compare-and-set, and the one that it wrote or
-/// found.
-fn register_values(operation: &Operation) -> (Option<Value>, Value) {
+/// The values of an operation that get an id.
+struct RegisterValues {
+    /// The value that it expects, if it is a compare-and-set.
+    expected: Option<Value>,
+    /// The value that it wrote or found.
+    value: Value,
+}
+
+fn register_values(operation: &Operation) -> RegisterValues {
     let expected = operation.input.as_pair().filter(|_| operation.access == Access::Cas);
     let value = match operation.register_value() {
         // In Porcupine's key-value histories, a missing key reads as the empty string.
@@ -305,5 +354,5 @@ fn register_values(operation: &Operation) -> (Option<Value>, Value) {
         }
         value => value.clone(),
     };
-    (expected.map(|(from, _)| from.clone()), value)
+    RegisterValues { expected: expected.map(|(from, _)| from.clone()), value }
 }

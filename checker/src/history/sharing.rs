@@ -35,6 +35,7 @@ impl Sharing {
         if !input.is_transaction() {
             return;
         }
+
         for step in elements_mut(input) {
             let [f, key, value] = elements_mut(step) else { continue };
             self.share_name(f);
@@ -51,6 +52,7 @@ impl Sharing {
         if name.as_str().is_none() {
             return;
         }
+
         match self.names.get(name) {
             Some(known) => *name = known.clone(),
             None => drop(self.names.insert(name.clone())),
@@ -87,6 +89,7 @@ pub(super) fn share_output(output: &mut Value, input: &Value) {
     if share(output, input) {
         return;
     }
+
     for (element, known) in elements_mut(output).iter_mut().zip(input.as_list().unwrap_or(&[])) {
         share_output(element, known);
     }
