@@ -2,7 +2,10 @@
 
 use std::{io, path::PathBuf};
 
-use crate::text::printable;
+use crate::text::{printable, shortened};
+
+/// Maximum number of characters of a parser's message.
+const DETAIL_MAX: usize = 200;
 
 /// Error that prevents a history or a file of node events from being checked.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +84,8 @@ pub(crate) enum Problem {
     #[error("the field {field} is {found}; expected {expected}")]
     Expected { field: &'static str, found: String, expected: String },
     #[error(
-        "process {process} has no open operation, so its invoke is missing; add it before this line"
+        "process {process} has no open operation, so its invoke is missing; add it before this \
+         line"
     )]
     MissingInvoke { process: u64 },
     #[error(
@@ -90,13 +94,13 @@ pub(crate) enum Problem {
     )]
     Uninvoked { process: u64, since: usize },
     #[error(
-        "process {process} already has an open operation, invoked on line {since}; \
-         complete that first, or use another process for this one"
+        "process {process} already has an open operation, invoked on line {since}; complete that \
+         first, or use another process for this one"
     )]
     StillOpen { process: u64, since: usize },
     #[error(
-        "this line completes the operation that process {process} invoked on line {since}, but the field {field} \
-         differs; make the two lines agree"
+        "this line completes the operation that process {process} invoked on line {since}, but the \
+         field {field} differs; make the two lines agree"
     )]
     Mismatch { process: u64, field: &'static str, since: usize },
     #[error(
@@ -105,12 +109,13 @@ pub(crate) enum Problem {
     )]
     Reused { process: u64, since: usize },
     #[error(
-        "the index {index} does not come after {previous} of an earlier line; write the events in global order"
+        "the index {index} does not come after {previous} of an earlier line; write the events in \
+         global order"
     )]
     IndexNotIncreasing { index: u64, previous: u64 },
     #[error(
-        "this operation of process {process} ends at {completed} ns, before its invocation on line {since} at \
-         {invoked} ns; correct the field time"
+        "this operation of process {process} ends at {completed} ns, before its invocation on line \
+         {since} at {invoked} ns; correct the field time"
     )]
     NegativeInterval { process: u64, invoked: u64, completed: u64, since: usize },
     #[error("the offset 0 is invalid, since a log begins with offset 1; correct the offset")]
@@ -118,28 +123,30 @@ pub(crate) enum Problem {
     #[error("an event \"{kind}\" needs a node; set the field node")]
     NoNode { kind: String },
     #[error(
-        "incarnation {incarnation} of node {node} starts here, but has recorded an event on line {since}; \
-         correct the field incarnation, or the order of the lines"
+        "incarnation {incarnation} of node {node} starts here, but has recorded an event on line \
+         {since}; correct the field incarnation, or the order of the lines"
     )]
     StartedLate { node: u64, incarnation: u64, since: usize },
     #[error(
-        "a write quorum of {write_quorum} among {voter_count} voters is impossible; \
-         it must be between 1 and the number of voters"
+        "a write quorum of {write_quorum} among {voter_count} voters is impossible; it must be \
+         between 1 and the number of voters"
     )]
     Quorum { write_quorum: usize, voter_count: usize },
     #[error(
-        "node {node} acknowledges a write of shard {shard}, but is a voter in no configuration of it; \
-         add the event \"shard_record\" of that epoch, or correct the field node"
+        "node {node} acknowledges a write of shard {shard}, but is a voter in no configuration of \
+         it; add the event \"shard_record\" of that epoch, or correct the field node"
     )]
     NotAVoter { node: u64, shard: u32 },
     #[error("the run {run:?} is invalid; it must be [epoch, first, last] with 1 <= first <= last")]
     Run { run: (u64, u64, u64) },
     #[error(
-        "the run {run:?} does not come after {previous:?}; correct the runs: offsets rise, and epochs never fall"
+        "the run {run:?} does not come after {previous:?}; correct the runs: offsets rise, and \
+         epochs never fall"
     )]
     RunsFall { run: (u64, u64, u64), previous: (u64, u64, u64) },
     #[error(
-        "the log ends at offset {end}, so it cannot be committed up to {committed}; correct the field committed"
+        "the log ends at offset {end}, so it cannot be committed up to {committed}; correct the \
+         field committed"
     )]
     CommittedBeyond { committed: u64, end: u64 },
     #[error("the link from node {node} to itself cannot be cut; list the node in the field down")]
@@ -155,6 +162,7 @@ impl Problem {
     /// The message of the JSON parser, without its position.
     pub(crate) fn detail(error: &serde_json::Error) -> String {
         let message = error.to_string();
-        crate::text::shortened(message.split(" at line ").next().unwrap_or(&message), 200)
+        let detail = message.split(" at line ").next().unwrap_or(&message);
+        shortened(detail, DETAIL_MAX)
     }
 }

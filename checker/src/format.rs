@@ -28,6 +28,9 @@ use crate::{
 /// Size of the buffer of a file. The format is recognised by one buffer of content.
 const BUFFER_BYTES: usize = 1 << 16;
 
+/// The byte order mark that some editors put at the start of a file.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
 /// Format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
@@ -54,11 +57,23 @@ pub enum Output {
     Edn,
 }
 
+/// What [`History::parse_valid`] does at an invalid event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnInvalid {
+    /// The history ends before it.
+    Stop,
+    /// It is left out, and reading goes on if the syntax allows that.
+    Skip,
+}
+
 impl Format {
+    /// Recognises a format by the first characters of a file that are not white space.
     fn detect(start: &[u8]) -> Self {
         let start = start.trim_ascii_start();
         let mut significant = start.iter().filter(|byte| !byte.is_ascii_whitespace());
+
         match (significant.next(), significant.next(), significant.next()) {
+            // Both EDN and JSON open with brackets, but only EDN has keywords, comments and tags.
             (Some(b'['), Some(b'{'), Some(b':' | b';')) | (Some(b'{'), Some(b':' | b';'), _) => {
                 Self::Edn
             }
@@ -87,14 +102,19 @@ impl Format {
         }
     }
 
-    /// How the tool that reads this format interprets it.
-    fn reading(self) -> (NilRead, FailedCas) {
+    /// What a read of nil means to the tool that reads this format.
+    fn nil_read(self) -> NilRead {
         match self {
-            Self::JsonLines | Self::JsonArray | Self::Plume | Self::Awdit => {
-                (NilRead::Absent, FailedCas::DidNotHappen)
-            }
-            Self::Edn | Self::JepsenLog => (NilRead::Any, FailedCas::DidNotHappen),
-            Self::PorcupineLog => (NilRead::Absent, FailedCas::Mismatch),
+            Self::Edn | Self::JepsenLog => NilRead::Any,
+            _ => NilRead::Absent,
+        }
+    }
+
+    /// What a failed compare-and-set means to that tool.
+    fn failed_cas(self) -> FailedCas {
+        match self {
+            Self::PorcupineLog => FailedCas::Mismatch,
+            _ => FailedCas::DidNotHappen,
         }
     }
 }
@@ -113,32 +133,48 @@ impl Place {
         Self { line, event: None, may_be_cut: false }
     }
 
+    fn fatal(self, problem: Problem) -> Fatal {
+        Fatal { place: self, problem }
+    }
+
     fn error(self, file: &str, problem: &Problem) -> Error {
         let event = self.event.map_or(String::new(), |event| format!("event {event}: "));
         Error::Line { file: file.to_owned(), line: self.line, problem: format!("{event}{problem}") }
     }
 }
 
+/// A problem that ends the reading of a file, since the next event cannot be found.
+struct Fatal {
+    place: Place,
+    problem: Problem,
+}
+
 /// Finds the places of the events in a text, from its beginning to its end.
-#[derive(Default)]
-struct Places {
+struct Places<'t> {
+    text: &'t str,
+    /// Offset of the latest event, in bytes.
     offset: usize,
-    newlines: usize,
+    /// Line of the latest event.
+    line: usize,
     events: usize,
 }
 
-impl Places {
-    /// The place of the next event, which begins at this offset.
-    fn next(&mut self, text: &[u8], offset: usize) -> Place {
-        let passed = memchr::memchr_iter(b'\n', &text[self.offset..offset]).count();
-        (self.offset, self.newlines, self.events) =
-            (offset, self.newlines + passed, self.events + 1);
-        let shares_line = passed == 0 && self.events > 1;
-        Place {
-            line: self.newlines + 1,
-            event: shares_line.then_some(self.events),
-            may_be_cut: false,
-        }
+impl<'t> Places<'t> {
+    fn new(text: &'t str) -> Self {
+        Self { text, offset: 0, line: 1, events: 0 }
+    }
+
+    /// The place of the next event, with which this rest of the text begins.
+    fn next(&mut self, rest: &str) -> Place {
+        let offset = self.text.len() - rest.len();
+        let passed = &self.text.as_bytes()[self.offset..offset];
+        let newlines = memchr::memchr_iter(b'\n', passed).count();
+        self.offset = offset;
+        self.line += newlines;
+        self.events += 1;
+
+        let shares_line = newlines == 0 && self.events > 1;
+        Place { event: shares_line.then_some(self.events), ..Place::line(self.line) }
     }
 }
 
@@ -155,9 +191,11 @@ impl<R: Read> Input<R> {
     fn new(mut content: R) -> io::Result<Self> {
         let mut start = Vec::new();
         content.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut start)?;
-        if start.starts_with("\u{feff}".as_bytes()) {
-            start.drain(..3);
+        if start.starts_with(BYTE_ORDER_MARK) {
+            start.drain(..BYTE_ORDER_MARK.len());
         }
+
+        // The content may be a pipe, which cannot be rewound, so its start is put back in front.
         let format = Format::detect(&start);
         let content = BufReader::new(io::Cursor::new(start).chain(content));
         Ok(Self { format, content })
@@ -165,64 +203,97 @@ impl<R: Read> Input<R> {
 
     /// Passes on all events. Returns the initial value of the keys, which most formats leave null.
     fn read(mut self, sink: &mut Sink<'_>) -> io::Result<Value> {
-        let mut bytes = Vec::new();
-        let mut log = match self.format {
-            Format::JsonLines => None,
-            Format::JepsenLog | Format::PorcupineLog => Some(log::Parser::default()),
-            whole => {
+        match self.format {
+            Format::JsonLines => read_lines(&mut self.content, None, sink)?,
+            Format::JepsenLog | Format::PorcupineLog => {
+                read_lines(&mut self.content, Some(log::Parser::default()), sink)?;
+            }
+            Format::JsonArray | Format::Edn | Format::Plume | Format::Awdit => {
+                let mut bytes = Vec::new();
                 self.content.read_to_end(&mut bytes)?;
-                match text(&bytes) {
-                    Ok(text) if whole == Format::Edn => edn::read(text, sink),
-                    Ok(text) if whole != Format::JsonArray => {
-                        return Ok(plume::read(text, whole, sink));
-                    }
-                    Ok(text) => json::array(text, sink),
-                    Err((line, problem)) => drop(sink(Place::line(line), Err(problem))),
+                match read_whole(&bytes, self.format, sink) {
+                    Ok(initial) => return Ok(initial),
+                    Err(Fatal { place, problem }) => _ = sink(place, Err(problem)),
                 }
-                return Ok(Value::Null);
             }
-        };
-        let mut line = 0;
-        loop {
-            // A buffer of whole lines.
-            bytes.clear();
-            self.content.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut bytes)?;
-            self.content.read_until(b'\n', &mut bytes)?;
-            if bytes.is_empty() {
-                return Ok(Value::Null);
+        }
+        Ok(Value::Null)
+    }
+}
+
+/// Reads a format whose events may span lines. Returns the initial value of the keys.
+fn read_whole(bytes: &[u8], format: Format, sink: &mut Sink<'_>) -> Result<Value, Fatal> {
+    let text = decode(bytes)?;
+    match format {
+        Format::Edn => edn::read(text, sink)?,
+        Format::JsonArray => json::array(text, sink)?,
+        _ => return Ok(plume::read(text, format, sink)),
+    }
+    Ok(Value::Null)
+}
+
+/// Reads a log, or JSON Lines if there is no parser of logs, without holding the file in memory.
+fn read_lines(
+    content: &mut dyn BufRead,
+    mut log: Option<log::Parser>,
+    sink: &mut Sink<'_>,
+) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    let mut line = 0;
+    loop {
+        // A buffer of whole lines.
+        bytes.clear();
+        content.take(BUFFER_BYTES as u64).read_to_end(&mut bytes)?;
+        content.read_until(b'\n', &mut bytes)?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
+
+        // Lines are decoded one by one only to find those that are not UTF-8.
+        let decoded = str::from_utf8(&bytes).ok();
+        let mut start = 0;
+        for end in line_ends(&bytes) {
+            let text = match decoded {
+                Some(text) => Ok(&text[start..end]),
+                None => decode(&bytes[start..end]),
+            };
+            line += 1;
+            start = end;
+
+            let mut record = Record::default();
+            let is_event = match (text, &mut log) {
+                (Err(fatal), _) => Err(fatal.problem),
+                (Ok(text), _) if text.trim_ascii().is_empty() => Ok(false),
+                (Ok(text), Some(log)) => log.line(text, &mut record),
+                (Ok(text), None) => json::line(text, &mut record).map(|()| true),
+            };
+            if matches!(is_event, Ok(false)) {
+                continue;
             }
-            let (valid, mut start) = (text(&bytes).ok(), 0);
-            let ends = memchr::memchr_iter(b'\n', &bytes).map(|at| at + 1);
-            for end in ends.chain((!bytes.ends_with(b"\n")).then_some(bytes.len())) {
-                let mut record = Record::default();
-                let is_event = match valid
-                    .map_or_else(|| text(&bytes[start..end]), |it| Ok(&it[start..end]))
-                {
-                    Ok(text) if text.trim_ascii().is_empty() => Ok(false),
-                    Ok(text) => match &mut log {
-                        Some(log) => log.line(text, &mut record),
-                        None => json::line(text, &mut record),
-                    },
-                    Err((_, problem)) => Err(problem),
-                };
-                (line, start) = (line + 1, end);
-                let place = Place {
-                    may_be_cut: log.is_some() && bytes[end - 1].is_ascii_digit(),
-                    ..Place::line(line)
-                };
-                if !matches!(is_event, Ok(false)) && !sink(place, is_event.map(|_| &mut record)) {
-                    return Ok(Value::Null);
-                }
+
+            // Nothing closes the event of a log, so a number at the very end may lack digits.
+            let may_be_cut = log.is_some() && bytes[end - 1].is_ascii_digit();
+            let place = Place { may_be_cut, ..Place::line(line) };
+            if !sink(place, is_event.map(|_| &mut record)) {
+                return Ok(());
             }
         }
     }
 }
 
-/// Decodes UTF-8. An error comes with its line.
-fn text(bytes: &[u8]) -> Result<&str, (usize, Problem)> {
+/// The offset after each line. The last line need not end with a newline.
+fn line_ends(bytes: &[u8]) -> impl Iterator<Item = usize> {
+    let unterminated = (!bytes.ends_with(b"\n")).then_some(bytes.len());
+    memchr::memchr_iter(b'\n', bytes).map(|newline| newline + 1).chain(unterminated)
+}
+
+/// Decodes UTF-8.
+fn decode(bytes: &[u8]) -> Result<&str, Fatal> {
     str::from_utf8(bytes).map_err(|error| {
         let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-        (line, if error.error_len().is_some() { Problem::NotText } else { Problem::Cut })
+        // An error without a length means that the input ends inside a character.
+        let problem = if error.error_len().is_some() { Problem::NotText } else { Problem::Cut };
+        Place::line(line).fatal(problem)
     })
 }
 
@@ -245,14 +316,13 @@ impl History {
     /// # Errors
     /// The same as [`Self::read`].
     pub fn parse(content: impl Read, file: &str, reading: &Reading) -> Result<Self, Error> {
-        match Self::parse_valid(content, file, reading, false)? {
+        match Self::parse_valid(content, file, reading, OnInvalid::Stop)? {
             (_, Some(error)) => Err(error),
             (history, None) => Ok(history),
         }
     }
 
-    /// Parses the valid events, and returns the error of the first other one. It ends the history
-    /// unless `skips` is set.
+    /// Parses the valid events, and returns the error of the first other one.
     ///
     /// # Errors
     /// If the content cannot be read.
@@ -260,13 +330,15 @@ impl History {
         content: impl Read,
         file: &str,
         reading: &Reading,
-        skips: bool,
+        on_invalid: OnInvalid,
     ) -> Result<(Self, Option<Error>), Error> {
         let input = Input::new(content).map_err(unreadable(file))?;
         let format = input.format;
         let mut source =
             Source { file: file.to_owned(), format: Some(format.name()), ..Source::default() };
-        let (mut builder, mut error) = (Builder::default(), None);
+
+        let mut builder = Builder::default();
+        let mut error = None;
         let mut add = |place: Place, record: Result<&mut Record<'_>, Problem>| {
             source.unterminated = place.may_be_cut.then_some(place.line);
             let added =
@@ -274,13 +346,13 @@ impl History {
             if let Err(problem) = &added {
                 error.get_or_insert_with(|| place.error(file, problem));
             }
-            added.is_ok() || skips
+            added.is_ok() || on_invalid == OnInvalid::Skip
         };
         let initial = input.read(&mut add).map_err(unreadable(file))?;
-        let (nil_read, failed_cas) = format.reading();
+
         let reading = Reading {
-            nil_read: reading.nil_read.or(Some(nil_read)),
-            failed_cas: reading.failed_cas.or(Some(failed_cas)),
+            nil_read: reading.nil_read.or(Some(format.nil_read())),
+            failed_cas: reading.failed_cas.or(Some(format.failed_cas())),
             initial: if reading.initial.is_null() { initial } else { reading.initial.clone() },
             ..reading.clone()
         };
@@ -299,6 +371,8 @@ impl History {
 /// The same as [`History::read`], and if the new format cannot distinguish two of the values.
 pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, Reading), Error> {
     let history = History::parse(content, file, &Reading::default())?;
+
+    // The file is read a second time, because a history does not keep unknown fields.
     let mut converted = Vec::new();
     let mut write = |_, record: Result<&mut Record<'_>, Problem>| {
         let Ok(record) = record else { return false };
@@ -309,30 +383,43 @@ pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, R
         writeln!(converted, "{line}").is_ok()
     };
     Input::new(content).and_then(|input| input.read(&mut write)).map_err(unreadable(file))?;
+
     let again = History::parse(&*converted, file, &Reading::default()).ok();
     if again.is_none_or(|again| different_values(&again) != different_values(&history)) {
         let problem = "distinct values, such as :a and \"a\", would become equal in the \
                        conversion; check the file without converting it";
         return Err(Error::File { file: file.to_owned(), problem: problem.to_owned() });
     }
-    let format = if output == Output::Edn { Format::Edn } else { Format::JsonLines };
-    let (nil_read, failed_cas) = format.reading();
-    let operations = || history.operations().iter();
-    let reads_nil =
-        operations().any(|it| it.f() == "read" && it.output().is_some_and(|it| it.is_null()));
-    let fails_cas = operations().any(|it| it.f() == "cas" && it.is_failed());
-    let reading = Reading {
-        nil_read: Some(history.nil_read()).filter(|it| reads_nil && *it != nil_read),
-        failed_cas: Some(history.failed_cas()).filter(|it| fails_cas && *it != failed_cas),
-        initial: history.reading().initial.clone(),
-        ..Reading::default()
+
+    let format = match output {
+        Output::Jsonl => Format::JsonLines,
+        Output::Edn => Format::Edn,
     };
-    Ok((converted, reading))
+    Ok((converted, equivalent_reading(&history, format)))
+}
+
+/// The reading under which a history keeps its meaning in another format.
+fn equivalent_reading(history: &History, format: Format) -> Reading {
+    let operations = || history.operations().iter();
+    let mut reading = Reading { initial: history.reading().initial.clone(), ..Reading::default() };
+
+    let reads_nil =
+        operations().any(|read| read.f() == "read" && read.output().is_some_and(Value::is_null));
+    if reads_nil && history.nil_read() != format.nil_read() {
+        reading.nil_read = Some(history.nil_read());
+    }
+
+    let fails_cas = operations().any(|operation| operation.f() == "cas" && operation.is_failed());
+    if fails_cas && history.failed_cas() != format.failed_cas() {
+        reading.failed_cas = Some(history.failed_cas());
+    }
+    reading
 }
 
 /// The number of different keys and values in a history.
 fn different_values(history: &History) -> (usize, usize) {
-    let (mut keys, mut values) = (Set::default(), Set::default());
+    let mut keys = Set::default();
+    let mut values = Set::default();
     for operation in history.operations() {
         keys.insert(history.key(operation));
         for value in [operation.input()].into_iter().chain(operation.output()) {

@@ -9,6 +9,7 @@ use checker::{
     analysis::{Analysis, Named, Options},
     check::Checked,
     error::Error,
+    format::OnInvalid,
     history::{Access, Event, EventKind, History, Position, Reading},
     messages::{Message, Printed},
     node_events::{self, NodeEvent, Transition},
@@ -220,7 +221,7 @@ impl Run {
         reading: &Reading,
         options: &Options,
     ) -> Result<Self, Error> {
-        let (history, error) = History::parse_valid(history, file, reading, true)?;
+        let (history, error) = History::parse_valid(history, file, reading, OnInvalid::Skip)?;
         let mut errors: Vec<Error> = error.into_iter().collect();
         let events = events.map(|(bytes, name)| {
             node_events::parse(bytes, name).unwrap_or_else(|error| {

@@ -8,46 +8,62 @@ use clojure_reader::{
     error::{Code, Error},
 };
 
-use super::{Place, Places, Sink, record::Record};
+use super::{Fatal, Place, Places, Sink, record::Record};
 use crate::{error::Problem, history::Name, value::Value};
 
 /// Maximum depth of a value, as for JSON.
 const DEPTH_MAX: usize = 128;
 
-pub(super) fn read(text: &str, sink: &mut Sink<'_>) {
+/// Passes on the events of a text, until it ends or the sink has had enough.
+pub(super) fn read(text: &str, sink: &mut Sink<'_>) -> Result<(), Fatal> {
     let text = &*standard(text);
-    let mut places = Places::default();
-    let mut place = |rest: &str| places.next(text.as_bytes(), text.len() - rest.len());
+    let mut places = Places::new(text);
     let mut rest = skip_blank(text);
-    let end = [('[', ']'), ('(', ')')].into_iter().find(|(start, _)| rest.starts_with(*start));
-    let end = end.map(|(_, end)| end);
-    rest = &rest[usize::from(end.is_some())..];
-    let (place, problem) = loop {
-        rest = skip_blank(rest);
-        match end.map(|end| rest.strip_prefix(end).map(skip_blank)) {
-            None if rest.is_empty() => return,
-            Some(Some("")) => return,
-            Some(Some(more)) => break (place(more), syntax("text after the end of the history")),
-            Some(None) if rest.is_empty() => break (place(rest), Problem::Unclosed),
-            _ => {}
-        }
-        let here = place(rest);
-        match edn::read(rest) {
-            Ok((event, after)) => {
-                if !sink(here, record(&event).as_mut().map_err(|problem| problem.clone())) {
-                    return;
-                }
-                rest = after;
-            }
-            // The event that never ends is the one to correct.
-            Err(error) if is_cut(rest, &error) => break (here, Problem::Cut),
-            Err(error) => {
-                let line = here.line + error.line.unwrap_or(1) - 1;
-                break (Place { line, ..here }, problem(&error));
-            }
-        }
+
+    // The outer list is not left to the parser, which would hold all events at once and does not
+    // tell their lines.
+    let closing = match rest.chars().next() {
+        Some('[') => Some(']'),
+        Some('(') => Some(')'),
+        _ => None,
     };
-    sink(place, Err(problem));
+    if closing.is_some() {
+        rest = &rest[1..];
+    }
+
+    loop {
+        rest = skip_blank(rest);
+        if rest.is_empty() {
+            return match closing {
+                Some(_) => Err(places.next(rest).fatal(Problem::Unclosed)),
+                None => Ok(()),
+            };
+        }
+        if let Some(after) = closing.and_then(|closing| rest.strip_prefix(closing)) {
+            return match skip_blank(after) {
+                "" => Ok(()),
+                more => Err(places.next(more).fatal(syntax("text after the end of the history"))),
+            };
+        }
+
+        let here = places.next(rest);
+        let (event, after) = edn::read(rest).map_err(|error| malformed(here, rest, &error))?;
+        if !sink(here, record(&event).as_mut().map_err(|problem| problem.clone())) {
+            return Ok(());
+        }
+        rest = after;
+    }
+}
+
+/// Locates an error of the parser in the event with which `text` begins.
+fn malformed(event: Place, text: &str, error: &Error) -> Fatal {
+    // The event that never ends is the one to correct.
+    if is_cut(text, error) {
+        return event.fatal(Problem::Cut);
+    }
+
+    let line = event.line + error.line.unwrap_or(1) - 1;
+    Place { line, ..event }.fatal(problem(error))
 }
 
 /// Parses the first value of a text, and returns the rest.
@@ -71,7 +87,6 @@ fn problem(error: &Error) -> Problem {
         Code::UnexpectedEOF => syntax("a value is missing"),
         Code::HashMapDuplicateKey => syntax("a map has a duplicate key"),
         Code::SetDuplicateKey => syntax("a set has a duplicate element"),
-
         Code::InvalidKeyword => syntax("an invalid keyword"),
         Code::InvalidNumber | Code::InvalidRadix(_) => syntax("an invalid number"),
         Code::InvalidTag => syntax("an invalid tag"),
@@ -97,10 +112,12 @@ fn skip_blank(mut text: &str) -> &str {
 /// Replaces what Clojure prints and the parser lacks: the escapes `\u`, `\b` and `\f` by their
 /// characters; `##NaN` and `#'var` by symbols; `#"regex"` and `#<object>` by strings.
 fn standard(text: &str) -> Cow<'_, str> {
-    if !text.contains('\\') && !["##", "#'", "#\"", "#<"].iter().any(|it| text.contains(it)) {
+    if !text.contains('\\') && !["##", "#'", "#\"", "#<"].iter().any(|form| text.contains(form)) {
         return text.into();
     }
-    let (mut plain, mut rest) = (String::with_capacity(text.len()), text);
+
+    let mut plain = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some(at) = rest.find(['\\', '"', ';', '#']) {
         plain.push_str(&rest[..at]);
         rest = &rest[at..];
@@ -110,8 +127,10 @@ fn standard(text: &str) -> Cow<'_, str> {
             length
         };
         let length = match rest.as_bytes() {
+            // A quote in a comment or in a character literal begins no string.
             [b';', ..] => copy(rest.find('\n').unwrap_or(rest.len())),
             [b'\\', ..] => copy(1 + rest[1..].chars().next().map_or(0, char::len_utf8)),
+            // Without its prefix, the rest is a symbol.
             [b'#', b'#' | b'\'', ..] => 2,
             [b'#', b'<', ..] => {
                 plain.push_str("\"object\"");
@@ -123,6 +142,7 @@ fn standard(text: &str) -> Cow<'_, str> {
         };
         rest = &rest[length..];
     }
+
     plain.push_str(rest);
     plain.into()
 }
@@ -133,22 +153,28 @@ fn copy_string(text: &str, plain: &mut String) -> usize {
     plain.push('"');
     let mut at = 1;
     while let Some(c) = text[at..].chars().next() {
-        let decode = |length: usize| {
-            let json = format!("\"{}\"", text.get(at..at + length)?);
-            Some((serde_json::from_str::<char>(&json).ok()?, length))
-        };
-        let escape = [2, 6, 12].into_iter().filter(|_| c == '\\').find_map(decode);
+        let escape = if c == '\\' { unescape(&text[at..]) } else { None };
         let (meant, length) = escape.unwrap_or((c, c.len_utf8()));
         match meant {
             '"' | '\\' | '\n' | '\r' if c == '\\' => plain.extend(meant.escape_default()),
             _ => plain.push(meant),
         }
+
         at += length;
         if c == '"' {
             break;
         }
     }
     at
+}
+
+/// The character that the escape at the start of a text stands for, and the length of the escape.
+fn unescape(text: &str) -> Option<(char, usize)> {
+    // The escapes are those of JSON: `\n`, `\u00e9`, or two of the latter as a surrogate pair.
+    [2, 6, 12].into_iter().find_map(|length| {
+        let json = format!("\"{}\"", text.get(..length)?);
+        Some((serde_json::from_str(&json).ok()?, length))
+    })
 }
 
 fn record<'a>(mut event: &'a Edn<'_>) -> Result<Record<'a>, Problem> {
@@ -158,10 +184,13 @@ fn record<'a>(mut event: &'a Edn<'_>) -> Result<Record<'a>, Problem> {
     let Edn::Map(fields) = event else {
         return Err(syntax("expected an event as a map"));
     };
+
     let name = |field: &'a Edn<'_>| match field {
         Edn::Key(text) => Ok(Name::Text(Cow::Borrowed(text))),
         other => value(other, 0).map(Name::Other),
     };
+
+    // In Clojure, a missing field is the same as nil.
     let mut record = Record { value: Some(Value::Null), ..Record::default() };
     for (key, field) in fields {
         match key {
@@ -182,10 +211,12 @@ fn record<'a>(mut event: &'a Edn<'_>) -> Result<Record<'a>, Problem> {
     Ok(record)
 }
 
+/// Converts a value that is nested `depth` levels deep.
 fn value(edn: &Edn<'_>, depth: usize) -> Result<Value, Problem> {
     if depth > DEPTH_MAX {
         return Err(syntax("a value is nested too deeply"));
     }
+
     let inner = |edn| value(edn, depth + 1);
     Ok(match edn {
         Edn::Nil => Value::Null,
@@ -202,6 +233,7 @@ fn value(edn: &Edn<'_>, depth: usize) -> Result<Value, Problem> {
             Value::map(entries.collect::<Result<Vec<_>, Problem>>()?)
         }
         Edn::Tagged(_, tagged) => inner(tagged)?,
+        // Big integers, big decimals and ratios.
         number => {
             let text = number.to_string();
             let text = text.trim_end_matches(['N', 'M']);
@@ -220,6 +252,7 @@ pub(super) fn write(record: &Record<'_>) -> String {
         };
         format!("{} {}", text(&keyword(&name.into())), text(&value))
     };
+
     let fields: Vec<String> = record.fields().into_iter().map(field).collect();
     format!("{{{}}}", fields.join(", "))
 }
@@ -250,6 +283,7 @@ fn with_keywords(value: &Value, f: Option<&str>) -> Value {
     }
 }
 
+/// Writes a value as EDN.
 fn text(value: &Value) -> String {
     match value {
         Value::Null => "nil".to_owned(),

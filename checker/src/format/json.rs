@@ -3,64 +3,79 @@
 use std::{borrow::Cow, fmt, mem};
 
 use serde::{Deserialize, Deserializer, de};
+use strum::{Display, EnumCount, EnumString};
 
-use super::{Place, Places, Sink, record::Record};
+use super::{Fatal, Place, Places, Sink, record::Record};
 use crate::{error::Problem, history::Name, value::Visitor};
 
-/// Parses a line of JSON Lines into an empty record. Each line is an event.
-pub(super) fn line<'a>(text: &'a str, record: &mut Record<'a>) -> Result<bool, Problem> {
+/// Parses a line of JSON Lines into an empty record.
+pub(super) fn line<'a>(text: &'a str, record: &mut Record<'a>) -> Result<(), Problem> {
     let mut parser = serde_json::Deserializer::from_str(text);
     match parser.deserialize_map(RecordVisitor(record)).and_then(|()| parser.end()) {
-        Ok(()) => Ok(true),
+        Ok(()) => Ok(()),
         Err(error) if error.is_eof() && !text.ends_with('\n') => Err(Problem::Cut),
         Err(error) => Err(Problem::of_json(&error)),
     }
 }
 
-/// Reads an array of events.
-pub(super) fn array(text: &str, sink: &mut Sink<'_>) {
-    let mut places = Places::default();
-    let mut place = |rest: &str| places.next(text.as_bytes(), text.len() - rest.len());
-    let syntax =
-        |detail: &str| Problem::Syntax { format: "a JSON array", detail: detail.to_owned() };
+/// Passes on the events of an array, until it ends or the sink has had enough.
+pub(super) fn array(text: &str, sink: &mut Sink<'_>) -> Result<(), Fatal> {
+    let mut places = Places::new(text);
     let mut rest = text.trim_ascii_start().strip_prefix('[').unwrap_or(text).trim_ascii_start();
-    let (place, problem) = loop {
+
+    loop {
         if let Some(after) = rest.strip_prefix(']') {
-            match after.trim_ascii_start() {
-                "" => return,
-                more => break (place(more), syntax("text after its end")),
-            }
+            return match after.trim_ascii_start() {
+                "" => Ok(()),
+                more => Err(places.next(more).fatal(syntax("text after its end"))),
+            };
         }
-        let here = place(rest);
+
+        // Each event is parsed as a stream of its own, since only a stream tells where it ends.
+        let here = places.next(rest);
         let mut stream = serde_json::Deserializer::from_str(rest).into_iter::<Record<'_>>();
-        match stream.next() {
-            None => break (here, Problem::Unclosed),
-            Some(Err(error)) if error.is_eof() => break (here, Problem::Cut),
-            Some(Err(error)) if error.is_data() => break (here, Problem::of_json(&error)),
-            Some(Err(error)) => {
-                let line = here.line + error.line().saturating_sub(1);
-                break (Place { line, ..here }, syntax(&Problem::detail(&error)));
-            }
-            Some(Ok(mut record)) => {
-                if !sink(here, Ok(&mut record)) {
-                    return;
-                }
-            }
+        let goes_on = match &mut stream.next() {
+            None => return Err(here.fatal(Problem::Unclosed)),
+            Some(Err(error)) => return Err(malformed(here, error)),
+            Some(Ok(record)) => sink(here, Ok(record)),
+        };
+        if !goes_on {
+            return Ok(());
         }
+
         rest = rest[stream.byte_offset()..].trim_ascii_start();
         match rest.strip_prefix(',') {
             Some(next) => rest = next.trim_ascii_start(),
             None if rest.is_empty() || rest.starts_with(']') => {}
-            None => break (place(rest), syntax("expected `,` or `]`")),
+            None => return Err(places.next(rest).fatal(syntax("expected `,` or `]`"))),
         }
-    };
-    sink(place, Err(problem));
+    }
+}
+
+/// Locates an error of the parser in an event of an array.
+fn malformed(event: Place, error: &serde_json::Error) -> Fatal {
+    if error.is_eof() {
+        return event.fatal(Problem::Cut);
+    }
+    if error.is_data() {
+        return event.fatal(Problem::of_json(error));
+    }
+
+    // The parser counts lines from the start of the event.
+    let line = event.line + error.line().saturating_sub(1);
+    Place { line, ..event }.fatal(syntax(&Problem::detail(error)))
+}
+
+fn syntax(detail: &str) -> Problem {
+    Problem::Syntax { format: "a JSON array", detail: detail.to_owned() }
 }
 
 /// Writes an event as an object.
 pub(super) fn write(record: &Record<'_>) -> String {
-    let fields = record.fields().into_iter();
-    let fields = fields.map(|(name, value)| (name.to_owned(), serde_json::json!(value)));
+    let fields = record
+        .fields()
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), serde_json::json!(value)));
     serde_json::Value::Object(fields.collect()).to_string()
 }
 
@@ -84,13 +99,14 @@ impl<'de> de::Visitor<'de> for RecordVisitor<'_, 'de> {
 
     fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let record = self.0;
-        let mut seen = [false; Field::Other as usize + 1];
+        let mut seen = [false; Field::COUNT];
         let mut other = String::new();
+
         while let Some(field) = map.next_key_seed(FieldVisitor(&mut other))? {
             if mem::replace(&mut seen[field as usize], true) && field != Field::Other {
-                let name = FIELDS[field as usize];
-                return Err(de::Error::custom(format_args!("duplicate field {name}")));
+                return Err(de::Error::custom(format_args!("duplicate field {field}")));
             }
+
             match field {
                 Field::Index => record.index = map.next_value()?,
                 Field::Process => record.process = map.next_value()?,
@@ -108,10 +124,9 @@ impl<'de> de::Visitor<'de> for RecordVisitor<'_, 'de> {
     }
 }
 
-/// The fields that a record has a place for, in the order of [`Field`].
-const FIELDS: [&str; 7] = ["index", "process", "type", "f", "key", "value", "time"];
-
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The fields that a record has a place for.
+#[derive(Clone, Copy, PartialEq, Eq, Display, EnumCount, EnumString)]
+#[strum(serialize_all = "lowercase")]
 enum Field {
     Index,
     Process,
@@ -142,19 +157,11 @@ impl de::Visitor<'_> for FieldVisitor<'_> {
     }
 
     fn visit_str<E>(self, name: &str) -> Result<Field, E> {
-        Ok(match name {
-            "index" => Field::Index,
-            "process" => Field::Process,
-            "type" => Field::Type,
-            "f" => Field::F,
-            "key" => Field::Key,
-            "value" => Field::Value,
-            "time" => Field::Time,
-            _ => {
-                name.clone_into(self.0);
-                Field::Other
-            }
-        })
+        let field = name.parse().unwrap_or(Field::Other);
+        if field == Field::Other {
+            name.clone_into(self.0);
+        }
+        Ok(field)
     }
 }
 

@@ -16,6 +16,7 @@ pub(super) fn detect(start: &str) -> Option<Format> {
     let Some(line) = start.lines().find(|line| columns(line).is_some()) else {
         return is_message(start).then_some(Format::JepsenLog);
     };
+
     let is_porcupines = line.split_whitespace().take(3).eq(["INFO", "jepsen.util", "-"]);
     Some(if is_porcupines { Format::PorcupineLog } else { Format::JepsenLog })
 }
@@ -39,22 +40,34 @@ impl Parser {
         text: &'a str,
         event: &mut Record<'a>,
     ) -> Result<bool, Problem> {
+        // A malformed line without a newline is taken for the end of a truncated file.
         let cut_or = |problem| if text.ends_with('\n') { problem } else { Problem::Cut };
+
         if let Some(columns) = columns(text) {
             *event = record(columns).map_err(cut_or)?;
+            // An error, and whatever the nemesis logs, may continue on the next line.
             self.is_in_text = !event.others.is_empty() || event.process.as_i64().is_none();
             return Ok(true);
         }
-        let mut words = text.split_whitespace();
-        let is_like_event = text.contains("jepsen.util - ")
-            || words.next().is_some_and(|it| it.parse::<u64>().is_ok())
-                && words.next().is_none_or(|it| it.starts_with(':'));
+
+        // Text is skipped, but a damaged event must not be: that could change the verdict.
         self.is_in_text |= is_message(text);
-        if self.is_in_text && !is_like_event && text.ends_with('\n') {
+        if self.is_in_text && !is_like_event(text) && text.ends_with('\n') {
             return Ok(false);
         }
         Err(cut_or(syntax("expected the process, the type, f and the value")))
     }
+}
+
+/// Whether a line begins like an event.
+fn is_like_event(line: &str) -> bool {
+    if line.contains("jepsen.util - ") {
+        return true;
+    }
+
+    let mut words = line.split_whitespace();
+    words.next().is_some_and(|process| process.parse::<u64>().is_ok())
+        && words.next().is_none_or(|kind| kind.starts_with(':'))
 }
 
 fn syntax(detail: &str) -> Problem {
@@ -67,27 +80,44 @@ fn word(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| c.is_ascii_whitespace()).unwrap_or(text.len()))
 }
 
-/// The process, the type, f, and the rest of a line.
-fn columns(line: &str) -> Option<(Value, &str, &str, &str)> {
-    let ((mut before, mut rest), mut is_first) = (word(line), true);
+/// The columns of an event. Keywords are without their colons.
+struct Columns<'a> {
+    process: Value,
+    kind: &'a str,
+    f: &'a str,
+    /// The value, and the error if there is one.
+    rest: &'a str,
+}
+
+/// Splits a line into its columns. `None` if it is no event.
+fn columns(line: &str) -> Option<Columns<'_>> {
+    // The logger's part has any number of words, so the columns are found by the type.
+    let (mut before, mut rest) = word(line);
+    let mut is_first = true;
     loop {
         let (next, after) = word(rest);
         if next.is_empty() || before.starts_with('{') {
             return None;
         }
+
         if TYPES.contains(&next) && (is_first || is_message(line)) {
-            let nemesis = || (before == ":nemesis").then(|| Value::Keyword("nemesis".into()));
-            let process = before.parse().ok().map(Value::Int).or_else(nemesis)?;
+            let process = match before {
+                ":nemesis" => Value::Keyword("nemesis".into()),
+                number => Value::Int(number.parse().ok()?),
+            };
             let (f, rest) = word(after);
-            return Some((process, &next[1..], f.strip_prefix(':')?, rest.trim_ascii()));
+            let f = f.strip_prefix(':')?;
+            return Some(Columns { process, kind: &next[1..], f, rest: rest.trim_ascii() });
         }
-        (before, rest, is_first) = (next, after, false);
+
+        before = next;
+        rest = after;
+        is_first = false;
     }
 }
 
-fn record<'a>(
-    (process, kind, f, rest): (Value, &'a str, &'a str, &str),
-) -> Result<Record<'a>, Problem> {
+fn record(columns: Columns<'_>) -> Result<Record<'_>, Problem> {
+    let Columns { process, kind, f, rest } = columns;
     let (mut value, error) = match (rest, rest.parse()) {
         ("nil", _) => (Value::Null, ""),
         (_, Ok(number)) => (Value::Int(number), ""),
@@ -95,6 +125,7 @@ fn record<'a>(
         _ if process.as_i64().is_none() => (rest.into(), ""),
         _ => first_value(rest)?,
     };
+
     let error = Some(error.trim()).filter(|error| !error.is_empty());
     match (error, kind) {
         (Some(_), "invoke" | "ok") => return Err(syntax("text after the value")),
@@ -102,6 +133,7 @@ fn record<'a>(
         (Some(reason), "fail") if f == "cas" => value = reason.into(),
         _ => {}
     }
+
     Ok(Record {
         process,
         kind: Name::Text(Cow::Borrowed(kind)),

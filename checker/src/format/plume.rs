@@ -50,24 +50,28 @@ pub(super) fn read(text: &str, format: Format, sink: &mut Sink<'_>) -> Value {
 
     // A file may write the initial values itself. Then 0 is an ordinary value of these keys, and
     // the initial state of the others becomes nil.
-    let committed =
-        transactions.iter().filter(|transaction| transaction.owner.transaction != ABORTED);
-    let steps = committed.flat_map(|transaction| &transaction.steps);
-    let initialised: Set<u64> =
-        steps.filter(|step| step.is_write && step.value == INITIAL).map(|step| step.key).collect();
+    let initialised: Set<u64> = transactions
+        .iter()
+        .filter(|transaction| transaction.owner.transaction != ABORTED)
+        .flat_map(|transaction| &transaction.steps)
+        .filter(|step| step.is_write && step.value == INITIAL)
+        .map(|step| step.key)
+        .collect();
     let is_plume = format == Format::Plume;
     let reads_nil = |step: &Step| {
         let is_initial = !step.is_write && step.value == INITIAL;
         is_plume && is_initial && !initialised.is_empty() && !initialised.contains(&step.key)
     };
 
-    let [read, write] = ["r", "w"].map(|name| Value::Keyword(name.into()));
+    let read = Value::Keyword("r".into());
+    let write = Value::Keyword("w".into());
     for Transaction { owner, line, steps } in transactions {
         let steps = steps.iter().map(|step| {
             let f = if step.is_write { write.clone() } else { read.clone() };
             let value = if reads_nil(step) { Value::Null } else { step.value.into() };
             Value::from([f, step.key.into(), value])
         });
+
         let kind = if owner.transaction == ABORTED { "fail" } else { "ok" };
         let mut record = Record {
             process: owner.session.into(),
@@ -136,8 +140,9 @@ fn plume_line(line: &str) -> Result<(Owner, Step), Problem> {
 
     let step = step(f.trim_ascii(), key, value)?;
     let session = number("session", session)?;
-    let transaction = (transaction.parse().ok().filter(|number| *number >= ABORTED))
-        .ok_or_else(|| expected("transaction", transaction, "a non-negative integer, or -1"))?;
+    let Ok(transaction @ ABORTED..) = transaction.parse::<i64>() else {
+        return Err(expected("transaction", transaction, "a non-negative integer, or -1"));
+    };
     Ok((Owner { session, transaction }, step))
 }
 

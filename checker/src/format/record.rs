@@ -1,10 +1,12 @@
 //! The fields of an event as a file has them, and their interpretation.
 
+use std::str::FromStr;
+
 use crate::{
     error::Problem,
     history::{
-        Builder, ClientEvent, Details, EventKind, Level, Mark, Name, Nemesis, Refusal, Source,
-        Version, invalid,
+        Builder, ClientEvent, Details, EventKind, Mark, Name, Nemesis, Refusal, Source, Version,
+        invalid,
     },
     value::Value,
 };
@@ -20,6 +22,7 @@ pub(super) struct Record<'a> {
     /// `None` if it is missing in a format that distinguishes this from null.
     pub(super) value: Option<Value>,
     pub(super) time: Value,
+    /// All other fields, with their names.
     pub(super) others: Vec<(String, Value)>,
 }
 
@@ -35,6 +38,7 @@ impl Record<'_> {
             ("value", self.value.clone().unwrap_or_default()),
             ("time", self.time.clone()),
         ];
+
         let known = known.into_iter().filter(|(name, value)| *name == "value" || !value.is_null());
         known.chain(self.others.iter().map(|(name, value)| (&**name, value.clone()))).collect()
     }
@@ -49,59 +53,48 @@ impl Record<'_> {
         let line = u32::try_from(line).unwrap_or(u32::MAX);
         let time = self.time.as_u64().unwrap_or(0);
         let mark = Mark { index: self.index.as_u64(), time, line, position: 0 };
+
         if self.process.as_str().is_some_and(|name| name.starts_with("nemesis")) {
             let value = self.value.take().unwrap_or_default();
             builder.push_nemesis(Nemesis { f: self.f.to_value().name(), value, mark });
             return Ok(());
         }
-        let kind = match self.kind.as_str() {
-            Some("invoke") => EventKind::Invoke,
-            Some("ok") => EventKind::Ok,
-            Some("fail") => EventKind::Fail,
-            Some("info") => EventKind::Info,
-            _ => return Err(expected("type", &self.kind.to_value(), "invoke, ok, fail or info")),
+
+        let Some(kind) = self.kind.as_str().and_then(|name| name.parse().ok()) else {
+            return Err(expected("type", &self.kind.to_value(), "invoke, ok, fail or info"));
         };
         if let Some(written) = &self.value
             && let Some(value) = respelled(&self.f, kind, written)
         {
             self.value = Some(value);
         }
+
         // Elle needs neither the name nor the process of a transaction.
+        let is_transaction = || self.value.as_ref().is_some_and(Value::is_transaction);
         let f = match self.f.as_str() {
             Some(f) => f,
-            None if self.f.is_null() && self.value.as_ref().is_some_and(Value::is_transaction) => {
-                "txn"
-            }
+            None if self.f.is_null() && is_transaction() => "txn",
             None => return Err(expected("f", &self.f.to_value(), "the name of the operation")),
         };
         let process = match self.process.as_u64() {
             Some(process) => process,
-            None if self.process.is_null()
-                && self.value.as_ref().is_some_and(Value::is_transaction) =>
-            {
-                0
-            }
+            None if self.process.is_null() && is_transaction() => 0,
             None => {
-                return Err(expected(
-                    "process",
-                    &self.process,
-                    "a non-negative integer, or nemesis",
-                ));
+                let valid = "a non-negative integer, or nemesis";
+                return Err(expected("process", &self.process, valid));
             }
         };
-        let needs_value = || match kind {
-            EventKind::Invoke => matches!(f, "write" | "put" | "cas" | "append" | "add" | "txn"),
-            EventKind::Ok => matches!(f, "read" | "get" | "txn"),
-            EventKind::Fail | EventKind::Info => false,
-        };
-        if self.value.is_none() && needs_value() {
+
+        if self.value.is_none() && needs_value(kind, f) {
             let what = if kind == EventKind::Ok { "result" } else { "argument" };
             return Err(expected("value", &Value::Null, &format!("the {what} of the {f}")));
         }
         let details = details(&self.others, mark, source);
         let value = self.value.take().unwrap_or_default();
-        if let Some(flaw) =
-            value.flaw().filter(|_| matches!(kind, EventKind::Invoke | EventKind::Ok))
+
+        // The completion of a `fail` or an `info` may hold anything.
+        if matches!(kind, EventKind::Invoke | EventKind::Ok)
+            && let Some(flaw) = value.flaw()
         {
             return Err(expected("value", &value, flaw));
         }
@@ -110,7 +103,17 @@ impl Record<'_> {
         {
             return Err(expected("key", key, flaw));
         }
+
         builder.push(ClientEvent { process, kind, f, key: &self.key, value, mark, details })
+    }
+}
+
+/// Whether an event makes no sense without the field `value`.
+fn needs_value(kind: EventKind, f: &str) -> bool {
+    match kind {
+        EventKind::Invoke => matches!(f, "write" | "put" | "cas" | "append" | "add" | "txn"),
+        EventKind::Ok => matches!(f, "read" | "get" | "txn"),
+        EventKind::Fail | EventKind::Info => false,
     }
 }
 
@@ -147,7 +150,9 @@ fn with_whole_reads(steps: &Value) -> Option<Value> {
     };
 
     let steps = steps.as_list()?;
-    steps.iter().find_map(whole)?;
+    if steps.iter().all(|step| whole(step).is_none()) {
+        return None;
+    }
     Some(steps.iter().map(|step| whole(step).unwrap_or_else(|| step.clone())).collect())
 }
 
@@ -161,45 +166,51 @@ fn details(fields: &[(String, Value)], mark: Mark, source: &mut Source) -> Optio
     const NUMBER: &str = "a non-negative integer";
     const VERSION: &str = "[epoch, offset], two non-negative integers";
     const LEVEL: &str = "local, lease, quorum or replica";
-    let (mut it, mut has_any) = (Details::default(), false);
+
+    let mut details = Details::default();
+    let mut has_any = false;
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
         let small = value.as_u64().and_then(|number| u32::try_from(number).ok());
 
         let (field, expected, is_valid) = match &**name {
-            "session" => ("session", NUMBER, set(&mut it.session, value.as_u64())),
-            "slot" => ("slot", NUMBER, set(&mut it.slot, small)),
-            "shard" => ("shard", NUMBER, set(&mut it.shard, small)),
-            "version_shard" => ("version_shard", NUMBER, set(&mut it.version_shard, small)),
-            "version" => ("version", VERSION, set(&mut it.version, version(value))),
-            "token" => ("token", VERSION, set(&mut it.token, version(value))),
-            "level" => ("level", LEVEL, set(&mut it.level, level(value))),
+            "session" => ("session", NUMBER, set(&mut details.session, value.as_u64())),
+            "slot" => ("slot", NUMBER, set(&mut details.slot, small)),
+            "shard" => ("shard", NUMBER, set(&mut details.shard, small)),
+            "version_shard" => ("version_shard", NUMBER, set(&mut details.version_shard, small)),
+            "version" => ("version", VERSION, set(&mut details.version, version(value))),
+            "token" => ("token", VERSION, set(&mut details.token, version(value))),
+            "level" => ("level", LEVEL, set(&mut details.level, variant(value))),
             "error" => {
                 // Maelstrom writes an error as `[name text]`.
                 let name = value.as_pair().and_then(|(name, _)| name.as_str());
-                it.refusal = it.refusal.or(name.and_then(Refusal::of_error));
-                ("error", "", set(&mut it.error, Some(value.name())))
+                details.refusal = details.refusal.or(name.and_then(Refusal::of_error));
+                ("error", "", set(&mut details.error, Some(value.name())))
             }
-            "refusal" => ("refusal", "mismatch or absent", set(&mut it.refusal, refusal(value))),
+            "refusal" => {
+                ("refusal", "mismatch or absent", set(&mut details.refusal, variant(value)))
+            }
             "final" => {
-                it.is_final = *value == Value::Bool(true);
+                details.is_final = *value == Value::Bool(true);
                 ("final", "true or false", matches!(value, Value::Bool(_)))
             }
             // Jepsen marks its final reads, and the `assign` before its final polls.
             "final?" | "seek-to-beginning?" if *value == Value::Bool(true) => {
-                it.is_final = true;
+                details.is_final = true;
                 source.has_jepsen_finals = true;
                 ("final", "true or false", true)
             }
-            // Jepsen names its nodes.
-            "node" if set(&mut it.node, value.as_u64()) => ("node", NUMBER, true),
+            // Jepsen names its nodes, so one that is no number is not an error.
+            "node" if set(&mut details.node, value.as_u64()) => ("node", NUMBER, true),
             _ => continue,
         };
+
         has_any |= is_valid;
         if !is_valid && source.ignored.is_none() {
             source.ignored = Some(invalid(mark, field, value, expected));
         }
     }
-    has_any.then(|| Box::new(it))
+
+    has_any.then(|| Box::new(details))
 }
 
 /// Sets a field, and returns whether it has a value.
@@ -213,20 +224,7 @@ fn version(value: &Value) -> Option<Version> {
     Some(Version { epoch: epoch.as_u64()?, offset: offset.as_u64()? })
 }
 
-fn refusal(value: &Value) -> Option<Refusal> {
-    match value.as_str()? {
-        "mismatch" => Some(Refusal::Mismatch),
-        "absent" => Some(Refusal::Absent),
-        _ => None,
-    }
-}
-
-fn level(value: &Value) -> Option<Level> {
-    match value.as_str()? {
-        "local" => Some(Level::Local),
-        "lease" => Some(Level::Lease),
-        "quorum" => Some(Level::Quorum),
-        "replica" => Some(Level::Replica),
-        _ => None,
-    }
+/// The variant of an enum that a string or a keyword names.
+fn variant<T: FromStr>(value: &Value) -> Option<T> {
+    value.as_str()?.parse().ok()
 }
