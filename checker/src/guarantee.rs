@@ -1,12 +1,15 @@
 //! The guarantees of registers, with the names that scenario files and the command line use.
 
-use std::{fmt, str::FromStr};
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use strum::{Display, IntoStaticStr, VariantArray};
 
 /// A guarantee. The module that checks it documents the exact rule.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(Display, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum Guarantee {
     /// After its own write, a session reads nothing older ([`crate::sessions::read_your_writes`]).
     ReadYourWrites,
@@ -47,53 +50,21 @@ pub enum Guarantee {
 
 impl Guarantee {
     /// Every guarantee, in the order in which they are reported.
-    pub const ALL: [Self; 14] = [
-        Self::ReadYourWrites,
-        Self::ReadYourWritesStable,
-        Self::MonotonicReads,
-        Self::MonotonicWrites,
-        Self::WritesFollowReads,
-        Self::QuorumDurability,
-        Self::NoQuorumNoAck,
-        Self::NoLostWrite,
-        Self::NoPhantom,
-        Self::OneLog,
-        Self::Convergence,
-        Self::Availability,
-        Self::Recovery,
-        Self::Linearizable,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] =
+        *Self::VARIANTS.first_chunk().expect("the lengths are equal");
 
     /// Name in scenario files, in verdicts and on the command line.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::ReadYourWrites => "read_your_writes",
-            Self::ReadYourWritesStable => "read_your_writes_stable",
-            Self::MonotonicReads => "monotonic_reads",
-            Self::MonotonicWrites => "monotonic_writes",
-            Self::WritesFollowReads => "writes_follow_reads",
-            Self::QuorumDurability => "quorum_durability",
-            Self::NoQuorumNoAck => "no_quorum_no_ack",
-            Self::NoLostWrite => "no_lost_write",
-            Self::NoPhantom => "no_phantom",
-            Self::OneLog => "one_log",
-            Self::Convergence => "convergence",
-            Self::Availability => "availability",
-            Self::Recovery => "recovery",
-            Self::Linearizable => "linearizable",
-        }
-    }
-}
-
-impl fmt::Display for Guarantee {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
+        self.into()
     }
 }
 
 /// Error for an unknown guarantee. Its message lists the known ones.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("unknown guarantee \"{name}\"; the guarantees are {}", Guarantee::ALL.map(Guarantee::name).join(", "))]
+#[error(
+    "unknown guarantee \"{name}\"; the guarantees are {}",
+    Guarantee::ALL.map(Guarantee::name).join(", ")
+)]
 pub struct UnknownGuarantee {
     /// The name as given.
     pub name: String,
@@ -105,8 +76,10 @@ impl FromStr for Guarantee {
     /// Accepts the name in snake_case or kebab-case.
     fn from_str(name: &str) -> Result<Self, UnknownGuarantee> {
         let snake = name.replace('-', "_");
-        let found = Self::ALL.into_iter().find(|guarantee| guarantee.name() == snake);
-        found.ok_or_else(|| UnknownGuarantee { name: name.to_owned() })
+        Self::ALL
+            .into_iter()
+            .find(|guarantee| guarantee.name() == snake)
+            .ok_or_else(|| UnknownGuarantee { name: name.to_owned() })
     }
 }
 

@@ -13,7 +13,8 @@
 //! recorder.invoke(0, "write", 0).ok(());
 //! std::thread::scope(|scope| {
 //!     for process in 0..4 {
-//!         let (register, recorder) = (&register, &recorder);
+//!         let register = &register;
+//!         let recorder = &recorder;
 //!         scope.spawn(move || {
 //!             for _ in 0..100 {
 //!                 let call = recorder.invoke(process, "read", ());
@@ -59,7 +60,6 @@ mod accepted_loss;
 pub mod analysis;
 pub mod check;
 pub mod error;
-pub mod explain;
 pub mod format;
 pub mod guarantee;
 mod guarantees;
@@ -86,7 +86,6 @@ pub use self::{
     analysis::{Analysis, ModelName, Options},
     check::{Anomaly, Check, Checked},
     error::{Error, Invalid},
-    explain::Explanation,
     guarantee::Guarantee,
     guarantees::{check_all, longest_gap},
     history::{Event, EventKind, History, Level, Operation, Reading, Recorder, Refusal, Version},

@@ -10,6 +10,7 @@
 //! The exact rules are documented in the modules that check them.
 
 mod checks;
+mod guarantees;
 mod terms;
 
 use std::sync::LazyLock;
@@ -39,8 +40,12 @@ const WIDTH: usize = 88;
 static ENTRIES: LazyLock<Vec<Entry>> = LazyLock::new(|| {
     // A loss of data is reported first.
     let others = Guarantee::ALL.into_iter().filter(|other| *other != Guarantee::NoLostWrite);
-    let guarantees = [Guarantee::NoLostWrite].into_iter().chain(others).map(Entry::of);
-    guarantees.chain(checks::ALL.iter().copied()).collect()
+    [Guarantee::NoLostWrite]
+        .into_iter()
+        .chain(others)
+        .map(guarantees::entry)
+        .chain(checks::ALL.iter().copied())
+        .collect()
 });
 
 /// All checks, in the order in which they are reported.
@@ -68,18 +73,6 @@ impl Entry {
         Self { name, summary: "", definition: "", source: "", needs: "", evidence: "" }
     }
 
-    fn of(guarantee: Guarantee) -> Self {
-        let explanation = guarantee.explanation();
-        Self {
-            name: guarantee.name(),
-            summary: explanation.summary,
-            definition: explanation.definition,
-            source: explanation.source,
-            needs: explanation.needs,
-            evidence: explanation.evidence,
-        }
-    }
-
     /// The whole explanation, wrapped, without a newline at its end.
     pub fn text(&self) -> String {
         let sections = [
@@ -103,6 +96,7 @@ fn is_same(one: &str, other: &str) -> bool {
     one.bytes().map(normal).eq(other.bytes().map(normal))
 }
 
+/// Breaks a text into indented lines of at most [`WIDTH`] characters.
 fn wrapped(text: &str, indent: &str) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
