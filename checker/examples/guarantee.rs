@@ -10,20 +10,28 @@ use std::{error::Error, path::Path, process::ExitCode};
 use splitbrain_checker::{History, Limits, Verdict, check_all, node_events};
 
 fn check() -> Result<Verdict, Box<dyn Error>> {
-    let [guarantee, path] = &std::env::args().skip(1).collect::<Vec<_>>()[..] else {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [guarantee, path] = &arguments[..] else {
         return Err("pass a guarantee and a history".into());
     };
-    let history = History::read(Path::new(path))?;
-    let events = node_events::beside(Path::new(path)).map(|path| node_events::read(&path));
-    let events = events.transpose()?.unwrap_or_default();
-    Ok(check_all(&history, &events, &[guarantee.parse()?], &Limits::default()).remove(0).1)
+
+    let path = Path::new(path);
+    let history = History::read(path)?;
+    let events = match node_events::beside(path) {
+        Some(path) => node_events::read(&path)?,
+        None => Vec::new(),
+    };
+
+    let mut verdicts = check_all(&history, &events, &[guarantee.parse()?], &Limits::default());
+    let (_, verdict) = verdicts.remove(0);
+    Ok(verdict)
 }
 
 fn main() -> ExitCode {
     match check().inspect(|verdict| println!("{verdict}")) {
-        Ok(verdict) if verdict.holds() => ExitCode::SUCCESS,
-        Ok(verdict) if verdict.is_violated() => ExitCode::from(1),
-        Ok(_) => ExitCode::from(3),
+        Ok(Verdict::Holds) => ExitCode::SUCCESS,
+        Ok(Verdict::Violated(_)) => ExitCode::from(1),
+        Ok(Verdict::Unknown(_)) => ExitCode::from(3),
         Err(error) => {
             eprintln!("error: {error}");
             ExitCode::from(2)

@@ -1,9 +1,9 @@
 //! A model of your own: a FIFO queue. `cargo run --example queue HISTORY` checks a history of
 //! `enqueue` and `dequeue`, in any format. A dequeue of an empty queue returns nil.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, process::ExitCode};
 
-use splitbrain_checker::{Check, History, Invalid, Linearizable, Model, Operation, Value};
+use splitbrain_checker::{Check, History, Invalid, Linearizable, Model, Operation, Value, Verdict};
 
 #[derive(Clone)]
 struct Queue;
@@ -35,24 +35,25 @@ impl Model for Queue {
         let mut queue = queue.clone();
         match call {
             Call::Enqueue(value) => queue.push_back(value.clone()),
-            Call::Dequeue(None) => drop(queue.pop_front()),
-            Call::Dequeue(Some(result)) => {
-                (queue.pop_front().unwrap_or_default() == *result).then_some(())?
+            Call::Dequeue(result) => {
+                let head = queue.pop_front().unwrap_or(Value::Null);
+                if result.as_ref().is_some_and(|result| *result != head) {
+                    return None;
+                }
             }
         }
         Some(queue)
     }
 }
 
-fn main() -> anyhow::Result<()> {
+fn main() -> anyhow::Result<ExitCode> {
     let path = std::env::args().nth(1).ok_or_else(|| anyhow::anyhow!("usage: queue HISTORY"))?;
     let verdict = Linearizable(Queue).check(&History::read(path.as_ref())?)?;
     println!("{verdict}");
-    std::process::exit(if verdict.holds() {
-        0
-    } else if verdict.is_violated() {
-        1
-    } else {
-        3
+
+    Ok(match verdict {
+        Verdict::Holds => ExitCode::SUCCESS,
+        Verdict::Violated(_) => ExitCode::from(1),
+        Verdict::Unknown(_) => ExitCode::from(3),
     })
 }

@@ -125,8 +125,11 @@ impl From<Verdict> for Checked {
 impl From<Vec<Anomaly>> for Checked {
     fn from(mut anomalies: Vec<Anomaly>) -> Self {
         anomalies.sort_by_key(|anomaly| (!anomaly.forbidden, anomaly.evidence.cycle.len()));
-        let first = anomalies.first().filter(|anomaly| anomaly.forbidden);
-        let verdict = first.map_or(Verdict::Holds, |it| Verdict::Violated(it.evidence.clone()));
+
+        let verdict = match anomalies.first() {
+            Some(first) if first.forbidden => Verdict::Violated(first.evidence.clone()),
+            _ => Verdict::Holds,
+        };
         Self { anomalies, ..verdict.into() }
     }
 }
@@ -134,6 +137,7 @@ impl From<Vec<Anomaly>> for Checked {
 impl Checked {
     /// The anomalies besides the one that the verdict shows.
     pub fn other_anomalies(&self) -> &[Anomaly] {
-        self.anomalies.get(usize::from(self.verdict.is_violated())..).unwrap_or_default()
+        let shown = usize::from(self.verdict.is_violated());
+        self.anomalies.get(shown..).unwrap_or_default()
     }
 }

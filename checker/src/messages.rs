@@ -66,7 +66,7 @@ pub struct Printed {
     /// Time in nanoseconds since the workload began; 0 for an earlier line.
     pub time: u64,
     /// For an earlier line, the nanoseconds until the workload began.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub before: u64,
     /// The node; 0 for a service or a client, whose `source` names its host.
     pub node: u64,
@@ -75,10 +75,6 @@ pub struct Printed {
     pub source: Option<String>,
     /// The line, without its end.
     pub text: String,
-}
-
-fn is_zero(number: &u64) -> bool {
-    *number == 0
 }
 
 impl Printed {
@@ -98,13 +94,12 @@ impl Message {
     /// older than that.
     #[must_use]
     pub fn since(self, origin: u64) -> Option<Self> {
+        if self.sent.or(self.received)? < origin {
+            return None;
+        }
+
         let shifted = |time: u64| time.saturating_sub(origin);
-        let is_newer = self.sent.or(self.received) >= Some(origin);
-        is_newer.then(|| Self {
-            sent: self.sent.map(shifted),
-            received: self.received.map(shifted),
-            ..self
-        })
+        Some(Self { sent: self.sent.map(shifted), received: self.received.map(shifted), ..self })
     }
 
     /// Whether a node is the sender or the receiver.

@@ -16,7 +16,7 @@
 //! Liskov and O'Neil, *Generalized isolation level definitions* (ICDE 2000).
 
 use crate::{
-    history::{Access, History, KeyId, Operation, ValueId},
+    history::{Access, History, KeyId, Operation, ValueId, sort_by_value},
     verdict::Verdict,
 };
 
@@ -26,33 +26,40 @@ pub(crate) fn check(history: &History) -> Verdict {
 }
 
 fn check_key(history: &History, key: KeyId) -> Verdict {
-    let writes = history.on_key(key).filter(|it| it.is_write() || it.access == Access::FailedCas);
-    let (mut failed, mut others): (Vec<&Operation>, Vec<&Operation>) =
-        writes.partition(|write| write.is_failed());
+    let (mut failed, mut others): (Vec<&Operation>, Vec<&Operation>) = history
+        .on_key(key)
+        .filter(|operation| operation.is_write() || operation.access == Access::FailedCas)
+        .partition(|write| write.is_failed());
     if failed.is_empty() {
         return Verdict::Holds;
     }
+
+    // A failed compare-and-set needs no later read, and is no write here.
     let last_failed = failed.iter().copied().rfind(|write| write.is_write());
-    failed.sort_by_key(|write| (write.value, write.invoked));
-    others.sort_by_key(|write| (write.value, write.invoked));
+    sort_by_value(&mut failed);
+    sort_by_value(&mut others);
+
     let mut seen_until = None;
     for read in history.on_key(key).filter(|operation| !operation.is_write() && operation.is_ok()) {
         seen_until = seen_until.max(Some(read.completed));
+
+        // This may be the initial state or lost data, so it does not show a failed delete.
         if read.value == ValueId::INITIAL && read.version().is_none() {
             continue;
         }
-        let Some(phantom) = first_of(&failed, read) else {
-            continue;
-        };
-        if first_of(&others, read).is_none() {
+        if let Some(phantom) = first_of(&failed, read)
+            && first_of(&others, read).is_none()
+        {
             return violated(history, phantom, read);
         }
     }
-    let Some(last_failed) = last_failed.filter(|it| seen_until <= Some(it.invoked)) else {
+
+    let Some(last_failed) = last_failed.filter(|write| seen_until <= Some(write.invoked)) else {
         return Verdict::Holds;
     };
     Verdict::unknown(format!(
-        "the {} of {} in event {} failed, and no later read of the key shows whether it took effect",
+        "the {} of {} in event {} failed, and no later read of the key shows whether it took \
+         effect",
         last_failed.f,
         history.key_name(key),
         last_failed.invoked + 1
@@ -73,6 +80,7 @@ fn violated(history: &History, phantom: &Operation, read: &Operation) -> Verdict
         Access::Delete => format!("every earlier delete of {key} had failed"),
         _ => format!("every earlier write of {saw} had failed"),
     };
+
     let why = format!("{}, but {what}", history.observation(read));
     history.violation(why, [], [phantom, read])
 }

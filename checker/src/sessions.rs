@@ -45,7 +45,7 @@ impl<'h> Highest<'h> {
 }
 
 /// The writes that may have written the value that a read returned, by invocation. A
-/// compare-and-set cannot have read its own write.
+/// compare-and-set cannot have read its own write. `writers` is sorted by value and invocation.
 fn sources<'a, 'h>(
     writers: &'a [&'h Operation],
     value: ValueId,
@@ -61,10 +61,33 @@ fn sources<'a, 'h>(
 /// writes that may explain its result had ended before.
 fn is_older_than(begun: Position, writers: &[&Operation], read: &Operation) -> bool {
     let mut sources = sources(writers, read.value, read).rev().peekable();
+
+    // A value that no client wrote is left to other guarantees.
     if read.value != ValueId::INITIAL && sources.peek().is_none() {
         return false;
     }
+
+    // A failed or indeterminate write may have taken effect late.
     sources.all(|write| write.is_ok() && write.completed < begun)
+}
+
+/// Explains why a read is older than an earlier read or write of its session.
+fn why_older(earlier: &Operation, read: &Operation) -> String {
+    if let (Some(earlier), Some(read)) = (earlier.version(), read.version())
+        && read < earlier
+    {
+        return format!("version {read} is older than {earlier}");
+    }
+
+    if read.value == ValueId::INITIAL {
+        let cause = if read.register_value().is_null() { "delete" } else { "write" };
+        return format!("no {cause} since then can explain it");
+    }
+
+    let old = read.value_text();
+    let new = earlier.value_text();
+    let write = if earlier.is_write() { "the write" } else { "a write" };
+    format!("every write of {old} so far had completed before {write} of {new} began")
 }
 
 /// Verdict if versions contradict each other, and the values do not decide.

@@ -109,6 +109,7 @@ impl Value {
                 Some("numbers of at most 64 bits; write larger ones as strings")
             }
             Self::List(elements) => elements.iter().find_map(Self::flaw),
+            // The entries are sorted, so equal keys are adjacent.
             Self::Map(entries) if entries.windows(2).any(|pair| pair[0].0 == pair[1].0) => {
                 Some("each field of an object once")
             }
@@ -120,7 +121,9 @@ impl Value {
     /// Adds the value, and the elements of a list at any depth, to a set.
     pub(crate) fn collect_parts<'v>(&'v self, parts: &mut Set<&'v Self>) {
         if parts.insert(self) {
-            self.as_list().into_iter().flatten().for_each(|element| element.collect_parts(parts));
+            for element in self.as_list().unwrap_or_default() {
+                element.collect_parts(parts);
+            }
         }
     }
 
@@ -165,6 +168,7 @@ impl fmt::Display for Value {
             Self::Map(entries) => {
                 f.write_str("{")?;
                 for (place, (key, value)) in entries.iter().enumerate() {
+                    // A keyword brings its own colon.
                     let colon = if matches!(value, Self::Keyword(_)) { " " } else { ":" };
                     write!(f, "{}{key}{colon}{value}", comma(place))?;
                 }
@@ -189,7 +193,7 @@ from_integers!(i32, i64, u32, u64, usize);
 
 impl From<f64> for Value {
     fn from(number: f64) -> Self {
-        if number.fract() == 0.0 && number.abs() < 2f64.powi(63) {
+        if number.fract() == 0.0 && is_exact(number) {
             Self::Int(number as i64)
         } else {
             Self::Number(format!("{number:?}").into())
@@ -253,7 +257,9 @@ impl Serialize for Value {
             },
             Self::String(text) | Self::Keyword(text) => to.serialize_str(text),
             Self::List(elements) => to.collect_seq(elements.iter()),
-            Self::Map(entries) => to.collect_map(entries.iter().map(|(key, it)| (key.name(), it))),
+            Self::Map(entries) => {
+                to.collect_map(entries.iter().map(|(key, value)| (key.name(), value)))
+            }
         }
     }
 }
@@ -304,6 +310,8 @@ impl<'de> de::Visitor<'de> for Visitor {
     }
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
+        // The length is not known in advance. With a buffer on the stack, a short list is allocated
+        // only once.
         let mut elements = smallvec::SmallVec::<[Value; 16]>::new();
         while let Some(element) = list.next_element()? {
             elements.push(element);

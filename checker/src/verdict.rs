@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    history::{Access, Event, EventKind, History, Operation, Session},
+    history::{Access, Event, EventKind, History, Operation, Session, sort_by_invocation},
     node_events::NodeEvent,
     text::{printable, shortened},
     value::Value,
@@ -89,6 +89,18 @@ impl Evidence {
             Witness::Node(_) => None,
         })
     }
+
+    /// Adds node events to the witnesses, and orders all by their global index.
+    fn add_node_events(&mut self, events: Vec<&NodeEvent>) {
+        let witnesses = events.into_iter().map(|event| Witness::Node(Box::new(event.clone())));
+        self.events.splice(..0, witnesses);
+
+        // The sort is stable, so operations without an index keep their order.
+        self.events.sort_by_key(|witness| match witness {
+            Witness::Operation { invoke, .. } => invoke.index.unwrap_or(u64::MAX),
+            Witness::Node(event) => event.index,
+        });
+    }
 }
 
 impl Verdict {
@@ -160,9 +172,15 @@ impl History {
         why: String,
         operations: impl IntoIterator<Item = &'o Operation>,
     ) -> Evidence {
-        let mut operations: Vec<&Operation> = operations.into_iter().collect();
-        operations.sort_by_key(|operation| operation.invoked);
+        self.evidence_of(why, operations.into_iter().collect())
+    }
+
+    /// The part of [`Self::evidence`] that is compiled only once.
+    fn evidence_of(&self, why: String, mut operations: Vec<&Operation>) -> Evidence {
+        // An operation may have several roles in a proof, but is shown once.
+        sort_by_invocation(&mut operations);
         operations.dedup_by_key(|operation| operation.invoked);
+
         let witness = |operation: &Operation| {
             let (invoke, completion) = self.events(operation);
             let last = operation.completion.unwrap_or(operation.invocation);
@@ -188,19 +206,17 @@ impl History {
         operations: impl IntoIterator<Item = &'b Operation>,
     ) -> Verdict {
         let mut evidence = self.evidence(why, operations);
-        let events = events.into_iter().map(|event| Witness::Node(Box::new(event.clone())));
-        evidence.events.splice(..0, events);
-        evidence.events.sort_by_key(|witness| match witness {
-            Witness::Operation { invoke, .. } => invoke.index.unwrap_or(u64::MAX),
-            Witness::Node(event) => event.index,
-        });
+        evidence.add_node_events(events.into_iter().collect());
         Verdict::Violated(evidence)
     }
 
     /// The `unknown` that replaces a verdict, other than a violation, if no operation has
     /// completed.
     pub(crate) fn overrule(&self, verdict: &Verdict) -> Option<Verdict> {
-        self.emptiness().filter(|_| !verdict.is_violated()).map(Verdict::unknown)
+        if verdict.is_violated() {
+            return None;
+        }
+        self.emptiness().map(Verdict::unknown)
     }
 
     /// An operation with its argument and its result, as text for messages.
@@ -213,10 +229,13 @@ impl History {
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&printable(&self.why))?;
+
+        // Only a cycle refers to the witnesses by name.
         for (number, witness) in (1..).zip(&self.events) {
             let name = if self.cycle.is_empty() { String::new() } else { format!("T{number}  ") };
             write!(f, "\n    {name}{witness}")?;
         }
+
         for premise in &self.premises {
             write!(f, "\n    {}", printable(premise))?;
         }
@@ -231,6 +250,7 @@ impl fmt::Display for Witness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Operation { invoke, completion, position, lines: (first, last) } => {
+                // The time 0 stands for none. The place in the file is shown instead.
                 let start = Milliseconds(invoke.time);
                 match completion.as_ref().map(|completion| completion.time) {
                     Some(end @ 1..) => write!(f, "{start} to {} ms", Milliseconds(end))?,
@@ -267,36 +287,51 @@ const TEXT_MAX: usize = 400;
 
 /// An operation with its key, its argument and its result: `read a = 1`, `cas [1,2]`.
 fn describe(invoke: &Event, completion: Option<&Event>) -> String {
-    let output = completion.filter(|it| it.kind == EventKind::Ok).map(|it| &it.value);
+    let is_number = invoke.key.as_ref().is_some_and(|key| key.parse::<i64>().is_ok());
+    let mut text = shortened(&invoke.f, TEXT_MAX);
+
+    // Without the words "key" and "with", a key that is a number would look like a value.
+    if let Some(key) = &invoke.key {
+        text += if is_number { " key " } else { " " };
+        text += &shortened(key, TEXT_MAX);
+    }
+
+    if let Some(values) = describe_values(invoke, completion) {
+        text += match Access::of(&invoke.f) {
+            Access::Read | Access::Write if invoke.key.is_some() => " = ",
+            _ if is_number => " with ",
+            _ => " ",
+        };
+        text += &values;
+    }
+    text
+}
+
+/// The argument of an operation, its result, or both; `None` if neither says anything.
+fn describe_values(invoke: &Event, completion: Option<&Event>) -> Option<String> {
     let text = |value: &Value| match value {
         Value::Null => "nothing".to_owned(),
         value => shortened(&value.to_string(), TEXT_MAX),
     };
-    let (input, changed) =
-        (&invoke.value, output.filter(|it| !it.is_null() && **it != invoke.value));
-    let (sign, value) = match (Access::of(&invoke.f), changed) {
-        (Access::Read, _) => (invoke.key.is_some(), output.map(text)),
-        (Access::Write, _) => (invoke.key.is_some(), Some(text(input))),
-        (Access::Delete, _) => (false, None),
-        (_, Some(output)) if input.is_null() || &*invoke.f == "txn" => (false, Some(text(output))),
-        (_, Some(output)) => (false, Some(format!("{} -> {}", text(input), text(output)))),
-        (_, None) if !input.is_null() => (false, Some(text(input))),
-        (_, None) => {
-            (false, output.filter(|_| !matches!(&*invoke.f, "acquire" | "release")).map(text))
-        }
-    };
-    let mut words = vec![shortened(&invoke.f, TEXT_MAX)];
-    let is_number = invoke.key.as_ref().is_some_and(|key| key.parse::<i64>().is_ok());
-    words.extend(is_number.then(|| "key".to_owned()));
-    words.extend(invoke.key.as_deref().map(|key| shortened(key, TEXT_MAX)));
-    words.extend(value.map(|value| match (sign, is_number) {
-        (true, _) => format!("= {value}"),
-        (false, true) => format!("with {value}"),
-        (false, false) => value,
-    }));
-    words.join(" ")
+
+    let input = &invoke.value;
+    let output = completion.filter(|event| event.kind == EventKind::Ok).map(|ok| &ok.value);
+    let new_output = output.filter(|output| !output.is_null() && *output != input);
+
+    match (Access::of(&invoke.f), new_output) {
+        (Access::Read, _) => output.map(text),
+        (Access::Write, _) => Some(text(input)),
+        (Access::Delete, _) => None,
+        // The result of a transaction repeats its steps.
+        (_, Some(output)) if input.is_null() || &*invoke.f == "txn" => Some(text(output)),
+        (_, Some(output)) => Some(format!("{} -> {}", text(input), text(output))),
+        (_, None) if !input.is_null() => Some(text(input)),
+        (_, None) if matches!(&*invoke.f, "acquire" | "release") => None,
+        (_, None) => output.map(text),
+    }
 }
 
+/// Writes the line of an operation after its time: the client, the call, and the reply.
 fn write_operation(
     f: &mut fmt::Formatter<'_>,
     invoke: &Event,
@@ -306,12 +341,14 @@ fn write_operation(
     let client =
         invoke.session.or(last.session).map_or(Session::Process(invoke.process), Session::Named);
     write!(f, "  {client}  {}", describe(invoke, completion))?;
+
     if let Some(level) = last.level.or(invoke.level) {
         write!(f, "  level {level}")?;
     }
     if let Some(node) = last.node {
         write!(f, "  node {node}")?;
     }
+
     match last.kind {
         EventKind::Invoke => f.write_str("  no reply")?,
         kind => write!(f, "  {kind}")?,
@@ -335,7 +372,9 @@ mod tests {
         let mut ok = Event::new(3, EventKind::Ok, "read", "a", Value::from(4));
         ok.time = 12_345_678;
         ok.node = Some(2);
-        let (invoke, completion) = (Box::new(invoke), Some(Box::new(ok)));
+
+        let invoke = Box::new(invoke);
+        let completion = Some(Box::new(ok));
         Witness::Operation { invoke, completion, position: 0, lines: (1, 2) }
     }
 
@@ -359,8 +398,10 @@ mod tests {
 
     #[test]
     fn a_violation_beats_an_unknown_which_beats_holding() {
-        let (violated, unknown) = (violated(vec![]), Verdict::unknown("no events"));
+        let violated = violated(vec![]);
+        let unknown = Verdict::unknown("no events");
         let of = |parts: [&Verdict; 2]| Verdict::of_all(parts.into_iter().cloned());
+
         assert_eq!(of([&unknown, &violated]), violated);
         assert_eq!(of([&violated, &unknown]), violated);
         assert_eq!(of([&Verdict::Holds, &unknown]), unknown);

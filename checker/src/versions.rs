@@ -22,7 +22,7 @@
 use std::{cell::OnceCell, collections::BTreeMap};
 
 use crate::{
-    history::{History, KeyId, Operation},
+    history::{History, KeyId, Operation, sort_by_completion, sort_by_invocation, sort_by_value},
     verdict::Verdict,
 };
 
@@ -31,6 +31,7 @@ use crate::{
 pub(crate) struct VersionIndex<'h> {
     history: &'h History,
     duplicate_versions: OnceCell<Option<Verdict>>,
+    /// The keys that share a version with another key, each with that contradiction.
     shared: OnceCell<BTreeMap<KeyId, String>>,
     keys: Vec<OnKey<'h>>,
 }
@@ -53,8 +54,7 @@ impl<'h> VersionIndex<'h> {
 
     /// The violation that two acknowledged writes have one version, anywhere in the history.
     pub(crate) fn duplicate_versions(&self) -> Option<Verdict> {
-        let found = &self.duplicate_versions;
-        found.get_or_init(|| duplicate_versions(self.history)).clone()
+        self.duplicate_versions.get_or_init(|| duplicate_versions(self.history)).clone()
     }
 
     /// Contradiction between the versions on a key, if there is one.
@@ -70,9 +70,9 @@ impl<'h> VersionIndex<'h> {
     /// The writes of a key by value, and then in the order of their invocations.
     pub(crate) fn writers(&self, key: KeyId) -> &[&'h Operation] {
         self.keys[key.0 as usize].writers.get_or_init(|| {
-            let operations = self.history.on_key(key);
-            let mut writers: Vec<&Operation> = operations.filter(|it| it.is_write()).collect();
-            writers.sort_by_key(|write| (write.value, write.invoked));
+            let mut writers: Vec<&Operation> =
+                self.history.on_key(key).filter(|operation| operation.is_write()).collect();
+            sort_by_value(&mut writers);
             writers
         })
     }
@@ -81,12 +81,14 @@ impl<'h> VersionIndex<'h> {
 /// Finds two `ok` writes of one shard with one version (rule 1), anywhere in the history.
 fn duplicate_versions(history: &History) -> Option<Verdict> {
     let entry = |write: &Operation| {
+        // Without a shard, only the writes of one key are known to be in one log.
         let key = write.shard().is_none().then_some(write.key);
         (write.version_shard(), key, write.version())
     };
-    let writes = history.acknowledged_writes();
-    let mut writes: Vec<&Operation> = writes.filter(|write| write.version().is_some()).collect();
+    let mut writes: Vec<&Operation> =
+        history.acknowledged_writes().filter(|write| write.version().is_some()).collect();
     writes.sort_by_key(|write| (entry(write), write.invoked));
+
     let pair = writes.windows(2).find(|pair| entry(pair[0]) == entry(pair[1]))?;
     let why = format!(
         "two acknowledged writes have the same version {}: {} and {}",
@@ -107,15 +109,17 @@ fn shared(history: &History) -> BTreeMap<KeyId, String> {
         .filter(|operation| operation.is_ok() && entry(operation).is_some())
         .collect();
     versioned.sort_by_key(|operation| (entry(operation), operation.invoked));
+
     let mut found = BTreeMap::new();
-    for pair in versioned.windows(2) {
-        let keys = [pair[0].key, pair[1].key];
-        if let Some((_, version)) = entry(pair[0]).filter(|first| Some(*first) == entry(pair[1]))
-            && keys[0] != keys[1]
+    for (first, second) in versioned.iter().zip(versioned.iter().skip(1)) {
+        if first.key != second.key
+            && entry(first) == entry(second)
+            && let Some(version) = first.version()
         {
-            let [one, other] = keys.map(|key| history.key_name(key));
+            let one = history.key_name(first.key);
+            let other = history.key_name(second.key);
             let why = format!("version {version} is claimed for {one} and for {other}");
-            for key in keys {
+            for key in [first.key, second.key] {
                 found.entry(key).or_insert_with(|| why.clone());
             }
         }
@@ -133,18 +137,19 @@ pub(crate) fn contradiction(history: &History, operations: &[&Operation]) -> Opt
     versioned.sort_by_key(|operation| {
         (operation.version_shard(), operation.version(), operation.invoked)
     });
+
     two_meanings(history, &versioned).or_else(|| wrong_order(history, &mut versioned))
 }
 
-/// Rules 1 and 2 within a key.
+/// Rules 1 and 2 within a key, whose operations are sorted by shard and version.
 fn two_meanings(history: &History, versioned: &[&Operation]) -> Option<String> {
-    let mut runs = versioned
-        .chunk_by(|a, b| (a.version_shard(), a.version()) == (b.version_shard(), b.version()));
-    runs.find_map(|run| {
+    let entry = |operation: &Operation| (operation.version_shard(), operation.version());
+    versioned.chunk_by(|a, b| entry(a) == entry(b)).find_map(|run| {
+        // A second write is a contradiction even if it has the same value.
         let mut writes = run.iter().filter(|operation| operation.is_write());
         let first = writes.next().unwrap_or(&run[0]);
-        let is_other = |operation: &&&Operation| operation.value != first.value;
-        let other = writes.next().or_else(|| run.iter().find(is_other))?;
+        let other = writes.next().or_else(|| run.iter().find(|read| read.value != first.value))?;
+
         Some(format!(
             "version {} of {} is claimed for {} and for {}",
             first.version()?,
@@ -159,16 +164,19 @@ fn two_meanings(history: &History, versioned: &[&Operation]) -> Option<String> {
 /// has ended before.
 fn wrong_order(history: &History, versioned: &mut Vec<&Operation>) -> Option<String> {
     versioned.retain(|operation| operation.is_write());
-    versioned.sort_by_key(|write| write.invoked);
+    sort_by_invocation(versioned);
     let mut ended = versioned.clone();
-    ended.sort_by_key(|write| write.completed);
+    sort_by_completion(&mut ended);
     let mut ended = ended.into_iter().peekable();
+
     let mut highest: Option<&Operation> = None;
     for &write in versioned.iter() {
         while let Some(before) = ended.next_if(|before| before.precedes(write)) {
-            highest =
-                highest.filter(|highest| highest.version() > before.version()).or(Some(before));
+            if highest.is_none_or(|highest| highest.version() <= before.version()) {
+                highest = Some(before);
+            }
         }
+
         let Some(before) = highest.filter(|before| before.version() >= write.version()) else {
             continue;
         };
@@ -187,31 +195,33 @@ mod tests {
     use super::*;
     use crate::history::{Event, EventKind};
 
-    struct Answered(Vec<Event>);
+    /// The `ok` of an operation with the version (1, 1), and without a shard.
+    fn ok(f: &str, key: &str, value: i64) -> Event {
+        with_version(1, 1, Event::new(0, EventKind::Ok, f, key, value.into()))
+    }
 
-    impl Answered {
-        /// One `ok` operation after the other.
-        fn then(
-            mut self,
-            f: &str,
-            key: &str,
-            value: i64,
-            shard: Option<u32>,
-            version: (u64, u64),
-        ) -> Self {
-            let mut event =
-                Event::new(self.0.len() as u64, EventKind::Invoke, f, key, value.into());
-            self.0.push(event.clone());
-            event.kind = EventKind::Ok;
-            event.shard = shard;
-            event.version = Some(version.into());
-            self.0.push(event);
-            self
-        }
+    fn with_version(epoch: u64, offset: u64, ok: Event) -> Event {
+        Event { version: Some((epoch, offset).into()), ..ok }
+    }
 
-        fn history(self) -> History {
-            History::from_events(&self.0).unwrap()
+    fn in_shard(shard: u32, ok: Event) -> Event {
+        Event { shard: Some(shard), ..ok }
+    }
+
+    /// The history of these operations, one after the other.
+    fn history(completions: &[Event]) -> History {
+        let mut events = Vec::new();
+        for (process, ok) in (0..).zip(completions) {
+            let ok = Event { process, ..ok.clone() };
+            events.push(Event {
+                kind: EventKind::Invoke,
+                shard: None,
+                version: None,
+                ..ok.clone()
+            });
+            events.push(ok);
         }
+        History::from_events(&events).unwrap()
     }
 
     fn why(history: &History) -> Option<String> {
@@ -221,73 +231,44 @@ mod tests {
 
     #[test]
     fn one_version_for_two_writes_is_found_within_a_shard_only() {
-        let twin = Answered(vec![]).then("write", "a", 1, Some(0), (1, 1)).then(
-            "write",
-            "b",
-            2,
-            Some(0),
-            (1, 1),
-        );
-        assert!(duplicate_versions(&twin.history()).is_some());
-        let apart = Answered(vec![]).then("write", "a", 1, Some(0), (1, 1)).then(
-            "write",
-            "b",
-            2,
-            Some(1),
-            (1, 1),
-        );
-        assert!(duplicate_versions(&apart.history()).is_none());
-        let unsaid = Answered(vec![]).then("write", "a", 1, None, (1, 1)).then(
-            "write",
-            "b",
-            2,
-            None,
-            (1, 1),
-        );
-        assert!(duplicate_versions(&unsaid.history()).is_none());
+        let twin = history(&[in_shard(0, ok("write", "a", 1)), in_shard(0, ok("write", "b", 2))]);
+        assert!(duplicate_versions(&twin).is_some());
+
+        let apart = history(&[in_shard(0, ok("write", "a", 1)), in_shard(1, ok("write", "b", 2))]);
+        assert!(duplicate_versions(&apart).is_none());
+
+        let unsaid = history(&[ok("write", "a", 1), ok("write", "b", 2)]);
+        assert!(duplicate_versions(&unsaid).is_none());
     }
 
     #[test]
     fn one_version_for_two_keys_is_found_on_both() {
-        let history = Answered(vec![])
-            .then("write", "a", 1, Some(0), (1, 1))
-            .then("read", "b", 1, Some(0), (1, 1))
-            .history();
-        assert_eq!(shared(&history).into_keys().collect::<Vec<_>>(), [KeyId(0), KeyId(1)]);
-        let apart = Answered(vec![]).then("write", "a", 1, Some(0), (1, 1)).then(
-            "read",
-            "b",
-            1,
-            Some(1),
-            (1, 1),
-        );
-        assert!(shared(&apart.history()).is_empty());
+        let twin = history(&[in_shard(0, ok("write", "a", 1)), in_shard(0, ok("read", "b", 1))]);
+        assert_eq!(shared(&twin).into_keys().collect::<Vec<_>>(), [KeyId(0), KeyId(1)]);
+
+        let apart = history(&[in_shard(0, ok("write", "a", 1)), in_shard(1, ok("read", "b", 1))]);
+        assert!(shared(&apart).is_empty());
     }
 
     #[test]
     fn one_version_for_two_values_is_found() {
-        let history =
-            Answered(vec![]).then("write", "a", 1, None, (1, 1)).then("read", "a", 2, None, (1, 1));
-        assert!(why(&history.history()).unwrap().contains("claimed for 1 and for 2"));
-        let history = Answered(vec![]).then("write", "a", 1, None, (1, 1)).then(
-            "write",
-            "a",
-            1,
-            None,
-            (1, 1),
-        );
-        assert!(why(&history.history()).is_some());
-        let history =
-            Answered(vec![]).then("write", "a", 1, None, (1, 1)).then("read", "a", 1, None, (1, 1));
-        assert_eq!(why(&history.history()), None);
+        let other_value = history(&[ok("write", "a", 1), ok("read", "a", 2)]);
+        assert!(why(&other_value).unwrap().contains("claimed for 1 and for 2"));
+
+        let second_write = history(&[ok("write", "a", 1), ok("write", "a", 1)]);
+        assert!(why(&second_write).is_some());
+
+        let same_value = history(&[ok("write", "a", 1), ok("read", "a", 1)]);
+        assert_eq!(why(&same_value), None);
     }
 
     #[test]
     fn a_later_write_with_a_lower_version_is_found() {
-        let history = Answered(vec![])
-            .then("write", "a", 1, None, (1, 5))
-            .then("write", "a", 2, None, (2, 1))
-            .then("write", "a", 3, None, (1, 6));
-        assert!(why(&history.history()).unwrap().contains("version (2, 1) had ended before"));
+        let history = history(&[
+            with_version(1, 5, ok("write", "a", 1)),
+            with_version(2, 1, ok("write", "a", 2)),
+            with_version(1, 6, ok("write", "a", 3)),
+        ]);
+        assert!(why(&history).unwrap().contains("version (2, 1) had ended before"));
     }
 }

@@ -15,9 +15,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Highest, in_scope, is_older_than, sources, undecided};
+use super::{Highest, in_scope, is_older_than, sources, undecided, why_older};
 use crate::{
-    history::{History, KeyId, Operation, Position, Session, ValueId},
+    history::{History, KeyId, Operation, Position, Session, ValueId, sort_by_completion},
     verdict::Verdict,
     versions::VersionIndex,
 };
@@ -33,6 +33,7 @@ pub(crate) fn check<'h>(history: &'h History, versions: &VersionIndex<'h>) -> Ve
     }))
 }
 
+/// The check of one key.
 struct OnKey<'a, 'h> {
     history: &'h History,
     versions: &'a VersionIndex<'h>,
@@ -47,16 +48,24 @@ struct Seen<'h> {
     /// The reads that have ended, in that order.
     ended: Vec<&'h Operation>,
     highest: Highest<'h>,
-    /// The read that saw the newest write, with the earliest position at which that write may have
-    /// begun.
-    newest: Option<(Position, &'h Operation)>,
+    newest: Option<Newest<'h>>,
+}
+
+/// The read that saw the newest write, as far as the values show.
+#[derive(Clone, Copy)]
+struct Newest<'h> {
+    read: &'h Operation,
+    /// The earliest position at which that write may have begun.
+    write_begun: Position,
 }
 
 impl<'h> OnKey<'_, 'h> {
+    /// Checks the reads of the key, given in the order of their invocations.
     fn check(&self, reads: Vec<&'h Operation>) -> Verdict {
         let mut by_end = reads.clone();
-        by_end.sort_by_key(|read| read.completed);
+        sort_by_completion(&mut by_end);
         let mut by_end = by_end.into_iter().peekable();
+
         let mut sessions: BTreeMap<Session, Seen<'h>> = BTreeMap::new();
         let mut verdict = Verdict::Holds;
         for read in reads {
@@ -66,20 +75,25 @@ impl<'h> OnKey<'_, 'h> {
             let Some(seen) = sessions.get(&read.session()) else {
                 continue;
             };
-            if let Some((begun, before)) = seen.newest
-                && is_older_than(begun, self.writers, read)
+
+            // The rule by value is always sound, so it comes first.
+            if let Some(newest) = seen.newest
+                && is_older_than(newest.write_begun, self.writers, read)
             {
-                return self.violated(before, read);
+                return self.violated(newest.read, read);
             }
+
+            // An undecided read does not end the check: a later one may show a violation.
             if let Some(contradiction) = self.versions.contradiction(self.key) {
                 if verdict.holds() && !self.certainly_in_order(seen, read) {
                     verdict = undecided(contradiction);
                 }
                 continue;
             }
-            let highest = seen.highest.0;
-            if let Some(before) = highest
-                .filter(|before| read.version().is_some() && read.version() < before.version())
+
+            if let Some(before) = seen.highest.0
+                && read.version().is_some()
+                && read.version() < before.version()
             {
                 return self.violated(before, read);
             }
@@ -87,16 +101,19 @@ impl<'h> OnKey<'_, 'h> {
         verdict
     }
 
+    /// Adds a read that has ended to what its session has seen.
     fn add(&self, seen: &mut Seen<'h>, read: &'h Operation) {
         seen.ended.push(read);
         seen.highest.add(read);
+
+        // This may be the initial state, and nothing is older than that.
         if read.value == ValueId::INITIAL {
             return;
         }
-        let begun = sources(self.writers, read.value, read).next().map(|write| write.invoked);
-        let newest = seen.newest.map(|(begun, _)| begun);
-        if let Some(begun) = begun.filter(|begun| newest < Some(*begun)) {
-            seen.newest = Some((begun, read));
+        if let Some(write) = sources(self.writers, read.value, read).next()
+            && seen.newest.is_none_or(|newest| newest.write_begun < write.invoked)
+        {
+            seen.newest = Some(Newest { read, write_begun: write.invoked });
         }
     }
 
@@ -105,10 +122,14 @@ impl<'h> OnKey<'_, 'h> {
     /// saw is transitive.
     fn certainly_in_order(&self, seen: &Seen<'h>, read: &Operation) -> bool {
         let begun = seen.ended.iter().map(|before| before.invoked).max();
-        let mut last = seen.ended.iter().rev().take_while(|before| Some(before.completed) >= begun);
-        last.all(|before| self.is_newer_than(before, read))
+        seen.ended
+            .iter()
+            .rev()
+            .take_while(|before| Some(before.completed) >= begun)
+            .all(|before| self.is_newer_than(before, read))
     }
 
+    /// Whether `read` saw the same write as `before` or a later one, whichever writes they saw.
     fn is_newer_than(&self, before: &Operation, read: &Operation) -> bool {
         let mut later = sources(self.writers, read.value, read).peekable();
         if later.peek().is_none() {
@@ -118,6 +139,7 @@ impl<'h> OnKey<'_, 'h> {
                 && read.value == ValueId::INITIAL
                 && earlier.next().is_none();
         }
+
         later.all(|later| {
             sources(self.writers, before.value, before)
                 .all(|earlier| earlier.invoked == later.invoked || earlier.precedes(later))
@@ -126,21 +148,12 @@ impl<'h> OnKey<'_, 'h> {
 
     fn violated(&self, before: &'h Operation, read: &'h Operation) -> Verdict {
         let key = self.history.key_name(read.key);
-        let (first, then) = (before.value_text(), read.value_text());
-        let because = match (before.version(), read.version()) {
-            (Some(before), Some(read)) if read < before => {
-                format!("version {read} is older than {before}")
-            }
-            _ if read.value == ValueId::INITIAL && read.register_value().is_null() => {
-                "no delete since then can explain it".to_owned()
-            }
-            _ if read.value == ValueId::INITIAL => "no write since then can explain it".to_owned(),
-            _ => format!(
-                "every write of {then} so far had completed before a write of {first} began"
-            ),
-        };
+        let first = before.value_text();
+        let then = read.value_text();
+        let because = why_older(before, read);
         let why =
             format!("{} read {key} = {first}, and then {key} = {then}: {because}", read.session());
+
         let source = |of: &'h Operation| sources(self.writers, of.value, of).next();
         let proof = [source(before), source(read), Some(before), Some(read)];
         self.history.violation(why, [], proof.into_iter().flatten())

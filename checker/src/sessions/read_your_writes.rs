@@ -26,9 +26,9 @@
 
 use std::{cell::OnceCell, collections::BTreeMap};
 
-use super::{Highest, in_scope, is_older_than, sources, undecided};
+use super::{Highest, in_scope, is_older_than, sources, undecided, why_older};
 use crate::{
-    history::{History, Level, Operation, Session, ValueId},
+    history::{History, Level, Operation, Session},
     node_events::{NodeEvent, Transition},
     verdict::Verdict,
     versions::{VersionIndex, contradiction},
@@ -37,10 +37,10 @@ use crate::{
 /// Checks read-your-writes.
 pub(crate) fn check(history: &History, versions: &VersionIndex<'_>) -> Verdict {
     Verdict::of_all(history.key_ids().map(|key| {
-        let operations: Vec<&Operation> = history.on_key(key).filter(|it| it.is_ok()).collect();
-        check_period(history, versions.writers(key), &operations, in_scope, || {
-            versions.contradiction(key)
-        })
+        let operations: Vec<&Operation> =
+            history.on_key(key).filter(|operation| operation.is_ok()).collect();
+        let contradiction = || versions.contradiction(key);
+        check_period(history, versions.writers(key), &operations, in_scope, contradiction)
     }))
 }
 
@@ -55,43 +55,45 @@ pub(crate) fn check_stable(
         let line = operation.invoked + 1;
         return Verdict::unknown(format!("the reply to event {line} names no node"));
     }
+
     let changes = Changes::new(events);
+    let is_at_writer = |read: &Operation| read.level() != Some(Level::Replica);
     Verdict::of_all(history.key_ids().map(|key| {
         let mut periods: BTreeMap<StablePeriod, Vec<&Operation>> = BTreeMap::new();
-        for operation in history.on_key(key).filter(|it| it.is_ok()) {
+        for operation in history.on_key(key).filter(|operation| operation.is_ok()) {
             if let Some(period) = changes.period(operation) {
                 periods.entry(period).or_default().push(operation);
             }
         }
+
         Verdict::of_all(periods.values().map(|operations| {
+            // Versions need to be consistent only within the period.
             let found = OnceCell::new();
-            let contradiction = || {
-                let found = found.get_or_init(|| contradiction(history, operations));
-                found.as_deref()
-            };
-            check_period(
-                history,
-                versions.writers(key),
-                operations,
-                |read| read.level() != Some(Level::Replica),
-                contradiction,
-            )
+            let contradiction =
+                || found.get_or_init(|| contradiction(history, operations)).as_deref();
+            check_period(history, versions.writers(key), operations, is_at_writer, contradiction)
         }))
     }))
 }
 
-/// A period in which one node was the writer: the node, and the number of changes before. Only
-/// operations within one period are compared.
-type StablePeriod = (u64, usize);
+/// A period in which one node was the writer. Only operations within one period are compared.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct StablePeriod {
+    node: u64,
+    /// Number of changes before the period.
+    changes_before: usize,
+}
 
 /// Global indexes at which the writer of a shard may have changed.
 struct Changes {
     by_shard: BTreeMap<u32, Vec<u64>>,
+    /// Those of all shards, for operations whose shard is unknown.
     anywhere: Vec<u64>,
 }
 
 impl Changes {
     fn new(events: &[NodeEvent]) -> Self {
+        // A restart concerns every shard in which the node is a voter.
         let mut homes: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
         let mut by_shard: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
         for event in events {
@@ -104,6 +106,7 @@ impl Changes {
                 }
             }
         }
+
         let mut anywhere = Vec::new();
         for event in events {
             let is_role = match event.kind.node_event() {
@@ -112,16 +115,24 @@ impl Changes {
                 _ => continue,
             };
             anywhere.push(event.index);
+
             let home = event.node.and_then(|node| homes.get(&node));
             match (event.kind.shard(), home) {
                 (Some(shard), _) if is_role => by_shard.entry(shard).or_default().push(event.index),
-                (_, Some(home)) => home
-                    .iter()
-                    .for_each(|shard| by_shard.entry(*shard).or_default().push(event.index)),
+                (_, Some(home)) => {
+                    for shard in home {
+                        by_shard.entry(*shard).or_default().push(event.index);
+                    }
+                }
                 // The event names no shard, so it may concern any.
-                (_, None) => by_shard.values_mut().for_each(|changes| changes.push(event.index)),
+                (_, None) => {
+                    for changes in by_shard.values_mut() {
+                        changes.push(event.index);
+                    }
+                }
             }
         }
+
         for changes in by_shard.values_mut().chain([&mut anywhere]) {
             changes.sort_unstable();
             changes.dedup();
@@ -135,9 +146,12 @@ impl Changes {
         let by_shard = operation.shard().and_then(|shard| self.by_shard.get(&shard));
         let changes = by_shard.unwrap_or(&self.anywhere);
         let before = |index: u64| changes.partition_point(|&change| change < index);
+
         let changes_before = before(operation.invocation.index?);
-        let unchanged = before(operation.completion?.index?) == changes_before;
-        unchanged.then_some((operation.node()?, changes_before))
+        if before(operation.completion?.index?) != changes_before {
+            return None;
+        }
+        Some(StablePeriod { node: operation.node()?, changes_before })
     }
 }
 
@@ -171,9 +185,11 @@ fn check_period<'c>(
         operations.iter().partition(|operation| operation.is_write());
     writes.sort_by_key(|write| write.completed);
     let mut writes = writes.into_iter().peekable();
+
     let mut sessions: BTreeMap<Session, Own<'_>> = BTreeMap::new();
     let mut verdict = Verdict::Holds;
     for read in reads.into_iter().filter(|read| in_scope(read)) {
+        // Only the writes that had ended before the read began bind it.
         while let Some(write) = writes.next_if(|write| write.precedes(read)) {
             sessions.entry(write.session()).or_default().add(write);
         }
@@ -181,18 +197,23 @@ fn check_period<'c>(
             continue;
         };
         let Some(latest) = own.latest else { continue };
+
+        // The rule by value is always sound, so it comes first.
         if is_older_than(latest.invoked, writers, read) {
             return violated(history, writers, latest, read);
         }
+
+        // An undecided read does not end the check: a later one may show a violation.
         if let Some(contradiction) = contradiction() {
             if verdict.holds() && !certainly_newer(writers, latest, read) {
                 verdict = undecided(contradiction);
             }
             continue;
         }
-        let highest = own.highest.0;
-        if let Some(write) =
-            highest.filter(|write| read.version().is_some() && read.version() < write.version())
+
+        if let Some(write) = own.highest.0
+            && read.version().is_some()
+            && read.version() < write.version()
         {
             return violated(history, writers, write, read);
         }
@@ -200,12 +221,14 @@ fn check_period<'c>(
     verdict
 }
 
+/// Whether the values alone show that a read saw the session's own write, or a later one.
 fn certainly_newer(writers: &[&Operation], own: &Operation, read: &Operation) -> bool {
     let mut sources = sources(writers, read.value, read).peekable();
     sources.peek().is_some()
         && sources.all(|write| write.invoked == own.invoked || own.precedes(write))
 }
 
+/// The violation that a read is older than the session's own write.
 fn violated(
     history: &History,
     writers: &[&Operation],
@@ -213,17 +236,12 @@ fn violated(
     read: &Operation,
 ) -> Verdict {
     let key = history.key_name(read.key);
-    let (wrote, saw) = (own.value_text(), read.value_text());
+    let wrote = own.value_text();
+    let saw = read.value_text();
     let session = read.session();
-    let because = match (own.version(), read.version()) {
-        (Some(own), Some(read)) if read < own => format!("version {read} is older than {own}"),
-        _ if read.value == ValueId::INITIAL && read.register_value().is_null() => {
-            "no delete since then can explain it".to_owned()
-        }
-        _ if read.value == ValueId::INITIAL => "no write since then can explain it".to_owned(),
-        _ => format!("every write of {saw} so far had completed before the write of {wrote} began"),
-    };
+    let because = why_older(own, read);
     let why = format!("{session} wrote {key} = {wrote}, and then read {key} = {saw}: {because}");
+
     let source = sources(writers, read.value, read).find(|source| source.invoked != own.invoked);
     history.violation(why, [], [own, read].into_iter().chain(source))
 }

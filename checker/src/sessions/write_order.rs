@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use super::{Highest, in_scope, sources};
 use crate::{
-    history::{Access, History, KeyId, Operation, Session, ValueId},
+    history::{Access, History, KeyId, Operation, Session, ValueId, sort_by_completion},
     verdict::Verdict,
     versions::VersionIndex,
 };
@@ -33,7 +33,8 @@ pub(crate) fn writes_follow_reads(history: &History, versions: &VersionIndex<'_>
         match operation.access {
             // Nothing comes between a compare-and-set and what it read, so its own version counts.
             Access::Cas => true,
-            access => access == Access::Read && in_scope(operation) && saw_something,
+            Access::Read => in_scope(operation) && saw_something,
+            _ => false,
         }
     })
 }
@@ -42,9 +43,11 @@ pub(crate) fn writes_follow_reads(history: &History, versions: &VersionIndex<'_>
 #[derive(Default)]
 struct Bound<'h> {
     highest: Highest<'h>,
+    /// The first of them that has no version, and so cannot be compared.
     without_version: Option<&'h Operation>,
 }
 
+/// Checks that each write comes after those earlier operations of its session that `binds` selects.
 fn check(
     history: &History,
     versions: &VersionIndex<'_>,
@@ -63,8 +66,9 @@ fn check_key<'h>(
         history.on_key(key).filter(|operation| operation.is_ok()).collect();
     let mut by_end: Vec<&Operation> =
         answered.iter().copied().filter(|operation| binds(operation)).collect();
-    by_end.sort_by_key(|operation| operation.completed);
+    sort_by_completion(&mut by_end);
     let mut by_end = by_end.into_iter().peekable();
+
     let mut sessions: BTreeMap<Session, Bound<'h>> = BTreeMap::new();
     let mut verdict = Verdict::Holds;
     let mut has_pairs = false;
@@ -73,13 +77,14 @@ fn check_key<'h>(
             let bound = sessions.entry(before.session()).or_default();
             bound.highest.add(before);
             if before.version().is_none() {
-                bound.without_version = bound.without_version.or(Some(before));
+                bound.without_version.get_or_insert(before);
             }
         }
         let Some(bound) = sessions.get(&write.session()) else {
             continue;
         };
         has_pairs = true;
+
         if let Some(before) = bound.highest.0
             && write.version().is_some()
             && write.version() <= before.version()
@@ -90,30 +95,31 @@ fn check_key<'h>(
             verdict = comparable(history, bound, write);
         }
     }
-    if !has_pairs || !verdict.holds() {
-        return verdict;
+
+    // Rising versions prove nothing if the versions contradict each other.
+    if has_pairs
+        && verdict.holds()
+        && let Some(contradiction) = versions.contradiction(key)
+    {
+        return Verdict::unknown(format!("the versions contradict each other: {contradiction}"));
     }
-    match versions.contradiction(key) {
-        Some(contradiction) => {
-            Verdict::unknown(format!("the versions contradict each other: {contradiction}"))
-        }
-        None => Verdict::Holds,
-    }
+    verdict
 }
 
-/// Whether a write and all operations that bind it have versions.
+/// `holds` if a write and all operations that bind it have versions, and `unknown` otherwise.
 fn comparable(history: &History, bound: &Bound<'_>, write: &Operation) -> Verdict {
-    let without = bound.without_version.or(Some(write).filter(|write| write.version().is_none()));
-    if let Some(without) = without {
-        return Verdict::unknown(format!(
-            "event {} is a {} of {}, and its ok has no version, which is needed to order the \
-             writes",
-            without.invoked + 1,
-            without.f,
-            history.key_name(without.key)
-        ));
-    }
-    Verdict::Holds
+    let without = match bound.without_version {
+        Some(before) => before,
+        None if write.version().is_none() => write,
+        None => return Verdict::Holds,
+    };
+
+    Verdict::unknown(format!(
+        "event {} is a {} of {}, and its ok has no version, which is needed to order the writes",
+        without.invoked + 1,
+        without.f,
+        history.key_name(without.key)
+    ))
 }
 
 fn violated(
@@ -124,7 +130,8 @@ fn violated(
 ) -> Verdict {
     let key = history.key_name(write.key);
     let did = if before.is_write() { "wrote" } else { "read" };
-    let (first, then) = (before.value_text(), write.value_text());
+    let first = before.value_text();
+    let then = write.value_text();
     let because = match (before.version(), write.version()) {
         (Some(before), Some(write)) => format!("its version {write} does not come after {before}"),
         _ => "its version does not come after the other".to_owned(),
@@ -133,8 +140,9 @@ fn violated(
         "{} {did} {key} = {first}, and then wrote {key} = {then}: {because}",
         write.session()
     );
-    let mut sources = sources(versions.writers(write.key), before.value, before);
-    let source = sources.find(|source| {
+
+    // After a read, the evidence also shows the write that was read.
+    let source = sources(versions.writers(write.key), before.value, before).find(|source| {
         let may_be_source = source.version().is_none() || source.version() == before.version();
         !before.is_write() && source.invoked != write.invoked && may_be_source
     });
