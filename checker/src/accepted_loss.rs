@@ -8,44 +8,72 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    history::{History, Operation},
+    history::{History, KeyId, Operation},
     node_events::{NodeEvent, NodeEventKind, Slots, Transition},
 };
 
-/// The history and the events without the data whose loss was accepted. `None` if nothing was.
-pub(crate) fn remains(
-    history: &History,
-    events: &[NodeEvent],
-) -> Option<(History, Vec<NodeEvent>)> {
-    let losses = events.iter().filter_map(|event| match &event.kind {
-        NodeEventKind::AcceptedLoss { shard, slots } => Some((event.index, *shard, &slots[..])),
-        _ => None,
-    });
-    let losses: Vec<(u64, u32, &[Slots])> = losses.collect();
+/// A history and its node events, without the data whose loss was accepted.
+pub(crate) struct Remains {
+    pub(crate) history: History,
+    pub(crate) events: Vec<NodeEvent>,
+}
+
+/// Removes the data whose loss was accepted. Returns `None` if no loss was.
+pub(crate) fn remains(history: &History, events: &[NodeEvent]) -> Option<Remains> {
+    let losses: Vec<Loss<'_>> = events.iter().filter_map(Loss::of).collect();
     if losses.is_empty() {
         return None;
     }
-    // Without the slot of a key, any reply shows that the shard has had it.
-    let answered = history.operations().iter().filter_map(|it| Some((it.key, it.shard()?)));
-    let answered: BTreeSet<_> = answered.collect();
-    let is_given_up = |operation: &Operation| {
-        losses.iter().any(|&(index, shard, slots)| {
-            let is_there = match operation.slot() {
-                Some(slot) => slots.iter().any(|&(first, end)| (first..end).contains(&slot)),
-                None => answered.contains(&(operation.key, shard)),
-            };
-            (is_there || operation.shard() == Some(shard))
-                && operation.invocation.index.is_some_and(|invoked| invoked < index)
-        })
-    };
-    let counts = |event: &&NodeEvent| {
-        let is_before = |&(index, shard, _): &(u64, u32, _)| {
-            event.index < index && event.kind.shard() == Some(shard)
+
+    let mut served = BTreeSet::new();
+    for operation in history.operations() {
+        if let Some(shard) = operation.shard() {
+            served.insert((operation.key, shard));
+        }
+    }
+
+    let is_given_up =
+        |operation: &Operation| losses.iter().any(|loss| loss.may_undo(operation, &served));
+    let counts = |event: &&NodeEvent| !losses.iter().any(|loss| loss.may_undo_commit(event));
+    Some(Remains {
+        history: history.without_outcomes(is_given_up),
+        events: events.iter().filter(counts).cloned().collect(),
+    })
+}
+
+/// A loss that an operator has accepted.
+struct Loss<'e> {
+    /// Global index of the event.
+    index: u64,
+    shard: u32,
+    slots: &'e [Slots],
+}
+
+impl<'e> Loss<'e> {
+    fn of(event: &'e NodeEvent) -> Option<Self> {
+        let NodeEventKind::AcceptedLoss { shard, slots } = &event.kind else { return None };
+        Some(Self { index: event.index, shard: *shard, slots })
+    }
+
+    /// Whether an operation concerns the shard, and began before the loss. `served` has each key
+    /// with each shard that has replied about it.
+    fn may_undo(&self, operation: &Operation, served: &BTreeSet<(KeyId, u32)>) -> bool {
+        let has_key = match operation.slot() {
+            Some(slot) => self.slots.iter().any(|&(first, end)| (first..end).contains(&slot)),
+            // Without the slot of a key, any reply shows that the shard has had it.
+            None => served.contains(&(operation.key, self.shard)),
         };
-        let recorded = event.kind.node_event();
-        let is_commit =
-            matches!(recorded, Some(Transition::Committed { .. } | Transition::Installed { .. }));
-        !(is_commit && losses.iter().any(is_before))
-    };
-    Some((history.without_outcomes(is_given_up), events.iter().filter(counts).cloned().collect()))
+
+        (has_key || operation.shard() == Some(self.shard))
+            && operation.invocation.index.is_some_and(|invoked| invoked < self.index)
+    }
+
+    /// Whether an event is a commit in the shard before the loss.
+    fn may_undo_commit(&self, event: &NodeEvent) -> bool {
+        let is_commit = matches!(
+            event.kind.node_event(),
+            Some(Transition::Committed { .. } | Transition::Installed { .. })
+        );
+        is_commit && event.index < self.index && event.kind.shard() == Some(self.shard)
+    }
 }

@@ -33,38 +33,49 @@ pub fn check_all(
     limits: &Limits,
 ) -> Vec<(Guarantee, Verdict)> {
     if let Err(invalid) = history.validate_registers() {
-        return guarantees.iter().map(|&it| (it, Verdict::unknown(invalid.to_string()))).collect();
+        let unknown = Verdict::unknown(invalid.to_string());
+        return guarantees.iter().map(|&guarantee| (guarantee, unknown.clone())).collect();
     }
-    check_valid(history, events, guarantees, limits, |_, _| {})
+
+    let mut verdicts = Vec::with_capacity(guarantees.len());
+    let mut add = |guarantee, verdict| verdicts.push((guarantee, verdict));
+    check_valid(history, events, guarantees, limits, &mut add);
+    verdicts
 }
 
 /// As [`check_all`], for a history that is known to be one of registers. Each verdict is
 /// passed to `on_verdict` as soon as it is reached.
 pub(crate) fn check_valid(
-    history: &History,
+    recorded: &History,
     events: &[NodeEvent],
     guarantees: &[Guarantee],
     limits: &Limits,
-    mut on_verdict: impl FnMut(Guarantee, &Verdict),
-) -> Vec<(Guarantee, Verdict)> {
-    let (recorded, registers) = (history, history.registers());
-    let history = &*registers;
+    on_verdict: &mut dyn FnMut(Guarantee, Verdict),
+) {
+    let registers = recorded.registers();
+    let remains = accepted_loss::remains(&registers, events);
+    let events = remains.as_ref().map_or(events, |remains| &remains.events);
+
+    // Only linearizability covers scans.
+    let with_scans = remains.as_ref().map_or(&*registers, |remains| &remains.history);
+    let history = &*with_scans.without_scans();
     // A loss changes what was written, not when the store answered.
-    let (answered, remains) = (history.without_scans(), accepted_loss::remains(history, events));
-    let (scanned, events) = remains.as_ref().map_or((history, events), |(it, of)| (it, of));
-    let (history, answered) = (&*scanned.without_scans(), &*answered);
+    let answered = &*registers.without_scans();
+
     let records = NodeEventIndex::new(events);
     let versions = VersionIndex::new(history);
-    let linearizable = LazyCell::new(|| linearizable::register::check(scanned, limits));
+    let linearizable = LazyCell::new(|| linearizable::register::check(with_scans, limits));
+
     // Without versions and weaker reads, linearizability implies the guarantees of sessions.
     let is_implied = LazyCell::new(|| {
-        let is_plain = |it: &Operation| it.version().is_none() && it.level().is_none();
+        let is_plain =
+            |operation: &Operation| operation.version().is_none() && operation.level().is_none();
         guarantees.contains(&Guarantee::Linearizable)
             && history.operations().iter().all(is_plain)
             && linearizable.holds()
     });
+
     let check = |guarantee| {
-        limits.progress.set(format!("checking {guarantee}"));
         if let Some(reason) = missing_input(history, events, guarantee) {
             return Verdict::unknown(reason);
         }
@@ -88,13 +99,12 @@ pub(crate) fn check_valid(
             Guarantee::Linearizable => linearizable.clone(),
         }
     };
-    let mut verdict = |guarantee| {
+
+    for &guarantee in guarantees {
+        limits.progress.set(format!("checking {guarantee}"));
         let verdict = check(guarantee);
-        let verdict = recorded.overrule(&verdict).unwrap_or(verdict);
-        on_verdict(guarantee, &verdict);
-        verdict
-    };
-    guarantees.iter().map(|&guarantee| (guarantee, verdict(guarantee))).collect()
+        on_verdict(guarantee, recorded.overrule(&verdict).unwrap_or(verdict));
+    }
 }
 
 /// The longest time that clients waited for an acknowledged write of a shard while enough of its
@@ -122,6 +132,7 @@ fn missing_input(
             | Guarantee::Recovery
     );
     let needs_order = needs_events && guarantee != Guarantee::OneLog;
+
     if needs_events && events.is_empty() {
         Some("there are no node events")
     } else if needs_order && !history.source.is_indexed {
@@ -134,12 +145,15 @@ fn missing_input(
 /// The guarantees that a history of registers can show without node events.
 pub(crate) fn shown_by(history: &History) -> Vec<Guarantee> {
     let operations = || history.operations().iter();
-    let has_versions = operations().any(|it| it.is_ok() && it.version().is_some());
+    let has_versions =
+        operations().any(|operation| operation.is_ok() && operation.version().is_some());
+
     let is_shown = |guarantee: &Guarantee| match guarantee {
         Guarantee::ReadYourWrites | Guarantee::MonotonicReads | Guarantee::Linearizable => true,
         Guarantee::MonotonicWrites | Guarantee::WritesFollowReads => has_versions,
+        // Whether later reads show the fate of each failed write is known only after the check.
         Guarantee::NoPhantom => {
-            operations().filter(|it| it.is_failed()).any(Operation::is_write)
+            operations().filter(|operation| operation.is_failed()).any(Operation::is_write)
                 && !phantom::check(&history.registers()).is_unknown()
         }
         _ => false,

@@ -89,7 +89,7 @@ fn of_registers(history: &History, events: &[NodeEvent]) -> Result<Verdict, Inva
     history.validate_registers()?;
     let registers = history.registers();
     let remains = accepted_loss::remains(&registers, events);
-    let history = remains.as_ref().map_or(&*registers, |(remains, _)| remains);
+    let history = remains.as_ref().map_or(&*registers, |remains| &remains.history);
 
     let mut losses = registers::losses(history);
     for key in history.key_ids() {

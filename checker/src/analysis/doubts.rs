@@ -31,8 +31,10 @@ pub(super) fn nothing_observed(history: &History, model: ModelName) -> Option<&'
 fn is_observation(history: &History, model: ModelName, operation: &Operation) -> bool {
     let has_step = |names: &[&str]| {
         let steps = operation.output().and_then(Value::as_list).unwrap_or_default();
-        let mut called = steps.iter().filter_map(|step| step.as_list()?.first()?.as_str());
-        called.any(|name| names.contains(&name))
+        steps
+            .iter()
+            .filter_map(|step| step.as_list()?.first()?.as_str())
+            .any(|name| names.contains(&name))
     };
 
     match model {

@@ -193,8 +193,8 @@ mod tests {
     #[test]
     fn a_full_event_keeps_its_bytes_through_a_round_trip() {
         let line = concat!(
-            r#"{"index":7,"process":3,"session":1,"type":"ok","f":"read","key":"a","value":4,"time":12,"shard":0,"#,
-            r#""node":2,"level":"lease","version":[2,17],"token":[2,20]}"#
+            r#"{"index":7,"process":3,"session":1,"type":"ok","f":"read","key":"a","value":4,"#,
+            r#""time":12,"shard":0,"node":2,"level":"lease","version":[2,17],"token":[2,20]}"#
         );
         let event: Event = serde_json::from_str(line).unwrap();
         assert_eq!(event.version, Some(Version { epoch: 2, offset: 17 }));
