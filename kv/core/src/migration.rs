@@ -180,14 +180,18 @@ impl SlotState {
     #[must_use]
     pub fn after(self, epoch: Epoch, migration: MigrationId, change: SlotChange) -> Option<Self> {
         let is_in_migration = self.migration() == Some(migration);
+
         Some(match (self, change) {
+            // The source.
             (Self::Owned { since }, SlotChange::Freeze) => {
                 Self::Frozen { migration, since, frozen_in: epoch }
             }
             (Self::Frozen { since, .. }, SlotChange::Thaw) if is_in_migration => {
                 Self::Owned { since }
             }
+            // Either shard: the source after the flip, or the target after an abort.
             (_, SlotChange::Drop) if is_in_migration => Self::Absent,
+            // The target. An import may start over until its `Finish` (R25).
             (Self::Absent, SlotChange::Begin { at }) => Self::importing(migration, at),
             (Self::Importing { .. }, SlotChange::Begin { at }) if is_in_migration => {
                 Self::importing(migration, at)
@@ -211,6 +215,7 @@ impl SlotState {
             (Self::Imported { .. }, SlotChange::Adopt { since }) if is_in_migration => {
                 Self::Owned { since }
             }
+            // An accepted loss overrides every state (R35).
             (_, SlotChange::Reclaim { since }) if since <= epoch => Self::Owned { since },
             _ => return None,
         })
@@ -237,6 +242,7 @@ impl SlotState {
     pub fn next_step(self, record: SlotRecord) -> NextStep {
         let is_leaving = record.leaving.is_some() && record.leaving == self.migration();
         let is_arriving = record.arriving.is_some() && record.arriving == self.migration();
+
         match (self, record.since) {
             (Self::Absent, _) => record.arriving.map_or(NextStep::Nothing, NextStep::Import),
             // The record names the ownership that the migration takes away. A later one has a
@@ -246,12 +252,14 @@ impl SlotState {
             }
             (Self::Owned { .. }, _) => NextStep::Nothing,
             (Self::Frozen { migration, .. }, _) if is_leaving => NextStep::AwaitFlip(migration),
+            // The migration has ended. If the shard still owns the slot, it was aborted (R28).
             (Self::Frozen { since, .. }, recorded) if recorded == Some(since) => {
                 NextStep::Append(SlotChange::Thaw)
             }
             (Self::Frozen { .. }, _) => NextStep::Append(SlotChange::Drop),
             (Self::Importing { migration, .. }, _) if is_arriving => NextStep::Import(migration),
             (Self::Imported { migration, .. }, _) if is_arriving => NextStep::Flip(migration),
+            // The migration has ended. If the shard now owns the slot, it was flipped (R28).
             (Self::Imported { .. }, Some(since)) => NextStep::Append(SlotChange::Adopt { since }),
             (Self::Importing { .. } | Self::Imported { .. }, _) => {
                 NextStep::Append(SlotChange::Drop)
@@ -305,9 +313,9 @@ impl SlotState {
     #[must_use]
     pub fn gives_copies(self, migration: MigrationId, since: Epoch) -> bool {
         match self {
-            Self::Owned { since: own } => own == since,
-            Self::Frozen { migration: own, since: own_since, .. } => {
-                own == migration && own_since == since
+            Self::Owned { since: owned_since } => owned_since == since,
+            Self::Frozen { migration: frozen_for, since: owned_since, .. } => {
+                frozen_for == migration && owned_since == since
             }
             Self::Absent | Self::Importing { .. } | Self::Imported { .. } => false,
         }
@@ -346,13 +354,16 @@ mod tests {
         let owned = SlotState::Owned { since: SINCE };
         let leaving = record(Some(SINCE), Some(M));
         assert_eq!(owned.next_step(leaving), NextStep::FreezeOnRequest(M));
+
         let frozen = fold(owned, &[SlotChange::Freeze]);
         assert!(!frozen.admits_write() && !frozen.admits_read());
         assert!(frozen.admits_replica_read(SINCE));
         assert_eq!(frozen.next_step(leaving), NextStep::AwaitFlip(M));
+
         let aborted = frozen.next_step(record(Some(SINCE), None));
         assert_eq!(aborted, NextStep::Append(SlotChange::Thaw));
         assert_eq!(fold(frozen, &[SlotChange::Thaw]), owned);
+
         let flipped = frozen.next_step(record(None, None));
         assert_eq!(flipped, NextStep::Append(SlotChange::Drop));
         assert_eq!(fold(frozen, &[SlotChange::Drop]), SlotState::Absent);
@@ -361,26 +372,30 @@ mod tests {
     #[test]
     fn r25_r27_r28_target_copies_in_order_and_serves_after_the_flip() {
         let arriving = SlotRecord { arriving: Some(M), ..SlotRecord::default() };
-        let (at, upto) = (Offset(4), Offset(6));
+        let at = Offset(4);
+        let upto = Offset(6);
         let begin = SlotChange::Begin { at };
-        let is_last = true;
-        let part = SlotChange::Part { at, is_last };
+        let part = SlotChange::Part { at, is_last: true };
+
         let mut state = SlotState::Absent;
         for change in [begin, part, SlotChange::Copy { upto }] {
             assert_eq!(state.next_step(arriving), NextStep::Import(M));
             state = fold(state, &[change]);
         }
         assert_eq!(state.after(SINCE, M, SlotChange::Copy { upto }), None, "each once");
+
         let frozen_in = FROZEN_IN;
         let imported = fold(state, &[SlotChange::Finish { frozen_in }]);
         assert_eq!(imported.next_step(arriving), NextStep::Flip(M));
         assert_eq!(imported.after(SINCE, M, begin), None, "not after it is complete");
+
         let since = epoch_after_flip(Epoch(2), frozen_in);
         assert_eq!(since, Epoch(6));
         let adopt = SlotChange::Adopt { since };
         let step = imported.next_step(record(Some(since), None));
         assert_eq!(step, NextStep::Append(adopt));
         assert_eq!(fold(imported, &[adopt]), SlotState::Owned { since });
+
         let aborted = imported.next_step(record(None, None));
         assert_eq!(aborted, NextStep::Append(SlotChange::Drop));
     }
@@ -396,6 +411,7 @@ mod tests {
         ] {
             assert_eq!(begun.after(SINCE, M, early), None);
         }
+
         let part = |at| SlotChange::Part { at: Offset(at), is_last: true };
         assert_eq!(begun.after(SINCE, OTHER, part(4)), None);
         assert_eq!(begun.after(SINCE, M, part(3)), None, "read too early");
@@ -405,6 +421,7 @@ mod tests {
     fn r25_members_of_an_earlier_ownership_give_no_copies() {
         let owned = SlotState::Owned { since: SINCE };
         assert!(owned.gives_copies(M, SINCE) && !owned.gives_copies(M, SINCE.next()));
+
         let frozen = fold(owned, &[SlotChange::Freeze]);
         assert!(frozen.gives_copies(M, SINCE) && !frozen.gives_copies(OTHER, SINCE));
         assert!(!SlotState::Absent.gives_copies(M, SINCE));

@@ -47,14 +47,14 @@ use crate::migration::LogSlots;
 use crate::step::{Effect, Input, Timer};
 use crate::{
     Body, Epoch, Fencing, Level, Message, NodeId, ObservedRecord, Offset, Outcome, Refusal,
-    RequestId, SessionId, ShardRecord, Version,
+    RequestId, SessionId, Version,
 };
 use catch_up::Repair;
 pub use compare::Write;
 use durability::Durability;
 use election::Election;
 use follower::Follower;
-use member::Proposal;
+use member::{Proposal, Unresolved};
 pub use symmetry::Renaming;
 use writer::Writer;
 
@@ -122,7 +122,7 @@ struct Member {
     proposal: Option<Proposal>,
     /// R39: new voters that were proposed on a revision of the record. They may have taken effect
     /// until a newer revision is read.
-    unresolved: Option<(u64, ShardRecord)>,
+    unresolved: Option<Unresolved>,
     /// R3: messages of lower epochs are refused. Stays zero under `Fencing::None`.
     promised: Epoch,
     /// The greatest epoch in which this process was the writer. It never writes in that epoch again
@@ -164,13 +164,18 @@ impl Replica {
     /// If an invariant is broken, which indicates a bug in this crate or in the driver. The node
     /// stops so that the error cannot spread.
     pub fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
-        let (promised_before, committed_before) = (self.member.promised, self.member.committed);
+        let promised_before = self.member.promised;
+        let committed_before = self.member.committed;
+
         self.on_input(input, effects);
+
+        // These wait for a state rather than for one kind of input, so they follow every input.
         if let Role::Writer(writer) = &mut self.role {
             writer.resume_reads(&self.member, effects);
         }
         self.move_slots(effects);
         self.step_down_when_idle(effects);
+
         let member = &self.member;
         assert!(member.promised >= promised_before, "R3: a promise is never taken back");
         assert!(
@@ -185,6 +190,7 @@ impl Replica {
             member.committed >= committed_before || !member.fencing.keeps_committed(),
             "R5: a committed entry stays committed"
         );
+
         if let Role::Writer(writer) = &self.role {
             assert!(
                 writer.epoch == member.promised || !member.fencing.has_promises(),
@@ -193,6 +199,7 @@ impl Replica {
         }
     }
 
+    /// Passes an input to its handler.
     fn on_input(&mut self, input: Input, effects: &mut Vec<Effect>) {
         let Self { member, role } = self;
         match input {
@@ -204,6 +211,8 @@ impl Replica {
                     Role::Follower(follower) => follower.on_synced(member, effects),
                     Role::Writer(writer) => writer.on_synced(member, effects),
                 }
+
+                // An elector counts as sealed once its own promise is synced (R13).
                 member.choose_writer(effects);
             }
 
@@ -267,6 +276,7 @@ impl Replica {
                 }
             }
 
+            // Requests to give up the writer role.
             Input::StepDown => {
                 if let Role::Writer(writer) = role {
                     writer.is_stepping_down = true;
@@ -280,6 +290,7 @@ impl Replica {
         }
     }
 
+    /// Drops a message that must not count, and passes any other to its handler.
     fn on_message(&mut self, from: NodeId, message: Message, effects: &mut Vec<Effect>) {
         let Message { epoch, body } = message;
         if !self.member.accepts_from(from) {
@@ -288,21 +299,28 @@ impl Replica {
         if matches!(body, Body::Seal) && !self.member.is_voter(self.member.id) {
             return; // R39: a joining member does not count.
         }
+
         let epoch_max = self.member.record_epoch().0 + EPOCHS_AHEAD_MAX;
         if epoch.0 > epoch_max && self.member.fencing.has_promises() {
             // R3: the record cannot have reached that epoch, and no election could exceed such a
             // promise.
             return;
         }
+
+        // Only these messages raise the promise, or are refused because of it (R3).
         let needs_promise =
             matches!(body, Body::Prepare { .. } | Body::SnapshotOffer { .. } | Body::Seal);
         if needs_promise && !self.accept_epoch(from, epoch, effects) {
             return;
         }
+
         let Self { member, role } = self;
         if let Body::RepairRequest { .. } = body {
+            // A voter under repair sends this in place of `Sealed` (R41).
             member.on_unsealable(from, epoch, effects);
         }
+
+        // Seals and confirmations are handled in every role. All else depends on the role.
         match (body, role) {
             (Body::Seal, _) => member.on_seal(from, epoch, effects),
             (Body::Sealed { end, session }, _) => {
@@ -338,6 +356,7 @@ impl Replica {
                 }
             }
             (Timer::Freeze, Role::Writer(writer)) => writer.abort_frozen(member, effects),
+            // A follower has no use for the timers of a writer.
             (
                 Timer::Heartbeat | Timer::Rollback | Timer::Release | Timer::Freeze,
                 Role::Follower(_),

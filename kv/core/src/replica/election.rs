@@ -21,6 +21,7 @@ use crate::{Body, Epoch, NodeId, SessionId, Version, WriterRecord};
 /// State of this member's election.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Election {
+    /// This member runs no election.
     Idle,
     /// The lock was requested.
     Locking,
@@ -34,16 +35,26 @@ pub(super) enum Election {
     Publishing,
 }
 
+/// The replies that an elector has collected (R13).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Sealing {
+    /// The epoch that the voters are asked to promise.
     pub(super) epoch: Epoch,
-    /// The sealed voters: the end of each one's synced log, and the session under which it can be
-    /// published.
-    pub(super) sealed: BTreeMap<NodeId, (Version, SessionId)>,
+    /// The voters that have promised the epoch.
+    pub(super) sealed: BTreeMap<NodeId, SealedVoter>,
     /// The voters that replied that their disks are being repaired.
     pub(super) repairing: BTreeSet<NodeId>,
     /// Whether the elector waits for more replies than it needs.
     pub(super) waits_for_more: bool,
+}
+
+/// A voter's reply to a `Seal`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct SealedVoter {
+    /// The end of its synced log.
+    pub(super) end: Version,
+    /// The session under which it can be published as the writer.
+    pub(super) session: SessionId,
 }
 
 impl Replica {
@@ -52,23 +63,27 @@ impl Replica {
         let member = &mut self.member;
         let Some(seen) = &member.observed else { return };
         if member.proposal.is_some() {
-            return;
+            return; // The result of the conditional set decides the next step.
         }
         if member.election != Election::Idle && !seen.record.voters.contains(&member.id) {
             return member.end_election(effects); // R39: this member was removed.
         }
+
         let epoch = seen.record.epoch;
         let writer_lives = member.fencing.writer_lives(seen);
         match member.election {
+            // The shard has a writer again, so `consider_election` ends this election.
             Election::Reading if writer_lives => {}
             Election::Reading if member.fencing.raises_epoch_first() => {
                 let mut record = seen.record.clone();
                 // Only an incorrect member can have caused a promise above the record (R3).
                 record.epoch = epoch.max(member.promised).next();
                 record.writer = None;
+
                 member.election = Election::Raising;
                 member.propose(ProposalKind::Raise, record, effects);
             }
+            // The unfenced protocol raises the epoch only when it publishes the writer.
             Election::Reading => self.seal(epoch.next(), effects),
             Election::Raising => self.seal(epoch, effects),
             Election::Publishing => member.end_election(effects),
@@ -84,10 +99,13 @@ impl Replica {
             repairing: BTreeSet::new(),
             waits_for_more: true,
         });
+
+        // The elector is a voter, too. It seals itself without a message.
         if self.member.fencing.has_promises() {
             self.become_follower(effects);
             self.member.promise(epoch, effects);
         }
+
         effects.push(Effect::SetTimer(Timer::Seal));
         self.member.send_seals(effects);
         self.member.choose_writer(effects);
@@ -99,6 +117,7 @@ impl Member {
     pub(super) fn consider_election(&mut self, effects: &mut Vec<Effect>) {
         let Some(seen) = &self.observed else { return };
         let has_writer = self.is_named_writer() || self.fencing.writer_lives(seen);
+
         match self.election {
             Election::Idle if !has_writer && self.may_elect() => {
                 self.election = Election::Locking;
@@ -110,14 +129,19 @@ impl Member {
         }
     }
 
+    /// Whether this member may start an election. One under repair may not (R41).
     fn may_elect(&self) -> bool {
-        let is_voter = self.session.is_some() && self.is_voter(self.id);
-        is_voter && self.repair.is_none() && self.proposal.is_none()
+        self.session.is_some()
+            && self.is_voter(self.id)
+            && self.repair.is_none()
+            && self.proposal.is_none()
     }
 
+    /// Handles the reply to a request for the election lock.
     pub(super) fn on_lock(&mut self, granted: bool, effects: &mut Vec<Effect>) {
         match (&self.election, granted) {
             (Election::Locking, true) => {
+                // The previous holder may have elected a writer, so the record is read again (R12).
                 self.election = Election::Reading;
                 effects.push(Effect::SetTimer(Timer::Election));
                 effects.push(Effect::ReadRecord);
@@ -142,13 +166,17 @@ impl Member {
         effects.push(Effect::ReadRecord);
     }
 
+    /// Sends a `Seal` to every other voter that is not sealed yet.
     fn send_seals(&self, effects: &mut Vec<Effect>) {
         let (Election::Sealing(sealing), Some(seen)) = (&self.election, &self.observed) else {
             return;
         };
-        let silent = |voter: &&NodeId| **voter != self.id && !sealing.sealed.contains_key(voter);
-        let silent = seen.record.voters.iter().filter(silent);
-        effects.extend(silent.map(|voter| send(*voter, sealing.epoch, Body::Seal)));
+
+        for &voter in &seen.record.voters {
+            if voter != self.id && !sealing.sealed.contains_key(&voter) {
+                effects.push(send(voter, sealing.epoch, Body::Seal));
+            }
+        }
     }
 
     /// The voter's part (R13): replies once the promise is on disk. A repeated seal is answered
@@ -157,12 +185,14 @@ impl Member {
         if self.repair.is_none() {
             return self.defer_reply(from, epoch, DeferredReply::Sealed, effects);
         }
+
         // R41: the end of its log may be below the one that it reported earlier.
         if let Some(session) = self.session {
             effects.push(send(from, epoch, Body::RepairRequest { session }));
         }
     }
 
+    /// Counts a voter's reply, if it belongs to the running election (R2).
     pub(super) fn on_sealed(
         &mut self,
         from: NodeId,
@@ -174,7 +204,7 @@ impl Member {
         if let Election::Sealing(sealing) = &mut self.election
             && sealing.epoch == epoch
         {
-            sealing.sealed.insert(from, (end, session));
+            sealing.sealed.insert(from, SealedVoter { end, session });
             self.choose_writer(effects);
         }
     }
@@ -196,6 +226,7 @@ impl Member {
         let (Election::Sealing(sealing), Some(seen)) = (&mut self.election, &self.observed) else {
             return;
         };
+
         let is_overtaken = if self.fencing.raises_epoch_first() {
             self.promised != sealing.epoch || seen.record.epoch != sealing.epoch
         } else {
@@ -204,22 +235,27 @@ impl Member {
         if is_overtaken {
             return self.give_up_election(effects); // Another election has begun.
         }
+
+        // Like any other voter, the elector counts only when its promise is durable (R3).
         if let Some(session) = self.session
             && is_promise_synced
         {
-            sealing.sealed.insert(self.id, (own_end, session));
+            sealing.sealed.insert(self.id, SealedVoter { end: own_end, session });
         }
+
         if self.proposal.is_some() {
             // An earlier conditional set is still in flight. The next seal timer tries again.
             return;
         }
+
         if let Some(node) = self.fencing.choose(sealing, &seen.record, &self.ended) {
-            let (_, session) = sealing.sealed[&node];
+            let session = sealing.sealed[&node].session;
             let mut record = seen.record.clone();
             record.epoch = sealing.epoch;
             record.writer = Some(WriterRecord { node, session });
             record.released_by = None;
             record.last_writer = Some(node);
+
             self.election = Election::Publishing;
             self.propose(ProposalKind::Publish, record, effects);
         }
@@ -235,6 +271,7 @@ impl Member {
         }
     }
 
+    /// Ends an election that has held the lock for too long.
     pub(super) fn on_election_timer(&mut self, effects: &mut Vec<Effect>) {
         if !matches!(self.election, Election::Idle | Election::Locking) {
             self.give_up_election(effects);
@@ -247,6 +284,7 @@ impl Member {
         effects.push(Effect::SetTimer(Timer::Backoff));
     }
 
+    /// Returns to `Idle`, and releases the lock or stops waiting for it.
     pub(super) fn end_election(&mut self, effects: &mut Vec<Effect>) {
         self.election = Election::Idle;
         effects.push(Effect::CancelTimer(Timer::Election));

@@ -16,11 +16,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::election::Sealing;
-use crate::{Fencing, Level, NodeId, ObservedRecord, SessionId, ShardRecord, Version};
+use super::election::{SealedVoter, Sealing};
+use crate::{Fencing, Level, NodeId, ObservedRecord, SessionId, ShardRecord};
 
 /// The ends of the voters' synced logs, with the sessions under which the voters can be published.
-type Ends = BTreeMap<NodeId, (Version, SessionId)>;
+type Ends = BTreeMap<NodeId, SealedVoter>;
 
 impl Fencing {
     /// R3: members promise epochs, and refuse lower ones.
@@ -108,20 +108,23 @@ impl Fencing {
         ended: &BTreeMap<NodeId, SessionId>,
     ) -> Option<NodeId> {
         let sealed = &sealing.sealed;
-        let mut fit = sealed.clone();
-        fit.retain(|node, (_, session)| ended.get(node) != Some(session));
-        let mut others = fit.clone();
-        others.retain(|node, _| Some(*node) != record.released_by);
+        let mut eligible = sealed.clone();
+        eligible.retain(|node, voter| ended.get(node) != Some(&voter.session));
+        let mut preferred = eligible.clone();
+        preferred.retain(|node, _| Some(*node) != record.released_by);
+
+        // A voter that is not eligible still counts towards the E voters of a candidate.
         let is_highest_of_enough =
             |best: &NodeId| has_enough(sealed, *best, record.election_quorum);
         let best = |among: &Ends| best_by_version(among).filter(is_highest_of_enough);
         let is_complete = sealed.len() == record.voters.len() || !sealing.waits_for_more;
+
         match self {
-            Self::Epoch if sealing.waits_for_more => best(&others),
-            Self::Epoch => best(&others)
-                .or_else(|| best(&fit))
-                .or_else(|| returning_writer(&fit, sealing, record)),
-            Self::None if is_complete => best_by_offset(&fit),
+            Self::Epoch if sealing.waits_for_more => best(&preferred),
+            Self::Epoch => best(&preferred)
+                .or_else(|| best(&eligible))
+                .or_else(|| returning_writer(&eligible, sealing, record)),
+            Self::None if is_complete => best_by_offset(&eligible),
             Self::None => None,
         }
     }
@@ -130,28 +133,30 @@ impl Fencing {
 /// R14: whether E sealed voters have logs that do not end above that of the candidate. The
 /// candidate is one of them.
 fn has_enough(sealed: &Ends, candidate: NodeId, election_quorum: usize) -> bool {
-    let (candidate_end, _) = sealed[&candidate];
-    let below = sealed.values().filter(|(end, _)| *end <= candidate_end);
-    below.count() >= election_quorum
+    let candidate_end = sealed[&candidate].end;
+    let covered = sealed.values().filter(|voter| voter.end <= candidate_end);
+    covered.count() >= election_quorum
 }
 
 /// R42: the last writer, if fewer than E voters are intact. This requires replies of Q voters, of
 /// which some are being repaired. No other writer was published since, and the disk of a writer
 /// holds all that it has committed (R6). So its log is complete, and no other log has to confirm
 /// that. With fewer than Q voters it could not write, and would only block other elections.
-fn returning_writer(fit: &Ends, sealing: &Sealing, record: &ShardRecord) -> Option<NodeId> {
-    let returning = record.last_writer.filter(|node| fit.contains_key(node))?;
-    let replied = sealing.sealed.keys().chain(&sealing.repairing);
-    let can_write = replied.collect::<BTreeSet<_>>().len() >= record.write_quorum;
+fn returning_writer(eligible: &Ends, sealing: &Sealing, record: &ShardRecord) -> Option<NodeId> {
+    let returning = record.last_writer.filter(|node| eligible.contains_key(node))?;
+    let replied: BTreeSet<_> = sealing.sealed.keys().chain(&sealing.repairing).collect();
+    let can_write = replied.len() >= record.write_quorum;
     (can_write && !sealing.repairing.is_empty()).then_some(returning)
 }
 
+/// R14: the voter whose log ends with the highest version. In a tie, the lowest node ID wins.
 fn best_by_version(ends: &Ends) -> Option<NodeId> {
-    let best = ends.iter().max_by_key(|(node, (end, _))| (*end, Reverse(**node)));
-    best.map(|(node, _)| *node)
+    let (best, _) = ends.iter().max_by_key(|(node, voter)| (voter.end, Reverse(**node)))?;
+    Some(*best)
 }
 
+/// The voter with the longest log. In a tie, the lowest node ID wins.
 fn best_by_offset(ends: &Ends) -> Option<NodeId> {
-    let best = ends.iter().max_by_key(|(node, (end, _))| (end.offset, Reverse(**node)));
-    best.map(|(node, _)| *node)
+    let (best, _) = ends.iter().max_by_key(|(node, voter)| (voter.end.offset, Reverse(**node)))?;
+    Some(*best)
 }

@@ -35,7 +35,7 @@ impl Follower {
         body: Body,
         effects: &mut Vec<Effect>,
     ) {
-        let is_of_writer = match &body {
+        let is_from_writer = match &body {
             Body::Prepare { prev, entries, .. } => {
                 is_well_formed(epoch, *prev, entries) && self.follow(member.fencing, from, epoch)
             }
@@ -46,9 +46,10 @@ impl Follower {
             // A `Commit` may overtake its `Prepare`: nothing is verified in that epoch yet.
             _ => (self.epoch, self.writer) == (epoch, Some(from)),
         };
-        if !is_of_writer {
+        if !is_from_writer {
             return;
         }
+
         match body {
             Body::Prepare { prev, entries, committed } => {
                 self.on_prepare(member, from, prev, entries, committed, effects)
@@ -68,6 +69,7 @@ impl Follower {
     /// Follows the writer of this epoch. Returns false if this member follows another writer in
     /// this epoch: then a message of one of the two is forged.
     fn follow(&mut self, fencing: Fencing, from: NodeId, epoch: Epoch) -> bool {
+        // What was verified against one writer's log says nothing about the next one's (R7).
         if self.epoch != epoch || (!fencing.has_promises() && self.writer != Some(from)) {
             *self = Self { epoch, ..Self::default() };
         }
@@ -86,15 +88,21 @@ impl Follower {
         effects: &mut Vec<Effect>,
     ) {
         member.report_loss(from, self.epoch, member.log.holds(prev), effects);
+
+        // Two logs that share an entry are equal up to it. Without `prev`, the hint tells the
+        // writer where to try next.
         if !member.log.holds(prev) {
             let hint = member.log.greatest_not_above(prev);
             let rejected = DeferredReply::PrepareRejected { prev, hint };
             return member.defer_reply(from, self.epoch, rejected, effects);
         }
+
+        // Entries that the log already holds are skipped, so a repeated or late `Prepare` never
+        // shortens it.
         let last = entries.last().map_or(prev, |entry| entry.version).offset;
-        let held = entries.iter().take_while(|entry| member.log.holds(entry.version));
-        let held = held.count();
+        let held = entries.iter().take_while(|entry| member.log.holds(entry.version)).count();
         entries.drain(..held);
+
         if let Some(first) = entries.first() {
             let after = first.version.offset.previous();
             if after < member.committed && member.fencing.keeps_committed() {
@@ -105,11 +113,14 @@ impl Follower {
             if !member.allows_slot_entries(after, &entries) {
                 return; // R23: the sender is incorrect.
             }
+
+            // The log does not hold `first`, so whatever it has from that offset on conflicts.
             if after < member.log.end().offset {
                 member.truncate(after, effects);
             }
             member.append(entries, effects);
         }
+
         self.verified = self.verified.max(last);
         self.learned = self.learned.max(committed);
         self.reply_pending = true;
@@ -129,10 +140,14 @@ impl Follower {
         if !self.reply_pending || !member.is_promise_synced() {
             return;
         }
+
+        // The writer counts this offset as a vote (R6), so it must be verified and durable.
         let upto = self.verified.min(member.durability.log);
         if upto < self.verified && upto <= self.answered {
             return; // The reply would contain nothing new: the sync is still in flight.
         }
+
+        // After a partial reply, the next sync sends another one.
         self.reply_pending = upto < self.verified;
         self.answered = upto;
         member.commit(self.learned.min(upto), effects);
@@ -155,6 +170,8 @@ impl Follower {
             // offset.
             return;
         }
+
+        // Entries above `verified` may be left over from an earlier writer.
         let upto = self.learned.min(self.verified).min(member.durability.log);
         member.commit(upto, effects);
         let upto = member.committed;
@@ -166,6 +183,7 @@ impl Follower {
         if member.fencing.rolls_back_by_epoch() {
             return; // R9: the fenced protocol has no such message.
         }
+
         self.verified = self.verified.min(after);
         let after = after.max(member.committed);
         if after < member.log.end().offset {
@@ -192,11 +210,14 @@ impl Follower {
 /// Whether a writer of that epoch could have sent this `Prepare`.
 fn is_well_formed(epoch: Epoch, prev: Version, entries: &[Entry]) -> bool {
     let mut last = prev;
-    let in_order = entries.iter().all(|entry| {
-        let follows = follows(last, entry.version);
+    for entry in entries {
+        if !follows(last, entry.version) {
+            return false;
+        }
         last = entry.version;
-        follows
-    });
-    let from_the_start = (prev.offset == Offset::ZERO) == (prev.epoch == Epoch(0));
-    in_order && from_the_start && last.epoch <= epoch
+    }
+
+    // Epoch 0 and offset 0 occur only together, as the position before the first entry.
+    let is_prev_valid = (prev.offset == Offset::ZERO) == (prev.epoch == Epoch(0));
+    is_prev_valid && last.epoch <= epoch
 }

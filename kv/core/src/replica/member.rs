@@ -8,6 +8,15 @@ use crate::migration::EndedMigration;
 use crate::step::{Effect, Event};
 use crate::{Epoch, NodeId, ObservedRecord, Offset, ShardRecord, Version, WriterRecord};
 
+/// A change of the voters whose result is not known yet (R39).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Unresolved {
+    /// The revision that the proposal replaces.
+    pub(super) revision: u64,
+    /// The proposed record.
+    pub(super) record: ShardRecord,
+}
+
 /// A conditional set of the record that is in flight. There is at most one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Proposal {
@@ -106,7 +115,7 @@ impl Member {
                 seen.writer_session = None;
             }
         }
-        self.unresolved.take_if(|(revision, _)| seen.revision > *revision);
+        self.unresolved.take_if(|unresolved| seen.revision > unresolved.revision);
         self.observed = Some(seen);
     }
 
@@ -158,7 +167,7 @@ impl Member {
         assert!(self.proposal.is_none(), "one conditional set at a time");
         let revision = seen.revision;
         if kind == ProposalKind::Members {
-            self.unresolved = Some((revision, record.clone()));
+            self.unresolved = Some(Unresolved { revision, record: record.clone() });
         }
         self.proposal = Some(Proposal { kind, record: record.clone() });
         effects.push(Effect::SetRecord { revision, record: Box::new(record), ends });

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use super::member::ProposalKind;
+use super::member::{ProposalKind, Unresolved};
 use super::progress::Progress;
 use super::{Member, Writer};
 use crate::step::Effect;
@@ -29,7 +29,7 @@ impl Writer {
         if !member.fencing.changes_members() || self.start.is_none() || member.proposal.is_some() {
             return;
         }
-        if let Some((_, proposed)) = &member.unresolved {
+        if let Some(Unresolved { record: proposed, .. }) = &member.unresolved {
             // An unchanged record does not show whether the earlier proposal can still take effect.
             // The same one again forces a new revision.
             let record = proposed.clone();
@@ -124,7 +124,7 @@ impl Member {
     /// proposed and may have taken effect.
     pub(super) fn configurations(&self) -> impl Iterator<Item = &ShardRecord> {
         let observed = self.observed.iter().map(|seen| &seen.record);
-        observed.chain(self.unresolved.iter().map(|(_, proposed)| proposed))
+        observed.chain(self.unresolved.iter().map(|unresolved| &unresolved.record))
     }
 
     /// Whether the writer and these followers are Q voters.

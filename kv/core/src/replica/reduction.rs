@@ -15,7 +15,9 @@ impl Replica {
     #[must_use]
     pub fn has_heard_in(&self, session: SessionId) -> bool {
         match &self.member.election {
-            Election::Sealing(sealing) => sealing.sealed.values().any(|(_, of)| *of == session),
+            Election::Sealing(sealing) => {
+                sealing.sealed.values().any(|voter| voter.session == session)
+            }
             _ => false,
         }
     }

@@ -21,11 +21,13 @@ impl Replica {
         if !self.member.fencing.has_promises() {
             return true;
         }
+
         if epoch < promised {
             effects.push(send(from, epoch, Body::Stale { promised }));
             effects.push(Effect::Emit(Event::RefusedStale { epoch, from }));
             return false;
         }
+
         if epoch > promised {
             if let Role::Writer(_) = self.role {
                 // The record shows whether an election is running.
@@ -44,11 +46,14 @@ impl Replica {
         if session == member.session {
             return;
         }
+
         if let Some(ended) = member.session {
             member.ended.insert(member.id, ended);
         }
         member.session = session;
+        // A lease belongs to the session in which it was granted (R16).
         member.lease = false;
+
         if member.election != Election::Idle {
             // The lock ended with the session. If the new session already got one, it is released,
             // too.
@@ -57,6 +62,7 @@ impl Replica {
         if member.fencing.binds_sessions() {
             self.become_follower(effects);
         }
+
         if session.is_none() {
             return;
         }
@@ -76,18 +82,23 @@ impl Replica {
         let SetResult::Done(revision) = result else {
             return self.member.read_again(effects);
         };
-        let (epoch, writer) = (record.epoch, record.writer);
+
+        let epoch = record.epoch;
+        let writer = record.writer;
         match (kind, writer) {
             (ProposalKind::Release, _) => effects.push(Effect::Emit(Event::Released(epoch))),
             (ProposalKind::Publish, Some(writer)) => {
-                let writer = writer.node;
-                effects.push(Effect::Emit(Event::Elected { epoch, writer }));
+                effects.push(Effect::Emit(Event::Elected { epoch, writer: writer.node }));
             }
             _ => {}
         }
+
+        // R12: a newer record has overtaken this result, so the set counts as refused.
         if self.member.has_seen_newer(revision) {
             return self.member.read_again(effects);
         }
+
+        // The member knows what it has written, and need not read it back.
         let seen = ObservedRecord {
             revision,
             record,
@@ -96,10 +107,12 @@ impl Replica {
         self.on_record(seen, effects);
     }
 
+    /// Adopts a shard record, unless a newer one is known.
     pub(super) fn on_record(&mut self, seen: ObservedRecord, effects: &mut Vec<Effect>) {
         if self.member.has_seen_newer(seen.revision) {
             return;
         }
+
         self.member.observe(seen);
         self.recover_promise(effects);
         self.apply_record(effects);
@@ -112,13 +125,16 @@ impl Replica {
         let Self { member, role } = self;
         let epoch = member.record_epoch();
         let is_named = member.is_voter(member.id) && member.is_named_writer();
+
         match role {
+            // The role is unchanged, but members may be joining (R39).
             Role::Writer(writer) if is_named && writer.epoch == epoch => {
                 if writer.start.is_some() {
                     writer.update_followers(member);
                 }
                 return;
             }
+            // The writer continues in a higher epoch, as after a rollback (R9).
             Role::Writer(writer)
                 if is_named && writer.epoch < epoch && member.fencing.rolls_back_by_epoch() =>
             {
@@ -127,6 +143,7 @@ impl Replica {
             Role::Writer(_) => self.become_follower(effects),
             Role::Follower(_) => {}
         }
+
         if is_named {
             self.become_writer(epoch, effects);
         }
@@ -145,14 +162,16 @@ impl Replica {
         if is_outdated {
             return;
         }
+
         // No election chooses a member under repair. So this is the first writer of a new shard,
         // whose members can have lost nothing.
         member.end_repair(effects);
         member.written = epoch;
         effects.push(Effect::Emit(Event::Promoted(epoch)));
-        // Only replies of Q voters restart it. A rollback does not: otherwise a writer with busy
-        // clients would never release the role.
+        // Only replies of Q voters restart this timer. A rollback does not: otherwise a writer with
+        // busy clients would never release the role.
         effects.push(Effect::SetTimer(Timer::Release));
+
         if member.fencing.has_promises() {
             member.promise(epoch, effects);
         }
@@ -188,6 +207,7 @@ impl Replica {
     pub(super) fn step_down(&mut self, effects: &mut Vec<Effect>) {
         if self.member.fencing.binds_sessions() {
             self.become_follower(effects);
+
             // A rollback that is in flight could make this member the writer of another epoch. That
             // epoch counts as left, too.
             let member = &mut self.member;
@@ -195,6 +215,7 @@ impl Replica {
                 member.written = member.written.max(proposal.record.epoch);
             }
         }
+
         self.member.release(effects);
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use super::election::SealedVoter;
 use super::{Election, Replica, Role};
 use crate::{Body, Message, NodeId, ObservedRecord, SessionId, ShardRecord};
 
@@ -81,8 +82,8 @@ impl Replica {
         if let Some(proposal) = &mut member.proposal {
             proposal.record = renaming.record(&proposal.record);
         }
-        if let Some((_, record)) = &mut member.unresolved {
-            *record = renaming.record(record);
+        if let Some(unresolved) = &mut member.unresolved {
+            unresolved.record = renaming.record(&unresolved.record);
         }
         let deferred = &mut member.durability.deferred;
         for (to, ..) in &mut *deferred {
@@ -90,9 +91,9 @@ impl Replica {
         }
         deferred.sort_by_key(|(to, ..)| *to);
         if let Election::Sealing(sealing) = &mut member.election {
-            let sealed = std::mem::take(&mut sealing.sealed)
-                .into_iter()
-                .map(|(id, (end, of))| (node(id), (end, session(of))));
+            let sealed = std::mem::take(&mut sealing.sealed).into_iter().map(|(id, voter)| {
+                (node(id), SealedVoter { session: session(voter.session), ..voter })
+            });
             sealing.sealed = sealed.collect();
             rename_all(&mut sealing.repairing, node);
         }

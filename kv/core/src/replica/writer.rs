@@ -16,10 +16,12 @@ use crate::{
 /// State of a writer. Volatile: another process, or another session, is another writer (R11).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Writer {
+    /// The epoch in which it writes.
     pub(super) epoch: Epoch,
     /// The offset of this epoch's `EpochStart`. `None` until the promise, and the truncation of a
     /// rollback, are durable.
     pub(super) start: Option<Offset>,
+    /// What the writer knows of each other member's log.
     pub(super) followers: BTreeMap<NodeId, Progress>,
     /// The writes that are not acknowledged yet, by offset.
     pub(super) pending: BTreeMap<Offset, RequestId>,
@@ -31,6 +33,7 @@ pub(super) struct Writer {
     pub(super) committed_before: Option<Offset>,
     /// The followers that have replied since the last time that Q voters had (R17).
     pub(super) replied: BTreeSet<NodeId>,
+    /// The reads that wait until Q voters confirm the epoch (R16).
     pub(super) reads: QuorumReads,
     /// Whether the writer steps down. It accepts no new writes, and releases the role when all
     /// accepted ones are answered (R17).
@@ -60,9 +63,11 @@ impl Writer {
         if self.start.is_some() || !member.durability.is_settled() {
             return;
         }
+
         let next = member.log.end().offset.next();
         self.followers.clear();
         self.update_followers(member);
+
         if member.fencing.marks_epochs() {
             assert!(
                 member.durability.promised == self.epoch,
@@ -73,8 +78,11 @@ impl Writer {
                 Entry { version: Version::new(self.epoch, next), operation: Operation::EpochStart };
             member.append(vec![start], effects);
         } else {
+            // Without an `EpochStart` to wait for, the writer is ready at once.
             self.start = Some(Offset::ZERO);
         }
+
+        // The first heartbeat announces the epoch, and starts the timer for the next one.
         self.on_heartbeat_timer(member, effects);
         self.confirm_reads(member, effects);
     }
@@ -97,13 +105,17 @@ impl Writer {
             let requests = writes.into_iter().map(|(request, _)| request);
             return effects.extend(refuse_all(requests, Refusal::NotReady));
         }
+
         let writes = member.admit(writes, effects);
         if writes.is_empty() {
             return;
         }
+
+        // If earlier writes are waiting, the timer is running. New ones must not postpone it.
         if !self.has_uncommitted_writes(member) {
             effects.push(Effect::SetTimer(Timer::Rollback));
         }
+
         let mut version = Version::new(self.epoch, member.log.end().offset);
         let mut entries = Vec::with_capacity(writes.len());
         for (request, operation) in writes {
@@ -111,6 +123,8 @@ impl Writer {
             self.pending.insert(version.offset, request);
             entries.push(Entry { version, operation });
         }
+
+        // The followers get the entries before they are synced here, so all disks work in parallel.
         member.append(entries, effects);
         self.send_new_entries(member, effects);
     }
@@ -128,6 +142,7 @@ impl Writer {
         let Some(progress) = self.progress_of(from, epoch) else {
             return;
         };
+
         match body {
             // Beyond the end it is invalid: the follower cannot have verified an entry that was
             // never sent.
@@ -143,6 +158,7 @@ impl Writer {
                 self.acknowledge(member, effects);
             }
             Body::PrepareRejected { prev, hint } => {
+                // The logs cannot share an entry above this one (R4).
                 let shared = member.log.greatest_not_above(hint).offset;
                 if progress.on_rejected(prev, hint, shared) {
                     let probe = progress.heartbeat(end);
@@ -152,6 +168,7 @@ impl Writer {
             }
             Body::Confirmed { round } => self.on_confirmed(member, from, round, effects),
             Body::RepairRequest { session } => {
+                // R41: the follower may have lost the entries that it has reported.
                 progress.forget_replies();
                 effects.push(send(from, epoch, Body::RepairTarget { session, end }));
             }
@@ -192,19 +209,26 @@ impl Writer {
     /// its own disk, or its engine could be ahead of its log after a crash.
     fn advance_commit(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
         let Some(start) = self.start else { return };
+
+        // An entry of an older epoch can be replaced even if Q voters hold it (figure 8 of the Raft
+        // paper). It is safe only together with the `EpochStart` behind it.
         let own = member.durability.log;
         let upto = self.reached_by_quorum(member, own, |follower| follower.matched);
         if upto > member.committed && upto >= start {
             let was_ready = self.is_ready(member);
             member.commit(upto, effects);
             if !was_ready {
+                // The `EpochStart` is now committed, which these have waited for (R10, R15).
                 self.refuse_rolled_back(member, effects);
                 self.confirm_reads(member, effects);
             }
+
             self.set_rollback_timer(member, effects);
-            let commit = |to: &NodeId| send(*to, self.epoch, Body::Commit { upto });
-            effects.extend(self.followers.keys().map(commit));
+            for &follower in self.followers.keys() {
+                effects.push(send(follower, self.epoch, Body::Commit { upto }));
+            }
         }
+
         self.acknowledge(member, effects);
     }
 
@@ -213,18 +237,23 @@ impl Writer {
         if !self.is_ready(member) || self.pending.is_empty() {
             return;
         }
+
         let upto = self.reached_by_quorum(member, member.committed, |follower| follower.committed);
         while let Some(write) = self.pending.first_entry()
             && *write.key() <= upto
         {
             let (offset, request) = write.remove_entry();
             let version = member.version_at(offset);
-            let counted = self.followers.iter().filter(|(_, each)| each.committed >= offset);
-            let members = std::iter::once(member.id).chain(counted.map(|(node, _)| *node));
-            let members = members.collect();
+
+            let counted = self
+                .followers
+                .iter()
+                .filter(|(_, follower)| follower.committed >= offset)
+                .map(|(node, _)| *node);
+            let members = std::iter::once(member.id).chain(counted).collect();
             effects.push(Effect::Emit(Event::Acknowledged { version, members }));
-            let outcome = Outcome::Ok(version);
-            effects.push(Effect::Reply { request, outcome });
+
+            effects.push(Effect::Reply { request, outcome: Outcome::Ok(version) });
         }
     }
 
@@ -236,21 +265,26 @@ impl Writer {
         reached: impl Fn(&Progress) -> Offset,
     ) -> Offset {
         let reached_by = |record: &ShardRecord| {
+            // Joining members are followers, but do not count (R39).
             let voters = self.followers.iter().filter(|(node, _)| record.voters.contains(node));
             let mut offsets: Vec<_> = voters.map(|(_, progress)| reached(progress)).collect();
             offsets.push(own);
+
+            // Q voters have reached the Q-th highest offset.
             offsets.sort_unstable();
             let index = offsets.len().checked_sub(record.write_quorum);
             index.map_or(Offset::ZERO, |index| offsets[index].min(own))
         };
-        let reached = member.configurations().map(reached_by);
-        reached.min().unwrap_or_default()
+
+        // While a change of the voters is unresolved, both configurations need a quorum (R39).
+        member.configurations().map(reached_by).min().unwrap_or_default()
     }
 
     /// Sends every follower the probe again, or an empty `Prepare`, from which an idle member
     /// learns the commit offset (R7).
     pub(super) fn on_heartbeat_timer(&mut self, member: &Member, effects: &mut Vec<Effect>) {
         effects.push(Effect::SetTimer(Timer::Heartbeat));
+
         let end = member.log.end().offset;
         for (to, progress) in &self.followers {
             effects.push(member.prepare(*to, self.epoch, progress.heartbeat(end)));
@@ -277,21 +311,25 @@ impl Writer {
     ) {
         let pending_before = self.pending.len();
         self.pending.retain(|_, waiting| *waiting != request);
-        if self.pending.len() < pending_before || self.rolled_back.remove(&request) {
-            let outcome = Outcome::Info(());
-            effects.push(Effect::Reply { request, outcome });
+        let was_pending = self.pending.len() < pending_before;
+
+        if was_pending || self.rolled_back.remove(&request) {
+            // Even a write that was rolled back may survive until the rollback is committed (R10).
+            effects.push(Effect::Reply { request, outcome: Outcome::Info(()) });
         } else if self.reads.remove(request) {
             effects.push(refuse(request, Refusal::Unconfirmed));
         }
+
         self.confirm_reads(member, effects); // The batch in flight may be empty now.
     }
 
     /// The role has ended. Unfinished writes end as `info` (R8, R10), and reads are refused.
     pub(super) fn stop(mut self, effects: &mut Vec<Effect>) {
-        let unknown = self.pending.into_values().chain(self.rolled_back);
-        effects
-            .extend(unknown.map(|request| Effect::Reply { request, outcome: Outcome::Info(()) }));
+        for request in self.pending.into_values().chain(self.rolled_back) {
+            effects.push(Effect::Reply { request, outcome: Outcome::Info(()) });
+        }
         effects.extend(refuse_all(self.reads.take_all(), Refusal::NotReady));
+
         for timer in [Timer::Heartbeat, Timer::Release, Timer::Rollback, Timer::Freeze] {
             effects.push(Effect::CancelTimer(timer));
         }
