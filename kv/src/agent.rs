@@ -109,6 +109,7 @@ pub enum AgentEvent {
     },
 }
 
+/// State of the agent's session and registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AgentState {
     /// There is no session: the agent has not reached the service yet, or the last session has
@@ -153,6 +154,7 @@ pub struct AgentHandle {
     task: AbortHandle,
 }
 
+/// Message of an [`AgentHandle`] to its task.
 #[derive(Debug)]
 enum Request {
     Command(Command),
@@ -175,6 +177,7 @@ impl AgentHandle {
         let (joined_sender, joined) = watch::channel(None);
         let (session_sender, session) = watch::channel(None);
         let (report, reported) = watch::channel(None);
+
         let commands = Commands::new(session, stored.clone());
         let channels = channels::AgentChannels {
             session: session_sender,
@@ -186,8 +189,9 @@ impl AgentHandle {
             joined: joined_sender,
             report: reported,
         };
-        let (config, environment) = (config.clone(), environment.clone());
-        let task = tokio::spawn(task::run(config, environment, disk, incoming, channels));
+
+        let task =
+            tokio::spawn(task::run(config.clone(), environment.clone(), disk, incoming, channels));
         let handle =
             Self { requests, cluster, state, joined, report, commands, task: task.abort_handle() };
         (handle, agent_events)
@@ -258,8 +262,10 @@ pub fn lease_duration(session_timeout: Duration, clock_drift_ppm_max: u32) -> Du
 /// sessions about this one. That takes a quarter of the timeout by the fastest clock. A margin is
 /// added, since messages may be late.
 fn lease_renewal_interval(session_timeout: Duration, clock_drift_ppm_max: u32) -> Duration {
-    let words_apart = session_timeout / 4;
-    words_apart + words_apart * clock_drift_ppm_max / 1_000_000 + session_timeout / 100
+    let report_interval = session_timeout / 4;
+    let drift = report_interval * clock_drift_ppm_max / 1_000_000;
+    let margin = session_timeout / 100;
+    report_interval + drift + margin
 }
 
 #[cfg(test)]

@@ -39,7 +39,6 @@ mod stream;
 mod tests;
 
 pub use admin::AdminError;
-use identity::Identity;
 use pool::ConnectionPool;
 use retry::RetryState;
 use routes::Routes;
@@ -93,10 +92,9 @@ impl ClientConfig {
     #[must_use]
     pub fn for_session_timeout(session_timeout: Duration) -> Self {
         let backoff_max = (session_timeout / 8).min(Duration::from_millis(500));
-        let ms = Duration::from_millis;
         Self {
-            timeout: ms(5000),
-            attempt_timeout: ms(1000),
+            timeout: Duration::from_secs(5),
+            attempt_timeout: Duration::from_secs(1),
             moved_max: 16,
             backoff_first: backoff_max / 25,
             backoff_max,
@@ -126,10 +124,12 @@ pub enum ReplicaChoice {
 /// If the future of a write is dropped, its outcome is unknown, as with `Outcome::Info`.
 #[derive(Debug)]
 pub struct Client {
+    /// The addresses that the client was created with.
     seeds: Vec<String>,
     config: ClientConfig,
     routes: Routes,
     pool: ConnectionPool,
+    /// The session token of each shard: the newest state that this session has seen.
     tokens: BTreeMap<ShardId, Version>,
     /// The latest owners of slots that have moved, by the epochs in which they got the slots (R30).
     owners: BTreeMap<Slot, Epoch>,
@@ -149,11 +149,7 @@ impl Client {
         Self {
             seeds: nodes,
             routes: Routes::default(),
-            pool: ConnectionPool::new(
-                config.connect_each_time,
-                config.streams,
-                Identity::new(config.access.clone(), config.cluster),
-            ),
+            pool: ConnectionPool::new(&config),
             tokens: BTreeMap::new(),
             owners: BTreeMap::new(),
             silent: None,
@@ -288,6 +284,7 @@ impl Client {
         if self.fetch_map(&mut retry).await {
             return Ok(());
         }
+
         match retry.refused.take() {
             Some(refused) => Err(refused),
             None => Err(ClientError::Unreachable { tried: self.addresses() }),
@@ -305,26 +302,24 @@ impl Client {
         digest: bool,
         access: &Credentials,
     ) -> Result<Info, ClientError> {
-        let pool = ConnectionPool::new(false, false, Identity::new(access.clone(), None));
-        pool.info(address, timeout, digest).await
+        ConnectionPool::with_access(access).info(address, timeout, digest).await
     }
 
     /// Concurrently fetches the status of every voter in `map`. Nodes that do not reply within the
     /// timeout are omitted.
     pub async fn statuses(&self, map: &ClusterMap) -> BTreeMap<NodeId, Status> {
-        let voters = map.shards.values().flat_map(|view| &view.voters);
-        let asked = voters.copied().collect::<Vec<_>>().into_iter().map(|id| async move {
+        let voters: Vec<NodeId> =
+            map.shards.values().flat_map(|view| &view.voters).copied().collect();
+        let requests = voters.into_iter().map(|id| async move {
             let info = self.pool.info(map.nodes.get(&id)?, self.config.timeout, false).await;
             Some((id, info.ok()?.status?))
         });
-        futures::future::join_all(asked).await.into_iter().flatten().collect()
+        futures::future::join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Stops the node at `address`. Fails unless the node was started with `allow_kill`.
     pub async fn kill(address: &str, timeout: Duration, access: &Credentials) -> Outcome<NodeId> {
-        ConnectionPool::new(false, false, Identity::new(access.clone(), None))
-            .kill(address, timeout)
-            .await
+        ConnectionPool::with_access(access).kill(address, timeout).await
     }
 
     /// Runs one operation, retrying until the outcome is decided or the timeout expires.
@@ -332,12 +327,15 @@ impl Client {
         if let Err(error) = check_request(&request) {
             return Outcome::Fail(error.into());
         }
+
         let mut retry = RetryState::new(&self.config);
         if let Some(address) = self.silent.take() {
+            // That node may have been replaced as the writer, so the others are asked first.
             retry.failed_at(&address);
             self.routes.forget(&address);
             self.fetch_map(&mut retry).await;
         }
+
         loop {
             let outcome = self.attempt(&request, &mut retry).await;
             if !outcome.may_retry() || !self.wait(&outcome, &mut retry).await {
@@ -350,40 +348,56 @@ impl Client {
     async fn attempt(&mut self, request: &Request, retry: &mut RetryState) -> Outcome<Reply> {
         let slot = request.slot();
         let Some(address) = self.route(slot, request, retry) else {
-            return Outcome::Fail(self.nowhere(slot, request, retry));
+            return Outcome::Fail(self.no_route_error(slot, request, retry));
         };
+
         let request = self.in_session(slot, request);
         let outcome = self.pool.attempt(&address, &request, retry).await;
+
         match outcome {
             Outcome::Ok(ref reply) => self.learn(slot, &address, reply),
             Outcome::Fail(ClientError::Mismatch(ref reply)) => self.learn(slot, &address, reply),
+            // The node did reply, if only that the outcome is unknown.
             Outcome::Info(Indeterminate::Undecided) => {}
             Outcome::Info(_) => self.silent = Some(address),
             Outcome::Fail(error) => {
-                retry.failed_at(&address);
-                self.routes.forget(&address);
-                return Outcome::Fail(match error {
-                    ClientError::Refused(Refusal::NotWriter(writer)) => {
-                        self.follow(slot, writer, retry)
-                    }
-                    ClientError::Unreachable { .. } => {
-                        // Without time for a new map, every later operation would wait there, too.
-                        if !retry.has_time() {
-                            self.silent = Some(address);
-                        }
-                        retry.unreachable(Vec::new())
-                    }
-                    error => error,
-                });
+                return Outcome::Fail(self.on_failure(slot, address, error, retry));
             }
         }
         outcome
+    }
+
+    /// Updates the routes after an attempt that definitely failed. Returns the error to report if
+    /// it was the last attempt.
+    fn on_failure(
+        &mut self,
+        slot: Slot,
+        address: String,
+        error: ClientError,
+        retry: &mut RetryState,
+    ) -> ClientError {
+        retry.failed_at(&address);
+        self.routes.forget(&address);
+
+        match error {
+            ClientError::Refused(Refusal::NotWriter(writer)) => self.follow(slot, writer, retry),
+            ClientError::Unreachable { .. } => {
+                // Without time for a new map, every later operation would wait there, too.
+                if !retry.has_time() {
+                    self.silent = Some(address);
+                }
+                retry.unreachable(Vec::new())
+            }
+            error => error,
+        }
     }
 
     /// Updates the session and the routes with the reply of a node that serves a slot.
     fn learn(&mut self, slot: Slot, address: &str, reply: &Reply) {
         self.remember(reply.shard, reply.token);
         self.routes.served(slot, reply.shard, address);
+
+        // Only slots that have moved need an entry (R30).
         if reply.since > OwnedSlots::FIRST {
             let known = self.owners.entry(slot).or_default();
             *known = reply.since.max(*known);
@@ -414,14 +428,14 @@ impl Client {
     }
 
     /// Returns the error for an operation that has no node to go to.
-    fn nowhere(&self, slot: Slot, request: &Request, retry: &RetryState) -> ClientError {
+    fn no_route_error(&self, slot: Slot, request: &Request, retry: &RetryState) -> ClientError {
+        let map = self.routes.map();
         match (self.routes.shard(slot), self.config.replica) {
-            (None, ..) if self.routes.map().nodes.is_empty() => match &retry.refused {
+            (None, _) if map.nodes.is_empty() => match &retry.refused {
                 Some(refused) => refused.clone(),
                 None => retry.unreachable(self.addresses()),
             },
-            (None, ..) if self.routes.map().lacks_nodes() => {
-                let map = self.routes.map();
+            (None, _) if map.lacks_nodes() => {
                 ClientError::TooFewNodes { up: map.nodes.len(), needed: map.nodes_needed }
             }
             (Some(_), ReplicaChoice::Node(node)) if is_replica_read(request) => {
@@ -431,7 +445,7 @@ impl Client {
         }
     }
 
-    /// Prepares the next attempt after a redirect. Returns the error if there is none.
+    /// Prepares the next attempt after a redirect. Returns the error to report if none follows.
     fn follow(
         &mut self,
         slot: Slot,
@@ -476,21 +490,24 @@ impl Client {
             }
             _ => {}
         }
+
         // Without a cluster map, the first fetch happens at once.
         if !self.routes.map().shards.is_empty() || retry.has_waited() {
             tokio::time::sleep(retry.next_wait(&mut self.rng)).await;
         }
         retry.mark_waited();
-        retry.has_time() && {
-            self.fetch_map(retry).await;
-            retry.has_time()
+
+        if !retry.has_time() {
+            return false;
         }
+        self.fetch_map(retry).await;
+        retry.has_time()
     }
 
     /// Requests the cluster map from one node after another, starting with a random one, until one
     /// answers. Failed nodes come last.
     async fn fetch_map(&mut self, retry: &mut RetryState) -> bool {
-        let addresses = self.addresses();
+        let mut addresses = self.addresses();
         if addresses.is_empty() {
             return false;
         }
@@ -500,10 +517,10 @@ impl Client {
         }
 
         let start = self.rng.random_range(0..addresses.len());
-        let in_turn = addresses.iter().cycle().skip(start).take(addresses.len());
-        let mut in_turn: Vec<&String> = in_turn.collect();
-        in_turn.sort_by_key(|address| retry.failed().contains(*address));
-        for address in in_turn {
+        addresses.rotate_left(start);
+        addresses.sort_by_key(|address| retry.failed().contains(address));
+
+        for address in &addresses {
             if !retry.has_time() {
                 return false;
             }
@@ -551,8 +568,8 @@ impl Client {
 
         // A node that hangs must leave time for the operation.
         let wait = retry.attempt_time().min(retry.time() / 4);
-        let asked = self.seeds.iter().map(|seed| self.pool.info(seed, wait, false));
-        let replies = futures::future::join_all(asked).await;
+        let requests = self.seeds.iter().map(|seed| self.pool.info(seed, wait, false));
+        let replies = futures::future::join_all(requests).await;
 
         let mut clusters = BTreeMap::new();
         for (seed, reply) in self.seeds.iter().zip(replies) {
@@ -561,6 +578,7 @@ impl Client {
                 Err(_) => retry.failed_at(seed),
             }
         }
+
         match Vec::from_iter(clusters.into_values())[..] {
             [one, other, ..] => Err(ClientError::SeveralClusters(one.clone(), other.clone())),
             _ => Ok(()),

@@ -28,8 +28,8 @@ use kv_core::{
     Event, Input, NodeId, Operation, Outcome, Refusal, Replica, RequestId, SessionId, ShardEvent,
     ShardId, ShardRecord, Timer, Version,
 };
-use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -214,10 +214,11 @@ impl Driver {
                 break error;
             }
         };
+
         self.refuse_rest(&mut sources.requests);
         self.waiting.clear();
-        let why = error.to_string();
-        self.record(Event::Stopped { why });
+        self.record(Event::Stopped { why: error.to_string() });
+
         // The node serves nothing any more, so it needs no lease. The others need not wait for the
         // end of its session.
         self.agent.close().await;
@@ -229,12 +230,15 @@ impl Driver {
 
     /// Waits for the next input, and handles everything that is due.
     async fn turn(&mut self, sources: &mut Sources) -> Result<(), NodeError> {
+        // Backpressure: while the memtable is full, all inputs wait for the running job.
         if self.jobs.is_busy
             && self.store.is_full()
             && let Some(done) = sources.done.recv().await
         {
             self.on_done(done).await?;
         }
+
+        // The branches are tried in order, so work in progress comes before new requests.
         let wake = self.next_wake();
         tokio::select! {
             biased;
@@ -252,14 +256,7 @@ impl Driver {
             }
             Some((from, message)) = sources.messages.recv() => self.on_message(from, message)?,
             Some(request) = sources.requests.recv(), if self.held.len() < BATCH_REQUESTS_MAX => {
-                let mut requests = vec![request];
-                while requests.len() < BATCH_REQUESTS_MAX && let Ok(request) = sources.requests.try_recv() {
-                    requests.push(request);
-                }
-                self.queued = Queued {
-                    requests: sources.requests.len() as u64,
-                    messages: sources.messages.len() as u64,
-                };
+                let requests = self.take_batch(request, sources);
                 self.on_requests(requests)?;
             }
             Ok(()) = sources.cluster.changed() => {
@@ -267,15 +264,34 @@ impl Driver {
             }
             () = tokio::time::sleep_until(wake) => {}
         }
+
+        // This follows every input: under load, the branch of the timer may never be reached.
         self.check_pace()?;
         self.fire_due(Instant::now())?;
         self.put_held()?;
         self.request_copies();
         self.start_next_job()?;
-        match self.leaving {
-            Some(_) => Err(NodeError::Left),
-            None => Ok(()),
+
+        if self.leaving.is_some() {
+            return Err(NodeError::Left);
         }
+        Ok(())
+    }
+
+    /// Returns `first` and the requests that are queued behind it, up to the size of a batch.
+    fn take_batch(&mut self, first: DriverRequest, sources: &mut Sources) -> Vec<DriverRequest> {
+        let mut requests = vec![first];
+        while requests.len() < BATCH_REQUESTS_MAX
+            && let Ok(request) = sources.requests.try_recv()
+        {
+            requests.push(request);
+        }
+
+        self.queued = Queued {
+            requests: sources.requests.len() as u64,
+            messages: sources.messages.len() as u64,
+        };
+        requests
     }
 
     /// Refuses the requests that never reached the log, so that clients can retry on another node.
@@ -286,11 +302,13 @@ impl Driver {
                 reply.send(Outcome::Fail(Refusal::NotReady));
             }
         }
+
         while !self.held.is_empty() {
             self.refuse_held(0);
         }
     }
 
+    /// Passes a message of another node to the replica, or to a part of the driver.
     fn on_message(&mut self, from: NodeId, message: PeerMessage) -> Result<(), NodeError> {
         if self.replica.accepts_from(from) {
             self.heard_at.insert(from, Instant::now());
@@ -298,12 +316,14 @@ impl Driver {
         if self.has_no_space_for(from, &message) {
             return Ok(());
         }
+
         match message {
             PeerMessage::Protocol(message) => self.step(Input::Message { from, message }),
             PeerMessage::CopyRequest { epoch, request } => {
                 self.on_copy_request(from, epoch, request)
             }
             PeerMessage::CopyReply { epoch, reply } => self.on_copy_reply(from, epoch, reply),
+            // Copies travel between shards. The remaining messages must come from a member.
             _ if !self.replica.accepts_from(from) => Ok(()),
             PeerMessage::SnapshotRequest { epoch, at, position } => {
                 self.step(Input::SnapshotRequested { by: from, epoch })?;
@@ -343,10 +363,13 @@ impl Driver {
     fn step(&mut self, input: Input) -> Result<(), NodeError> {
         let mut effects = Vec::new();
         self.follow_ups.push_back(input);
+
+        // An input that results from an effect waits until all effects of that step are performed.
         while let Some(input) = self.follow_ups.pop_front() {
             self.events.before_step(&input, &self.replica);
             self.replica.step(input, &mut effects);
             self.events.after_step(&effects, &self.replica);
+
             self.record_configuration();
             for effect in effects.drain(..) {
                 self.perform(effect)?;
@@ -365,6 +388,7 @@ impl Driver {
         }
     }
 
+    /// The log task has made `count` more effects durable.
     fn on_synced(&mut self, count: usize) -> Result<(), NodeError> {
         self.pace.on_synced(count);
         let synced = self.unsynced.drain(..count).flatten().last();
@@ -372,6 +396,7 @@ impl Driver {
             self.record(Event::Synced(version));
             self.phases.on_durable(version.offset);
         }
+
         self.step(Input::Synced(count))
     }
 
@@ -403,14 +428,7 @@ impl Driver {
             }
             AgentEvent::Shard(observed) => {
                 if self.shard.is_none() {
-                    self.shard = Some(observed.record.shard);
-                    if self.unsynced.is_empty() {
-                        self.record(Event::Synced(self.replica.synced()));
-                    }
-                    let Applied { version, chain } = self.store.applied();
-                    if version != Version::ZERO {
-                        self.record(Event::Committed { version, chain });
-                    }
+                    self.join_shard(observed.record.shard);
                 }
                 self.step(Input::Record(observed))
             }
@@ -432,13 +450,29 @@ impl Driver {
         }
     }
 
+    /// Sets the node's shard, and records the state that the node starts from. Until now, such
+    /// events were dropped.
+    fn join_shard(&mut self, shard: ShardId) {
+        self.shard = Some(shard);
+
+        if self.unsynced.is_empty() {
+            self.record(Event::Synced(self.replica.synced()));
+        }
+        let Applied { version, chain } = self.store.applied();
+        if version != Version::ZERO {
+            self.record(Event::Committed { version, chain });
+        }
+    }
+
     /// Whether the lease holds now (R16). Always `false` if lease reads are disabled.
     fn lease_holds(&self) -> bool {
-        let lease = self.lease.filter(|_| self.config.timing.lease_reads);
-        lease.is_some_and(|lease| {
-            let is_fresh = self.clock.now() < lease.until;
-            self.replica.session() == Some(lease.session) && is_fresh
-        })
+        if !self.config.timing.lease_reads {
+            return false;
+        }
+        let Some(lease) = self.lease else { return false };
+
+        let is_fresh = self.clock.now() < lease.until;
+        self.replica.session() == Some(lease.session) && is_fresh
     }
 
     /// Fires the timers and deadlines that have passed.
@@ -446,23 +480,29 @@ impl Driver {
         if self.elections.is_due(now) {
             self.ask_agent(Command::Lock);
         }
+
         if self.next_clean_up <= now {
             self.next_clean_up = now + self.config.timing.transfer_timeout;
             self.remove_unused_snapshots()?;
             self.trim_log();
         }
+
         while let Some((&timer, _)) = self.timers.iter().find(|(_, at)| **at <= now) {
+            // R36: a quorum that is alive and only slow gets more time.
             if matches!(timer, Timer::Rollback | Timer::Release) && self.is_quorum_slow() {
                 self.timers.insert(timer, now + self.config.timing.heartbeat_interval);
                 continue;
             }
+
             self.timers.remove(&timer);
             self.step(Input::Timer(timer))?;
         }
+
         while let Some(&(at, request)) = self.deadlines.first()
             && at <= now
         {
             self.deadlines.remove(&(at, request));
+            // The replica has not seen a held write, so the driver answers it.
             match self.held.iter().position(|(held, _)| *held == request) {
                 Some(index) => self.refuse_held(index),
                 None => self.step(Input::DeadlineExceeded(request))?,
@@ -475,28 +515,29 @@ impl Driver {
         Ok(())
     }
 
+    /// The earliest time at which something is due without an input.
     fn next_wake(&self) -> Instant {
         let timer = self.timers.values().min().copied();
         let deadline = self.deadlines.first().map(|(at, _)| *at);
-
         let import = self.imports.next_at(self.replica.committed());
+
         let wakes = [timer, deadline, self.elections.waiting, import, self.next_probe()];
         wakes.into_iter().flatten().fold(self.next_clean_up, Instant::min)
     }
 
     fn perform_set_timer(&mut self, timer: Timer) {
-        use rand::Rng as _;
         let timing = &self.config.timing;
-        let base = match timer {
+        let duration = match timer {
             Timer::Heartbeat => timing.heartbeat_interval,
             Timer::Release => timing.quorum_timeout,
             Timer::Rollback => timing.commit_timeout,
             Timer::Election => timing.election_timeout,
             Timer::Seal => timing.seal_interval,
+            // The jitter keeps the members from retrying in lockstep.
             Timer::Backoff => timing.election_backoff.mul_f64(self.rng.random_range(0.5..1.5)),
             Timer::Freeze => timing.freeze_timeout,
         };
-        self.timers.insert(timer, Instant::now() + base);
+        self.timers.insert(timer, Instant::now() + duration);
     }
 
     fn ask_agent(&self, command: Command) {

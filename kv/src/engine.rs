@@ -65,6 +65,7 @@ pub trait Engine: Send + Sync {
     fn bytes_on_disk(&self) -> Result<u64, EngineError>;
 }
 
+/// A key and its value.
 pub type Pair = (Bytes, Bytes);
 
 /// Change of one key: a new value, or its removal.
@@ -75,6 +76,7 @@ pub struct Change {
     pub value: Option<Bytes>,
 }
 
+/// An implementation of [`Engine`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EngineKind {
     /// A sorted map in memory, with its batches in a file.
@@ -124,6 +126,7 @@ impl FromStr for EngineKind {
     }
 }
 
+/// Configuration of an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineConfig {
     /// Size of its read cache in bytes. Default: 64 MiB.
@@ -193,8 +196,9 @@ pub fn remove(
             result => result.context("remove the engine's files")?,
         }
     }
-    let synced = file_system.sync_names_now();
-    Ok(synced.context("sync the removal of the engine's files")?)
+
+    file_system.sync_names_now().context("sync the removal of the engine's files")?;
+    Ok(())
 }
 
 /// Whether there is an engine with this name. [`open`] would create a missing one.
@@ -220,6 +224,7 @@ fn file_name(kind: EngineKind, name: &str) -> String {
     format!("{name}.{kind}")
 }
 
+/// Durably creates the directory of an engine that opens its own files.
 #[cfg(any(feature = "sled", feature = "rocksdb"))]
 fn real_dir(
     kind: EngineKind,
@@ -232,8 +237,8 @@ fn real_dir(
         }
         dir => dir.context("create the engine's directory")?,
     };
-    let synced = file_system.sync_names_now();
-    synced.context("sync the parent of the engine's directory")?;
+
+    file_system.sync_names_now().context("sync the parent of the engine's directory")?;
     Ok(dir)
 }
 
@@ -254,6 +259,7 @@ impl Page {
         if bytes > self.bytes_left && !self.pairs.is_empty() {
             return false;
         }
+
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
         let pair = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         self.pairs.push(pair);

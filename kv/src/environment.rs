@@ -14,7 +14,9 @@ use crate::message::PeerMessage;
 /// Environment of a node. Production builds it from the config; the simulator provides its own.
 #[derive(Clone)]
 pub struct Environment {
+    /// The node's data directory.
     pub file_system: Arc<dyn FileSystem>,
+    /// The service that holds the sessions and the shard records.
     pub coordination: Arc<dyn Coordination>,
     /// Links to the other members.
     pub transport: Arc<dyn Transport>,

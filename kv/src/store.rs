@@ -89,6 +89,7 @@ pub struct StoredValue {
     pub value: Option<Bytes>,
 }
 
+/// Configuration of a [`Store`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreConfig {
     /// Size in bytes of the log applied since the last checkpoint at which the next one is due. It
@@ -101,6 +102,7 @@ pub struct StoreConfig {
     /// Target size in bytes of the messages that carry entries, snapshots or slot data to other
     /// nodes. Rows and entries are never split. Default: 256 KiB.
     pub part_bytes: usize,
+    /// Configuration of its engine.
     pub engine: engine::EngineConfig,
 }
 
@@ -133,8 +135,8 @@ pub struct Store {
     generation: Generation,
     engine: Arc<dyn Engine>,
     config: StoreConfig,
-    /// Whether it takes checkpoints.
-    is_kept: bool,
+    /// False for a store that is rebuilt from the whole log after a restart.
+    takes_checkpoints: bool,
     /// Rows applied since the last checkpoint began.
     active: Arc<MemTable>,
     /// Rows that the running checkpoint writes.
@@ -151,8 +153,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the store of a data directory, or creates one. Without `is_kept` it starts empty and
-    /// takes no checkpoints.
+    /// Opens the store of a data directory, or creates one. Without `takes_checkpoints` it starts
+    /// empty.
     ///
     /// # Errors
     /// Fails if the directory holds another kind of engine, its files are missing or damaged, or
@@ -161,16 +163,17 @@ impl Store {
         file_system: &Arc<dyn FileSystem>,
         kind: EngineKind,
         config: StoreConfig,
-        is_kept: bool,
+        takes_checkpoints: bool,
     ) -> Result<Self, StoreError> {
         let (generation, engine) =
-            generation::open_or_begin(file_system, kind, config.engine, is_kept).await?;
+            generation::open_or_begin(file_system, kind, config.engine, takes_checkpoints).await?;
         let durable = rows::position(engine.as_ref())?;
+
         Ok(Self {
             generation,
             engine,
             config,
-            is_kept,
+            takes_checkpoints,
             active: Arc::default(),
             frozen: None,
             changes: Arc::default(),
@@ -188,6 +191,8 @@ impl Store {
     pub fn get(&self, key: &[u8]) -> Result<Option<StoredValue>, StoreError> {
         self.refuse_if_poisoned()?;
         let row = rows::row_key(key);
+
+        // The newest layer that knows the row decides.
         for table in [Some(&self.active), self.frozen.as_ref()].into_iter().flatten() {
             if let Some(found) = table.get(&row) {
                 return Ok(Some(found.clone()));
@@ -196,6 +201,8 @@ impl Store {
                 return Ok(None);
             }
         }
+
+        // The engine keeps the rows of cleared slots until checkpoints have removed them.
         if memtable::is_in(&self.durable.stale, &row) {
             return Ok(None);
         }
@@ -208,8 +215,43 @@ impl Store {
     /// Fails if the batch does not follow the last applied entry, and poisons the store.
     pub fn apply(&mut self, batch: &Batch) -> Result<(), StoreError> {
         self.refuse_if_poisoned()?;
-        let mut last = self.applied.version.offset;
+        self.check_consecutive(&batch.entries)?;
+        let Some(end) = batch.entries.last() else {
+            return Ok(());
+        };
+
+        // This copies the memtable only if a view still shares it.
+        let active = Arc::make_mut(&mut self.active);
         for entry in &batch.entries {
+            let (key, value) = match &entry.operation {
+                Operation::EpochStart => continue,
+                Operation::Slots(change) => {
+                    self.slots.apply(entry.version.epoch, change);
+                    // A snapshot replaces all earlier rows of its slots (R25).
+                    if let SlotChange::Begin { .. } | SlotChange::Drop = change.change {
+                        active.clear(&change.slots);
+                    }
+                    for (row, stored) in rows::decode_copied(change.rows.clone())? {
+                        active.set(row, stored);
+                    }
+                    continue;
+                }
+                Operation::Set { key, value } => (key, Some(value.clone())),
+                Operation::Delete { key } => (key, None),
+            };
+
+            let stored = StoredValue { version: entry.version, shard: None, value };
+            active.set(rows::row_key(key), stored);
+        }
+
+        self.applied = Applied { version: end.version, chain: batch.chain };
+        Ok(())
+    }
+
+    /// Poisons the store unless the entries continue the applied log without a gap.
+    fn check_consecutive(&mut self, entries: &[Entry]) -> Result<(), StoreError> {
+        let mut last = self.applied.version.offset;
+        for entry in entries {
             if entry.version.offset != last.next() {
                 let gap = StoreError::Gap { starts: entry.version.offset, applied: last };
                 self.poisoned = Some(gap.to_string());
@@ -217,30 +259,6 @@ impl Store {
             }
             last = entry.version.offset;
         }
-        let Some(end) = batch.entries.last() else {
-            return Ok(());
-        };
-        let active = Arc::make_mut(&mut self.active);
-        for entry in &batch.entries {
-            let (key, value) = match &entry.operation {
-                Operation::EpochStart => continue,
-                Operation::Slots(change) => {
-                    self.slots.apply(entry.version.epoch, change);
-                    if let SlotChange::Begin { .. } | SlotChange::Drop = change.change {
-                        active.clear(&change.slots);
-                    }
-                    for (row, found) in rows::decode_copied(change.rows.clone())? {
-                        active.set(row, found);
-                    }
-                    continue;
-                }
-                Operation::Set { key, value } => (key, Some(value.clone())),
-                Operation::Delete { key } => (key, None),
-            };
-            let found = StoredValue { version: entry.version, shard: None, value };
-            active.set(rows::row_key(key), found);
-        }
-        self.applied = Applied { version: end.version, chain: batch.chain };
         Ok(())
     }
 
@@ -256,11 +274,13 @@ impl Store {
         &self.durable
     }
 
+    /// The current generation of engine files.
     #[must_use]
     pub fn generation(&self) -> Generation {
         self.generation
     }
 
+    /// The engine. It lacks the rows that were applied since the last checkpoint.
     #[must_use]
     pub fn engine(&self) -> &Arc<dyn Engine> {
         &self.engine
@@ -287,7 +307,9 @@ impl Store {
     /// Whether a checkpoint is due and none is running.
     #[must_use]
     pub fn wants_checkpoint(&self) -> bool {
-        self.is_kept && self.frozen.is_none() && (self.is_heavy(1) || self.has_stale_rows())
+        self.takes_checkpoints
+            && self.frozen.is_none()
+            && (self.has_checkpoint_size(1) || self.has_stale_rows())
     }
 
     /// Whether the node must apply no further entries until the next checkpoint begins. It must
@@ -295,20 +317,20 @@ impl Store {
     /// size at which a checkpoint is due.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.is_kept && self.is_heavy(2)
+        self.takes_checkpoints && self.has_checkpoint_size(2)
     }
 
     /// Whether anything was applied since the last checkpoint began.
     #[must_use]
     pub fn has_changes(&self) -> bool {
-        self.is_kept && self.active.log_bytes() > 0
+        self.takes_checkpoints && self.active.log_bytes() > 0
     }
 
     /// Approximate number of bytes that the next checkpoints write to the engine's disk.
     #[must_use]
     pub fn unwritten_bytes(&self) -> u64 {
-        let frozen = self.frozen.as_ref();
-        self.active.log_bytes() + frozen.map_or(0, |frozen| frozen.log_bytes())
+        let frozen_bytes = self.frozen.as_ref().map_or(0, |frozen| frozen.log_bytes());
+        self.active.log_bytes() + frozen_bytes
     }
 
     /// Upper estimate of the bytes by which the next checkpoints grow the engine's files. A tree
@@ -331,7 +353,8 @@ impl Store {
         !self.durable.stale.is_empty() || !self.active.cleared().is_empty()
     }
 
-    fn is_heavy(&self, times: u64) -> bool {
+    /// Whether the active memtable has reached `times` the size at which a checkpoint is due.
+    fn has_checkpoint_size(&self, times: u64) -> bool {
         self.active.log_bytes() >= times * self.config.checkpoint_bytes
             || self.active.memory_bytes() >= times * MEMTABLE_BYTES_MAX
     }
@@ -344,19 +367,21 @@ impl Store {
     pub fn begin_checkpoint(&mut self, names: LogEpochs) -> Option<Flush> {
         assert!(names.end() == self.applied.version, "the versions end at the last applied entry");
         let is_idle = names.end() == self.durable.names.end() && !self.has_stale_rows();
-        if !self.is_kept || self.frozen.is_some() || is_idle {
+        if !self.takes_checkpoints || self.frozen.is_some() || is_idle {
             return None;
         }
+
+        // Reads find these rows in `frozen` until the engine has them.
         let frozen = std::mem::take(&mut self.active);
         self.changes.fetch_add(1, Ordering::AcqRel);
         self.frozen = Some(Arc::clone(&frozen));
-        let chain = self.applied.chain;
+
         Some(Flush {
             engine: Arc::clone(&self.engine),
             changes: frozen,
             position: Position {
                 names,
-                chain,
+                chain: self.applied.chain,
                 tombstones: self.durable.tombstones,
                 slots: self.slots.clone(),
                 stale: self.durable.stale.clone(),
@@ -386,13 +411,17 @@ impl Store {
         generation: Generation,
     ) -> Result<(), StoreError> {
         assert!(self.frozen.is_none(), "no checkpoint is running");
+
         let engine = generation.engine(file_system, self.config.engine)?;
         let durable = rows::position(engine.as_ref())?;
         assert!(
             durable.applied().version.offset >= self.applied.version.offset,
             "R5: a snapshot removes no applied entry"
         );
+
+        // From here on, a restart opens the new generation. Only then may the old one be removed.
         generation::make_current(file_system, generation).await?;
+
         self.changes.fetch_add(1, Ordering::AcqRel);
         let old = std::mem::replace(&mut self.generation, generation);
         self.engine = engine;
@@ -400,6 +429,7 @@ impl Store {
         self.applied = durable.applied();
         self.slots = durable.slots.clone();
         self.durable = durable;
+
         generation::discard(file_system, old)
     }
 

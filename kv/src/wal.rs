@@ -77,6 +77,7 @@ use torn_tail::Tail;
 /// Maximum size in bytes of written entries that are also cached in memory.
 const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
+/// Configuration of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalConfig {
     /// Segment size in bytes at which the next batch starts a new segment. Default: 64 MiB.
@@ -97,7 +98,9 @@ impl Default for WalConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogPosition {
+    /// Sequence number of the file.
     pub file: u64,
+    /// Position in that file, in bytes.
     pub byte: u64,
 }
 
@@ -147,6 +150,7 @@ pub async fn open(
         cut: (state.tail == Tail::Torn).then(|| named(state.found_end)),
         suspect: state.log_state.suspect.map(named),
     };
+
     let shared = DurableLog::default();
     let (sender, commands) = mpsc::unbounded_channel();
     let log = Wal {
@@ -160,6 +164,7 @@ pub async fn open(
         tail: VecDeque::new(),
         tail_bytes: 0,
     };
+
     *shared.progress() = Progress {
         index: state.index,
         segments,
@@ -169,9 +174,10 @@ pub async fn open(
         synced: LogPosition { file: last.header.sequence, byte: state.end },
         is_suspect: recovered.suspect.is_some(),
     };
+
     let file_system = Arc::clone(file_system);
-    let (end, log_state) = (state.end, state.log_state);
-    let writer = WalWriter::new(file_system, config, shared, commands, last, end, log_state)?;
+    let writer =
+        WalWriter::new(file_system, config, shared, commands, last, state.end, state.log_state)?;
     Ok((log, writer, recovered))
 }
 
@@ -181,10 +187,12 @@ pub(crate) fn exists(file_system: &dyn FileSystem) -> Result<bool, WalError> {
     Ok(names.iter().any(|name| segment::sequence_of(name).is_some()))
 }
 
+/// Creates an empty log.
 pub(crate) async fn create(file_system: &dyn FileSystem) -> Result<(), WalError> {
     segment::begin_first(file_system).await.map(drop)
 }
 
+/// A change that [`Wal`] queues for the [`WalWriter`].
 #[derive(Debug)]
 enum Command {
     Append(Vec<Entry>),
@@ -208,15 +216,17 @@ pub struct Wal {
     /// Number of the command that restarted the log last.
     restarted_by: u64,
     promised: Epoch,
+    /// The versions of all entries, including dropped and unwritten ones.
     epochs: LogEpochs,
     /// The first entry that can be read.
     first: Offset,
     /// The last entries, including all that the writer has not written yet.
-    tail: VecDeque<Tailed>,
+    tail: VecDeque<CachedEntry>,
     tail_bytes: usize,
 }
 
-struct Tailed {
+/// An entry that is held in memory.
+struct CachedEntry {
     entry: Entry,
     /// The number of the command that appends it.
     command: u64,
@@ -229,13 +239,14 @@ impl Wal {
     /// If `entries` is empty, or an entry does not follow the one before it.
     pub fn append(&mut self, entries: Vec<Entry>) {
         assert!(!entries.is_empty(), "an append has entries");
+
         let command = self.commands_issued + 1;
         for entry in &entries {
             self.epochs.append(entry.version);
             self.tail_bytes += entry_bytes(entry);
-            let entry = entry.clone();
-            self.tail.push_back(Tailed { entry, command });
+            self.tail.push_back(CachedEntry { entry: entry.clone(), command });
         }
+
         self.issue(Command::Append(entries));
         self.evict();
     }
@@ -246,11 +257,13 @@ impl Wal {
     /// If the log ends before `after`.
     pub fn truncate(&mut self, after: Offset) {
         assert!(after <= self.end().offset, "a log is truncated within its length");
+
         self.epochs.truncate(after);
         self.first = self.first.min(after.next());
         while let Some(last) = self.tail.pop_back_if(|last| last.entry.version.offset > after) {
             self.tail_bytes -= entry_bytes(&last.entry);
         }
+
         self.issue(Command::Truncate(self.epochs.end()));
     }
 
@@ -267,11 +280,12 @@ impl Wal {
     /// Replaces the log by entries with these versions, without their bytes: an installed snapshot
     /// holds them durably. The promise stays. [`Synced`] counts this as one command; when it is
     /// durable, all older files are removed.
-    pub fn restart(&mut self, names: LogEpochs) {
-        self.epochs = names;
+    pub fn restart(&mut self, versions: LogEpochs) {
+        self.epochs = versions;
         self.first = self.end().offset.next();
         self.tail.clear();
         self.tail_bytes = 0;
+
         self.issue(Command::Restart(self.epochs.clone()));
         self.restarted_by = self.commands_issued;
     }
@@ -288,6 +302,7 @@ impl Wal {
             return;
         };
         drop(progress);
+
         assert!(first <= upto.next().max(self.first), "a trim keeps all entries above `upto`");
         self.first = self.first.max(first.min(self.end().offset.next()));
         let _ = self.commands.send(Command::Remove(files));
@@ -346,9 +361,12 @@ impl Wal {
     /// Size in bytes of the recent entries above an offset. These include all that are not written
     /// yet.
     pub(crate) fn recent_bytes_after(&self, offset: Offset) -> u64 {
-        let newest_first = self.tail.iter().rev().map(|tailed| &tailed.entry);
-        let entries = newest_first.take_while(|entry| entry.version.offset > offset);
-        entries.map(|entry| entry_bytes(entry) as u64).sum()
+        self.tail
+            .iter()
+            .rev()
+            .take_while(|cached| cached.entry.version.offset > offset)
+            .map(|cached| entry_bytes(&cached.entry) as u64)
+            .sum()
     }
 
     /// The entries from `first` to `last`, or to the end of the log. They have at most `bytes_max`
@@ -368,24 +386,29 @@ impl Wal {
     ) -> Result<Vec<Entry>, WalError> {
         assert!(first > Offset::ZERO, "the first entry has offset one");
         assert!(first >= self.first, "dropped entries cannot be read");
+
         let last = last.min(self.end().offset);
         let tail_first =
             self.tail.front().map_or(self.end().offset.next(), |front| front.entry.version.offset);
+
+        // Only entries before the tail come from the files, which may lag behind it.
         let mut picked = Picked::new(bytes_max);
         if first < tail_first {
             let last_in_file = last.min(tail_first.previous());
             read_files(&self.shared, first, last_in_file, &mut picked)?;
         }
+
         let skipped = usize::try_from(first.0.saturating_sub(tail_first.0)).unwrap_or(usize::MAX);
-        for tailed in self.tail.iter().skip(skipped) {
-            if picked.is_full || tailed.entry.version.offset > last {
+        for cached in self.tail.iter().skip(skipped) {
+            if picked.is_full || cached.entry.version.offset > last {
                 break;
             }
-            picked.push(tailed.entry.clone());
+            picked.push(cached.entry.clone());
         }
         Ok(picked.entries)
     }
 
+    /// Queues a command that [`Synced`] counts.
     fn issue(&mut self, command: Command) {
         self.commands_issued += 1;
         // A writer that has stopped has reported its error; nothing becomes durable any more.
@@ -397,6 +420,8 @@ impl Wal {
         if self.tail_bytes <= TAIL_BYTES_MAX {
             return;
         }
+
+        // An entry that is not written yet can be read only from the tail, so it must stay.
         let written = self.shared.progress().commands_written;
         while self.tail_bytes > TAIL_BYTES_MAX
             && let Some(first) = self.tail.pop_front_if(|first| first.command <= written)

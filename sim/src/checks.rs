@@ -143,8 +143,9 @@ impl Events for Observer {
             checked.map_err(|what| format!("{process} {what}"))
         });
         if let (Some(shard), &Event::Committed { version, chain }) = (event.shard, &event.event) {
-            let entry = (version, u64::from(chain));
-            checks.check(|state| state.audit.committed(shard, process, entry, replica));
+            checks.check(|state| {
+                state.audit.committed(shard, process, version, chain.into(), replica)
+            });
         }
         let mut sequence = lock(&self.sequence);
         checks.recorder.record(process, *sequence, event);

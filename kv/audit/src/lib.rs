@@ -156,9 +156,11 @@ impl Audit {
         if replica.is_unfenced() {
             return;
         }
+
         let started = || Process { disk: durability::Disk::of(replica), ..Process::default() };
         let own = self.processes.entry(process).or_insert_with(started);
         own.role_before = replica.role_of();
+
         own.disk.on_input(input);
         own.received.on_input(input, replica);
         own.commits.on_input(input);
@@ -180,19 +182,27 @@ impl Audit {
         let (Some(own), Some(seen)) = (self.processes.get_mut(&process), replica.observed()) else {
             return Ok(()); // Without a record, a replica takes no part in the protocol.
         };
+
         let shard = self.shards.entry(seen.record.shard).or_default();
         if seen.record.loss_epoch > shard.loss_epoch {
             // R35: committed entries may be gone, and others may take their offsets.
-            let (promises, loss_epoch) = (shard.promises.clone(), seen.record.loss_epoch);
-            *shard = Shard { promises, loss_epoch, ..Shard::default() };
+            *shard = Shard {
+                promises: shard.promises.clone(),
+                loss_epoch: seen.record.loss_epoch,
+                ..Shard::default()
+            };
         }
+
         let step = &Step { process, replica, keeps_role: own.role_before == replica.role_of() };
-        if !std::mem::replace(&mut own.has_joined, true) {
+        if !own.has_joined {
+            own.has_joined = true;
             shard.promises.on_joined(step)?;
             shard.reported.on_joined(step)?;
         }
+
         own.elections.on_step(step, seen)?;
         own.received.on_step(step)?;
+
         for effect in effects {
             own.disk.on_effect(step, effect)?;
             shard.logs.on_effect(step, effect)?;
@@ -218,16 +228,19 @@ impl Audit {
         &mut self,
         shard: ShardId,
         process: Incarnation,
-        (version, chain): (Version, u64),
+        version: Version,
+        chain: u64,
         replica: &Replica,
     ) -> Checked {
         if replica.is_unfenced() {
             return Ok(());
         }
+
         let shard = self.shards.entry(shard).or_default();
         if replica.log().end().epoch < shard.loss_epoch {
             return Ok(()); // R35: a former member may still have entries that were given up.
         }
+
         shard.logs.committed(process, version, chain)?;
         shard.slots.committed(process, replica)
     }

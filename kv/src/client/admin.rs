@@ -134,13 +134,17 @@ impl Client {
             })?;
         }
         let deadline = Instant::now() + self.config.timeout;
-        let times = (self.config.attempt_timeout, self.config.timeout / 2);
+        let connect_timeout = self.config.attempt_timeout;
+        let reply_timeout = self.config.timeout / 2;
         let mut may_have_happened = false;
         loop {
             let mut addresses = self.seeds.clone();
-            addresses.extend(self.addresses().into_iter().filter(|it| !self.seeds.contains(it)));
+            addresses
+                .extend(self.addresses().into_iter().filter(|known| !self.seeds.contains(known)));
             let address = &addresses[self.admin_node % addresses.len()];
-            let why = match self.pool.operate(address, times, message.clone(), &call).await {
+            let pending =
+                self.pool.operate(address, connect_timeout, reply_timeout, message.clone(), &call);
+            let why = match pending.await {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(status)) => {
                     let mut why = status.message().to_owned();

@@ -17,16 +17,19 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::{NodeId, Refusal};
+use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::ClientConfig;
 use super::identity::Identity;
 use super::retry::RetryState;
 use super::stream::{RequestStream, StreamError};
+use crate::credentials::Credentials;
 use crate::error::{ClientError, Indeterminate, Outcome, client_outcome};
 use crate::request::{Reply, Request};
 use crate::wire::proto::kv_client::KvClient;
@@ -41,6 +44,7 @@ pub(super) type Rpc = KvClient<Channel>;
 /// Connection pool of a client. A clone shares the connections.
 #[derive(Clone, Debug)]
 pub(super) struct ConnectionPool {
+    /// The connections, by address.
     kept: Arc<Mutex<BTreeMap<String, PooledConnection>>>,
     connect_each_time: bool,
     pub(super) caller: Identity,
@@ -62,8 +66,18 @@ struct Connection {
 }
 
 impl ConnectionPool {
-    pub(super) fn new(connect_each_time: bool, streams: bool, caller: Identity) -> Self {
-        Self { kept: Arc::default(), connect_each_time, streams, caller }
+    pub(super) fn new(config: &ClientConfig) -> Self {
+        Self {
+            kept: Arc::default(),
+            connect_each_time: config.connect_each_time,
+            streams: config.streams,
+            caller: Identity::new(config.access.clone(), config.cluster),
+        }
+    }
+
+    /// Creates a pool for single calls to a node of any cluster.
+    pub(super) fn with_access(access: &Credentials) -> Self {
+        Self::new(&ClientConfig { access: access.clone(), ..ClientConfig::default() })
     }
 
     /// Sends a request to an address and waits for the reply. A read without a reply has failed,
@@ -78,21 +92,24 @@ impl ConnectionPool {
             Ok(connection) => connection,
             Err(error) => return Outcome::Fail(error),
         };
-        let time = match request.is_read() {
-            true => retry.attempt_time(),
-            // Connecting has used up the time.
-            false if !retry.has_time() => return Outcome::Fail(unreachable(address)),
-            false => retry.time(), // It is not repeated, so it may use all the remaining time.
+
+        let time = if request.is_read() {
+            retry.attempt_time()
+        } else if retry.has_time() {
+            // An unanswered write is not repeated, so it may use all the remaining time.
+            retry.time()
+        } else {
+            // Connecting has used up the time. Nothing was sent, so the failure is definite.
+            return Outcome::Fail(unreachable(address));
         };
+
+        // From here on, the node may execute the request even if no reply arrives.
         let sent = async {
             match &connection.stream {
                 Some(stream) if !matches!(request, Request::Scan(_)) => {
                     send_over(stream, address, request, time).await
                 }
-                _ => {
-                    let client = &mut connection.client;
-                    call(client, &self.caller, address, request, time).await
-                }
+                _ => call(&mut connection.client, &self.caller, address, request, time).await,
             }
         };
         let replied = tokio::time::timeout(time, sent).await;
@@ -101,6 +118,7 @@ impl ConnectionPool {
             Ok(Err(outcome)) => outcome,
             Err(_) => unanswered(address),
         };
+
         self.drop_failed(address, &connection).await;
         match outcome {
             Outcome::Info(_) if request.is_read() => Outcome::Fail(unreachable(address)),
@@ -116,12 +134,14 @@ impl ConnectionPool {
         digest: bool,
     ) -> Result<Info, ClientError> {
         let mut connection = self.connect(address, timeout).await?;
-        let asked = connection.client.info(self.caller.request(proto::InfoRequest { digest }));
-        let info = match tokio::time::timeout(timeout, asked).await {
+
+        let pending = connection.client.info(self.caller.request(proto::InfoRequest { digest }));
+        let info = match tokio::time::timeout(timeout, pending).await {
             Ok(Ok(reply)) => wire::info_from_proto(reply.into_inner()).map_err(ClientError::from),
             Ok(Err(status)) => Err(self.refused(address, status)),
             Err(_) => Err(unreachable(address)),
         };
+
         if info.is_err() {
             self.drop_failed(address, &connection).await;
         }
@@ -132,17 +152,20 @@ impl ConnectionPool {
     pub(super) async fn operate<M, R, F>(
         &self,
         address: &str,
-        (connecting, answering): (Duration, Duration),
+        connect_timeout: Duration,
+        reply_timeout: Duration,
         message: M,
         call: impl FnOnce(Rpc, tonic::Request<M>) -> F,
     ) -> Result<Result<R, tonic::Status>, ClientError>
     where
         F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
     {
-        let connection = self.connect(address, connecting).await?;
-        let asked = call(connection.client.clone(), self.caller.request(message));
+        let connection = self.connect(address, connect_timeout).await?;
+
+        let pending = call(connection.client.clone(), self.caller.request(message));
         let late = || Err(tonic::Status::deadline_exceeded(format!("{address} does not answer")));
-        let replied = tokio::time::timeout(answering, asked).await.unwrap_or_else(|_| late());
+        let replied = tokio::time::timeout(reply_timeout, pending).await.unwrap_or_else(|_| late());
+
         if let Err(status) = &replied {
             self.drop_failed(address, &connection).await;
             if let Some(refusal) = self.caller.refusal(address, status) {
@@ -158,8 +181,9 @@ impl ConnectionPool {
             Ok(connection) => connection,
             Err(fail) => return Outcome::Fail(fail),
         };
-        let asked = connection.client.kill(self.caller.request(proto::KillRequest {}));
-        match tokio::time::timeout(timeout, asked).await {
+
+        let pending = connection.client.kill(self.caller.request(proto::KillRequest {}));
+        match tokio::time::timeout(timeout, pending).await {
             Ok(Ok(reply)) => Outcome::Ok(wire::kill_from_proto(reply.get_ref())),
             Ok(Err(status)) => classify(address, status),
             Err(_) => unanswered(address),
@@ -168,12 +192,13 @@ impl ConnectionPool {
 
     /// Returns a connection to an address. On an error, nothing was sent.
     async fn connect(&self, address: &str, timeout: Duration) -> Result<Connection, ClientError> {
-        let connected = self.connect_at(address, timeout);
-        let connected = tokio::time::timeout(timeout, connected).await;
-        connected.unwrap_or_else(|_| Err(unreachable(address)))
+        tokio::time::timeout(timeout, self.reuse_or_open(address, timeout))
+            .await
+            .unwrap_or_else(|_| Err(unreachable(address)))
     }
 
-    async fn connect_at(
+    /// Returns the kept connection to an address, or opens one and keeps it.
+    async fn reuse_or_open(
         &self,
         address: &str,
         timeout: Duration,
@@ -187,11 +212,12 @@ impl ConnectionPool {
         if let Some(connection) = &*pooled {
             return Ok(connection.clone());
         }
-        let failed = |error: tonic::transport::Error| self.unreachable(address, &error);
+
         if self.caller.access.would_leak_token(address) {
-            let address = address.to_owned();
-            return Err(ClientError::PlainToken { address });
+            return Err(ClientError::PlainToken { address: address.to_owned() });
         }
+
+        let failed = |error: tonic::transport::Error| self.unreachable(address, &error);
         let endpoint = self.caller.access.endpoint(address).map_err(failed)?;
         let endpoint = endpoint
             .connect_timeout(timeout)
@@ -199,12 +225,14 @@ impl ConnectionPool {
             .keep_alive_timeout(KEEPALIVE);
         let channel = endpoint.connect().await.map_err(failed)?;
         let client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+
         let stream = if self.streams {
             let opened = RequestStream::open(client.clone(), &self.caller).await;
             Some(opened.map_err(|status| self.refused(address, status))?)
         } else {
             None
         };
+
         let connection = Connection { client, stream, identity: Arc::default(), cluster };
         *pooled = Some(connection.clone());
         Ok(connection)
@@ -215,6 +243,7 @@ impl ConnectionPool {
         if let Some(refusal) = self.caller.refusal(address, &status) {
             return refusal;
         }
+
         match classify::<()>(address, status) {
             Outcome::Fail(error) => error,
             Outcome::Info(Indeterminate::Broken { status, .. }) => {
@@ -234,7 +263,7 @@ impl ConnectionPool {
 
     /// Returns the pool's entry for an address.
     fn pooled(&self, address: &str) -> PooledConnection {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         match kept.get(address) {
             Some(pooled) => Arc::clone(pooled),
             None => Arc::clone(kept.entry(address.to_owned()).or_default()),
@@ -244,8 +273,8 @@ impl ConnectionPool {
     /// Drops a failed connection, unless another one has replaced it.
     async fn drop_failed(&self, address: &str, failed: &Connection) {
         let pooled = self.pooled(address);
-        let is_it = |kept: &mut Connection| Arc::ptr_eq(&kept.identity, &failed.identity);
-        let _ = pooled.lock().await.take_if(is_it);
+        let is_failed = |kept: &mut Connection| Arc::ptr_eq(&kept.identity, &failed.identity);
+        let _ = pooled.lock().await.take_if(is_failed);
     }
 }
 
@@ -300,6 +329,7 @@ async fn call(
             reply.map(|reply| wire::scan_reply_from_proto(reply.into_inner()))
         }
     };
+
     match replied {
         Ok(Ok(outcome)) => Ok(outcome),
         Ok(Err(error)) => Err(broken(address, Status::internal(error.to_string()))),
@@ -319,15 +349,17 @@ async fn send_over(
 ) -> Replied {
     let is_read = request.is_read();
     let request = wire::pipeline_request_to_proto(request.clone(), deadline_in(time));
-    Err(match stream.send(request).await {
-        Ok(reply) => match wire::pipeline_reply_from_proto(is_read, reply) {
-            Ok(Ok(outcome)) => return Ok(outcome),
-            Ok(Err(why)) => Outcome::Fail(ClientError::Rejected(Status::invalid_argument(why))),
-            Err(error) => broken(address, Status::internal(error.to_string())),
-        },
-        Err(StreamError::NotTaken) => Outcome::Fail(unreachable(address)),
-        Err(StreamError::Broken) => broken(address, Status::unavailable("the stream broke")),
-    })
+
+    let reply = stream.send(request).await.map_err(|error| match error {
+        StreamError::NotTaken => Outcome::Fail(unreachable(address)),
+        StreamError::Broken => broken(address, Status::unavailable("the stream broke")),
+    })?;
+
+    match wire::pipeline_reply_from_proto(is_read, reply) {
+        Ok(Ok(outcome)) => Ok(outcome),
+        Ok(Err(why)) => Err(Outcome::Fail(ClientError::Rejected(Status::invalid_argument(why)))),
+        Err(error) => Err(broken(address, Status::internal(error.to_string()))),
+    }
 }
 
 /// Returns the outcome of a request that ended with a status after it had been handed to a
@@ -405,11 +437,13 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);
+
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         let mut client = KvClient::new(endpoint.connect_lazy());
         let request = wire::delete_to_proto(Bytes::from_static(b"k"), Duration::from_secs(1));
         let refused = client.delete(request).await.unwrap_err();
         assert!(classify::<()>(&address, refused).may_retry());
+
         // Regression test: the host name of a killed node no longer resolved, and the write ended
         // as `info`.
         let endpoint = Endpoint::from_static("http://no-such-host.invalid:7001");
@@ -417,6 +451,7 @@ mod tests {
         let request = wire::delete_to_proto(Bytes::from_static(b"k"), Duration::from_secs(1));
         let unresolved = client.delete(request).await.unwrap_err();
         assert!(classify::<()>(&address, unresolved).may_retry());
+
         let broke = Status::from_error(io::Error::from(io::ErrorKind::ConnectionReset).into());
         assert!(!classify::<()>(&address, broke).may_retry());
         let unavailable = Status::unavailable("connection refused");
@@ -428,6 +463,7 @@ mod tests {
     async fn after_frames(frames: &'static [&'static [u8]]) -> Outcome<()> {
         const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
         const KEY: &[u8] = b"read-by-the-server";
+
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = async move {
@@ -441,6 +477,7 @@ mod tests {
             socket.shutdown().await.unwrap();
             while socket.read_buf(&mut read).await.is_ok_and(|count| count > 0) {}
         };
+
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         let mut client = KvClient::new(endpoint.connect_lazy());
         let request = wire::delete_to_proto(Bytes::from_static(KEY), Duration::from_secs(1));
@@ -454,6 +491,7 @@ mod tests {
         const TAKES_FIRST: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0];
         const REFUSED: &[u8] = &[0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 7];
         const CANCELLED: &[u8] = &[0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8];
+
         for frames in [&[TAKES_NONE][..], &[REFUSED], &[TAKES_FIRST, REFUSED]] {
             let outcome = after_frames(frames).await;
             assert!(outcome.may_retry(), "{frames:?}: {outcome:?}");

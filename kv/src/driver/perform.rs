@@ -14,6 +14,7 @@ use crate::error::NodeError;
 use crate::store::{Applied, Batch};
 
 impl Driver {
+    /// Performs one effect. Durable ones are only queued here; the log task reports their sync.
     pub(super) fn perform(&mut self, effect: Effect) -> Result<(), NodeError> {
         if let Effect::Append(_)
         | Effect::Truncate { .. }
@@ -22,21 +23,10 @@ impl Driver {
         {
             self.pace.on_issued();
         }
+
         match effect {
-            Effect::Append(entries) => {
-                self.unsynced.push_back(entries.last().map(|entry| entry.version));
-                let is_written_here = self.replica.role_of().is_some();
-                if let Some(last) = entries.last()
-                    && is_written_here
-                {
-                    let has_writes = last.operation.key().is_some();
-                    self.pace.on_appended(last.version.offset, has_writes);
-                    if has_writes {
-                        self.phases.on_appended(last.version.offset);
-                    }
-                }
-                self.log.append(entries);
-            }
+            // The log.
+            Effect::Append(entries) => self.perform_append(entries),
             Effect::Truncate { after } => {
                 self.phases.forget();
                 self.imports.forget();
@@ -48,21 +38,37 @@ impl Driver {
                 self.unsynced.push_back(None);
                 self.log.promise(epoch);
             }
+            Effect::ResetLog(versions) => {
+                self.unsynced.push_back(Some(versions.end()));
+                self.log.restart(versions);
+            }
+            Effect::FinishRepair => self.log.finish_repair(),
+
+            // The other members.
             Effect::Send { to, message } => self.transport.send(to, message.into()),
             Effect::SendEntries { to, epoch, prev, last, is_probe, committed } => {
                 self.perform_send_entries(to, epoch, prev, last, is_probe, committed)?;
             }
+            Effect::Fetch { from, epoch, at, bytes } => {
+                self.perform_fetch(from, epoch, at, bytes)?;
+            }
+
+            // The store and the clients.
             Effect::Apply { upto } => {
                 self.perform_apply(upto)?;
                 self.phases.on_committed(upto);
             }
-            Effect::Rewind { after } => self.perform_rewind(after)?,
+            Effect::Rewind { after } => self.store.rewind(self.chains.back_to(after)),
             Effect::Read { request, level } => self.perform_read(request, level)?,
             Effect::Reply { request, outcome } => self.perform_reply(request, outcome),
+
+            // Timers.
             Effect::SetTimer(timer) => self.perform_set_timer(timer),
             Effect::CancelTimer(timer) => {
                 self.timers.remove(&timer);
             }
+
+            // The coordination service.
             Effect::Lock => {
                 if self.elections.begin(Instant::now(), self.config.timing.election_backoff) {
                     self.ask_agent(Command::Lock);
@@ -76,22 +82,31 @@ impl Driver {
             Effect::SetRecord { revision, record, ends } => {
                 self.ask_agent(Command::Set { revision, record, ends })
             }
+
             Effect::Emit(event) => {
                 if matches!(event, Event::Demoted(_)) {
                     self.phases.forget();
                 }
                 self.record(event);
             }
-            Effect::ResetLog(names) => {
-                self.unsynced.push_back(Some(names.end()));
-                self.log.restart(names);
-            }
-            Effect::FinishRepair => self.log.finish_repair(),
-            Effect::Fetch { from, epoch, at, bytes } => {
-                self.perform_fetch(from, epoch, at, bytes)?
-            }
         }
         Ok(())
+    }
+
+    /// Queues entries for the log. A writer also starts to measure how long their commit takes.
+    fn perform_append(&mut self, entries: Vec<Entry>) {
+        self.unsynced.push_back(entries.last().map(|entry| entry.version));
+
+        let is_writer = self.replica.role_of().is_some();
+        if is_writer && let Some(last) = entries.last() {
+            let has_writes = last.operation.key().is_some();
+            self.pace.on_appended(last.version.offset, has_writes);
+            if has_writes {
+                self.phases.on_appended(last.version.offset);
+            }
+        }
+
+        self.log.append(entries);
     }
 
     /// Sends the entries after `prev` up to `last`, in as many `Prepare`s as their size requires; a
@@ -117,6 +132,7 @@ impl Driver {
             }
             return Ok(());
         }
+
         let part_bytes = self.config.store.part_bytes;
         loop {
             let entries = if prev.offset < last {
@@ -124,9 +140,11 @@ impl Driver {
             } else {
                 Vec::new()
             };
+
             let next = entries.last().map(|entry| entry.version);
             let body = Body::Prepare { prev, entries, committed };
             self.transport.send(to, Message { epoch, body }.into());
+
             match next {
                 Some(next) if next.offset < last && !is_probe => prev = next,
                 _ => return Ok(()),
@@ -134,6 +152,7 @@ impl Driver {
         }
     }
 
+    /// Applies the entries up to `upto` to the store, in batches of bounded size.
     fn perform_apply(&mut self, upto: Offset) -> Result<(), NodeError> {
         loop {
             let applied = self.store.applied();
@@ -141,23 +160,18 @@ impl Driver {
             if first > upto {
                 return Ok(());
             }
+
             let entries = self.log.read(first, upto, BATCH_BYTES_MAX)?;
             assert!(!entries.is_empty(), "the log has every committed entry");
+
             let mut chain = applied.chain;
             for entry in &entries {
                 chain = chain_after(chain, entry);
                 self.chains.note(entry.version, chain);
-                let version = entry.version;
-                self.record(Event::Committed { version, chain });
+                self.record(Event::Committed { version: entry.version, chain });
             }
             self.store.apply(&Batch { entries, chain })?;
         }
-    }
-
-    fn perform_rewind(&mut self, after: Offset) -> Result<(), NodeError> {
-        let to = self.chains.back_to(after);
-        self.store.rewind(to);
-        Ok(())
     }
 }
 
@@ -168,10 +182,12 @@ fn chain_after(chain: u32, entry: &Entry) -> u32 {
     hasher.update(&chain.to_le_bytes());
     hasher.update(&entry.version.epoch.0.to_le_bytes());
     hasher.update(&entry.version.offset.0.to_le_bytes());
+
     match &entry.operation {
         Operation::EpochStart => hasher.update(b"e"),
         Operation::Set { key, value } => {
             hasher.update(b"s");
+            // The length marks where the key ends and the value begins.
             hasher.update(&(key.len() as u64).to_le_bytes());
             hasher.update(key);
             hasher.update(value);
@@ -207,6 +223,7 @@ impl Chains {
         }
     }
 
+    /// Forgets the entries above `after`, and returns the position there.
     fn back_to(&mut self, after: Offset) -> Applied {
         let Some(kept) = &mut self.kept else {
             return Applied::default();

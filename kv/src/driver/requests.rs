@@ -1,5 +1,7 @@
 //! Clients' requests: from the queue to the replica, and from its reply back to the client.
 
+use std::time::Duration;
+
 use kv_core::migration::SlotState;
 use kv_core::{
     Condition, Epoch, Input, Level, Operation, Outcome, Refusal, RequestId, Slot, SlotRange,
@@ -44,13 +46,17 @@ impl Driver {
     /// Handles a batch of requests. Reads and status requests are handled one by one. Writes are
     /// held until the log is ready for them.
     pub(super) fn on_requests(&mut self, requests: Vec<DriverRequest>) -> Result<(), NodeError> {
-        let is_write = |request: &DriverRequest| matches!(request, DriverRequest::Request(request, ..) if !request.is_read());
+        let is_write = |request: &DriverRequest| match request {
+            DriverRequest::Request(request, ..) => !request.is_read(),
+            _ => false,
+        };
         if requests.iter().any(is_write) {
             self.check_space();
             if self.should_leave_for_space() {
                 self.step(Input::StepDown)?;
             }
         }
+
         for request in requests {
             match request {
                 DriverRequest::Snapshot(reply) => self.want_snapshot(reply),
@@ -59,22 +65,34 @@ impl Driver {
                 // The caller may have stopped waiting.
                 DriverRequest::Status(reply) => drop(reply.send(self.status())),
                 DriverRequest::View(reply) => drop(reply.send((self.status(), self.store.view()?))),
-                DriverRequest::Request(request, deadline, reply) => {
-                    let Some(id) = self.wait(request.clone(), deadline, reply) else { continue };
-                    match request {
-                        Request::Get { level, token, .. } => {
-                            self.read(id, level, token.filter(|_| level == Level::Replica))?;
-                        }
-                        Request::Scan(scan) => self.read(id, scan.level, None)?,
-                        Request::Set { key, value }
-                        | Request::WriteIf { key, value: Some(value), .. } => {
-                            self.hold(id, Operation::Set { key, value });
-                        }
-                        Request::Delete { key } | Request::WriteIf { key, value: None, .. } => {
-                            self.hold(id, Operation::Delete { key });
-                        }
-                    }
+                DriverRequest::Request(request, timeout, reply) => {
+                    self.on_client_request(request, timeout, reply)?;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts a read, or holds a write for the next batch.
+    fn on_client_request(
+        &mut self,
+        request: Request,
+        timeout: Duration,
+        reply: ReplyTo,
+    ) -> Result<(), NodeError> {
+        let Some(id) = self.register(request.clone(), timeout, reply) else { return Ok(()) };
+
+        // The condition of a write stays with the waiting client until the batch is proposed (R37).
+        match request {
+            Request::Get { level, token, .. } => {
+                self.read(id, level, token.filter(|_| level == Level::Replica))?;
+            }
+            Request::Scan(scan) => self.read(id, scan.level, None)?,
+            Request::Set { key, value } | Request::WriteIf { key, value: Some(value), .. } => {
+                self.hold(id, Operation::Set { key, value });
+            }
+            Request::Delete { key } | Request::WriteIf { key, value: None, .. } => {
+                self.hold(id, Operation::Delete { key });
             }
         }
         Ok(())
@@ -96,6 +114,7 @@ impl Driver {
         level: Level,
         token: Option<Version>,
     ) -> Result<(), NodeError> {
+        // The replica has no clock, so it learns before each read whether the lease holds.
         let holds = self.lease_holds();
         self.step(Input::Lease(holds))?;
         self.step(Input::Read { request, level, token })
@@ -108,6 +127,7 @@ impl Driver {
         if self.held.is_empty() || is_busy {
             return Ok(());
         }
+
         let writes = std::mem::take(&mut self.held);
         self.propose(writes)
     }
@@ -124,32 +144,35 @@ impl Driver {
     /// Registers a waiting client. If the shard does not have the key, refuses the request at once.
     /// Otherwise the request is admitted or refused later: a write when it is appended, and a read
     /// when the value is read (R23).
-    fn wait(
+    fn register(
         &mut self,
-        asked: Request,
-        deadline: std::time::Duration,
+        request: Request,
+        timeout: Duration,
         reply: ReplyTo,
     ) -> Option<RequestId> {
-        let slot = asked.slot();
+        let slot = request.slot();
         if self.replica.slot_state(slot) == SlotState::Absent || self.is_shard_removed() {
             reply.send(Outcome::Fail(self.redirect(slot)));
             return None;
         }
+
         self.last_request = RequestId(self.last_request.0 + 1);
-        let request = self.last_request;
-        let deadline = Instant::now() + deadline;
-        self.deadlines.insert((deadline, request));
-        self.waiting.insert(request, Box::new(Waiting { request: asked, slot, deadline, reply }));
-        Some(request)
+        let id = self.last_request;
+        let deadline = Instant::now() + timeout;
+        self.deadlines.insert((deadline, id));
+        self.waiting.insert(id, Box::new(Waiting { request, slot, deadline, reply }));
+        Some(id)
     }
 
     /// R31: the refusal of a request for a slot that this shard does not have. It names the writer
     /// of the shard that owns the slot, as far as this node knows.
     fn redirect(&self, slot: Slot) -> Refusal {
         let cluster = self.cluster.borrow();
-        let owner = cluster.owner(slot).filter(|owner| Some(*owner) != self.shard);
-        let owner = owner.and_then(|owner| cluster.shards.get(&owner));
-        Refusal::NotWriter(owner.and_then(|owner| owner.writer))
+        let writer = cluster
+            .owner(slot)
+            .filter(|owner| Some(*owner) != self.shard)
+            .and_then(|owner| cluster.shards.get(&owner)?.writer);
+        Refusal::NotWriter(writer)
     }
 
     /// R23, R30: the refusal of a read, by the state of the slot at the moment at which the value
@@ -206,15 +229,19 @@ impl Driver {
             self.perform_reply(request, Outcome::Fail(refusal));
             return Ok(());
         }
+
         let (found, mut kind) = match &waiting.request {
             Request::Scan(scan) => (None, ReplyKind::Page(Box::new(self.page(scan)?))),
             other => (self.store.get(other.key())?, ReplyKind::Key),
         };
+
+        // A check before the read is not enough: the process could be paused between the two.
         if level == Level::Lease && !self.lease_holds() {
             self.follow_ups.push_back(Input::Lease(false));
             self.follow_ups.push_back(Input::Read { request, level: Level::Quorum, token: None });
             return Ok(());
         }
+
         let (Some(waiting), Some(shard)) = (self.answered(request), self.shard) else {
             return Ok(());
         };
@@ -222,6 +249,8 @@ impl Driver {
         let version_shard = found.as_ref().and_then(|found| found.shard);
         let present = self.versioned(found);
         let (etag, mut value) = present.clone().unzip();
+
+        // R37: a write whose condition failed ends as a read, and is compared once more.
         if let Some(condition) = waiting.condition() {
             let is_deleted = *condition == Condition::Unwritten && version.is_some();
             if condition.holds(present.as_ref()) && !is_deleted {
@@ -229,8 +258,10 @@ impl Driver {
                 waiting.reply.send(Outcome::Fail(Refusal::NotReady));
                 return Ok(());
             }
-            (kind, value) = (ReplyKind::Mismatch, None);
+            kind = ReplyKind::Mismatch;
+            value = None;
         }
+
         let token = self.store.applied().version;
         waiting.reply.send(Outcome::Ok(Reply {
             kind,
@@ -264,10 +295,13 @@ impl Driver {
         self.replica.slot_state(slot).since().unwrap_or_default()
     }
 
+    /// Answers a request without a read, if its client is still waiting.
     pub(super) fn perform_reply(&mut self, request: RequestId, outcome: Outcome<Version>) {
         let (Some(waiting), Some(shard)) = (self.answered(request), self.shard) else {
             return;
         };
+
+        // The replica knows only its own shard. The cluster map may name the slot's new owner.
         let outcome = match outcome {
             Outcome::Fail(Refusal::NotWriter(None)) => Outcome::Fail(self.redirect(waiting.slot)),
             outcome => outcome,
@@ -275,6 +309,7 @@ impl Driver {
         if let Outcome::Ok(version) = outcome {
             self.phases.on_acknowledged(version.offset);
         }
+
         let node = self.config.id;
         let since = self.since(waiting.slot);
         let outcome = outcome.map(|version| Reply {
@@ -298,8 +333,8 @@ impl Driver {
     }
 
     fn followers(&self) -> Vec<ReplicaProgress> {
-        let known = self.replica.followers_known();
-        known
+        self.replica
+            .followers_known()
             .map(|(node, matched, committed)| ReplicaProgress { node, matched, committed })
             .collect()
     }

@@ -26,18 +26,24 @@ pub fn check(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
     let reopen =
         || open(kind, EngineConfig::default(), file_system, NAME).expect("it can be opened");
     let clear = || remove(kind, file_system.as_ref(), NAME).expect("it can be removed");
+
     clear();
     check_batches(reopen().as_ref());
+
     clear();
     check_sizes(&reopen);
+
     clear();
     check_scans(reopen().as_ref());
+
     clear();
     check_against_a_map(&reopen);
     assert!(!contents(reopen().as_ref()).is_empty(), "written data is there after reopening");
+
     clear();
     assert_eq!(contents(reopen().as_ref()), [], "a removed engine is empty");
     clear();
+    // Removing an engine that does not exist is no error.
     clear();
 }
 
@@ -47,11 +53,12 @@ pub fn check(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
 /// If the engine breaks the contract of [`Engine`].
 pub fn check_readers(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
     let engine = open(kind, EngineConfig::default(), file_system, NAME).expect("it can be opened");
-    let round = |round: u32| {
-        let changes = (0_u8..50).map(|key| set(&[key], &round.to_be_bytes()));
-        changes.collect::<Vec<_>>()
+    // Each batch gives all keys the same value, so two values in one scan are a partial batch.
+    let round = |round: u32| -> Vec<Change> {
+        (0_u8..50).map(|key| set(&[key], &round.to_be_bytes())).collect()
     };
     engine.write(round(0)).expect("it can be written");
+
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for _ in 0..2 {
@@ -69,6 +76,7 @@ pub fn check_readers(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
                 }
             });
         }
+
         for number in 1..=60 {
             engine.write(round(number)).expect("it can be written");
             let value = engine.get(&[49]).expect("it can be read");
@@ -76,6 +84,7 @@ pub fn check_readers(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
         }
         is_over.store(true, Ordering::Release);
     });
+
     drop(engine);
     remove(kind, file_system.as_ref(), NAME).expect("it can be removed");
 }
@@ -85,8 +94,7 @@ pub fn check_readers(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
 /// # Panics
 /// If the engine fails.
 pub fn contents(engine: &dyn Engine) -> Vec<Pair> {
-    let pairs = engine.scan(b""..END, usize::MAX);
-    pairs.expect("it can be scanned")
+    engine.scan(b""..END, usize::MAX).expect("it can be scanned")
 }
 
 fn bytes<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Vec<Pair> {
@@ -143,9 +151,11 @@ fn check_sizes(reopen: &dyn Fn() -> Arc<dyn Engine>) {
     let values: Vec<Vec<u8>> = sizes.into_iter().map(&mut value_of).collect();
     let keys: Vec<Vec<u8>> = (1_usize..=8).map(|number| vec![number as u8; number * 4]).collect();
     let pairs = || keys.iter().zip(&values);
+
     let engine = reopen();
     let changes = pairs().map(|(key, value)| set(key, value)).collect();
     engine.write(changes).expect("it can be written");
+
     let assert_holds = |engine: Arc<dyn Engine>| {
         for (key, value) in pairs() {
             let read = engine.get(key).expect("it can be read");
@@ -163,9 +173,9 @@ fn check_scans(engine: &dyn Engine) {
     // Not in the order of the keys.
     let changes = [3, 0, 6, 2, 5, 1, 4].map(|index: usize| set(keys[index], values[index]));
     engine.write(changes.to_vec()).expect("it can be written");
+
     let scan = |keys: Range<&[u8]>, bytes_max: usize| {
-        let pairs = engine.scan(keys, bytes_max);
-        pairs.expect("it can be scanned")
+        engine.scan(keys, bytes_max).expect("it can be scanned")
     };
     assert_eq!(scan(b""..END, usize::MAX), pairs, "in the order of the keys");
     assert_eq!(scan(b"\0"..b"b", usize::MAX), pairs[1..5], "from the first, to before the last");
@@ -176,13 +186,17 @@ fn check_scans(engine: &dyn Engine) {
     assert_eq!(scan(b"a"..END, 0), pairs[3..4], "at least one");
     assert_eq!(scan(b"a"..END, 6), pairs[3..4], "and not too many");
     assert_eq!(scan(b"a"..END, 8), pairs[3..5], "but all that fit");
+
     for bytes_max in 0..20 {
-        let (mut from, mut walked) = (Vec::new(), Vec::new());
+        let mut from = Vec::new();
+        let mut walked = Vec::new();
         loop {
             let page = scan(&from[..]..END, bytes_max);
             let Some((last, _)) = page.last() else {
                 break;
             };
+
+            // The smallest key above `last`.
             from = [last, &b"\0"[..]].concat();
             let bytes: usize = page.iter().map(|(key, value)| key.len() + value.len()).sum();
             assert!(page.len() == 1 || bytes <= bytes_max, "a page is bounded");
@@ -193,8 +207,7 @@ fn check_scans(engine: &dyn Engine) {
 }
 
 fn holds(engine: &dyn Engine, map: &BTreeMap<Bytes, Bytes>) -> bool {
-    let pairs = contents(engine);
-    pairs.iter().map(|(key, value)| (key, value)).eq(map)
+    contents(engine).iter().map(|(key, value)| (key, value)).eq(map)
 }
 
 fn check_against_a_map(reopen: &dyn Fn() -> Arc<dyn Engine>) {
@@ -217,6 +230,7 @@ fn check_against_a_map(reopen: &dyn Fn() -> Arc<dyn Engine>) {
             }
             engine.write(changes).expect("it can be written");
         }
+
         assert!(holds(engine.as_ref(), &map), "it holds what was written");
         for key in 0_u32..600 {
             let key = key.to_be_bytes();

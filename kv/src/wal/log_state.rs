@@ -11,6 +11,7 @@ use super::record::Record;
 /// Size in bytes of a run: its epoch and its first offset.
 pub(crate) const RUN_BYTES: usize = 16;
 
+/// State of a log after some of its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogState {
     /// The highest promised epoch (R3).
@@ -65,20 +66,24 @@ pub(crate) fn decode_runs(bytes: &[u8], end: Offset) -> Option<LogEpochs> {
     if !rest.is_empty() || !odd.is_empty() || pairs.is_empty() != (end == Offset::ZERO) {
         return None;
     }
+
     let mut runs = Vec::with_capacity(pairs.len());
-    let (mut epoch_before, mut expected_first) = (Epoch(0), Some(Offset(1)));
+    let mut epoch_before = Epoch(0);
     for (index, [epoch, first]) in pairs.iter().enumerate() {
         let epoch = Epoch(u64::from_le_bytes(*epoch));
         let first = Offset(u64::from_le_bytes(*first));
+        // Only the first offset of a run is stored: it ends where the next one begins.
         let last = match pairs.get(index + 1) {
             Some([_, next]) => Offset(u64::from_le_bytes(*next)).previous(),
             None => end,
         };
-        let follows = expected_first.is_none_or(|expected| expected == first);
-        if !follows || epoch <= epoch_before || last < first {
+
+        let misses_start = index == 0 && first != Offset(1);
+        if misses_start || epoch <= epoch_before || last < first {
             return None;
         }
-        (epoch_before, expected_first) = (epoch, None);
+
+        epoch_before = epoch;
         runs.push((epoch, first, last));
     }
     Some(LogEpochs::from_runs(&runs))
@@ -93,7 +98,8 @@ mod tests {
     proptest! {
         #[test]
         fn decoding_undoes_encoding(runs in proptest::collection::vec((1..5_u64, 1..5_u64), 0..20)) {
-            let (mut epoch, mut last) = (0, 0);
+            let mut epoch = 0;
+            let mut last = 0;
             let runs: Vec<_> = runs
                 .into_iter()
                 .map(|(step, count)| {

@@ -55,6 +55,8 @@ const BODY_BYTES_MAX: usize = BODY_BYTES_MIN + CHANGE_BYTES_MAX + ROWS_BYTES_MAX
 /// Size in bytes of the largest change of slots, without its rows. Each range takes less than 16
 /// bytes.
 const CHANGE_BYTES_MAX: usize = 16 * 1024;
+/// Position of the second checksum in the head.
+const CRC_AT: usize = 8;
 /// The last byte of every record.
 const END: u8 = 0x5A;
 
@@ -62,6 +64,19 @@ const _: () = assert!(KEY_BYTES_MAX <= CHANGE_BYTES_MAX && CHANGE_BYTES_MAX <= u
 const _: () = assert!(VALUE_BYTES_MAX <= ROWS_BYTES_MAX);
 const _: () = assert!(BODY_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(END & whitening::ALWAYS_SET == 0);
+
+/// The values of the field `op`.
+mod op {
+    pub(super) const EPOCH_START: u8 = 1;
+    pub(super) const SET: u8 = 2;
+    pub(super) const DELETE: u8 = 3;
+    pub(super) const TRUNCATE: u8 = 4;
+    pub(super) const PROMISE: u8 = 5;
+    pub(super) const SYNC_MARK: u8 = 6;
+    pub(super) const REPAIR_FINISHED: u8 = 7;
+    pub(super) const DATA_LOST: u8 = 8;
+    pub(super) const SLOTS: u8 = 9;
+}
 
 /// One record. Key and value are borrowed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -177,21 +192,24 @@ impl<'a> Record<'a> {
         let mark;
         let nothing: &[u8] = &[];
         let (op, version, key, value) = match *self {
-            Self::EpochStart(version) => (1, version, nothing, nothing),
-            Self::Set { version, key, value } => (2, version, key, value),
-            Self::Delete { version, key } => (3, version, key, nothing),
-            Self::Slots { version, ref change, rows } => (9, version, &change[..], rows),
-            Self::Truncate(version) => (4, version, nothing, nothing),
-            Self::Promise(epoch) => (5, Version::new(epoch, Offset::ZERO), nothing, nothing),
+            Self::EpochStart(version) => (op::EPOCH_START, version, nothing, nothing),
+            Self::Set { version, key, value } => (op::SET, version, key, value),
+            Self::Delete { version, key } => (op::DELETE, version, key, nothing),
+            Self::Slots { version, ref change, rows } => (op::SLOTS, version, &change[..], rows),
+            Self::Truncate(version) => (op::TRUNCATE, version, nothing, nothing),
+            Self::Promise(epoch) => {
+                (op::PROMISE, Version::new(epoch, Offset::ZERO), nothing, nothing)
+            }
             Self::SyncMark(synced) => {
                 mark = synced.to_le_bytes();
-                (6, Version::ZERO, nothing, &mark[..])
+                (op::SYNC_MARK, Version::ZERO, nothing, &mark[..])
             }
-            Self::RepairFinished => (7, Version::ZERO, nothing, nothing),
-            Self::DataLost => (8, Version::ZERO, nothing, nothing),
+            Self::RepairFinished => (op::REPAIR_FINISHED, Version::ZERO, nothing, nothing),
+            Self::DataLost => (op::DATA_LOST, Version::ZERO, nothing, nothing),
         };
+
         let (key_max, value_max) = match op {
-            9 => (CHANGE_BYTES_MAX, ROWS_BYTES_MAX),
+            op::SLOTS => (CHANGE_BYTES_MAX, ROWS_BYTES_MAX),
             _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
         };
         assert!(key.len() <= key_max, "keys are within the limit");
@@ -199,22 +217,26 @@ impl<'a> Record<'a> {
         if matches!(self, Self::Set { .. } | Self::Delete { .. }) {
             assert!(!key.is_empty(), "keys are not empty");
         }
+
         let body_bytes = BODY_BYTES_MIN + key.len() + value.len();
         let length = body_bytes as u32;
         let start = out.len();
         out.put_u32_le(length);
         out.put_u32_le(crc32fast::hash(&length.to_le_bytes()));
-        out.put_u32_le(0);
+        out.put_u32_le(0); // The second checksum, once the bytes that it covers are known.
+
         out.put_u64_le(version.epoch.0);
         out.put_u64_le(version.offset.0);
         out.put_u8(op);
         out.put_u16_le(key.len() as u16);
         out.put_slice(key);
         out.put_slice(value);
+
         out.resize(start + record_bytes(body_bytes) - 1, 0);
         out.put_u8(END);
+
         let crc = crc_at(position, &out[start + HEAD_BYTES..]);
-        out[start + 8..start + HEAD_BYTES].copy_from_slice(&crc.to_le_bytes());
+        out[start + CRC_AT..start + HEAD_BYTES].copy_from_slice(&crc.to_le_bytes());
     }
 
     /// Reads the record at the start of `bytes`, which begin at `position` of the file. Returns it
@@ -223,11 +245,12 @@ impl<'a> Record<'a> {
     /// # Errors
     /// Returns the reason why the bytes are not a valid record.
     pub fn decode(position: u64, bytes: &'a [u8]) -> Result<(Self, usize), Refusal> {
-        let taken = length_of(bytes)?;
-        let behind_head = bytes.get(HEAD_BYTES..taken).ok_or(Refusal::Short)?;
-        if crc_at(position, behind_head) != (&bytes[8..]).get_u32_le() {
+        let size = length_of(bytes)?;
+        let behind_head = bytes.get(HEAD_BYTES..size).ok_or(Refusal::Short)?;
+        if crc_at(position, behind_head) != (&bytes[CRC_AT..]).get_u32_le() {
             return Err(Refusal::Checksum);
         }
+
         let body_bytes = (&bytes[..]).get_u32_le() as usize;
         let (body, padding) = behind_head.split_at(body_bytes);
         let is_padding = padding
@@ -236,30 +259,34 @@ impl<'a> Record<'a> {
         if !is_padding {
             return Err(Refusal::Malformed);
         }
-        Ok((Self::from_body(body)?, taken))
+
+        Ok((Self::from_body(body)?, size))
     }
 
+    /// Parses a body, which `length_of` has shown to have at least `BODY_BYTES_MIN` bytes.
     fn from_body(mut body: &'a [u8]) -> Result<Self, Refusal> {
         let version = Version::new(Epoch(body.get_u64_le()), Offset(body.get_u64_le()));
         let op = body.get_u8();
         let key_bytes = usize::from(body.get_u16_le());
-        let parts = body.split_at_checked(key_bytes);
-        let (key, mut value) = parts.ok_or(Refusal::Malformed)?;
+        let (key, mut value) = body.split_at_checked(key_bytes).ok_or(Refusal::Malformed)?;
+
         let is_key = (1..=KEY_BYTES_MAX).contains(&key.len());
         match (op, key, value) {
-            (1, [], []) => Ok(Self::EpochStart(version)),
-            (2, _, _) if is_key && value.len() <= VALUE_BYTES_MAX => {
+            (op::EPOCH_START, [], []) => Ok(Self::EpochStart(version)),
+            (op::SET, _, _) if is_key && value.len() <= VALUE_BYTES_MAX => {
                 Ok(Self::Set { version, key, value })
             }
-            (3, _, []) if is_key => Ok(Self::Delete { version, key }),
-            (4, [], []) => Ok(Self::Truncate(version)),
-            (5, [], []) if version.offset == Offset::ZERO => Ok(Self::Promise(version.epoch)),
-            (6, [], _) if value.len() == 8 && version == Version::ZERO => {
+            (op::DELETE, _, []) if is_key => Ok(Self::Delete { version, key }),
+            (op::TRUNCATE, [], []) => Ok(Self::Truncate(version)),
+            (op::PROMISE, [], []) if version.offset == Offset::ZERO => {
+                Ok(Self::Promise(version.epoch))
+            }
+            (op::SYNC_MARK, [], _) if value.len() == 8 && version == Version::ZERO => {
                 Ok(Self::SyncMark(value.get_u64_le()))
             }
-            (7, [], []) if version == Version::ZERO => Ok(Self::RepairFinished),
-            (8, [], []) if version == Version::ZERO => Ok(Self::DataLost),
-            (9, _, _) if decode_change(key, Bytes::new()).is_some() => {
+            (op::REPAIR_FINISHED, [], []) if version == Version::ZERO => Ok(Self::RepairFinished),
+            (op::DATA_LOST, [], []) if version == Version::ZERO => Ok(Self::DataLost),
+            (op::SLOTS, _, _) if decode_change(key, Bytes::new()).is_some() => {
                 Ok(Self::Slots { version, change: Cow::Borrowed(key), rows: value })
             }
             _ => Err(Refusal::Malformed),
@@ -290,6 +317,7 @@ pub fn length_of(bytes: &[u8]) -> Result<usize, Refusal> {
     if bytes.len() < HEAD_BYTES {
         return Err(Refusal::Short);
     }
+
     let (mut length, mut crc) = bytes.split_at(4);
     let is_intact = crc32fast::hash(length) == crc.get_u32_le();
     let length = length.get_u32_le() as usize;
@@ -348,7 +376,8 @@ mod tests {
 
     #[test]
     fn the_largest_entry_fits() {
-        let (key, value) = (vec![1; KEY_BYTES_MAX], vec![2; VALUE_BYTES_MAX]);
+        let key = vec![1; KEY_BYTES_MAX];
+        let value = vec![2; VALUE_BYTES_MAX];
         for record in every_kind(Version::new(Epoch(u64::MAX), Offset(u64::MAX)), &key, &value) {
             let bytes = encoded(&record);
             assert_eq!(Record::decode(POSITION, &bytes), Ok((record.clone(), bytes.len())));

@@ -85,18 +85,21 @@ pub(super) fn classify_tail(file: &dyn File, from: u64) -> io::Result<Option<Tai
     if sync_mark_beyond(file, from)? {
         return Ok(None);
     }
+
     let mut head = [0; HEAD_BYTES];
     let count = file.read_at(from, &mut head)?;
     whitening::apply(from, &mut head);
     let record_bytes = length_of(&head[..count]).unwrap_or(RECORD_BYTES_MIN);
     let record_end = from + record_bytes as u64;
     let file_end = file.len()?;
+
     // Zeros that begin in the record's last bytes must reach this position to be a hole.
     let search_end = record_end + ALIGN_BYTES as u64;
     let search_end = search_end.next_multiple_of(SECTOR_BYTES).min(file_end);
     let mut bytes = vec![0; search_end.saturating_sub(from) as usize];
     let count = file.read_at(from, &mut bytes)?;
     bytes.truncate(count);
+
     let is_torn =
         file_end < record_end || has_hole(&bytes, from, record_bytes, search_end == file_end);
     Ok(Some(if is_torn { Tail::Torn } else { Tail::MaybeSynced }))
@@ -126,6 +129,7 @@ fn has_hole(bytes: &[u8], from: u64, record_bytes: usize, is_file_end: bool) -> 
             zeros_from = None;
             continue;
         }
+
         let start = *zeros_from.get_or_insert(at);
         let is_sector_end = (from + at as u64 + 1).is_multiple_of(SECTOR_BYTES);
         if start < record_bytes && is_sector_end && at + 1 - start >= ALIGN_BYTES {
@@ -153,6 +157,7 @@ fn sync_mark_beyond(file: &dyn File, from: u64) -> io::Result<bool> {
         if window.len() < SYNC_MARK_BYTES {
             return Ok(false);
         }
+
         let candidates = (window.len() - SYNC_MARK_BYTES) / ALIGN_BYTES + 1;
         for at in (0..candidates).map(|number| number * ALIGN_BYTES) {
             let here = start + at as u64;

@@ -56,14 +56,15 @@ struct Batch {
     bytes: Vec<u8>,
     /// Number of commands that [`Synced`] counts.
     commands: usize,
-    steps: Vec<Step>,
+    index_changes: Vec<IndexChange>,
     /// Notified once the batch is durable.
     marked: Vec<oneshot::Sender<()>>,
 }
 
-enum Step {
-    Entry(Offset, u64),
-    Truncate(Offset),
+/// A change of the index. It is made once the batch is written.
+enum IndexChange {
+    Entry { offset: Offset, byte: u64 },
+    Truncate { after: Offset },
 }
 
 impl WalWriter {
@@ -94,73 +95,84 @@ impl WalWriter {
     /// reports the first failure, and then ends. A failed sync is never retried, since it may have
     /// lost the bytes.
     pub async fn run(mut self, reports: mpsc::UnboundedSender<Result<Synced, WalError>>) {
-        loop {
-            let command = match self.next.take() {
-                Some(command) => command,
-                None => match self.commands.recv().await {
-                    Some(command) => command,
-                    None => return,
-                },
-            };
+        while let Some(command) = self.next_command().await {
             let report = self.perform(command).await;
-            let is_over = report.is_err();
             if matches!(report, Ok(Synced(0))) {
-                continue;
+                continue; // The driver waits for none of these commands.
             }
-            if reports.send(report).is_err() || is_over {
+
+            let has_failed = report.is_err();
+            if reports.send(report).is_err() || has_failed {
                 return;
             }
+        }
+    }
+
+    /// Waits for the next command. Returns `None` when the other half is gone.
+    async fn next_command(&mut self) -> Option<Command> {
+        match self.next.take() {
+            Some(command) => Some(command),
+            None => self.commands.recv().await,
         }
     }
 
     async fn perform(&mut self, command: Command) -> Result<Synced, WalError> {
         match command {
             Command::Restart(names) => {
-                let restarted = self.restart(names).await;
-                restarted.context("restart the log")?;
+                self.restart(names).await.context("restart the log")?;
                 Ok(Synced(1))
             }
             Command::Remove(files) => {
-                let removed = segment::remove(self.file_system.as_ref(), &files).await;
-                removed.context("remove old log segments")?;
+                segment::remove(self.file_system.as_ref(), &files)
+                    .await
+                    .context("remove old log segments")?;
                 Ok(Synced(0))
             }
             command => self.write_and_sync(command).await,
         }
     }
 
+    /// Group commit: makes `first` and the commands queued behind it durable with one sync.
     async fn write_and_sync(&mut self, first: Command) -> Result<Synced, WalError> {
         if self.end >= self.full_from() {
-            let begun = self.begin_next().await;
-            begun.context("start a new log segment")?;
+            self.begin_next().await.context("start a new log segment")?;
         }
-        self.batch.bytes.clear();
-        self.batch.commands = 0;
-        self.push(&Record::SyncMark(self.end));
-        self.add(first);
-        while self.batch.bytes.len() < BATCH_BYTES_MAX
-            && let Ok(command) = self.commands.try_recv()
-        {
-            if matches!(command, Command::Restart(_) | Command::Remove(_)) {
-                self.next = Some(command);
-                break;
-            }
-            self.add(command);
-        }
+        self.fill_batch(first);
+
+        // Whitening comes first, because the preallocated zeros must be zeros on the disk.
         whitening::apply(self.end, &mut self.batch.bytes);
         let batch_end = self.end + self.batch.bytes.len() as u64;
         self.allocate(batch_end);
-        let written = self.segment.file.write_at(self.end, &self.batch.bytes);
-        written.context("write the log")?;
+        self.segment.file.write_at(self.end, &self.batch.bytes).context("write the log")?;
         self.publish(batch_end);
-        let synced = self.segment.file.sync().await;
-        synced.context("sync the log")?;
+
+        // The entries can already be read, but nothing is reported as durable before this returns.
+        self.segment.file.sync().await.context("sync the log")?;
         self.end = batch_end;
         self.publish_synced();
         for marked in self.batch.marked.drain(..) {
             let _ = marked.send(()); // The agent may have ended meanwhile.
         }
         Ok(Synced(self.batch.commands))
+    }
+
+    /// Encodes `first` and the commands queued behind it, up to the size of a batch.
+    fn fill_batch(&mut self, first: Command) {
+        self.batch.bytes.clear();
+        self.batch.commands = 0;
+        self.push(&Record::SyncMark(self.end));
+        self.add(first);
+
+        while self.batch.bytes.len() < BATCH_BYTES_MAX
+            && let Ok(command) = self.commands.try_recv()
+        {
+            // These work on whole files, so they run on their own after this batch.
+            if matches!(command, Command::Restart(_) | Command::Remove(_)) {
+                self.next = Some(command);
+                break;
+            }
+            self.add(command);
+        }
     }
 
     /// File size in bytes from which on the next batch starts a new file.
@@ -173,6 +185,7 @@ impl WalWriter {
         if batch_end <= self.allocated {
             return;
         }
+
         self.allocated = batch_end;
         let ahead = self.config.preallocate_bytes;
         if (batch_end - self.end).saturating_mul(SMALL) <= ahead {
@@ -186,9 +199,11 @@ impl WalWriter {
     async fn begin_next(&mut self) -> io::Result<()> {
         let previous_end = self.end;
         if self.allocated > self.end {
+            // A full file ends with its last record, without preallocated zeros.
             self.segment.file.set_len(self.end)?;
             self.segment.file.sync().await?;
         }
+
         self.begin(Kind::Next { previous_end }).await?;
         self.shared.progress().on_file(self.segment.clone());
         Ok(())
@@ -198,6 +213,7 @@ impl WalWriter {
     async fn restart(&mut self, names: LogEpochs) -> io::Result<()> {
         self.written.names = names;
         self.begin(Kind::Restart).await?;
+
         let mut progress = self.shared.progress();
         let old = progress.segments.drain(..).map(|segment| segment.name);
         self.next = Some(Command::Remove(old.collect()));
@@ -208,10 +224,12 @@ impl WalWriter {
         Ok(())
     }
 
+    /// Creates the next file, and makes it the one that is written.
     async fn begin(&mut self, kind: Kind) -> io::Result<()> {
         let sequence = self.segment.header.sequence + 1;
         let file_system = self.file_system.as_ref();
         self.segment = segment::begin(file_system, sequence, kind, &self.written).await?;
+
         self.end = self.segment.header.records_from();
         self.allocated = self.end;
         self.publish_synced();
@@ -225,18 +243,19 @@ impl WalWriter {
         progress.synced = LogPosition { file: self.segment.header.sequence, byte: self.end };
     }
 
+    /// Adds the records of a command to the batch.
     fn add(&mut self, command: Command) {
         match command {
             Command::Append(entries) => {
                 for entry in &entries {
                     let byte = self.push(&Record::of(entry));
                     let offset = entry.version.offset;
-                    self.batch.steps.push(Step::Entry(offset, byte));
+                    self.batch.index_changes.push(IndexChange::Entry { offset, byte });
                 }
             }
             Command::Truncate(end) => {
                 self.push(&Record::Truncate(end));
-                self.batch.steps.push(Step::Truncate(end.offset));
+                self.batch.index_changes.push(IndexChange::Truncate { after: end.offset });
             }
             Command::Promise(epoch) => {
                 self.push(&Record::Promise(epoch));
@@ -263,6 +282,7 @@ impl WalWriter {
         let byte = self.end + self.batch.bytes.len() as u64;
         let is_next = self.written.apply(record, LogPosition { file, byte });
         assert!(is_next, "R21: a record follows the one before it");
+
         record.encode(byte, &mut self.batch.bytes);
         byte
     }
@@ -270,12 +290,13 @@ impl WalWriter {
     /// Makes the written entries visible to readers.
     fn publish(&mut self, batch_end: u64) {
         let mut progress = self.shared.progress();
-        for step in self.batch.steps.drain(..) {
-            match step {
-                Step::Entry(offset, position) => progress.index.on_entry(offset, position),
-                Step::Truncate(after) => progress.index.on_truncate(after),
+        for change in self.batch.index_changes.drain(..) {
+            match change {
+                IndexChange::Entry { offset, byte } => progress.index.on_entry(offset, byte),
+                IndexChange::Truncate { after } => progress.index.on_truncate(after),
             }
         }
+
         progress.end = batch_end;
         progress.last = self.written.names.end().offset;
         progress.commands_written += self.batch.commands as u64;

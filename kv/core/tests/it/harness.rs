@@ -440,7 +440,7 @@ impl Cluster {
             let entry = node.entry(Offset(offset)).clone();
             let hash = node.engine.chains[usize::try_from(offset).unwrap() - 1];
             let replica = node.replica.as_ref().unwrap();
-            let agreed = self.audit.committed(SHARD, process, (entry.version, hash), replica);
+            let agreed = self.audit.committed(SHARD, process, entry.version, hash, replica);
             self.check(agreed);
             let result = self.ledger.committed(&entry, strict);
             self.check(result);
