@@ -8,104 +8,108 @@ use std::str::FromStr;
 
 use kv_audit::{Logs, Promises};
 use kv_core::{NodeId, Offset};
+use strum::{IntoStaticStr, VariantArray};
 
 use crate::interned::internable;
 use crate::wal::{Item, length};
 
 /// A property of the model, with the rules that it covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr, VariantArray)]
 pub enum Property {
     /// At most one process writes in an epoch (R1, R11, R12).
+    #[strum(serialize = "one writer per epoch")]
     OneWriter,
     /// All members commit the same entry at an offset (R4, R6).
+    #[strum(serialize = "one log")]
     OneLog,
     /// A committed entry is never removed, and every new writer has it (R5, R13 to R15).
+    #[strum(serialize = "committed stays")]
     CommittedStays,
     /// A member's promised epoch never decreases (R3).
+    #[strum(serialize = "promises stay")]
     PromisesStay,
     /// A reply to a writer or an elector reports only synced data (R3, R4, R13).
+    #[strum(serialize = "replies are synced")]
     ReportedIsSynced,
     /// Every acknowledged write is on Q disks (R6, R8).
+    #[strum(serialize = "acknowledged on Q disks")]
     OnQuorum,
     /// The current writer has every acknowledged write.
+    #[strum(serialize = "no lost write")]
     NoLostWrite,
     /// A write that completed as `fail` is never committed (R10).
+    #[strum(serialize = "no phantom")]
     NoPhantom,
     /// A read at the writer reflects every write acknowledged before it began (R15, R16).
+    #[strum(serialize = "linearizable")]
     Linearizable,
     /// A compare-and-set takes effect only on the expected value (R37).
+    #[strum(serialize = "conditions hold")]
     Conditions,
     /// The core's own assertions.
+    #[strum(serialize = "assertions of the core")]
     Assertions,
 }
 
 impl Property {
-    pub const ALL: [Self; 11] = [
-        Self::OneWriter,
-        Self::OneLog,
-        Self::CommittedStays,
-        Self::PromisesStay,
-        Self::ReportedIsSynced,
-        Self::OnQuorum,
-        Self::NoLostWrite,
-        Self::NoPhantom,
-        Self::Linearizable,
-        Self::Conditions,
-        Self::Assertions,
-    ];
+    /// All properties, in the order of their declaration.
+    pub const ALL: &[Self] = Self::VARIANTS;
 
-    /// Name in tables and, with hyphens, on the command line.
+    /// Name in tables.
     pub fn name(self) -> &'static str {
-        self.texts().0
+        self.into()
+    }
+
+    /// Name on the command line.
+    fn argument(&self) -> String {
+        self.name().replace(' ', "-")
     }
 
     /// The property in one sentence.
     pub fn meaning(self) -> &'static str {
-        self.texts().1
-    }
-
-    fn texts(self) -> (&'static str, &'static str) {
         match self {
-            Self::OneWriter => ("one writer per epoch", "no two processes write in one epoch"),
-            Self::OneLog => ("one log", "at each offset all members commit the same entry"),
-            Self::CommittedStays => (
-                "committed stays",
-                "no member removes a committed entry, and every new writer has it",
-            ),
-            Self::PromisesStay => ("promises stay", "a promise is never lowered"),
-            Self::ReportedIsSynced => {
-                ("replies are synced", "a reply to a writer or an elector reports only synced data")
+            Self::OneWriter => "no two processes write in one epoch",
+            Self::OneLog => "at each offset all members commit the same entry",
+            Self::CommittedStays => {
+                "no member removes a committed entry, and every new writer has it"
             }
-            Self::OnQuorum => {
-                ("acknowledged on Q disks", "a write is on Q disks when it is acknowledged")
+            Self::PromisesStay => "a promise is never lowered",
+            Self::ReportedIsSynced => "a reply to a writer or an elector reports only synced data",
+            Self::OnQuorum => "a write is on Q disks when it is acknowledged",
+            Self::NoLostWrite => {
+                "a serving writer that the record names has every acknowledged write"
             }
-            Self::NoLostWrite => (
-                "no lost write",
-                "a serving writer that the record names has every acknowledged write",
-            ),
-            Self::NoPhantom => ("no phantom", "a write that ended as fail is never committed"),
-            Self::Linearizable => (
-                "linearizable",
-                "a read at the writer shows every write that was acknowledged before it began",
-            ),
-            Self::Conditions => (
-                "conditions hold",
-                "a compare-and-set succeeds only on the expected value, and fails only on a committed one",
-            ),
-            Self::Assertions => ("assertions of the core", "the assertions of kv_core hold"),
+            Self::NoPhantom => "a write that ended as fail is never committed",
+            Self::Linearizable => {
+                "a read at the writer shows every write that was acknowledged before it began"
+            }
+            Self::Conditions => {
+                "a compare-and-set succeeds only on the expected value, and fails only on a \
+                 committed one"
+            }
+            Self::Assertions => "the assertions of kv_core hold",
         }
     }
 }
 
-impl FromStr for Property {
-    type Err = String;
+/// Parse error: unknown name of a property.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the properties are {}", all_arguments().join(", "))]
+pub struct UnknownProperty;
 
-    fn from_str(name: &str) -> Result<Self, String> {
-        let is_named = |known: &Self| known.name().replace(' ', "-").eq_ignore_ascii_case(name);
-        Self::ALL.into_iter().find(is_named).ok_or_else(|| {
-            let names = Self::ALL.map(|known| known.name().replace(' ', "-"));
-            format!("the properties are {}", names.join(", "))
-        })
+fn all_arguments() -> Vec<String> {
+    Property::ALL.iter().map(Property::argument).collect()
+}
+
+impl FromStr for Property {
+    type Err = UnknownProperty;
+
+    fn from_str(name: &str) -> Result<Self, UnknownProperty> {
+        Self::ALL
+            .iter()
+            .copied()
+            .find(|property| property.argument().eq_ignore_ascii_case(name))
+            .ok_or(UnknownProperty)
     }
 }
 
@@ -137,18 +141,29 @@ impl Placed {
     }
 }
 
+/// A read that has begun and is not answered yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct WaitingRead {
+    /// The member that has the request.
+    pub node: NodeId,
+    pub request: u64,
+    /// The oldest write that it may return.
+    pub floor: Option<Placed>,
+}
+
 /// History that only the checks read. The replicas cannot see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct GhostState {
     pub logs: Logs,
     pub promises: Promises,
+    /// The writes that ended as `ok`, sorted by offset.
     pub acknowledged: Vec<Placed>,
     /// The values of the writes that ended as `fail`.
     pub failed: Vec<u8>,
     /// Every value that any member has committed.
     pub committed: Vec<u8>,
-    /// For each waiting `quorum` read, by member and request: the oldest write that it may return.
-    pub reads: Vec<(NodeId, u64, Option<Placed>)>,
+    /// The `quorum` reads, and those of failed compare-and-sets.
+    pub reads: Vec<WaitingRead>,
     /// For each failed compare-and-set without a reply, by request: the write that it saw.
     pub compared: Vec<(u64, Placed)>,
 }
@@ -162,10 +177,16 @@ impl GhostState {
         self.acknowledged.last().copied()
     }
 
+    /// Records that a read begins now.
+    pub fn begin_read(&mut self, node: NodeId, request: u64) {
+        self.reads.push(WaitingRead { node, request, floor: self.floor() });
+    }
+
     /// Records that a write ended as `fail`. Returns whether no member has committed its value.
     pub fn fail(&mut self, value: u8) -> bool {
         if !self.failed.contains(&value) {
             self.failed.push(value);
+            // Sorted, so that states do not differ merely in the order of events.
             self.failed.sort_unstable();
         }
         !self.committed.contains(&value)
@@ -173,10 +194,14 @@ impl GhostState {
 
     /// Records that a member committed a value. Returns whether its write has not ended as `fail`.
     pub fn commit(&mut self, value: u8) -> bool {
-        if value != 0 && !self.committed.contains(&value) {
+        if value == 0 {
+            return true; // An `EpochStart`, which no client has written.
+        }
+
+        if !self.committed.contains(&value) {
             self.committed.push(value);
             self.committed.sort_unstable();
         }
-        value == 0 || !self.failed.contains(&value)
+        !self.failed.contains(&value)
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use kv_core::{Body, Entry, NodeId, Offset, SessionId};
 
-use crate::ghost::{Placed, Property};
+use crate::ghost::{Placed, Property, WaitingRead};
 use crate::network::Envelope;
 use crate::service::place;
 use crate::state::{ModelMember, State};
@@ -149,11 +149,11 @@ impl fmt::Display for State {
         if !ghost.failed.is_empty() {
             writeln!(f, "failed: {:?}", ghost.failed)?;
         }
-        for (node, request, _) in &ghost.reads {
+        for WaitingRead { node, request, .. } in &ghost.reads {
             writeln!(f, "read {request} is waiting at {node}")?;
         }
         write!(f, "remaining: {}", self.left)?;
-        for property in Property::ALL {
+        for &property in Property::ALL {
             if self.broken.has(property) {
                 write!(f, "\nVIOLATED: {}", property.name())?;
             }

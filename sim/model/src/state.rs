@@ -22,6 +22,7 @@ pub struct ModelMember {
     pub sessions: u8,
     /// The log as it was written; the disk may lack its end.
     pub log: Items,
+    /// What survives a crash.
     pub disk: Disk,
     /// Requested writes to the disk that are not durable yet, oldest first.
     pub unsynced: Vec<Durable>,
@@ -77,7 +78,9 @@ impl ModelMember {
 pub struct State {
     /// The members, n1 first.
     pub members: ArrayVec<Interned<ModelMember>, VOTERS_MAX>,
+    /// The messages that may still arrive.
     pub network: Interned<Network>,
+    /// The coordination service.
     pub service: Interned<Service>,
     pub ghost: Interned<GhostState>,
     /// The remaining budget.
@@ -91,7 +94,7 @@ impl State {
         &self.members[place(node)]
     }
 
-    /// The members' names.
+    /// The IDs of the members.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         (1..).take(self.members.len()).map(NodeId)
     }

@@ -177,8 +177,8 @@ fn renamed_ghost(ghost: &GhostState, names: &Permutation) -> GhostState {
     let mut renamed = ghost.clone();
     renamed.logs = ghost.logs.renamed(&|node| names.node(node));
     renamed.promises = ghost.promises.renamed(&|node| names.node(node));
-    for (node, _, _) in &mut renamed.reads {
-        *node = names.node(*node);
+    for read in &mut renamed.reads {
+        read.node = names.node(read.node);
     }
     renamed.reads.sort_unstable();
     renamed

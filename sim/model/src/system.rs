@@ -34,6 +34,7 @@ const READS_FROM: u64 = 100;
 #[derive(Clone, Debug)]
 pub struct System {
     pub bounds: Bounds,
+    /// Counts of the notable situations that the search has reached.
     pub milestones: Arc<MilestoneCounts>,
     pub initial: State,
 }
@@ -69,12 +70,11 @@ impl System {
         action: &Action,
         arrival: Option<&Step>,
     ) -> Option<Transition<'a>> {
-        let node = action.node;
         let mut transition = Transition::new(
             &self.bounds,
             &self.milestones,
             state,
-            node,
+            action.node,
             action.sync != Sync::AtOnce,
         );
         match action.sync {
@@ -82,6 +82,28 @@ impl System {
             Sync::Later => spend(&mut transition.left.slow_syncs)?,
             Sync::Never => spend(&mut transition.left.crashes)?,
         }
+
+        self.apply_event(&mut transition, state, action, arrival)?;
+
+        let has_unsynced_write = transition.wrote_disk && !transition.member.unsynced.is_empty();
+        if action.sync != Sync::AtOnce && !has_unsynced_write {
+            return None; // The same as if it had synced.
+        }
+        if action.sync == Sync::Never {
+            transition.crash();
+        }
+        Some(transition)
+    }
+
+    /// Lets the event of an action happen. `None` if its budget is exhausted, or it has no effect.
+    fn apply_event(
+        &self,
+        transition: &mut Transition<'_>,
+        state: &Draft,
+        action: &Action,
+        arrival: Option<&Step>,
+    ) -> Option<()> {
+        let node = action.node;
         match &action.event {
             Event::Deliver(envelope, _) => {
                 if self.bounds.prunes()
@@ -94,6 +116,7 @@ impl System {
             Event::Mirrored(envelope) => transition.deliver_mirrored(envelope),
             Event::Write => {
                 spend(&mut transition.left.writes)?;
+                // The n-th write has the value n, so a value identifies its write.
                 let value = self.bounds.budget.writes - transition.left.writes;
                 transition.input(Input::Write(vec![(RequestId(u64::from(value)), set(value))]));
                 if transition.member.log.len() == state.member(node).log.len() {
@@ -103,14 +126,13 @@ impl System {
             Event::Cas { expected } => {
                 spend(&mut transition.left.writes)?;
                 spend(&mut transition.left.conditions)?;
-                transition
-                    .compare_and_set(*expected, self.bounds.budget.writes - transition.left.writes);
+                let value = self.bounds.budget.writes - transition.left.writes;
+                transition.compare_and_set(*expected, value);
             }
             Event::Read => {
                 spend(&mut transition.left.reads)?;
                 let request = READS_FROM + u64::from(transition.left.reads);
-                let floor = transition.ghost.floor();
-                transition.ghost.reads.push((node, request, floor));
+                transition.ghost.begin_read(node, request);
                 transition.input(Input::Read {
                     request: RequestId(request),
                     level: Level::Quorum,
@@ -125,6 +147,7 @@ impl System {
                 transition.input(Input::Record(seen));
             }
             Event::Expire => {
+                // If the service has ended the session already, the member only learns of it.
                 if transition.service.sessions[place(node)].is_some() {
                     spend(&mut transition.left.lost_sessions)?;
                 }
@@ -143,6 +166,7 @@ impl System {
             Event::Rollback => {
                 spend(&mut transition.left.rollbacks)?;
                 transition.input(Input::Timer(Timer::Rollback));
+                // Without a proposal, the writer has not begun a rollback.
                 transition.member.proposal.as_ref()?;
             }
             Event::Set => {
@@ -164,15 +188,7 @@ impl System {
             }
             Event::StopWaiting => transition.input(Input::Timer(Timer::Seal)),
         }
-        if action.sync != Sync::AtOnce
-            && (!transition.wrote_disk || transition.member.unsynced.is_empty())
-        {
-            return None; // The same as if it had synced.
-        }
-        if action.sync == Sync::Never {
-            transition.crash();
-        }
-        Some(transition)
+        Some(())
     }
 }
 
@@ -189,6 +205,7 @@ pub(crate) fn arrival(
     event: &Event,
     sync: Sync,
 ) -> Option<Rc<Step>> {
+    // Writes become durable in order, so none overtakes one that is still unsynced.
     let sync = if member.unsynced.is_empty() { sync } else { Sync::Later };
     let replica = &member.replica;
     match event {
@@ -204,108 +221,121 @@ fn is_idle(state: &State, node: NodeId, event: &Event, arrival: &Step) -> bool {
         && arrival.is_idle(&state.member(node).replica, &state.network)
 }
 
+/// Adds one action for each way in which the writes of an event may reach the disk.
+fn add_actions(state: &State, node: NodeId, event: Event, actions: &mut Vec<Action>) {
+    let may_write_disk = match arrival(state.member(node), &state.service, &event, Sync::AtOnce) {
+        Some(arrival) if is_idle(state, node, &event, &arrival) => return,
+        Some(arrival) => arrival.may_write_disk(),
+        None => !matches!(
+            event,
+            Event::Sync | Event::Crash | Event::ReplaceDisk { .. } | Event::Read | Event::Rollback
+        ),
+    };
+
+    if may_write_disk && state.left.slow_syncs > 0 {
+        actions.push(Action { node, event, sync: Sync::Later });
+    }
+    if may_write_disk && state.left.crashes > 0 {
+        actions.push(Action { node, event, sync: Sync::Never });
+    }
+    actions.push(Action { node, event, sync: Sync::AtOnce });
+}
+
 impl System {
     /// Adds the possible actions in a state.
     pub fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         if state.broken.has(Property::Assertions) {
             return;
         }
-        let mut add = |node: NodeId, event: Event| {
-            let mut may_ask = !matches!(
-                event,
-                Event::Sync
-                    | Event::Crash
-                    | Event::ReplaceDisk { .. }
-                    | Event::Read
-                    | Event::Rollback
-            );
-            let member = state.member(node);
-            if let Some(arrival) = arrival(member, &state.service, &event, Sync::AtOnce) {
-                if is_idle(state, node, &event, &arrival) {
-                    return;
-                }
-                may_ask = arrival.may_write_disk();
-            }
-            let mut push = |sync: Sync| actions.push(Action { node, event, sync });
-            if may_ask && state.left.slow_syncs > 0 {
-                push(Sync::Later);
-            }
-            if may_ask && state.left.crashes > 0 {
-                push(Sync::Never);
-            }
-            push(Sync::AtOnce);
-        };
+
+        let mut add = |node: NodeId, event: Event| add_actions(state, node, event, actions);
         for envelope in state.network.envelopes() {
+            // A `Prepare` may arrive with any prefix of its entries.
             for count in 0..=envelope.entry_count() {
                 add(envelope.to, Event::Deliver(*envelope, count));
             }
         }
         if self.bounds.symmetric {
-            let sealed = state
-                .network
-                .envelopes()
-                .iter()
-                .filter(|envelope| matches!(envelope.message.body, Body::Sealed { .. }));
-            sealed.for_each(|envelope| add(envelope.to, Event::Mirrored(*envelope)));
-        }
-        for node in state.nodes() {
-            let member = state.member(node);
-            let replica = &member.replica;
-            let writes = replica.role_of().is_some();
-            if writes && state.left.writes > 0 {
-                add(node, Event::Write);
-            }
-            if writes && state.left.writes > 0 && state.left.conditions > 0 {
-                let written = self.bounds.budget.writes - state.left.writes;
-                (0..=written).for_each(|expected| add(node, Event::Cas { expected }));
-            }
-            if writes && state.left.rollbacks > 0 {
-                add(node, Event::Rollback);
-            }
-            if writes && state.left.releases > 0 {
-                add(node, Event::Release);
-            }
-            if member.backs_off && state.left.retries > 0 {
-                add(node, Event::Retry);
-            }
-            if replica.writer_of().is_some() && state.left.reads > 0 {
-                add(node, Event::Read);
-            }
-            if !member.unsynced.is_empty() {
-                add(node, Event::Sync);
-            }
-            if member.proposal.is_some() {
-                add(node, Event::Set);
-            }
-            let registered = state.service.sessions[place(node)];
-            if registered != replica.session() || state.left.lost_sessions > 0 {
-                add(node, Event::Expire);
-            }
-            if let Some(writer) = state.service.record.writer
-                && writer.node != node
-                && state.left.lost_sessions > 0
-                && state.service.sessions[place(writer.node)] == Some(writer.session)
-            {
-                let writer = writer.node;
-                add(node, Event::LoseSession { writer });
-            }
-            if replica.sealing().is_some()
-                && (replica.is_unfenced()
-                    || state.service.record.released_by.is_some()
-                    || self.bounds.budget.replaced_disks > 0)
-            {
-                add(node, Event::StopWaiting);
-            }
-            if state.left.crashes > 0 {
-                add(node, Event::Crash);
-            }
-            if state.left.replaced_disks > 0 {
-                for kept in 0..=member.disk.log.len() {
-                    add(node, Event::ReplaceDisk { kept });
+            for envelope in state.network.envelopes() {
+                if matches!(envelope.message.body, Body::Sealed { .. }) {
+                    add(envelope.to, Event::Mirrored(*envelope));
                 }
             }
-            add(node, Event::RefreshRecord);
         }
+
+        for node in state.nodes() {
+            self.member_events(state, node, |event| add(node, event));
+        }
+    }
+
+    /// Lists what can happen to a member, apart from the arrival of a message.
+    fn member_events(&self, state: &State, node: NodeId, mut add: impl FnMut(Event)) {
+        let member = state.member(node);
+        let replica = &member.replica;
+        let is_writer = replica.role_of().is_some();
+
+        // Requests of clients, and timers.
+        if is_writer && state.left.writes > 0 {
+            add(Event::Write);
+        }
+        if is_writer && state.left.writes > 0 && state.left.conditions > 0 {
+            let written = self.bounds.budget.writes - state.left.writes;
+            for expected in 0..=written {
+                add(Event::Cas { expected });
+            }
+        }
+        if is_writer && state.left.rollbacks > 0 {
+            add(Event::Rollback);
+        }
+        if is_writer && state.left.releases > 0 {
+            add(Event::Release);
+        }
+        if member.backs_off && state.left.retries > 0 {
+            add(Event::Retry);
+        }
+        if replica.writer_of().is_some() && state.left.reads > 0 {
+            add(Event::Read);
+        }
+
+        // Work in flight completes.
+        if !member.unsynced.is_empty() {
+            add(Event::Sync);
+        }
+        if member.proposal.is_some() {
+            add(Event::Set);
+        }
+
+        // Sessions end, and elections stop waiting for further replies.
+        let registered = state.service.sessions[place(node)];
+        if registered != replica.session() || state.left.lost_sessions > 0 {
+            add(Event::Expire);
+        }
+        if let Some(writer) = state.service.record.writer
+            && writer.node != node
+            && state.left.lost_sessions > 0
+            && state.service.sessions[place(writer.node)] == Some(writer.session)
+        {
+            add(Event::LoseSession { writer: writer.node });
+        }
+        if replica.sealing().is_some()
+            && (replica.is_unfenced()
+                || state.service.record.released_by.is_some()
+                || self.bounds.budget.replaced_disks > 0)
+        {
+            add(Event::StopWaiting);
+        }
+
+        // Faults of the machine.
+        if state.left.crashes > 0 {
+            add(Event::Crash);
+        }
+        if state.left.replaced_disks > 0 {
+            for kept in 0..=member.disk.log.len() {
+                add(Event::ReplaceDisk { kept });
+            }
+        }
+
+        add(Event::RefreshRecord);
     }
 
     /// Performs an action; `None` if it changes nothing.
@@ -345,6 +375,7 @@ impl Transition<'_> {
         self.member.disk = self.member.disk.older(kept);
         self.start_again(node);
         self.member.disk.repairing = true;
+
         self.input(Input::DataLost);
         self.join();
         self.check_promise_kept(promised);
@@ -358,6 +389,7 @@ impl Transition<'_> {
     }
 }
 
+/// The state in which every member has read a record that names n1 as the writer of epoch 1.
 fn first_state(bounds: &Bounds, milestones: &MilestoneCounts) -> Result<State, Error> {
     let voters: BTreeSet<NodeId> = (1..=u64::from(bounds.voters)).map(NodeId).collect();
     let node = NodeId(1);
@@ -378,12 +410,14 @@ fn first_state(bounds: &Bounds, milestones: &MilestoneCounts) -> Result<State, E
         replaced_disks: [].into(),
         loss_epoch: Epoch(0),
     };
+
     let service = Service {
         revision: 1,
         record: Interned::new(record),
         sessions: voters.iter().map(|node| Some(session_of(*node))).collect(),
         lock: None,
     };
+
     let member = |node: &NodeId| {
         let mut member = ModelMember::start(*node, bounds.fencing, wal::Disk::default(), 0, 1);
         member.lease = true;
@@ -397,6 +431,8 @@ fn first_state(bounds: &Bounds, milestones: &MilestoneCounts) -> Result<State, E
         left: bounds.budget,
         broken: ViolatedProperties::default(),
     };
+
+    // The replicas reach their first state by real steps, like any later one.
     for &node in voters.iter().rev() {
         let mut draft = Draft::of(&state);
         let mut transition = Transition::new(bounds, milestones, &draft, node, false);
@@ -404,8 +440,8 @@ fn first_state(bounds: &Bounds, milestones: &MilestoneCounts) -> Result<State, E
         transition.input(Input::Lease(true));
         let seen = transition.service.observe();
         transition.input(Input::Record(seen));
-        let changes = transition.finish();
-        draft.take(changes.expect("a member that starts has changed"));
+        let changes = transition.finish().expect("a member that starts has changed");
+        draft.take(changes);
         state = draft.finish();
     }
     Ok(state)

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use kv_audit::{Checked, Incarnation, chain, check_synced};
 use kv_core::{
     Body, Effect, Epoch, Event, Input, Level, Message, NodeId, Offset, Outcome, Refusal, RequestId,
-    SetResult, ShardId, Timer, Version,
+    SetResult, ShardId, ShardRecord, Timer, Version,
 };
 
 use crate::action::Sync;
@@ -42,6 +42,7 @@ pub struct Transition<'a> {
     node: NodeId,
     /// Whether new writes to the disk wait for a separate sync.
     slow: bool,
+    /// Inputs that result from effects, oldest first.
     inputs: VecDeque<Input>,
     /// Whether this transition wrote to the disk.
     pub wrote_disk: bool,
@@ -56,6 +57,7 @@ pub struct Transition<'a> {
     members: Drafted<'a>,
     pub service: Part<'a, Service>,
     pub ghost: Part<'a, GhostState>,
+    /// The remaining budget.
     pub left: Budget,
     broken: ViolatedProperties,
     notes: Vec<String>,
@@ -113,7 +115,9 @@ impl<'a> Transition<'a> {
     /// Restarts the process with the data on its disk.
     pub fn restart(&mut self, node: NodeId) {
         self.start_again(node);
-        let (process, promised) = (self.process(), self.member.replica.promised());
+
+        let process = self.process();
+        let promised = self.member.replica.promised();
         let result = self.ghost.promises.promised(process, promised);
         self.check(Property::PromisesStay, result);
     }
@@ -123,6 +127,7 @@ impl<'a> Transition<'a> {
         let gone = self.process();
         self.ghost.logs.ended(gone);
         self.ghost.promises.ended(gone);
+
         *self.member = ModelMember::start(
             node,
             self.bounds.fencing,
@@ -131,7 +136,7 @@ impl<'a> Transition<'a> {
             self.member.sessions,
         );
         self.slow = false;
-        self.ghost.reads.retain(|(at, _, _)| *at != node);
+        self.ghost.reads.retain(|read| read.node != node);
     }
 
     /// Checks that a member that has rejoined has promised no less than before its disk was
@@ -177,6 +182,7 @@ impl<'a> Transition<'a> {
     }
 
     fn step(&mut self, input: Input) {
+        // The sync can be part of the step only if no other input or write comes before it.
         let is_next = self.inputs.is_empty() && self.member.unsynced.is_empty();
         let sync = if self.slow || !is_next { Sync::Later } else { Sync::AtOnce };
         let step = memo::step(&self.member.replica, input, sync);
@@ -193,10 +199,10 @@ impl<'a> Transition<'a> {
     pub fn deliver_mirrored(&mut self, envelope: &Interned<Envelope>) {
         let mirror = Permutation::reversal(self.members.len());
         let step = memo::deliver_mirrored(&self.member.replica, envelope, &mirror);
-        self.perform_all(&step);
-        self.run_pending();
+        self.arrive(&step);
     }
 
+    /// Adopts the replica after a step, and performs the step's effects.
     fn perform_all(&mut self, step: &Step) {
         let Some(replica) = &step.replica else {
             self.break_property(Property::Assertions, || {
@@ -205,16 +211,17 @@ impl<'a> Transition<'a> {
             self.inputs.clear();
             return;
         };
+
         if replica.hash_value() != self.member.replica.hash_value() {
             self.member.replica = *replica;
         }
-        for asked in &step.asked {
-            self.perform(asked);
+        for effect in &step.asked {
+            self.perform(effect);
         }
     }
 
-    fn perform(&mut self, asked: &StepEffect) {
-        let effect = match asked {
+    fn perform(&mut self, step_effect: &StepEffect) {
+        let effect = match step_effect {
             StepEffect::Send(envelope) => return self.send(envelope),
             StepEffect::Synced => {
                 self.sync_disk();
@@ -222,9 +229,12 @@ impl<'a> Transition<'a> {
             }
             StepEffect::Other(effect) => &**effect,
         };
+
         let is_refused_lock = *effect == Effect::Lock && self.service.lock.is_some();
-        self.is_visible |= !is_refused_lock && !memo::is_note(asked, &self.member.replica);
+        self.is_visible |= !is_refused_lock && !memo::is_note(step_effect, &self.member.replica);
+
         match *effect {
+            // The log and the store.
             Effect::Append(ref entries) => {
                 let items: Vec<_> = entries.iter().map(Item::of).collect();
                 self.member.log.extend(items.iter().copied());
@@ -237,16 +247,7 @@ impl<'a> Transition<'a> {
             }
             Effect::Promise(epoch) => self.write_disk(Durable::Promise(epoch)),
             Effect::SendEntries { to, epoch, prev, last, committed, .. } => {
-                let ends = (prev.offset, last);
-                if self.bounds.prunes()
-                    && self.network.has_shipped(self.node, to, epoch, ends, committed)
-                {
-                    return;
-                }
-                let entries = range(&self.member.log, prev.offset, last);
-                let body = Body::Prepare { prev, entries, committed };
-                let (from, message) = (self.node, Message { epoch, body });
-                self.send(&Interned::new(Envelope { from, to, message }));
+                self.send_entries(to, epoch, prev, last, committed);
             }
             Effect::Apply { upto } => self.apply(upto),
             Effect::Rewind { after } => self.member.applied = after.min(self.member.applied),
@@ -257,6 +258,8 @@ impl<'a> Transition<'a> {
             Effect::ResetLog(_) | Effect::Fetch { .. } => {
                 unreachable!("the model's logs keep everything")
             }
+
+            // Clients and timers.
             Effect::Read { request, level } => self.serve(request, level),
             Effect::Reply { request, outcome } => self.reply(request.0, outcome),
             Effect::SetTimer(Timer::Backoff) => {
@@ -267,6 +270,8 @@ impl<'a> Transition<'a> {
             Effect::Send { .. } | Effect::SetTimer(_) | Effect::CancelTimer(_) => {
                 unreachable!("a step tells them apart")
             }
+
+            // The coordination service.
             Effect::Lock => {
                 let granted = match self.service.lock {
                     None => self.service.lock(self.node),
@@ -283,7 +288,8 @@ impl<'a> Transition<'a> {
                 self.inputs.push_back(Input::Record(seen));
             }
             Effect::SetRecord { revision, ref record, .. } => {
-                let record = kv_core::ShardRecord::clone(record);
+                let record = ShardRecord::clone(record);
+                // Only the set of a rollback is a separate action; see the top of this file.
                 if self.member.replica.role_of().is_some() && record.writer.is_some() {
                     self.member.proposal = Some((revision, record));
                 } else {
@@ -294,11 +300,32 @@ impl<'a> Transition<'a> {
         }
     }
 
+    /// Sends the entries after `prev` up to `last` in one `Prepare`.
+    fn send_entries(
+        &mut self,
+        to: NodeId,
+        epoch: Epoch,
+        prev: Version,
+        last: Offset,
+        committed: Offset,
+    ) {
+        let from = self.node;
+        let ends = (prev.offset, last);
+        if self.bounds.prunes() && self.network.has_shipped(from, to, epoch, ends, committed) {
+            return;
+        }
+
+        let entries = range(&self.member.log, prev.offset, last);
+        let message = Message { epoch, body: Body::Prepare { prev, entries, committed } };
+        self.send(&Interned::new(Envelope { from, to, message }));
+    }
+
     fn write_disk(&mut self, durable: Durable) {
         self.wrote_disk = true;
         self.member.unsynced.push(durable);
     }
 
+    /// Puts a message into the network. A reply is first checked against the sender's disk.
     fn send(&mut self, envelope: &Interned<Envelope>) {
         let message = &envelope.message;
         if matches!(message.body, Body::Stale { .. }) {
@@ -307,6 +334,7 @@ impl<'a> Transition<'a> {
         if matches!(message.body, Body::PrepareRejected { .. }) {
             self.milestones.hit(Milestone::RefusedPrepare);
         }
+
         let is_reply = matches!(
             message.body,
             Body::Prepared { .. }
@@ -324,6 +352,7 @@ impl<'a> Transition<'a> {
                 self.milestones.hit(Milestone::Restarted);
             }
         }
+
         let merging = Merging::of(&self.member.replica, self.bounds.prunes());
         if !self.network.has_sent(envelope, merging) {
             self.network.post(*envelope, merging);
@@ -340,11 +369,12 @@ impl<'a> Transition<'a> {
     }
 
     /// Performs the conditional set, and delivers the reply.
-    pub fn set(&mut self, revision: u64, record: kv_core::ShardRecord) {
+    pub fn set(&mut self, revision: u64, record: ShardRecord) {
         if record.epoch > Epoch(u64::from(self.bounds.epochs)) {
             self.out_of_bounds = true;
             return;
         }
+
         let result = match self.service.set(revision, record) {
             Some(revision) => SetResult::Done(revision),
             None => {
@@ -370,12 +400,15 @@ impl<'a> Transition<'a> {
         self.violations.push((property, why()));
     }
 
+    /// Applies the entries up to `upto`, and checks each against the other members and the clients.
     fn apply(&mut self, upto: Offset) {
         let process = self.process();
         let log = self.member.log.clone();
         let mut hash = chain_upto(&log, self.member.applied);
+
         for index in length(self.member.applied)..length(upto) {
-            let (item, offset) = (log[index], offset_of(index));
+            let item = log[index];
+            let offset = offset_of(index);
             let version = Version::new(Epoch(u64::from(item.epoch)), offset);
             let is_new = !self.ghost.logs.committed_log().any(|known| known.offset == offset);
             if is_new
@@ -384,6 +417,7 @@ impl<'a> Transition<'a> {
             {
                 self.milestones.hit(Milestone::RolledForward);
             }
+
             hash = chain(hash, &item.at(offset));
             let result = self.ghost.logs.committed(process, version, hash);
             self.check(Property::OneLog, result);
@@ -402,6 +436,7 @@ impl<'a> Transition<'a> {
             let again = Input::Read { request, level: Level::Quorum, token: None };
             return self.inputs.extend([Input::Lease(false), again]);
         }
+
         self.check_seen_is_committed(request.0);
         let floor = self.end_read(request.0);
         let is_missing = |floor: &Placed| !floor.is_in(&self.member.log, self.member.applied);
@@ -413,13 +448,13 @@ impl<'a> Transition<'a> {
 
     /// Removes a waiting read, and returns the oldest write that it may return.
     fn end_read(&mut self, request: u64) -> Option<Placed> {
-        let place = self
+        let index = self
             .ghost
             .reads
             .iter()
-            .position(|(node, id, _)| (*node, *id) == (self.node, request))?;
+            .position(|read| read.node == self.node && read.request == request)?;
         self.ghost.compared.retain(|(id, _)| *id != request);
-        self.ghost.reads.remove(place).2
+        self.ghost.reads.remove(index).floor
     }
 
     fn break_linearizable(&mut self, level: &str, node: NodeId, missing: Placed) {
@@ -429,9 +464,11 @@ impl<'a> Transition<'a> {
         });
     }
 
+    /// Records the outcome that a client receives.
     fn reply(&mut self, request: u64, outcome: Outcome<Version>) {
         let value = u8::try_from(request).unwrap_or(0);
         let is_write = request <= u64::from(self.bounds.budget.writes);
+
         match outcome {
             Outcome::Ok(version) => self.acknowledge(version),
             Outcome::Fail(Refusal::RolledBack) if is_write => {
@@ -449,6 +486,7 @@ impl<'a> Transition<'a> {
         }
     }
 
+    /// Records a write as `ok`, and checks that Q disks hold it.
     fn acknowledge(&mut self, version: Version) {
         let offset = version.offset;
         let Some(&item) = self.member.log.get(length(offset.previous())) else {
@@ -457,13 +495,18 @@ impl<'a> Transition<'a> {
         let placed = Placed { offset, item };
         let chain = chain_upto(&self.member.log, offset);
         let holds = |log: &[Item]| length(offset) <= log.len() && chain_upto(log, offset) == chain;
+
         // A member whose disk was replaced counts with its earlier log: it cannot take part in an
         // election until it has those entries again (R41).
         let counts =
             |member: &ModelMember| member.replica.is_repairing() || holds(&member.disk.log);
-        let others = self.before.nodes().filter(|node| *node != self.node);
-        let others = others.filter(|node| counts(self.before.member(*node))).count();
+        let others = self
+            .before
+            .nodes()
+            .filter(|node| *node != self.node && counts(self.before.member(*node)))
+            .count();
         let holders = others + usize::from(holds(&self.member.disk.log));
+
         self.notes.push(format!("the write of {} is acknowledged as {version}", item.value));
         let quorum = usize::from(self.bounds.quorum);
         if holders < quorum {
@@ -471,6 +514,7 @@ impl<'a> Transition<'a> {
                 format!("{version} is acknowledged, but is on only {holders} of the {quorum} required disks")
             });
         }
+
         if version.epoch > Epoch(1) {
             self.milestones.hit(Milestone::AcknowledgedLater);
         }
@@ -478,6 +522,7 @@ impl<'a> Transition<'a> {
         self.ghost.acknowledged.sort_unstable();
     }
 
+    /// Checks a protocol event against the invariants between members.
     fn observe(&mut self, event: &Event) {
         let process = self.process();
         match *event {
@@ -513,8 +558,10 @@ impl<'a> Transition<'a> {
         if self.out_of_bounds {
             return None;
         }
+
         self.read_at_once();
         self.check_acknowledged();
+
         let before = self.before;
         let mut members = self.members;
         members[place(self.node)] = self.member;
@@ -529,12 +576,13 @@ impl<'a> Transition<'a> {
             notes: self.notes,
             violations: self.violations,
         };
-        let is_any = changes.members.iter().any(Option::is_some)
+
+        let has_changed = changes.members.iter().any(Option::is_some)
             || changes.network.is_some()
             || changes.service.is_some()
             || changes.ghost.is_some()
             || (changes.left, changes.broken) != (before.left, before.broken);
-        is_any.then_some(changes)
+        has_changed.then_some(changes)
     }
 
     /// Checks an instantaneous `lease` read on every writer that may serve one. This runs in every
@@ -553,14 +601,15 @@ impl<'a> Transition<'a> {
 
     /// Checks that a serving writer that the record names has every acknowledged write.
     fn check_acknowledged(&mut self) {
-        let named = self.service.record.writer.is_some_and(|writer| writer.node == self.node);
+        let is_named = self.service.record.writer.is_some_and(|writer| writer.node == self.node);
         let replica = &self.member.replica;
-        if !named || replica.writer_of() != Some(self.service.record.epoch) {
+        if !is_named || replica.writer_of() != Some(self.service.record.epoch) {
             return;
         }
-        let lost = |placed: &&Placed| !placed.is_in(&self.member.log, replica.log().end().offset);
-        let lost = self.ghost.acknowledged.iter().find(lost).copied();
-        if let Some(lost) = lost {
+
+        let is_lost =
+            |placed: &&Placed| !placed.is_in(&self.member.log, replica.log().end().offset);
+        if let Some(&lost) = self.ghost.acknowledged.iter().find(is_lost) {
             let node = self.node;
             self.break_property(Property::NoLostWrite, || {
                 format!(

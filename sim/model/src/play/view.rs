@@ -147,7 +147,7 @@ fn member(state: &State, node: NodeId) -> Value {
 
 fn clients(state: &State) -> Value {
     let ghost = &state.ghost;
-    let reads = ghost.reads.iter().map(|(node, _, _)| node.to_string());
+    let reads = ghost.reads.iter().map(|read| read.node.to_string());
     json!({
         "ok": ghost.acknowledged.iter().map(|it| it.item.value).collect::<Vec<_>>(),
         "fail": ghost.failed,

@@ -27,8 +27,7 @@ impl Transition<'_> {
         let seen = last_write(&log, end);
         for input in inputs {
             if let Input::Read { .. } = input {
-                let floor = self.ghost.floor();
-                self.ghost.reads.push((self.node, request.0, floor));
+                self.ghost.begin_read(self.node, request.0);
                 self.ghost.compared.extend(seen.map(|seen| (request.0, seen)));
             }
             self.input(input);
