@@ -58,7 +58,7 @@ use crate::cluster::{Cluster, SYNC_MAX, SYNC_MIN, SimConfig, Storage};
 use crate::coordination::CoordinationService;
 use crate::recorder::{Recorder, kind_of};
 use crate::system::action::{SESSION_LOSS, SLOW_COORDINATION, argument};
-use crate::system::directed::steps;
+use crate::system::directed::{DirectedStep, steps};
 use crate::system::{Settings, is_fenced};
 use crate::{network, watchdog};
 
@@ -147,35 +147,23 @@ impl Backend for SimBackend {
     }
 }
 
+/// Runs a scenario in a runtime of its own. The watchdog follows it through `watched`.
 fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) -> RunResult {
-    let (stated, steps) = (Settings::of(scenario), steps(scenario));
+    let stated = Settings::of(scenario);
+    let steps = steps(scenario);
+
     let mut config = madsim::Config::default();
     if stated.grpc_links {
         let healthy = network::LinkConditions::default();
         config.net.send_latency = healthy.latency_min..healthy.latency_max;
     }
     let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);
+
     let is_directed = !steps.is_empty();
-    let settings = SimConfig {
-        seed,
-        nodes: u64::from(scenario.cluster.nodes),
-        clients: u64::from(scenario.workload.clients) + 1, // One for the final checks.
-        cluster: ClusterConfig { replace_after: REPLACE_AFTER, ..stated.config.clone() },
-        timing: if is_directed {
-            direction::timing(&steps, stated.lease_reads)
-        } else {
-            Timing {
-                lease_reads: stated.lease_reads,
-                transfer_timeout: TRANSFER_TIMEOUT,
-                ..Timing::for_session_timeout(stated.session_timeout)
-            }
-        },
-        storage: storage(scenario, &stated, seed),
-        holds_messages: is_directed,
-        grpc_links: stated.grpc_links,
-        vary_addresses: stated.vary_addresses,
-    };
-    let (scenario, is_fenced) = (Arc::new(scenario.clone()), is_fenced(scenario));
+    let settings = sim_config(scenario, &stated, &steps, seed);
+    let is_fenced = is_fenced(scenario);
+    let scenario = Arc::new(scenario.clone());
+
     runtime.block_on(async move {
         let recorder = Recorder::new();
         watched.get_or_init(|| Arc::downgrade(&recorder));
@@ -183,7 +171,8 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
         let cluster = Cluster::start(settings.clone(), recorder.clone());
         let addresses: Vec<String> = cluster.addresses().into_values().collect();
 
-        let (coordination, checks) = (cluster.coordination().clone(), cluster.checks().clone());
+        let coordination = cluster.coordination().clone();
+        let checks = cluster.checks().clone();
         let cluster = Arc::new(SimCluster {
             settings,
             scenario: scenario.clone(),
@@ -198,13 +187,12 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
             sessions: Mutex::default(),
             backups: Mutex::default(),
         });
+
         let mut result = match cluster.ready(is_directed).await {
             Ok(()) => run(&cluster, &steps, stated.session_timeout).await,
-            Err(why) => RunResult {
-                events: cluster.drain(),
-                ..RunResult::failed(Failure::NotReady { why })
-            },
+            Err(failure) => RunResult { events: cluster.drain(), ..RunResult::failed(failure) },
         };
+
         // In a directed run, steps expire sessions early.
         let lease_holds = !is_directed
             && scenario.under("epoch").expected(Guarantee::Linearizable) == Expected::Holds;
@@ -212,11 +200,12 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
             [checks.violation().filter(|_| is_fenced), checks.long_lease().filter(|_| lease_holds)];
         let causes = violated.into_iter().flatten().map(|what| Failure::Invariant { what });
         result.failures.splice(..0, causes); // A cause comes before its consequences.
-        let has_passed = is_fenced && !is_directed && result.failures.is_empty();
 
+        let has_passed = is_fenced && !is_directed && result.failures.is_empty();
         if has_passed && scenario.must_recover() && seed % restart::SEEDS_ONE_IN == 1 {
             result.failures.extend(cluster.restart_all().await);
         }
+
         drop(cluster);
         // The cluster is gone, and its machines are dead. The runtime needs a moment to drop their
         // tasks.
@@ -225,16 +214,48 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
     })
 }
 
+/// Returns the config of the cluster. A run with `steps` is directed: they deliver its messages.
+fn sim_config(
+    scenario: &Scenario,
+    stated: &Settings,
+    steps: &[DirectedStep],
+    seed: u64,
+) -> SimConfig {
+    let is_directed = !steps.is_empty();
+    let timing = if is_directed {
+        direction::timing(steps, stated.lease_reads)
+    } else {
+        Timing {
+            lease_reads: stated.lease_reads,
+            transfer_timeout: TRANSFER_TIMEOUT,
+            ..Timing::for_session_timeout(stated.session_timeout)
+        }
+    };
+
+    SimConfig {
+        seed,
+        nodes: u64::from(scenario.cluster.nodes),
+        clients: u64::from(scenario.workload.clients) + 1, // One for the final checks.
+        cluster: ClusterConfig { replace_after: REPLACE_AFTER, ..stated.config.clone() },
+        timing,
+        storage: storage(scenario, stated, seed),
+        holds_messages: is_directed,
+        grpc_links: stated.grpc_links,
+        vary_addresses: stated.vary_addresses,
+    }
+}
+
 /// Takes a ready cluster through the phases of a run.
 async fn run(
     cluster: &Arc<SimCluster>,
-    steps: &[crate::system::directed::DirectedStep],
+    steps: &[DirectedStep],
     session_timeout: Duration,
 ) -> RunResult {
     cluster.recorder.begin_workload();
     let mut run = Run::begin(cluster.scenario.clone(), cluster.clone(), cluster.settings.seed);
     let operator =
         Arc::new(SimOperator::begin(cluster.clone(), run.record.clone(), session_timeout).await);
+
     if steps.is_empty() {
         let ((), failure) =
             futures::join!(run.workload(operator.clone()), cluster.make_every_request());
@@ -244,19 +265,21 @@ async fn run(
         run.failures.extend(missed);
     }
     run.final_checks(&*operator).await;
-    let messages = cluster.recorder.take_messages().into_iter().map(|it| Message {
-        sent: it.sent,
-        received: it.received,
-        from: Party::Node(it.from.0),
-        to: Party::Node(it.to.0),
-        epoch: it.epoch.0,
-        text: it.text,
-        entries: it.entries,
+
+    let messages = cluster.recorder.take_messages().into_iter().map(|recorded| Message {
+        sent: recorded.sent,
+        received: recorded.received,
+        from: Party::Node(recorded.from.0),
+        to: Party::Node(recorded.to.0),
+        epoch: recorded.epoch.0,
+        text: recorded.text,
+        entries: recorded.entries,
         ..Message::default()
     });
     run.finish(cluster.exited().await, messages.collect())
 }
 
+/// A simulated [`Cluster`], as the test bed sees it.
 struct SimCluster {
     settings: SimConfig,
     scenario: Arc<Scenario>,
@@ -286,8 +309,9 @@ impl testbed::cluster::Cluster for SimCluster {
     }
 
     fn drain(&self) -> Vec<NodeEvent> {
-        let recorded = self.recorder.drain().into_iter();
-        recorded
+        self.recorder
+            .drain()
+            .into_iter()
             .map(|recorded| NodeEvent {
                 index: recorded.index,
                 time: recorded.time,
@@ -300,13 +324,16 @@ impl testbed::cluster::Cluster for SimCluster {
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
-        let shards =
-            (0..self.scenario.shards_max()).filter_map(|it| Some((it, self.shard(it.into())?)));
+        let shards = (0..self.scenario.shards_max())
+            .filter_map(|number| Some((number, self.shard(number.into())?)));
+
+        // The only named role is the elector: the node that holds the shard's election lock.
         let elector = |target: &Target| {
             let Target::Role(_, shard) = target else { return None };
             let shard = ShardId(shard.unwrap_or(0).into());
             self.recorder.configuration(shard)?;
-            Some((*target, [self.coordination.holder_of(&shard_lock(shard))?.0].into()))
+            let holder = self.coordination.holder_of(&shard_lock(shard))?;
+            Some((*target, [holder.0].into()))
         };
         Roles { shards: shards.collect(), named: wanted.iter().filter_map(elector).collect() }
     }
@@ -328,6 +355,7 @@ impl testbed::cluster::Cluster for SimCluster {
         } else {
             &self.new_client(session, false)
         };
+
         let seed = stream(self.settings.seed, "client", session).random();
         let shape = Settings::of(&self.scenario).shape;
         Box::new(StoreClient(Session::new(base, seed, self.scenario.workload.deadline, shape)))
@@ -347,14 +375,13 @@ impl testbed::cluster::Cluster for SimCluster {
             }
             ResolvedFault::Network { conditions, from, to } => {
                 let conditions = Some(simulated(conditions));
-                let network = cluster.network();
-                network.set_link_conditions(NodeId(from), NodeId(to), conditions);
+                cluster.network().set_link_conditions(NodeId(from), NodeId(to), conditions);
             }
             ResolvedFault::PowerLoss(node) => cluster.power_loss(NodeId(node)),
             ResolvedFault::Kill(Endpoint::Node(node)) => cluster.kill(NodeId(node)),
             ResolvedFault::Stop(node) => {
                 cluster.shut_down(NodeId(node));
-                drop(cluster);
+                drop(cluster); // Each poll below locks it again.
                 wait_for_stop(|| async { self.cluster.lock().await.is_up(NodeId(node)) }).await;
             }
             ResolvedFault::Kill(Endpoint::Service(_)) => cluster.kill_coordination(),
@@ -409,8 +436,7 @@ impl testbed::cluster::Cluster for SimCluster {
                 }
             }
             ResolvedFault::Network { from, to, .. } => {
-                let network = cluster.network();
-                network.set_link_conditions(NodeId(from), NodeId(to), None);
+                cluster.network().set_link_conditions(NodeId(from), NodeId(to), None);
             }
             ResolvedFault::Kill(Endpoint::Node(node))
             | ResolvedFault::Stop(node)
@@ -468,7 +494,7 @@ impl testbed::cluster::Cluster for SimCluster {
 impl SimCluster {
     /// Waits until every shard has a serving writer. In a directed run, messages are held and no
     /// writer can serve, so it waits only until every node knows its shard.
-    async fn ready(&self, is_directed: bool) -> Result<(), String> {
+    async fn ready(&self, is_directed: bool) -> Result<(), Failure> {
         let shards = self.scenario.shards();
         let all_serve = async {
             loop {
@@ -484,6 +510,7 @@ impl SimCluster {
                 sleep(POLL_INTERVAL).await;
             }
         };
+
         if timeout(READY_TIMEOUT, all_serve).await.is_ok() {
             let processes = self.cluster.lock().await.processes();
             if let Some(id) = processes.iter().find_map(|(node, _)| node.cluster_id()) {
@@ -491,10 +518,19 @@ impl SimCluster {
             }
             return Ok(());
         }
-        let stopped =
-            self.exited().await.into_iter().map(|(node, why)| format!("n{node} stopped: {why}"));
-        let why = stopped.collect::<Vec<_>>().join("; ");
-        Err(if why.is_empty() { "a shard has no serving writer".to_owned() } else { why })
+
+        let stopped: Vec<String> = self
+            .exited()
+            .await
+            .into_iter()
+            .map(|(node, why)| format!("n{node} stopped: {why}"))
+            .collect();
+        let why = if stopped.is_empty() {
+            "a shard has no serving writer".to_owned()
+        } else {
+            stopped.join("; ")
+        };
+        Err(Failure::NotReady { why })
     }
 
     /// A shard, from the newest published record.
@@ -504,12 +540,13 @@ impl SimCluster {
         Some(Shard { leader: published.writer.map(|writer| writer.0), members })
     }
 
+    /// The status of each node that replies in time.
     async fn statuses(&self) -> Statuses {
         let cluster = self.cluster.lock().await;
         let mut statuses = BTreeMap::new();
         for node in cluster.nodes() {
-            if let Ok(Some(found)) = timeout(STATUS_TIMEOUT, cluster.status(node)).await {
-                statuses.insert(node.0, found);
+            if let Ok(Some(status)) = timeout(STATUS_TIMEOUT, cluster.status(node)).await {
+                statuses.insert(node.0, status);
             }
         }
         statuses
@@ -525,10 +562,9 @@ impl SimCluster {
                 (0..self.settings.clients).map(network::Endpoint::Client).collect()
             }
         };
+
         let to = endpoints(to);
-        let links =
-            endpoints(from).into_iter().flat_map(|from| to.iter().map(move |to| (from, *to)));
-        links.collect()
+        endpoints(from).into_iter().flat_map(|from| to.iter().map(move |to| (from, *to))).collect()
     }
 
     fn new_client(&self, session: u64, keeps_connections: bool) -> kv::client::Client {
@@ -549,8 +585,11 @@ fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
     let mut storage =
         Storage { engine: stated.engine, vary_sizes: stated.vary_sizes, ..Storage::default() };
     let mut rng = stream(seed, "storage", 0);
-    let is_free = stated.sizes == [None; 3] && scenario.sections.is_empty();
-    if is_free && rng.random_bool(0.5) {
+
+    let states_sizes = stated.segment_bytes.is_some()
+        || stated.checkpoint_bytes.is_some()
+        || stated.log_retain_bytes.is_some();
+    if !states_sizes && scenario.sections.is_empty() && rng.random_bool(0.5) {
         storage.wal.segment_bytes = rng.random_range(1024..8192);
         storage.store.checkpoint_bytes = rng.random_range(2048..16_384);
         storage.store.tombstones_max = rng.random_range(1..16);
@@ -560,6 +599,7 @@ fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
         // Its client relies on the shard to remember a delete.
         storage.store.tombstones_max = Storage::default().store.tombstones_max;
     }
+
     let value_bytes =
         usize::try_from(scenario.workload.value_bytes).expect("a value fits into memory");
     storage.store.part_bytes = match stated.part_bytes {
@@ -568,11 +608,16 @@ fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
         None if stated.shape.has_extreme_sizes => storage.store.part_bytes,
         None => rng.random_range(100..2000) + 2 * value_bytes,
     };
-    let [segment_bytes, checkpoint_bytes, log_retain_bytes] = stated.sizes;
-    let set = |to: &mut u64, said: Option<u64>| *to = said.unwrap_or(*to);
-    set(&mut storage.wal.segment_bytes, segment_bytes);
-    set(&mut storage.store.checkpoint_bytes, checkpoint_bytes);
-    set(&mut storage.log_retain_bytes, log_retain_bytes);
+
+    if let Some(bytes) = stated.segment_bytes {
+        storage.wal.segment_bytes = bytes;
+    }
+    if let Some(bytes) = stated.checkpoint_bytes {
+        storage.store.checkpoint_bytes = bytes;
+    }
+    if let Some(bytes) = stated.log_retain_bytes {
+        storage.log_retain_bytes = bytes;
+    }
     storage
 }
 

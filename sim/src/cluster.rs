@@ -127,14 +127,17 @@ pub struct Cluster {
     checks: Arc<Checks>,
     network: Network,
     coordination: CoordinationService,
+    /// The machine of the coordination service.
     server: madsim::task::NodeId,
     server_state: ServiceState,
     nodes: BTreeMap<NodeId, Machine>,
     /// Machines that run a copy of a node.
     clones: BTreeMap<NodeId, Machine>,
+    /// The machine of each client.
     clients: BTreeMap<u64, madsim::task::NodeId>,
 }
 
+/// State of the coordination service's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ServiceState {
     Up,
@@ -142,6 +145,7 @@ enum ServiceState {
     Down,
 }
 
+/// The machine of a node. Its disk and clock outlive the node's processes.
 struct Machine {
     id: madsim::task::NodeId,
     /// Address of the node's process.
@@ -149,6 +153,7 @@ struct Machine {
     disk: SimDisk,
     clock: SimClock,
     state: Arc<Mutex<NodeState>>,
+    /// Number of the latest process, from 1.
     incarnation: u64,
     paused: bool,
     /// Whether a process was started, and neither killed nor ended by a power loss.
@@ -162,6 +167,7 @@ struct NodeState {
     observer: Option<Arc<Observer>>,
     /// Asks the node to shut down.
     shutdown: Option<oneshot::Sender<()>>,
+    /// The error with which the node stopped itself.
     failure: Option<String>,
 }
 
@@ -169,20 +175,22 @@ impl Cluster {
     /// Starts the coordination service and all nodes. Must be called inside a simulator's runtime.
     pub fn start(config: SimConfig, recorder: Arc<Recorder>) -> Self {
         let simulator = Handle::current();
-        let network = Network::new(mix(config.seed, 1, 0));
+        let network = Network::new(mix(config.seed, Purpose::Network, 0));
         let server = machine(&simulator, "coordination", [10, 0, 0, 1]);
         if config.holds_messages {
             network.hold();
         }
+
         let session_timeout = config.timing.session_timeout;
         let checks = Checks::new(recorder);
         let coordination = CoordinationService::new(session_timeout, checks.clone());
         if config.holds_messages {
             coordination.set_cluster_id()
         } else {
-            coordination.make_busy(mix(config.seed, 5, 0))
+            coordination.make_busy(mix(config.seed, Purpose::Coordination, 0))
         }
         network.place(Endpoint::Coordination, server);
+
         let mut cluster = Self {
             simulator,
             checks,
@@ -196,6 +204,7 @@ impl Cluster {
             config,
         };
         cluster.serve_coordination(server);
+
         for number in 1..=cluster.config.nodes {
             cluster.add_node(NodeId(number));
         }
@@ -219,7 +228,8 @@ impl Cluster {
     /// Kills the process of the coordination service. Its state survives.
     pub fn kill_coordination(&mut self) {
         self.resume_coordination();
-        if std::mem::replace(&mut self.server_state, ServiceState::Down) != ServiceState::Down {
+        if self.server_state != ServiceState::Down {
+            self.server_state = ServiceState::Down;
             self.simulator.kill(self.server);
         }
     }
@@ -263,12 +273,14 @@ impl Cluster {
     /// Creates a machine with an empty disk. `number` selects its random numbers.
     fn new_machine(&self, number: u64, name: &str, octets: [u8; 4]) -> Machine {
         let seed = self.config.seed;
-        let rng = StdRng::seed_from_u64(mix(seed, 2, number));
+        let rng = StdRng::seed_from_u64(mix(seed, Purpose::Disk, number));
         let disk = SimDisk::new(name.replace('-', " "), rng, SYNC_MIN..=SYNC_MAX);
         if !self.config.holds_messages {
             disk.set_tails(TAILS);
         }
-        let offset = Duration::from_millis(mix(seed, 3, number) % 1_000_000);
+
+        // Each clock starts at another value, so a node cannot rely on the readings of others.
+        let offset = Duration::from_millis(mix(seed, Purpose::Clock, number) % 1_000_000);
         Machine {
             id: machine(&self.simulator, name, octets),
             address: SocketAddr::new(address(octets), 7000),
@@ -288,14 +300,16 @@ impl Cluster {
             return;
         };
         original.incarnation += 1; // That of the copy.
-        let (incarnation, copy) = (original.incarnation, original.disk.copy());
+        let incarnation = original.incarnation;
+        let copy = original.disk.copy();
         self.kill_clone(node);
+
         let number = incarnation << 32 | node.0;
         let octets = [10, 0, 100 + octet(incarnation), octet(node.0)];
         let name = format!("clone-{}-{incarnation}", node.0);
         let mut clone = self.new_machine(number, &name, octets);
         clone.disk.replace(&copy);
-        clone.incarnation = incarnation - 1;
+        clone.incarnation = incarnation - 1; // `launch` adds one.
         self.launch(node, &mut clone);
         self.clones.insert(node, clone);
     }
@@ -310,33 +324,22 @@ impl Cluster {
 
     /// Starts a new incarnation of a node on a machine.
     fn launch(&self, node: NodeId, machine: &mut Machine) {
-        let seed = self.config.seed;
         machine.incarnation += 1;
         machine.paused = false;
         machine.is_started = true;
         let state = Arc::new(Mutex::new(NodeState::default()));
         machine.state = state.clone();
+
         let address = machine.address.to_string();
-        let process_seed = mix(seed, 4, node.0 << 32 | machine.incarnation);
-        let storage = self.config.storage.of_process(mix(process_seed, 6, 0));
-        let config = NodeConfig {
-            id: node,
-            listen: address.clone(),
-            advertise: address.clone(),
-            cluster: self.config.cluster.clone(),
-            timing: self.config.timing.clone(),
-            wal: storage.wal,
-            log_retain_bytes: storage.log_retain_bytes,
-            engine: storage.engine,
-            store: storage.store,
-            allow_kill: false,
-            migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,
-        };
+        let process_seed =
+            mix(self.config.seed, Purpose::Process, node.0 << 32 | machine.incarnation);
+        let config = self.node_config(node, &address, process_seed);
         let lease_proof = if self.config.holds_messages {
             LeaseProof::Write // Only a step ends a session, and the run is too short for two writes.
         } else {
             LeaseProof::NextWrite
         };
+
         let incarnation = machine.incarnation;
         let observer = self.checks.observer(
             Incarnation { node, incarnation },
@@ -357,18 +360,19 @@ impl Cluster {
             events: observer,
             seed: process_seed,
         };
-        let id = machine.id;
+
         let (sender, shutdown) = oneshot::channel();
         lock(&state).shutdown = Some(sender);
         let cluster = &self.config.cluster;
         let needed = placement::nodes_needed(cluster.shards, cluster.replication_factor);
         let is_spare = node.0 > needed as u64 && incarnation == 1;
         let service = self.coordination.clone();
-        self.on_machine(id).spawn(async move {
+        self.on_machine(machine.id).spawn(async move {
             // The first shards get the nodes with the lowest ids, whichever registers first.
             while is_spare && service.peek(&registry::shard_path(ShardId(0))).is_none() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
+
             let failure = match Node::start(config, environment).await {
                 Ok(node) => {
                     lock(&state).handle = Some(node.handle().clone());
@@ -376,10 +380,29 @@ impl Cluster {
                 }
                 Err(failure) => Some(failure),
             };
+
             let mut state = lock(&state);
             state.handle = None;
             state.failure = failure.map(|failure| failure.to_string());
         });
+    }
+
+    /// Returns the config of one process of a node.
+    fn node_config(&self, node: NodeId, address: &str, process_seed: u64) -> NodeConfig {
+        let storage = self.config.storage.of_process(mix(process_seed, Purpose::Sizes, 0));
+        NodeConfig {
+            id: node,
+            listen: address.to_owned(),
+            advertise: address.to_owned(),
+            cluster: self.config.cluster.clone(),
+            timing: self.config.timing.clone(),
+            wal: storage.wal,
+            log_retain_bytes: storage.log_retain_bytes,
+            engine: storage.engine,
+            store: storage.store,
+            allow_kill: false,
+            migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,
+        }
     }
 
     /// Ids of all nodes, in ascending order.
@@ -389,9 +412,7 @@ impl Cluster {
 
     /// The address on which each node currently listens.
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
-        let addresses =
-            self.nodes.iter().map(|(node, machine)| (*node, machine.address.to_string()));
-        addresses.collect()
+        self.nodes.iter().map(|(node, machine)| (*node, machine.address.to_string())).collect()
     }
 
     pub fn network(&self) -> &Network {
@@ -420,7 +441,7 @@ impl Cluster {
     /// Whether a node's process runs or is starting: it was not killed and has not stopped by
     /// itself.
     pub fn is_alive(&self, node: NodeId) -> bool {
-        let is_started = self.nodes.get(&node).is_some_and(|it| it.is_started);
+        let is_started = self.nodes.get(&node).is_some_and(|machine| machine.is_started);
         is_started && self.failure(node).is_none()
     }
 
@@ -450,10 +471,12 @@ impl Cluster {
         self.stop(node, SimDisk::strict_power_loss);
     }
 
+    /// Ends a node's process at once. `stop_disk` decides what happens to its unsynced writes.
     fn stop(&mut self, node: NodeId, stop_disk: fn(&SimDisk)) {
         let Some(machine) = self.nodes.get_mut(&node) else {
             return;
         };
+
         self.network.disconnect(&machine.address.to_string());
         if std::mem::take(&mut machine.paused) {
             self.simulator.resume(machine.id);
@@ -479,8 +502,9 @@ impl Cluster {
     /// Pauses the node's process. The rest of the simulation continues.
     pub fn pause(&mut self, node: NodeId) {
         if let Some(machine) = self.nodes.get_mut(&node)
-            && !std::mem::replace(&mut machine.paused, true)
+            && !machine.paused
         {
+            machine.paused = true;
             self.simulator.pause(machine.id);
         }
     }
@@ -488,8 +512,9 @@ impl Cluster {
     /// Resumes the node's process if it is paused.
     pub fn resume(&mut self, node: NodeId) {
         if let Some(machine) = self.nodes.get_mut(&node)
-            && std::mem::take(&mut machine.paused)
+            && machine.paused
         {
+            machine.paused = false;
             self.simulator.resume(machine.id);
         }
     }
@@ -545,8 +570,7 @@ impl Drop for Cluster {
     /// machine are never dropped.
     fn drop(&mut self) {
         self.network.end();
-        let nodes = self.nodes.values().chain(self.clones.values());
-        let nodes = nodes.map(|machine| machine.id);
+        let nodes = self.nodes.values().chain(self.clones.values()).map(|machine| machine.id);
         for id in nodes.chain(self.clients.values().copied()).chain([self.server]) {
             self.simulator.kill(id);
         }
@@ -563,19 +587,31 @@ async fn serve(mut node: Node, shutdown: oneshot::Receiver<()>) -> Option<NodeEr
     node.stop(SHUTDOWN_TIMEOUT).await.err()
 }
 
+/// What a derived seed is for. Changing a number changes the run of every seed.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Network = 1,
+    Disk = 2,
+    Clock = 3,
+    Process = 4,
+    Coordination = 5,
+    Sizes = 6,
+}
+
 /// Derives a number from the seed, a purpose and an index, so that each component draws its own
 /// random numbers.
-fn mix(seed: u64, purpose: u64, index: u64) -> u64 {
+fn mix(seed: u64, purpose: Purpose, index: u64) -> u64 {
     // SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA
     // 2014).
     let mut z = seed
-        .wrapping_add(purpose.wrapping_mul(0x9E37_79B9_7F4A_7C15))
+        .wrapping_add((purpose as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15))
         .wrapping_add(index.wrapping_mul(0xD1B5_4A32_D192_ED03));
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     z ^ (z >> 31)
 }
 
+/// Creates a machine of the simulator with this IP address.
 fn machine(simulator: &Handle, name: &str, octets: [u8; 4]) -> madsim::task::NodeId {
     simulator.create_node().name(name).ip(address(octets)).build().id()
 }

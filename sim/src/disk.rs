@@ -146,7 +146,9 @@ struct State {
     rng: StdRng,
     /// Number of the incarnation that may use the disk.
     incarnation: u64,
+    /// The contents of the files, by inode number.
     inodes: Vec<Inode>,
+    /// The directory, which maps names to inode numbers.
     names: Names,
     locked_by: Option<u64>,
     locks_given: u64,
@@ -161,6 +163,7 @@ struct State {
     is_strict: bool,
     /// Whether a power loss keeps the order in which pages were written.
     keeps_order: bool,
+    /// The power loss that waits for its moment.
     cut: Option<ScheduledPowerLoss>,
     /// Whether the scheduled power loss has happened and the machine has not been stopped yet.
     is_off: bool,
@@ -219,8 +222,7 @@ impl SimDisk {
     /// [`kill`](Self::kill) or [`power_loss`](Self::power_loss).
     pub fn mount(&self) -> Arc<dyn FileSystem> {
         let incarnation = self.state().incarnation;
-        let disk = self.clone();
-        Arc::new(Mount { disk, incarnation })
+        Arc::new(Mount { disk: self.clone(), incarnation })
     }
 
     /// Ends the current incarnation. The page cache survives, unless the power is off already.
@@ -288,8 +290,8 @@ impl SimDisk {
     }
 
     /// Sets whether syncs return `Ok` without making anything durable.
-    pub fn ignore_syncs(&self, lie: bool) {
-        self.state().ignores_syncs = lie;
+    pub fn ignore_syncs(&self, ignore: bool) {
+        self.state().ignores_syncs = ignore;
     }
 
     /// Limits the free space to `bytes_left`. Removing files does not free any more.
@@ -312,10 +314,10 @@ impl SimDisk {
 
     /// Flips a random bit among the durable bytes of the last file whose name begins with the
     /// prefix. Returns `None` if there is no such file, or it is empty.
-    pub fn flip_bit(&self, name_begins: &str) -> Option<Flip> {
+    pub fn flip_bit(&self, prefix: &str) -> Option<Flip> {
         let mut state = self.state();
-        let mut files = state.names.list().into_iter().rev();
-        let (file, inode) = files.find(|(name, _)| name.starts_with(name_begins))?;
+        let (file, inode) =
+            state.names.list().into_iter().rev().find(|(name, _)| name.starts_with(prefix))?;
         let durable = state.inodes[inode].durable().len();
         state.flip(file, inode, 0..durable)
     }
@@ -349,33 +351,39 @@ impl SimDisk {
 }
 
 impl State {
+    /// Invalidates the mounted file systems, and releases the lock of the directory.
     fn end_incarnation(&mut self) {
         self.incarnation += 1;
         self.locked_by = None;
     }
 
+    /// Undoes unsynced changes, as a power loss does: all if `is_strict`, otherwise a random part.
     fn lose_unsynced(&mut self, is_strict: bool) {
         let rng = &mut self.rng;
+        // The names come first, since they decide which files still exist.
         self.counters.names_undone += self.names.lose(rng, is_strict);
+
         let is_in_order = self.keeps_order || rng.random_bool(0.5);
-        let usual = match (is_strict, is_in_order) {
-            (true, _) => Survivors::Nothing,
-            (false, true) => Survivors::SomePrefix,
-            (false, false) => Survivors::SomePages,
+        let usual = if is_strict {
+            Survivors::Nothing
+        } else if is_in_order {
+            Survivors::SomePrefix
+        } else {
+            Survivors::SomePages
         };
+
         for (number, inode) in self.inodes.iter_mut().enumerate() {
             if !self.names.has(number) {
                 *inode = Inode::default(); // No name refers to it any more.
                 continue;
             }
-            let survivors = match self.torn {
-                Some(torn) if torn == number && !is_strict => Survivors::TornWrite,
-                _ => usual,
-            };
+            let is_torn = self.torn == Some(number) && !is_strict;
+            let survivors = if is_torn { Survivors::TornWrite } else { usual };
             inode.lose(rng, survivors, &mut self.counters);
         }
     }
 
+    /// Publishes the counters.
     fn notify(&self) {
         self.published.send_replace(self.counters);
     }
@@ -389,24 +397,24 @@ impl State {
 
     /// Applies a change without gaining free space, as if another program took it immediately.
     fn free_nothing(&mut self, change: impl FnOnce(&mut Self)) {
-        let free = self.capacity_bytes.map(|it| it.saturating_sub(self.used_bytes()));
+        let free = self.capacity_bytes.map(|capacity| capacity.saturating_sub(self.used_bytes()));
         change(self);
         self.capacity_bytes = free.map(|free| self.used_bytes() + free);
     }
 
     fn used_bytes(&self) -> u64 {
-        let files = self.names.list();
-        files.iter().map(|(_, inode)| self.inodes[*inode].len()).sum()
+        self.names.list().iter().map(|(_, inode)| self.inodes[*inode].len()).sum()
     }
 
+    /// Draws the duration of a sync.
     fn draw_latency(&mut self) -> Duration {
         let usual = self.rng.random_range(self.sync_latency.clone());
         let tail = self.tails.map(|tails| tails.sync.draw(&mut self.rng));
         usual + tail.unwrap_or_default()
     }
 
+    /// Draws the delay before or after the work of a job.
     fn draw_job_time(&mut self) -> Duration {
-        let tail = self.tails.map(|tails| tails.job.draw(&mut self.rng));
-        tail.unwrap_or_default()
+        self.tails.map_or(Duration::ZERO, |tails| tails.job.draw(&mut self.rng))
     }
 }

@@ -83,6 +83,7 @@ pub struct Network(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
+    /// Wakes the task that delivers messages.
     sent: Notify,
 }
 
@@ -90,22 +91,28 @@ struct State {
     rng: StdRng,
     /// Conditions of the links that do not have the default ones.
     links: BTreeMap<(NodeId, NodeId), LinkConditions>,
+    /// The links that are cut, from sender to receiver.
     cut: BTreeSet<(Endpoint, Endpoint)>,
     machines: BTreeMap<Endpoint, madsim::task::NodeId>,
     /// The processes that receive messages, by address.
     listeners: BTreeMap<String, (NodeId, MessageHandler)>,
+    /// The messages on their way, earliest arrival first.
     in_flight: BinaryHeap<Reverse<InFlight>>,
     next_sequence: u64,
     /// Every message between nodes since messages are held; `None` if they are delivered as usual.
     held: Option<Vec<Held>>,
+    /// The task that delivers messages.
     deliveries: Option<AbortHandle>,
 }
 
+/// A message on its way. The order of the fields is the order of delivery.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct InFlight {
     arrives: Instant,
+    /// Orders the messages that arrive at the same time.
     sequence: u64,
     from: NodeId,
+    /// The address of the receiver.
     to: Arc<str>,
     bytes: Bytes,
 }
@@ -126,6 +133,7 @@ impl Network {
             deliveries: None,
         };
         let network = Self(Arc::new(Shared { state: Mutex::new(state), sent: Notify::new() }));
+
         let task = tokio::spawn(network.clone().deliver());
         network.state().deliveries = Some(task.abort_handle());
         network
@@ -177,8 +185,7 @@ impl Network {
     }
 
     fn listen(&self, node: NodeId, address: &str, deliver: MessageHandler) {
-        let listeners = &mut self.state().listeners;
-        listeners.insert(address.to_owned(), (node, deliver));
+        self.state().listeners.insert(address.to_owned(), (node, deliver));
     }
 
     /// Disconnects a process that was stopped. It receives no further messages.
@@ -216,6 +223,7 @@ impl Network {
         let Some(address) = address else {
             return; // The receiver has never been registered.
         };
+
         let conditions = state.links.get(&(from, to)).copied().unwrap_or(healthy);
         if conditions.loss > 0.0 && state.rng.random_bool(conditions.loss) {
             return;
@@ -224,15 +232,18 @@ impl Network {
             state.launch(conditions, from, address.clone(), bytes.clone());
         }
         state.launch(conditions, from, address, bytes);
+
         drop(state);
         self.0.sent.notify_one();
     }
 
+    /// Delivers each message at its time of arrival. Runs until [`Network::end`].
     async fn deliver(self) {
         loop {
             let next = self.state().in_flight.peek().map(|Reverse(next)| next.arrives);
             match next {
                 Some(at) if at <= Instant::now() => self.deliver_next(),
+                // A message that is sent meanwhile may arrive earlier.
                 Some(at) => tokio::select! {
                     biased;
                     () = self.0.sent.notified() => {}
@@ -249,11 +260,12 @@ impl Network {
             return;
         };
         let Some((_, deliver)) = state.listeners.get(&*next.to).cloned() else {
-            return;
+            return; // No process listens there any more.
         };
         drop(state);
-        let message = kv::wire::decode(next.bytes);
-        deliver(next.from, message.expect("the wire format reads what it writes"));
+
+        let message = kv::wire::decode(next.bytes).expect("the wire format reads what it writes");
+        deliver(next.from, message);
     }
 }
 
@@ -271,13 +283,16 @@ impl State {
         Some((*self.machines.get(&from)?, *self.machines.get(&to)?))
     }
 
+    /// Draws the latency of a message, and queues it for delivery.
     fn launch(&mut self, conditions: LinkConditions, from: NodeId, to: Arc<str>, bytes: Bytes) {
         let mut latency = self.draw(conditions.latency_min, conditions.latency_max);
         latency += LATE.draw(&mut self.rng);
         if conditions.reorder > 0.0 && self.rng.random_bool(conditions.reorder) {
             latency += HELD.draw(&mut self.rng);
         }
-        let (arrives, sequence) = (Instant::now() + latency, self.next_sequence);
+
+        let arrives = Instant::now() + latency;
+        let sequence = self.next_sequence;
         assert!(sequence < MESSAGES_MAX, "livelock: the nodes exceeded the message limit of a run");
         self.next_sequence += 1;
         self.in_flight.push(Reverse(InFlight { arrives, sequence, from, to, bytes }));
@@ -289,6 +304,7 @@ impl State {
     }
 }
 
+/// The [`Transport`] of one process.
 struct SimTransport {
     network: Network,
     node: NodeId,
@@ -311,7 +327,6 @@ impl Transport for SimTransport {
     fn send(&self, to: NodeId, message: PeerMessage) {
         let address = lock(&self.addresses).get(&to).cloned();
         let bytes = kv::wire::encode(&message);
-        let healthy = LinkConditions::default();
-        self.network.send(self.node, to, address, bytes, healthy);
+        self.network.send(self.node, to, address, bytes, LinkConditions::default());
     }
 }

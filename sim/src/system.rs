@@ -51,9 +51,13 @@ pub struct Settings {
     pub config: ClusterConfig,
     /// Storage engine of the nodes.
     pub engine: EngineKind,
-    /// `segment_bytes`, `checkpoint_bytes` and `log_retain_bytes`, if set. A short run never
-    /// reaches the defaults.
-    pub sizes: [Option<u64>; 3],
+    /// Size of a log segment in bytes, if the scenario sets it. A short run never reaches the
+    /// defaults of this and the next two sizes.
+    pub segment_bytes: Option<u64>,
+    /// Bytes of log between two checkpoints, if the scenario sets them.
+    pub checkpoint_bytes: Option<u64>,
+    /// Bytes of log to retain for lagging members, if the scenario sets them.
+    pub log_retain_bytes: Option<u64>,
     /// Session timeout of the coordination service.
     pub session_timeout: Duration,
     /// Whether the writer serves `lease` reads under its lease. If not, they are `quorum` reads.
@@ -89,7 +93,9 @@ impl Settings {
         Self {
             config: config(scenario).expect("it was checked"),
             engine: value("engine").and_then(|it| it.parse().ok()).expect("it was checked"),
-            sizes: ["segment_bytes", "checkpoint_bytes", "log_retain_bytes"].map(size),
+            segment_bytes: size("segment_bytes"),
+            checkpoint_bytes: size("checkpoint_bytes"),
+            log_retain_bytes: size("log_retain_bytes"),
             session_timeout: timeout.expect("it was checked").0,
             lease_reads: is_on("lease_reads"),
             grpc_links: is_on("grpc_links"),

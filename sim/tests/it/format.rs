@@ -472,7 +472,7 @@ fn every_field_is_read() {
     let timeout = scenario.workload.availability_timeout;
     assert_eq!(timeout, Duration::from_secs(9));
     assert_eq!(Settings::of(&scenario).engine, EngineKind::Redb);
-    assert_eq!(Settings::of(&scenario).sizes[1], Some(9000));
+    assert_eq!(Settings::of(&scenario).checkpoint_bytes, Some(9000));
     assert!(!Settings::of(&scenario).lease_reads);
     assert!(Settings::of(&scenario).vary_addresses);
     assert_eq!(scenario.workload.value_bytes, 3072);
