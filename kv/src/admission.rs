@@ -11,6 +11,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use kv_core::NodeId;
+use strum::{IntoStaticStr, VariantArray};
 
 mod limiter;
 mod stop;
@@ -23,9 +24,11 @@ pub use stop::StopSignal;
 
 /// Counts of admission results since the node started.
 #[derive(Debug, Default)]
-pub struct Counters([AtomicU64; AdmissionResult::ALL.len()]);
+pub struct Counters([AtomicU64; AdmissionResult::VARIANTS.len()]);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What admission control did with a connection or a request. Converts to its name in metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum AdmissionResult {
     /// Connection served.
     Accepted,
@@ -56,23 +59,6 @@ pub enum AdmissionResult {
 }
 
 impl AdmissionResult {
-    /// All results, with their names in metrics.
-    pub const ALL: [(Self, &'static str); 13] = [
-        (Self::Accepted, "accepted"),
-        (Self::LimitReached, "limit_reached"),
-        (Self::Evicted, "evicted"),
-        (Self::HandshakeTimeout, "handshake_timeout"),
-        (Self::ProtocolError, "protocol_error"),
-        (Self::CertificateExpired, "certificate_expired"),
-        (Self::Unauthenticated, "unauthenticated"),
-        (Self::Forbidden, "forbidden"),
-        (Self::Busy, "busy"),
-        (Self::Stalled, "stalled"),
-        (Self::TooLarge, "too_large"),
-        (Self::Timeout, "timeout"),
-        (Self::QueueFull, "queue_full"),
-    ];
-
     /// Whether the result concerns a request rather than a connection.
     #[must_use]
     pub fn is_of_request(self) -> bool {

@@ -12,13 +12,12 @@
 //! | `sled` | a log-structured tree with its own threads; needs a real directory, and a build with the feature `sled` |
 //! | `rocksdb` | a log-structured merge tree; needs a real directory, and a build with the feature `rocksdb` |
 
-use std::fmt;
 use std::io;
 use std::ops::Range;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use strum::{Display, EnumString, IntoStaticStr, VariantArray};
 
 use crate::fs::files::{UNFINISHED, exists};
 use crate::fs::{Context as _, FileSystem};
@@ -77,7 +76,22 @@ pub struct Change {
 }
 
 /// An implementation of [`Engine`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Display,
+    EnumString,
+    IntoStaticStr,
+    VariantArray,
+)]
+#[strum(serialize_all = "lowercase")]
+#[strum(parse_err_ty = UnknownEngine, parse_err_fn = UnknownEngine::new)]
 pub enum EngineKind {
     /// A sorted map in memory, with its batches in a file.
     Memory,
@@ -92,23 +106,12 @@ pub enum EngineKind {
 
 impl EngineKind {
     /// All kinds, including those that this build lacks.
-    pub const ALL: [Self; 4] = [Self::Memory, Self::Redb, Self::Sled, Self::Rocksdb];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The name, as in a config file.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Memory => "memory",
-            Self::Redb => "redb",
-            Self::Sled => "sled",
-            Self::Rocksdb => "rocksdb",
-        }
-    }
-}
-
-impl fmt::Display for EngineKind {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(self.name())
+        self.into()
     }
 }
 
@@ -117,12 +120,9 @@ impl fmt::Display for EngineKind {
 #[error("unknown engine \"{0}\"; the engines are: memory, redb, sled, rocksdb")]
 pub struct UnknownEngine(String);
 
-impl FromStr for EngineKind {
-    type Err = UnknownEngine;
-
-    fn from_str(name: &str) -> Result<Self, UnknownEngine> {
-        let known = Self::ALL.into_iter().find(|kind| kind.name() == name);
-        known.ok_or_else(|| UnknownEngine(name.to_owned()))
+impl UnknownEngine {
+    fn new(name: &str) -> Self {
+        Self(name.to_owned())
     }
 }
 
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn engine_names_round_trip() {
-        for kind in EngineKind::ALL {
+        for &kind in EngineKind::ALL {
             assert_eq!(kind.name().parse(), Ok(kind));
         }
         let error = "rocks".parse::<EngineKind>().unwrap_err();

@@ -20,6 +20,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+use strum::VariantArray as _;
 
 use crate::admission::{AdmissionResult, Counters};
 use crate::events::Events;
@@ -161,8 +162,10 @@ impl Metrics {
 /// Registers the results of admission control, and the values of a status report.
 fn current_values(admission: &Counters, status: Option<&Status>) -> Registry {
     let mut registry = Registry::with_prefix(PREFIX);
-    let (connections, denied) = (Counts::<1>::default(), Counts::<1>::default());
-    for (result, name) in AdmissionResult::ALL {
+    let connections = Counts::<1>::default();
+    let denied = Counts::<1>::default();
+    for &result in AdmissionResult::VARIANTS {
+        let name: &str = result.into();
         let counter = if result.is_of_request() {
             denied.get_or_create_owned(&[("reason", name)])
         } else {

@@ -36,7 +36,7 @@ fn dir(kind: EngineKind) -> Dir {
 
 fn kinds() -> Vec<EngineKind> {
     let here = |kind: &EngineKind| *kind != EngineKind::Rocksdb || cfg!(feature = "rocksdb");
-    EngineKind::ALL.into_iter().filter(here).collect()
+    EngineKind::ALL.iter().copied().filter(here).collect()
 }
 
 async fn open(dir: &Dir, kind: EngineKind) -> Store {

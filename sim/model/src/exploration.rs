@@ -8,6 +8,8 @@
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use strum::VariantArray as _;
+
 use rustix::time::{ClockId, clock_gettime};
 use stateright::{Checker, Model};
 
@@ -193,7 +195,10 @@ fn finish(
         (false, false) => Ending::Complete,
     };
     let milestones = &checked.system.milestones;
-    let reached = Milestone::ALL.map(|milestone| (milestone, milestones.count(milestone)));
+    let reached = Milestone::VARIANTS
+        .iter()
+        .map(|&milestone| (milestone, milestones.count(milestone)))
+        .collect();
     checked.resume();
     let mut discoveries = checker.discoveries();
     let properties = plan.properties.iter().map(|property| {
@@ -201,13 +206,7 @@ fn finish(
         let trace = path.and_then(|path| Trace::new(&checked.system, &path.into_vec()));
         (*property, trace)
     });
-    Findings {
-        bounds: plan.bounds,
-        properties: properties.collect(),
-        reached: reached.to_vec(),
-        ending,
-        counts,
-    }
+    Findings { bounds: plan.bounds, properties: properties.collect(), reached, ending, counts }
 }
 
 /// Processor time that all threads of this process have used.

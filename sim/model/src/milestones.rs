@@ -3,10 +3,12 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use strum::VariantArray;
+
 use crate::bounds::Bounds;
 
 /// An event that shows that the exploration exercised a part of the protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub enum Milestone {
     /// A new writer committed an entry of an older epoch that no member had committed.
     RolledForward,
@@ -24,18 +26,6 @@ pub enum Milestone {
 }
 
 impl Milestone {
-    pub const ALL: [Self; 9] = [
-        Self::RolledForward,
-        Self::Truncated,
-        Self::RefusedStale,
-        Self::RolledBack,
-        Self::AcknowledgedLater,
-        Self::Restarted,
-        Self::RefusedPrepare,
-        Self::Conflict,
-        Self::Repaired,
-    ];
-
     /// Whether the milestone can be reached within these bounds, given three epochs and a lost
     /// session.
     pub fn is_within(self, bounds: &Bounds) -> bool {
@@ -73,7 +63,7 @@ pub struct MilestoneCounts([Counts; THREADS]);
 /// Counters of one thread, aligned so that threads share no cache line.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-struct Counts([AtomicU64; Milestone::ALL.len()]);
+struct Counts([AtomicU64; Milestone::VARIANTS.len()]);
 
 /// Number of counter sets. With more threads some share their counters.
 const THREADS: usize = 16;

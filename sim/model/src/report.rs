@@ -196,6 +196,8 @@ pub fn main_violation<'a>(
 
 #[cfg(test)]
 mod tests {
+    use strum::VariantArray as _;
+
     use super::*;
     use crate::bounds::Budget;
     use crate::milestones::Milestone;
@@ -207,7 +209,7 @@ mod tests {
             let findings = Findings {
                 bounds: Bounds::QUICK.with(Budget { crashes, ..Bounds::QUICK.budget }),
                 properties: Vec::new(),
-                reached: Milestone::ALL
+                reached: Milestone::VARIANTS
                     .iter()
                     .map(|milestone| (*milestone, count(milestone)))
                     .collect(),

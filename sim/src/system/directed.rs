@@ -111,42 +111,34 @@ pub struct Numbers {
     pub round: Option<u64>,
 }
 
-macro_rules! kinds {
-    ($($(#[$doc:meta])* $kind:ident = $name:literal),* $(,)?) => {
-        /// Types of messages.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum MessageKind { $($(#[$doc])* $kind),* }
-
-        impl MessageKind {
-            /// All types with their names in a file.
-            const ALL: &[(Self, &str)] = &[$((Self::$kind, $name)),*];
-        }
-    };
-}
-
-kinds! {
+/// Types of messages. A file names them in lower case.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString, strum::VariantNames,
+)]
+#[strum(serialize_all = "lowercase")]
+pub enum MessageKind {
     /// Entries for a replica, or a heartbeat.
-    Prepare = "prepare",
+    Prepare,
     /// The entries are synced.
-    Prepared = "prepared",
+    Prepared,
     /// The entry before them is missing.
-    Refused = "refused",
+    Refused,
     /// The epoch is over.
-    Stale = "stale",
+    Stale,
     /// The entries are on Q disks.
-    Commit = "commit",
+    Commit,
     /// The entries are applied.
-    Committed = "committed",
+    Committed,
     /// Request to promise an epoch.
-    Seal = "seal",
+    Seal,
     /// The epoch is promised.
-    Sealed = "sealed",
+    Sealed,
     /// Request to confirm that the epoch is still the highest.
-    Confirm = "confirm",
+    Confirm,
     /// The epoch is still the highest.
-    Confirmed = "confirmed",
+    Confirmed,
     /// Request of the unfenced protocol to truncate the log above an offset.
-    Rollback = "rollback",
+    Rollback,
 }
 
 impl DirectedStep {
@@ -212,9 +204,7 @@ impl fmt::Display for DirectedStep {
 impl fmt::Display for MessageMatcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, from, to, epoch, numbers } = self;
-        let known = MessageKind::ALL.iter().find(|(known, _)| known == kind);
-        let name = known.map_or("", |(_, name)| name);
-        writeln!(f, "deliver = \"{name}\"\nfrom = \"{from}\"\nto = \"{to}\"\nepoch = {epoch}")?;
+        writeln!(f, "deliver = \"{kind}\"\nfrom = \"{from}\"\nto = \"{to}\"\nepoch = {epoch}")?;
         let numbers = [
             ("after", numbers.after),
             ("upto", numbers.upto),

@@ -2,6 +2,7 @@
 
 use kv_core::NodeId;
 use serde::Deserialize;
+use strum::VariantNames as _;
 use testbed::problem::{Located, Problem, Span, of_toml, out_of_range};
 use testbed::spec::scenario::Scenario;
 use testbed::workload::WorkloadKind;
@@ -186,13 +187,11 @@ fn message(
     kind: &Spanned<String>,
     step: &Written,
 ) -> Located<MessageMatcher> {
-    let known = MessageKind::ALL.iter().find(|(_, name)| name == kind.get_ref());
-    let Some((kind, _)) = known else {
-        let names: Vec<_> = MessageKind::ALL.iter().map(|(_, name)| *name).collect();
-        return Err(out_of_range(kind, "deliver", names.join(", ")));
+    let Ok(kind) = kind.get_ref().parse::<MessageKind>() else {
+        return Err(out_of_range(kind, "deliver", MessageKind::VARIANTS.join(", ")));
     };
     Ok(MessageMatcher {
-        kind: *kind,
+        kind,
         from: parse_node(nodes, required(span, &step.from, "from")?, "from")?,
         to: parse_node(nodes, required(span, &step.to, "to")?, "to")?,
         epoch: *required(span, &step.epoch, "epoch")?.get_ref(),

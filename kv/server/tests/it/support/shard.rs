@@ -229,7 +229,7 @@ impl Shard {
 
 pub(crate) fn kinds() -> Vec<EngineKind> {
     let here = |kind: &EngineKind| *kind != EngineKind::Rocksdb || cfg!(feature = "rocksdb");
-    EngineKind::ALL.into_iter().filter(here).collect()
+    EngineKind::ALL.iter().copied().filter(here).collect()
 }
 
 pub(crate) fn source(address: &str) -> Source {
