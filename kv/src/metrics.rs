@@ -9,11 +9,12 @@
 //! read no clock, and no decision depends on them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kv_core::{Effect, Event, Input, Outcome, Replica, SessionId, ShardEvent};
+use parking_lot::Mutex;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -145,7 +146,7 @@ impl Metrics {
     /// gauges keep their last values.
     #[must_use]
     pub fn render(&self, status: Option<&Status>) -> String {
-        let mut last = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.status.lock();
         if let Some(status) = status {
             *last = Some(status.clone());
         }

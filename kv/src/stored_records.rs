@@ -8,9 +8,10 @@
 //! - whatever an operator is told.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kv_core::{ShardId, ShardRecord};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::coordination::records::{Records, Revised, decode_shard, encode};
@@ -96,12 +97,12 @@ impl StoredRecords {
     /// All records that the node has seen, whether stored or not.
     #[must_use]
     pub fn known(&self) -> Known {
-        self.state().newest.clone()
+        self.state.lock().newest.clone()
     }
 
     /// Notes records that were read. They are stored by the next [`Self::store`].
     pub fn note(&self, records: &Records) {
-        self.state().newest.records.merge(records);
+        self.state.lock().newest.records.merge(records);
     }
 
     /// Notes a record of the node's own shard, and stores it if the replica must not get it before
@@ -109,7 +110,7 @@ impl StoredRecords {
     pub async fn note_own(&self, own: &Revised) -> io::Result<()> {
         let shape = |it: &ShardRecord| (it.membership(), it.slots.clone(), it.migrations.clone());
         let is_stored = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.newest.home = Some(own.record.shard);
             state.newest.records.merge_shard(own);
             state.durable.own().map(shape) == state.newest.own().map(shape)
@@ -120,7 +121,7 @@ impl StoredRecords {
     /// Whether something was noted and is not durable yet.
     #[must_use]
     pub fn has_changes(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.newest != state.durable
     }
 
@@ -131,13 +132,13 @@ impl StoredRecords {
     /// of a failure that another caller saw.
     pub async fn store(&self) -> io::Result<()> {
         let _writing = self.writing.lock().await;
-        if self.state().has_failed {
+        if self.state.lock().has_failed {
             return Err(io::Error::other(format!("an earlier write of the file `{FILE}` failed")));
         }
         if self.has_changes() {
             let known = self.known();
-            self.write(&known).await.inspect_err(|_| self.state().has_failed = true)?;
-            self.state().durable = known;
+            self.write(&known).await.inspect_err(|_| self.state.lock().has_failed = true)?;
+            self.state.lock().durable = known;
         }
         Ok(())
     }
@@ -146,9 +147,5 @@ impl StoredRecords {
         let bytes = encode(known);
         files::replace(&*self.file_system, FILE, |file| file.write_at(0, &bytes)).await?;
         self.file_system.sync_names().await
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

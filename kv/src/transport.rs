@@ -6,11 +6,12 @@
 //! server's `Peer` service, on streams that the other members opened.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream;
 use kv_core::NodeId;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::{mpsc, watch};
@@ -107,7 +108,7 @@ impl Transport for GrpcTransport {
     }
 
     fn set_addresses(&self, addresses: &BTreeMap<NodeId, String>) {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         peers.links.retain(|peer, _| addresses.contains_key(peer));
         for (peer, address) in addresses.iter().filter(|(peer, _)| **peer != self.node) {
             if let Some(link) = peers.links.get(peer) {
@@ -139,7 +140,7 @@ impl Transport for GrpcTransport {
     }
 
     fn refusals(&self) -> BTreeMap<NodeId, String> {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         let lasting = |(peer, link): (&NodeId, &PeerLink)| {
             let refusal = link.refusal.borrow();
             let refusal = refusal.as_ref().filter(|last| last.is_repeated && last.is_recent())?;
@@ -149,7 +150,7 @@ impl Transport for GrpcTransport {
     }
 
     fn send(&self, to: NodeId, message: PeerMessage) {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         if let Some(link) = peers.links.get(&to) {
             // If the queue is full, the message is dropped, as the contract allows.
             let _ = link.queue.try_send(message);

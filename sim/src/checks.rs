@@ -21,7 +21,7 @@ mod rest;
 mod storage;
 
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv::events::Events;
@@ -31,12 +31,12 @@ use kv_audit::{Audit, Incarnation};
 use kv_core::{
     Effect, Event, Input, Message, NodeId, RecordedMessage, Replica, SessionId, ShardEvent,
 };
+use parking_lot::Mutex;
 
 #[cfg(madsim)]
 pub use self::rest::unfinished;
 use crate::clock::SimClock;
 use crate::disk::SimDisk;
-use crate::lock;
 use crate::recorder::Recorder;
 
 /// The checks of one run.
@@ -65,14 +65,14 @@ impl Checks {
     /// The first failed check, excluding the lease checks.
     #[must_use]
     pub fn violation(&self) -> Option<String> {
-        self.state().violation.clone()
+        self.state.lock().violation.clone()
     }
 
     /// The first lease that outlived its session (R16). A clock that drifts beyond the configured
     /// bound may cause this.
     #[must_use]
     pub fn long_lease(&self) -> Option<String> {
-        self.state().long_lease.clone()
+        self.state.lock().long_lease.clone()
     }
 
     /// Creates the observer of a process that has this clock and this disk.
@@ -90,24 +90,24 @@ impl Checks {
     /// Records that the coordination service will keep a session for `time` from now, even without
     /// further messages.
     pub fn session_kept(&self, session: SessionId, time: Duration) {
-        self.state().leases.session_kept(session, self.recorder.now() + time);
+        self.state.lock().leases.session_kept(session, self.recorder.now() + time);
     }
 
     /// Records that a stopping node has closed its session, and serves no more reads.
     pub fn session_closed(&self, session: SessionId) {
-        self.state().leases.give_up(session);
+        self.state.lock().leases.give_up(session);
     }
 
     /// Records that the coordination service has ended a session, and checks that its lease has
     /// expired.
     pub fn session_ended(&self, session: SessionId) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let checked = state.leases.session_ended(session);
         self.keep_first(&mut state.long_lease, checked);
     }
 
     fn check<E: Display>(&self, check: impl FnOnce(&mut State) -> Result<(), E>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let checked = check(&mut state);
         self.keep_first(&mut state.violation, checked);
     }
@@ -117,10 +117,6 @@ impl Checks {
             first
                 .get_or_insert_with(|| format!("at {:.3} s, {violation}", self.recorder.seconds()));
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
     }
 }
 
@@ -147,7 +143,7 @@ impl Events for Observer {
                 state.audit.committed(shard, process, version, chain.into(), replica)
             });
         }
-        let mut sequence = lock(&self.sequence);
+        let mut sequence = self.sequence.lock();
         checks.recorder.record(process, *sequence, event);
         *sequence += 1;
     }
@@ -156,18 +152,18 @@ impl Events for Observer {
         self.checks.recorder.step(self.process);
         self.checks.check(|state| {
             state.audit.before_step(self.process, input, replica);
-            lock(&self.duties).on_input(input).map_err(|what| format!("{} {what}", self.process))
+            self.duties.lock().on_input(input).map_err(|what| format!("{} {what}", self.process))
         });
     }
 
     fn after_step(&self, effects: &[Effect], replica: &Replica) {
-        lock(&self.duties).on_effects(effects, replica, || self.checks.recorder.now());
+        self.duties.lock().on_effects(effects, replica, || self.checks.recorder.now());
         self.checks.check(|state| state.audit.after_step(self.process, effects, replica));
     }
 
     fn lease_extended(&self, session: SessionId, until: Duration) {
         let lease = leases::Lease { node: self.process.node, clock: self.clock.clone(), until };
-        let mut state = self.checks.state();
+        let mut state = self.checks.state.lock();
         let checked = state.leases.extended(session, lease, self.checks.recorder.now());
         self.checks.keep_first(&mut state.long_lease, checked);
     }

@@ -4,13 +4,12 @@
 //! Only the clock readings of a node are wrong; its timers run in true time. Only the lease depends
 //! on a clock (R16).
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv::environment::Clock;
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::lock;
 
 /// One node's clock.
 #[derive(Debug, Clone)]
@@ -52,7 +51,7 @@ impl SimClock {
     }
 
     fn change(&self, change: impl FnOnce(&mut Reading)) {
-        let mut reading = lock(&self.0);
+        let mut reading = self.0.lock();
         reading.shows = reading.show();
         reading.at = Instant::now();
         change(&mut reading);
@@ -60,7 +59,7 @@ impl SimClock {
 
     /// Moves the clock forward.
     pub fn jump(&self, by: Duration) {
-        lock(&self.0).shows += by;
+        self.0.lock().shows += by;
     }
 }
 
@@ -81,6 +80,6 @@ impl Reading {
 
 impl Clock for SimClock {
     fn now(&self) -> Duration {
-        lock(&self.0).show()
+        self.0.lock().show()
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv::config::{ClusterConfig, LOG_RETAIN_BYTES, MIGRATION_BYTES_PER_SECOND, NodeConfig, Timing};
@@ -23,6 +23,7 @@ use kv::{store, wal};
 use kv_audit::Incarnation;
 use kv_core::{NodeId, ShardId, placement};
 use madsim::runtime::Handle;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::oneshot;
@@ -31,7 +32,6 @@ use crate::checks::{Checks, Observer};
 use crate::clock::SimClock;
 use crate::coordination::{CoordinationService, SimCoordination};
 use crate::disk::{SimDisk, Tails};
-use crate::lock;
 use crate::network::{Endpoint, Network};
 use crate::recorder::Recorder;
 use crate::tail::Tail;
@@ -346,7 +346,7 @@ impl Cluster {
             machine.clock.clone(),
             machine.disk.clone(),
         );
-        lock(&state).observer = Some(observer.clone());
+        state.lock().observer = Some(observer.clone());
         let transport = if self.config.grpc_links {
             self.network.grpc_transport(node, &address, process_seed)
         } else {
@@ -362,7 +362,7 @@ impl Cluster {
         };
 
         let (sender, shutdown) = oneshot::channel();
-        lock(&state).shutdown = Some(sender);
+        state.lock().shutdown = Some(sender);
         let cluster = &self.config.cluster;
         let needed = placement::nodes_needed(cluster.shards, cluster.replication_factor);
         let is_spare = node.0 > needed as u64 && incarnation == 1;
@@ -375,13 +375,13 @@ impl Cluster {
 
             let failure = match Node::start(config, environment).await {
                 Ok(node) => {
-                    lock(&state).handle = Some(node.handle().clone());
+                    state.lock().handle = Some(node.handle().clone());
                     serve(node, shutdown).await
                 }
                 Err(failure) => Some(failure),
             };
 
-            let mut state = lock(&state);
+            let mut state = state.lock();
             state.handle = None;
             state.failure = failure.map(|failure| failure.to_string());
         });
@@ -448,7 +448,7 @@ impl Cluster {
     /// Asks a node to shut down gracefully. Returns at once.
     pub fn shut_down(&mut self, node: NodeId) {
         if let Some(machine) = self.nodes.get_mut(&node)
-            && let Some(shutdown) = lock(&machine.state).shutdown.take()
+            && let Some(shutdown) = machine.state.lock().shutdown.take()
         {
             machine.is_started = false;
             let _ = shutdown.send(()); // The node may have stopped by itself.
@@ -483,7 +483,7 @@ impl Cluster {
         }
         machine.is_started = false;
         self.simulator.kill(machine.id);
-        *lock(&machine.state) = NodeState::default();
+        *machine.state.lock() = NodeState::default();
         stop_disk(&machine.disk);
     }
 
@@ -535,7 +535,7 @@ impl Cluster {
     /// The handle and the observer of each running process.
     pub fn processes(&self) -> Vec<(NodeHandle, Arc<Observer>)> {
         let of_machine = |machine: &Machine| {
-            let state = lock(&machine.state);
+            let state = machine.state.lock();
             state.handle.clone().zip(state.observer.clone())
         };
         self.nodes.values().filter_map(of_machine).collect()
@@ -543,7 +543,7 @@ impl Cluster {
 
     /// The error with which a node stopped itself, if any.
     pub fn failure(&self, node: NodeId) -> Option<String> {
-        lock(&self.nodes.get(&node)?.state).failure.clone()
+        self.nodes.get(&node)?.state.lock().failure.clone()
     }
 
     /// Runs a client's task at its network endpoint.
@@ -561,7 +561,7 @@ impl Cluster {
 
     /// Handle for calling a node directly, bypassing the network; `None` if its process is down.
     pub fn handle(&self, node: NodeId) -> Option<NodeHandle> {
-        lock(&self.nodes.get(&node)?.state).handle.clone()
+        self.nodes.get(&node)?.state.lock().handle.clone()
     }
 }
 

@@ -36,10 +36,11 @@
 //! [`SimDisk::new`]. Counters show whether an injected fault had an effect.
 
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv::fs::FileSystem;
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
@@ -61,7 +62,6 @@ use mount::Mount;
 use names::Names;
 use power::ScheduledPowerLoss;
 
-use crate::lock;
 use crate::tail::Tail;
 
 /// Handle of a disk for fault injection. Clones share the same disk.
@@ -346,7 +346,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 }
 

@@ -37,14 +37,7 @@ pub mod system;
 pub mod tail;
 pub mod watchdog;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 /// A faster allocator, because allocation takes about a fifth of a run's time.
 #[cfg(madsim)]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// Locks a mutex. Poisoning is ignored: the panic that poisoned it has failed the run already.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -14,7 +14,7 @@ mod held;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use kv::environment::{MessageHandler, Transport};
 use kv::message::PeerMessage;
 use kv_core::NodeId;
 use madsim::net::NetSim;
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::Notify;
@@ -30,7 +31,6 @@ use tokio::time::{Instant, sleep_until};
 
 pub use held::Held;
 
-use crate::lock;
 use crate::tail::Tail;
 
 /// Tail latency of every link. A late message may arrive after an election or a rollback.
@@ -203,7 +203,7 @@ impl Network {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.0.state)
+        self.0.state.lock()
     }
 
     /// Sends a message. `healthy` are the conditions of a link without a fault.
@@ -321,11 +321,11 @@ impl Transport for SimTransport {
 
     fn set_addresses(&self, addresses: &BTreeMap<NodeId, String>) {
         let addresses = addresses.iter().map(|(node, address)| (*node, address.as_str().into()));
-        *lock(&self.addresses) = addresses.collect();
+        *self.addresses.lock() = addresses.collect();
     }
 
     fn send(&self, to: NodeId, message: PeerMessage) {
-        let address = lock(&self.addresses).get(&to).cloned();
+        let address = self.addresses.lock().get(&to).cloned();
         let bytes = kv::wire::encode(&message);
         self.network.send(self.node, to, address, bytes, LinkConditions::default());
     }

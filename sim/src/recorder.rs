@@ -1,7 +1,7 @@
 //! Global order of a run: the clients' operations and the nodes' events get their numbers here.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use checker::NodeEventKind;
@@ -10,9 +10,8 @@ use kv_audit::Incarnation;
 use kv_core::{
     Configuration, Epoch, Event, NodeId, RecordedEvent, RecordedMessage, ShardEvent, ShardId,
 };
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::lock;
 
 /// Records the events of a run, and tracks the writer of each shard for tests and the nemesis.
 #[derive(Debug)]
@@ -44,7 +43,7 @@ impl Recorder {
 
     /// Marks the start of the workload.
     pub fn begin_workload(&self) {
-        self.state().origin = self.now();
+        self.state.lock().origin = self.now();
     }
 
     /// Time since the start of the run.
@@ -54,12 +53,12 @@ impl Recorder {
 
     /// Seconds since the start of the workload.
     pub(crate) fn seconds(&self) -> f64 {
-        self.now().saturating_sub(self.state().origin).as_secs_f64()
+        self.now().saturating_sub(self.state.lock().origin).as_secs_f64()
     }
 
     /// Next position in the global order, and the time since the start of the run.
     pub fn stamp(&self) -> (u64, Duration) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let index = state.next_index;
         state.next_index += 1;
         (index, self.now())
@@ -69,7 +68,7 @@ impl Recorder {
     pub(crate) fn record(&self, process: Incarnation, sequence: u64, event: ShardEvent) {
         let Incarnation { node, incarnation } = process;
         let (index, time) = self.stamp();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.last_time = time;
         match (event.shard, &event.event) {
             (Some(shard), Event::ShardRecord(published)) => {
@@ -99,25 +98,25 @@ impl Recorder {
 
     /// Records that a process is about to take a step.
     pub(crate) fn step(&self, process: Incarnation) {
-        self.state().last_step = Some(process);
+        self.state.lock().last_step = Some(process);
     }
 
     /// Records that a message leaves its sender now.
     pub(crate) fn sent(&self, message: RecordedMessage) {
         let sent = Some(nanoseconds(self.now()));
-        self.state().messages.push(RecordedMessage { sent, ..message });
+        self.state.lock().messages.push(RecordedMessage { sent, ..message });
     }
 
     /// Records that a message arrives now.
     pub(crate) fn received(&self, message: RecordedMessage) {
         let received = Some(nanoseconds(self.now()));
-        self.state().messages.push(RecordedMessage { received, ..message });
+        self.state.lock().messages.push(RecordedMessage { received, ..message });
     }
 
     /// Number of events so far, and a description of the last step of a node. It may be called from
     /// another thread.
     pub(crate) fn progress(&self) -> (u64, String) {
-        let state = self.state();
+        let state = self.state.lock();
         let seconds = state.last_time.saturating_sub(state.origin).as_secs_f64();
         let last = match state.last_step {
             Some(process) => format!("{process} took the last step, after {seconds:.3} s"),
@@ -128,28 +127,24 @@ impl Recorder {
 
     /// Returns the events recorded since the last call, and removes them.
     pub fn drain(&self) -> Vec<RecordedEvent> {
-        std::mem::take(&mut self.state().recorded)
+        std::mem::take(&mut self.state.lock().recorded)
     }
 
     /// Returns the messages recorded since the last call, and removes them.
     pub fn take_messages(&self) -> Vec<RecordedMessage> {
-        std::mem::take(&mut self.state().messages)
+        std::mem::take(&mut self.state.lock().messages)
     }
 
     /// Node that was promoted last in a shard, with its epoch.
     #[must_use]
     pub fn writer(&self, shard: ShardId) -> Option<(Epoch, NodeId)> {
-        self.state().writers.get(&shard).copied()
+        self.state.lock().writers.get(&shard).copied()
     }
 
     /// Newest configuration of a shard that any node has seen.
     #[must_use]
     pub fn configuration(&self, shard: ShardId) -> Option<Configuration> {
-        self.state().configurations.get(&shard).cloned()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock().configurations.get(&shard).cloned()
     }
 }
 

@@ -12,7 +12,6 @@ mod files;
 
 use std::iter::Peekable;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -22,6 +21,7 @@ use kv::credentials::cluster_name;
 use kv::error::{ClientError, Outcome};
 use kv::scan::{LIMIT_MAX, Page, Scan};
 use kv_core::{Condition, Level, SLOT_COUNT, Slot, SlotRange, slot_of};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 pub use files::Manifest;
@@ -256,7 +256,7 @@ async fn write_all(
     progress: Progress<'_>,
 ) -> Result<Filled, BackupError> {
     let rows = Mutex::new(rows);
-    let next = || rows.lock().unwrap_or_else(PoisonError::into_inner).next().transpose();
+    let next = || rows.lock().next().transpose();
     let bytes = Semaphore::new(WRITE_BYTES_MAX);
 
     let write = async |mut session: Client| {

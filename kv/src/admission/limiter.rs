@@ -9,10 +9,11 @@
 //! their number is limited.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::{Outcome, Refusal};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -132,7 +133,7 @@ impl RequestLimiter {
     }
 
     fn share(&self, stop: Option<Arc<StopSignal>>) -> ByteShare {
-        let mut shares = self.budget.lock();
+        let mut shares = self.budget.shares.lock();
         shares.last += 1;
         let number = shares.last;
         let share = Share { bytes: 0, noted: 0, progress: Instant::now(), stop };
@@ -167,12 +168,6 @@ struct Share {
     stop: Option<Arc<StopSignal>>,
 }
 
-impl Budget {
-    fn lock(&self) -> MutexGuard<'_, Shares> {
-        self.shares.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Shares {
     /// Releases stalled shares until there is room for more bytes. Returns whether there is.
     fn make_room(&mut self, bytes: u64, budget: &Budget) -> bool {
@@ -205,7 +200,7 @@ pub struct ByteShare {
 impl ByteShare {
     /// Resizes the share to `bytes`. Returns whether the budget has room for them.
     pub fn resize(&self, bytes: u64) -> bool {
-        let mut shares = self.budget.lock();
+        let mut shares = self.budget.shares.lock();
         let Some(share) = shares.by_number.get_mut(&self.number) else {
             return false; // Released.
         };
@@ -223,11 +218,11 @@ impl ByteShare {
 
     /// Resizes the share to `bytes` that are already in memory, even if this exceeds the budget.
     pub fn charge(&self, bytes: u64) {
-        self.set(&mut self.budget.lock(), bytes);
+        self.set(&mut self.budget.shares.lock(), bytes);
     }
 
     pub fn touch(&self) {
-        if let Some(share) = self.budget.lock().by_number.get_mut(&self.number) {
+        if let Some(share) = self.budget.shares.lock().by_number.get_mut(&self.number) {
             share.progress = Instant::now();
         }
     }
@@ -244,7 +239,7 @@ impl ByteShare {
 
 impl Drop for ByteShare {
     fn drop(&mut self) {
-        let mut shares = self.budget.lock();
+        let mut shares = self.budget.shares.lock();
         if let Some(share) = shares.by_number.remove(&self.number) {
             shares.used -= share.bytes;
         }
@@ -307,6 +302,6 @@ mod tests {
         assert!(!stalled.resize(1), "it has been given up");
         drop((stalled, active));
         assert!(limiter.request(&set(1 << 20 >> 1)).is_some());
-        assert_eq!(limiter.budget.lock().used, 0);
+        assert_eq!(limiter.budget.shares.lock().used, 0);
     }
 }

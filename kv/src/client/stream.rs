@@ -9,9 +9,10 @@
 //! unanswered request is unknown.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::stream;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
@@ -72,7 +73,7 @@ impl RequestStream {
     ) -> Result<proto::PipelineReply, StreamError> {
         let (reply, replied) = oneshot::channel();
         let guard = {
-            let mut pending = lock(&self.pending);
+            let mut pending = self.pending.lock();
             if pending.is_over {
                 return Err(StreamError::NotTaken);
             }
@@ -98,7 +99,7 @@ struct PendingGuard<'a> {
 
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        lock(self.pending).waiting.remove(&self.number);
+        self.pending.lock().waiting.remove(&self.number);
     }
 }
 
@@ -110,7 +111,7 @@ async fn receive(
     let error = loop {
         match replies.message().await {
             Ok(Some(reply)) => {
-                let waiting = lock(&pending).waiting.remove(&reply.number);
+                let waiting = pending.lock().waiting.remove(&reply.number);
                 if let Some(waiting) = waiting {
                     let _ = waiting.send(Ok(reply)); // The caller may have stopped waiting.
                 }
@@ -119,13 +120,9 @@ async fn receive(
             Err(_) => break StreamError::Broken,
         }
     };
-    let mut pending = lock(&pending);
+    let mut pending = pending.lock();
     pending.is_over = true;
     for waiting in std::mem::take(&mut pending.waiting).into_values() {
         let _ = waiting.send(Err(error));
     }
-}
-
-fn lock(pending: &Mutex<PendingRequests>) -> MutexGuard<'_, PendingRequests> {
-    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,11 +11,12 @@
 //! waits for the next such deadline.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use kv_core::SessionId;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -154,10 +155,7 @@ struct EmbeddedSession {
 impl Drop for EmbeddedSession {
     fn drop(&mut self) {
         let ends_at = self.shared.started.elapsed() + self.shared.session_timeout;
-        let dropped = self.shared.dropped.lock();
-        let mut dropped = dropped.unwrap_or_else(PoisonError::into_inner);
-        dropped.push((self.id, ends_at));
-        drop(dropped);
+        self.shared.dropped.lock().push((self.id, ends_at));
         self.shared.announce();
     }
 }
@@ -241,8 +239,7 @@ impl Shared {
     /// If a caller is cancelled while it waits for the disk, the next one saves the state.
     async fn settled(&self) -> tokio::sync::MutexGuard<'_, State> {
         let mut state = self.state.lock().await;
-        let dropped = self.dropped.lock();
-        let dropped = std::mem::take(&mut *dropped.unwrap_or_else(PoisonError::into_inner));
+        let dropped = std::mem::take(&mut *self.dropped.lock());
         for (session, ends_at) in dropped {
             // The session may already have ended.
             let _ = state.tree.keep_session(session, Some(ends_at));

@@ -10,9 +10,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 
 use super::changes::encoded_len;
 use super::poison::Poison;
@@ -65,19 +66,13 @@ impl MemoryEngine {
         })
     }
 
-    /// Locks the disk state, even if the lock is poisoned: no code panics between two related
-    /// changes.
-    fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn append(&self, changes: &[Change]) -> Result<(), EngineError> {
         if changes.is_empty() {
             return Ok(());
         }
-        let disk = &mut *self.disk();
+        let disk = &mut *self.disk.lock();
         disk.file.append(changes)?;
-        let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.map.write();
         for change in changes {
             apply(&mut map, &mut disk.live_bytes, change);
         }
@@ -88,7 +83,7 @@ impl MemoryEngine {
         let has_space = space.is_none_or(|space| space.free > needed);
         if disk.file.len() > 2 * disk.live_bytes + GARBAGE_BYTES_MIN && has_space {
             // This thread is the only one that changes the map, so readers may continue.
-            let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
+            let map = self.map.read();
             disk.file = BatchFile::create(self.file_system.as_ref(), &self.name, batches(&map))?;
         }
         Ok(())
@@ -128,7 +123,7 @@ fn batches(map: &Map) -> impl Iterator<Item = Vec<Change>> {
 impl Engine for MemoryEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.poison.guard(|| {
-            let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
+            let map = self.map.read();
             Ok(map.get(key).cloned())
         })
     }
@@ -138,7 +133,7 @@ impl Engine for MemoryEngine {
             let mut page = Page::new(bytes_max);
             if keys.start < keys.end {
                 let bounds = (Bound::Included(keys.start), Bound::Excluded(keys.end));
-                let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
+                let map = self.map.read();
                 let mut pairs = map.range::<[u8], _>(bounds);
                 while pairs.next().is_some_and(|(key, value)| page.take(key, value)) {}
             }
@@ -151,6 +146,6 @@ impl Engine for MemoryEngine {
     }
 
     fn bytes_on_disk(&self) -> Result<u64, EngineError> {
-        self.poison.guard(|| Ok(self.disk().file.len()))
+        self.poison.guard(|| Ok(self.disk.lock().file.len()))
     }
 }

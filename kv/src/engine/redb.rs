@@ -26,9 +26,10 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use parking_lot::{RwLock, RwLockReadGuard};
 use redb::{Database, ReadOnlyTable, ReadableDatabase, StorageBackend, TableDefinition};
 
 use self::blocks::Blocks;
@@ -114,15 +115,14 @@ impl RedbEngine {
     /// The snapshot that readers use. A reader holds the lock while it reads, so that no reader is
     /// the last to drop the snapshot.
     fn held(&self) -> RwLockReadGuard<'_, Option<Snapshot>> {
-        self.snapshot.read().unwrap_or_else(PoisonError::into_inner)
+        self.snapshot.read()
     }
 
     /// Replaces the snapshot that readers use. The old one must be dropped while no commit runs. It
     /// ends its transaction before it releases its pages, and a commit in between would treat one
     /// of them as free.
     fn show(&self, next: Snapshot) {
-        let snapshot = self.snapshot.write();
-        *snapshot.unwrap_or_else(PoisonError::into_inner) = Some(next);
+        *self.snapshot.write() = Some(next);
     }
 
     fn commit(&self, changes: &[Change]) -> Result<(), redb::Error> {
@@ -300,8 +300,7 @@ impl Drop for RedbEngine {
     /// Closes the database. That is a commit, which may find damage like any other.
     fn drop(&mut self) {
         let database = self.database.take();
-        let snapshot = self.snapshot.get_mut();
-        *snapshot.unwrap_or_else(PoisonError::into_inner) = None;
+        *self.snapshot.get_mut() = None;
         let closed = attempt(&self.name, || {
             drop(database);
             Ok(())

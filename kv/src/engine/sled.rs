@@ -16,11 +16,11 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use sled::{Batch, Config, Db};
 
 use super::poison::Poison;
@@ -158,8 +158,7 @@ impl Engine for SledEngine {
         self.poison.guard(|| {
             let mut page = Page::new(bytes_max);
             if keys.start < keys.end {
-                let batch = self.batch.read();
-                let _batch = batch.unwrap_or_else(PoisonError::into_inner);
+                let _batch = self.batch.read();
                 for pair in self.database().range(keys) {
                     let (key, value) = pair?;
                     if !page.take(&key, &value) {
@@ -181,7 +180,6 @@ impl Engine for SledEngine {
                 }
             }
             let readers = self.batch.write();
-            let readers = readers.unwrap_or_else(PoisonError::into_inner);
             self.database().apply_batch(batch)?;
             drop(readers);
             Ok(self.make_durable()?)

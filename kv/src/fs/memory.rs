@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 
 use super::{DiskSpace, File, FileSystem};
 
@@ -28,13 +29,8 @@ struct State {
 impl MemoryFileSystem {
     /// Sets the disk space to report.
     pub fn set_disk_space(&self, space: DiskSpace) {
-        lock(&self.state).space = Some(space);
+        self.state.lock().space = Some(space);
     }
-}
-
-/// Locks a mutex, even if it is poisoned: every change below is made in one step.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The sorted names in a directory, given the sorted names of all files. For `""`: the files and
@@ -66,24 +62,24 @@ fn absent(name: &str) -> io::Error {
 #[async_trait]
 impl FileSystem for MemoryFileSystem {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let file = state.files.entry(name.to_owned()).or_default();
         Ok(Arc::clone(file) as Arc<dyn File>)
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
-        Ok(names_in(dir, lock(&self.state).files.keys()))
+        Ok(names_in(dir, self.state.lock().files.keys()))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let file = state.files.remove(from).ok_or_else(|| absent(from))?;
         state.files.insert(to.to_owned(), file);
         Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let files = &mut lock(&self.state).files;
+        let files = &mut self.state.lock().files;
         let before = files.len();
         files.retain(|file, _| !is_at(file, name));
         if files.len() < before { Ok(()) } else { Err(absent(name)) }
@@ -98,11 +94,11 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {
-        lock(&self.state).space
+        self.state.lock().space
     }
 
     fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.locked {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -123,7 +119,7 @@ struct Guard(Arc<Mutex<State>>);
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        lock(&self.0).locked = false;
+        self.0.lock().locked = false;
     }
 }
 
@@ -135,11 +131,11 @@ struct MemoryFile {
 #[async_trait]
 impl File for MemoryFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(lock(&self.bytes).len() as u64)
+        Ok(self.bytes.lock().len() as u64)
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let bytes = lock(&self.bytes);
+        let bytes = self.bytes.lock();
         let from = index(position)?.min(bytes.len());
         let count = buffer.len().min(bytes.len() - from);
         buffer[..count].copy_from_slice(&bytes[from..from + count]);
@@ -147,7 +143,7 @@ impl File for MemoryFile {
     }
 
     fn write_at(&self, position: u64, new: &[u8]) -> io::Result<()> {
-        let mut bytes = lock(&self.bytes);
+        let mut bytes = self.bytes.lock();
         let from = index(position)?;
         if bytes.len() < from + new.len() {
             bytes.resize(from + new.len(), 0);
@@ -157,7 +153,7 @@ impl File for MemoryFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        lock(&self.bytes).resize(index(len)?, 0);
+        self.bytes.lock().resize(index(len)?, 0);
         Ok(())
     }
 

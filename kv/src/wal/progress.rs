@@ -1,9 +1,10 @@
 //! The writer's progress, shared by both halves of the log: up to where the files are written,
 //! though not necessarily synced.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kv_core::Offset;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::LogPosition;
 use super::index::{IndexRange, OffsetIndex};
@@ -14,10 +15,9 @@ use super::segment::Segment;
 pub struct DurableLog(Arc<Mutex<Progress>>);
 
 impl DurableLog {
-    /// Locks the progress, even if the lock is poisoned: progress changes only after a completed
-    /// write, in one step.
+    /// Locks the progress. It changes only after a completed write, in one step.
     pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The position up to which the log is synced.

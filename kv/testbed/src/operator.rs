@@ -3,12 +3,12 @@
 
 mod expected;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kv::client::{AdminError, Client};
 use kv_core::placement::{Accepted, Command, Overview, PlacementMode, RequestState};
 use kv_core::{NodeId, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -124,7 +124,7 @@ impl Operator {
 
     /// The reports so far.
     pub fn reports(&self) -> MutexGuard<'_, Vec<Report>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock()
     }
 }
 

@@ -7,11 +7,11 @@
 
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::ops::{Deref, DerefMut};
-use std::sync::{Mutex, PoisonError};
 
 use ahash::RandomState;
 use kv_core::{Replica, ShardRecord};
 use nohash_hasher::IntMap;
+use parking_lot::Mutex;
 
 /// An interned value. Two values with the same hash are treated as equal, as stateright treats
 /// whole states.
@@ -33,7 +33,7 @@ pub trait Internable: Hash + Sized + 'static {
     fn intern(hash: u64, value: Box<Self>) -> &'static Hashed<Self> {
         // Uses the middle bits, because the map uses the lowest and highest ones for its buckets.
         let shard = &Self::table()[(hash >> 32) as usize % SHARDS];
-        let mut known = shard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = shard.lock();
         let new = || &*Box::leak(Box::new(Hashed { hash, value: *value }));
         known.entry(hash).or_insert_with(new)
     }

@@ -14,7 +14,6 @@ use super::{Checks, Observer};
 use crate::cluster::SimConfig;
 use crate::coordination::CoordinationService;
 use crate::disk::SNAPSHOT;
-use crate::lock;
 
 /// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,7 +57,7 @@ pub async fn unfinished(
             if !record.has_member(node) {
                 continue;
             }
-            if let Some(awaited) = lock(&observer.duties).unanswered(before) {
+            if let Some(awaited) = observer.duties.lock().unanswered(before) {
                 unfinished.push(format!(
                     "{node} has waited for {awaited} for more than a session timeout"
                 ));
@@ -70,7 +69,7 @@ pub async fn unfinished(
         }
         // A late reply of the coordination service may delay one renewal.
         if let Some(writer) = record.writer.filter(|_| timing.lease_reads)
-            && checks.state().leases.has_lapsed(writer.session, timing.session_timeout)
+            && checks.state.lock().leases.has_lapsed(writer.session, timing.session_timeout)
         {
             unfinished.push(format!("{}, the writer of {shard}, has no lease", writer.node));
         }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv::coordination::registry::{CLUSTER, NODES, node_of, node_path};
@@ -19,6 +19,7 @@ use kv::coordination::tree::Tree;
 use kv::coordination::{Change, CoordinationError, CreateMode, Znode};
 use kv_core::{NodeId, SessionId};
 use madsim::net::Endpoint;
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -28,7 +29,6 @@ use tokio::time::Instant;
 use self::directed::ManualControl;
 use super::{Call, Envelope, POLLS_PER_TIMEOUT, REPORTS_PER_TIMEOUT, REQUESTS, Reply, Request};
 use crate::checks::Checks;
-use crate::lock;
 use crate::tail::Tail;
 
 /// Tail latency of a busy service's replies.
@@ -268,7 +268,7 @@ impl CoordinationService {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.shared.state)
+        self.shared.state.lock()
     }
 }
 

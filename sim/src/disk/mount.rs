@@ -3,12 +3,13 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use kv::fs::memory::{is_at, names_in};
 use kv::fs::{DiskSpace, File, FileSystem};
+use parking_lot::MutexGuard;
 
 use super::inode::len_without_zeros;
 use super::power::Change;

@@ -16,10 +16,11 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv::admission::{AdmissionResult, Counters, StopSignal};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 use tokio::time::Instant;
 
@@ -94,17 +95,13 @@ impl Connections {
             last_request: Instant::now(),
             stop: Arc::clone(&stop),
         };
-        self.make_room(&mut self.lock(), ConnectionClass::Handshake, number, entry);
+        self.make_room(&mut self.classes.lock(), ConnectionClass::Handshake, number, entry);
         ConnectionPermit {
             connections: Arc::clone(self),
             number,
             stop,
             open_requests: Arc::new(Semaphore::new(OPEN_REQUESTS_MAX)),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, [Class; 4]> {
-        self.classes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a connection to a class, evicting another one if the class is full. Returns whether the
@@ -182,7 +179,7 @@ impl ConnectionPermit {
     /// Records a request, which promotes the connection to at least that class. Returns whether the
     /// class has room for it.
     pub(crate) fn request(&self, class: ConnectionClass) -> bool {
-        let mut classes = self.connections.lock();
+        let mut classes = self.connections.classes.lock();
         let mut known = classes.iter_mut().enumerate().rev();
         let found = known.find_map(|(index, members)| {
             let entry = members.connections.get_mut(&self.number)?;
@@ -207,7 +204,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        for class in &mut *self.connections.lock() {
+        for class in &mut *self.connections.classes.lock() {
             class.remove(self.number);
         }
     }
@@ -237,7 +234,7 @@ mod tests {
     }
 
     fn holds(permit: &ConnectionPermit, class: ConnectionClass) -> bool {
-        let classes = permit.connections.lock();
+        let classes = permit.connections.classes.lock();
         classes[class as usize].connections.contains_key(&permit.number)
     }
 

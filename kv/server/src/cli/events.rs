@@ -8,12 +8,12 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use kv::events::Events;
 use kv::events::clock::monotonic;
 use kv::events::messages::Messages;
 use kv_core::{Message, NodeId, RecordedEvent, RecordedMessage, Replica, ShardEvent};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tracing::{error, warn};
@@ -103,7 +103,7 @@ impl EventFile {
 
 impl Events for EventFile {
     fn record(&self, event: ShardEvent, _replica: &Replica) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let State { lines, time, sequence } = &mut *state;
         *time = monotonic().max(*time + 1);
         let event = RecordedEvent {
@@ -140,7 +140,7 @@ impl MessageFile {
         let Some(message) = message else {
             return;
         };
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.lines.lock();
         lines.write(&message);
         if lines.file.is_some() && lines.length >= MESSAGE_FILE_BYTES_MAX {
             let path = lines.path.display();

@@ -11,12 +11,13 @@
 //!                                               Expired
 //! ```
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use kv::coordination::{Change, Changed, CoordinationError, Session, SessionEvent, Znode};
 use kv_core::SessionId;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use zookeeper_client as zk;
@@ -90,12 +91,8 @@ async fn keep(link: Arc<Link>, events: mpsc::UnboundedSender<SessionEvent>) {
 }
 
 impl Link {
-    fn client(&self) -> MutexGuard<'_, Option<zk::Client>> {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn timeout(&self) -> Duration {
-        *self.timeout.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.timeout.lock()
     }
 
     /// Reports a new state. The receiver is gone once the session is dropped.
@@ -113,7 +110,7 @@ impl Link {
     /// `close` must drop the last one.
     async fn follow(&self, events: &mpsc::UnboundedSender<SessionEvent>) {
         let watching =
-            self.client().as_ref().map(|client| (client.state_watcher(), client.state()));
+            self.client.lock().as_ref().map(|client| (client.state_watcher(), client.state()));
         let Some((mut states, mut state)) = watching else {
             return;
         };
@@ -146,8 +143,8 @@ impl Link {
             match tokio::time::timeout(bound, resuming).await {
                 Ok(Ok(client)) => {
                     let granted = client.session_timeout();
-                    *self.timeout.lock().unwrap_or_else(PoisonError::into_inner) = granted;
-                    *self.client() = Some(client);
+                    *self.timeout.lock() = granted;
+                    *self.client.lock() = Some(client);
                     return true;
                 }
                 Ok(Err(zk::Error::SessionExpired)) => return false,
@@ -160,7 +157,7 @@ impl Link {
     /// Client for calls, if there is a connection.
     fn connected(&self) -> Result<zk::Client, CoordinationError> {
         match *self.state.borrow() {
-            State::Connected => self.client().clone().ok_or(CoordinationError::Expired),
+            State::Connected => self.client.lock().clone().ok_or(CoordinationError::Expired),
             // The crate would hold the call back until there is a connection again.
             State::Disconnected => Err(CoordinationError::Unreachable),
             State::Expired => Err(CoordinationError::Expired),
@@ -235,7 +232,7 @@ impl Session for ZooKeeperSession {
 
     async fn close(&self) {
         self.task.abort();
-        drop(self.link.client().take());
+        drop(self.link.client.lock().take());
         if self.link.state.send_replace(State::Expired) != State::Expired {
             let bound = self.link.timeout() / CALLS_PER_TIMEOUT;
             // If no server is reached, the session ends by its timeout.

@@ -10,10 +10,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use zookeeper_client::{EventType, OneshotWatcher, WatchedEvent};
 
 /// Watched part of a znode.
@@ -51,13 +51,9 @@ struct Armed {
 }
 
 impl Watches {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Watches a path. Replaces an earlier watcher.
     pub(super) fn arm(&self, path: &str, kind: Kind, watcher: OneshotWatcher) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.lost.remove(path); // The caller has just read it again.
         let armed = state.armed.entry(path.to_owned()).or_default();
         let earlier = armed.slot(kind).replace(Box::pin(watcher.changed()));
@@ -73,7 +69,7 @@ impl Watches {
     /// Reports all watched paths as changed: the session continues with a new client, which has no
     /// watches yet.
     pub(super) fn invalidate_all(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let armed = std::mem::take(&mut state.armed).into_keys();
         let mut doubted = std::mem::take(&mut state.lost);
         doubted.extend(armed);
@@ -85,7 +81,7 @@ impl Watches {
 
     /// Waits for the next path that has changed. Cancel-safe.
     pub(super) async fn next(&self) -> String {
-        std::future::poll_fn(|context| self.state().poll(context)).await
+        std::future::poll_fn(|context| self.state.lock().poll(context)).await
     }
 }
 

@@ -22,8 +22,9 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use redb::StorageBackend;
 
 use crate::fs::File;
@@ -49,12 +50,6 @@ struct Compaction {
     has_space: Box<dyn Fn(u64) -> bool + Send + Sync>,
     /// The header that the next sync writes. redb does not read it before that.
     header: Mutex<Option<Vec<u8>>>,
-}
-
-impl Compaction {
-    fn header(&self) -> MutexGuard<'_, Option<Vec<u8>>> {
-        self.header.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The checksums of all blocks: about a thousandth of the file's size.
@@ -145,11 +140,6 @@ impl Blocks {
         Arc::clone(&self.is_on_trial)
     }
 
-    /// Locks the checksums, even if the lock is poisoned: no code panics while it holds the lock.
-    fn sums(&self) -> MutexGuard<'_, Sums> {
-        self.sums.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The first error. redb reports it to one caller only; the others learn just that there was
     /// one.
     pub(super) fn failure(&self) -> Arc<OnceLock<String>> {
@@ -169,7 +159,7 @@ impl Blocks {
     /// Checks whole blocks, the first of which begins at byte `logical`.
     fn check(&self, logical: u64, blocks: &[u8]) -> io::Result<()> {
         let first = logical / BLOCK_BYTES;
-        let sums = self.sums();
+        let sums = self.sums.lock();
         for (index, block) in blocks.chunks(BLOCK_BYTES as usize).enumerate() {
             let number = first + index as u64;
             let is_good = match sums.of_blocks.get(number as usize) {
@@ -264,15 +254,17 @@ impl StorageBackend for Blocks {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.attempt(|| {
             self.file.set_len(physical_len(len))?;
-            self.sums().resize(len.div_ceil(BLOCK_BYTES));
+            self.sums.lock().resize(len.div_ceil(BLOCK_BYTES));
             Ok(())
         })
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.attempt(|| {
-            self.sums().write(self.file.as_ref())?;
-            if let Some(header) = self.compaction.as_ref().and_then(|it| it.header().take()) {
+            self.sums.lock().write(self.file.as_ref())?;
+            if let Some(header) =
+                self.compaction.as_ref().and_then(|compaction| compaction.header.lock().take())
+            {
                 self.file.sync_now()?;
                 self.file.write_at(physical(0), &header)?;
             }
@@ -290,7 +282,7 @@ impl StorageBackend for Blocks {
                     return Err(io::ErrorKind::StorageFull.into());
                 }
                 if offset == 0 && end <= BLOCK_BYTES {
-                    *compaction.header() = Some(data.to_vec());
+                    *compaction.header.lock() = Some(data.to_vec());
                     return Ok(());
                 }
             }
@@ -298,7 +290,7 @@ impl StorageBackend for Blocks {
             for part in parts(offset..end) {
                 let bytes = &data[(part.start - offset) as usize..(part.end - offset) as usize];
                 self.file.write_at(physical(part.start), bytes)?;
-                self.sums().set(part.start, bytes);
+                self.sums.lock().set(part.start, bytes);
             }
             Ok(())
         })

@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, ORIGIN, REFERER};
@@ -28,6 +28,7 @@ use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -154,17 +155,13 @@ impl Plays {
 }
 
 impl Shared {
-    fn plays(&self) -> MutexGuard<'_, Plays> {
-        self.plays.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes a play, and returns its new view.
     fn change(
         &self,
         id: u64,
         change: impl FnOnce(&mut Play) -> Result<(), Error>,
     ) -> Result<Json<Value>, Error> {
-        let mut plays = self.plays();
+        let mut plays = self.plays.lock();
         let play = plays.find(id)?;
         change(play)?;
         Ok(Json(view(play)))
@@ -223,13 +220,13 @@ fn is_own(headers: &HeaderMap) -> bool {
 type Reply = Result<Json<Value>, Error>;
 
 async fn start(State(shared): State<Arc<Shared>>) -> Redirect {
-    let id = shared.plays().add(shared.first.clone());
+    let id = shared.plays.lock().add(shared.first.clone());
     Redirect::to(&format!("/play/{id}"))
 }
 
 async fn open_trace(State(shared): State<Arc<Shared>>, body: String) -> Reply {
     let play = Play::open(&TraceFile::parse(&body)?)?;
-    Ok(Json(json!({ "id": shared.plays().add(play) })))
+    Ok(Json(json!({ "id": shared.plays.lock().add(play) })))
 }
 
 async fn state(State(shared): State<Arc<Shared>>, Path(id): Path<u64>) -> Reply {
@@ -338,7 +335,7 @@ async fn start_again(
 
 async fn suggestion(State(shared): State<Arc<Shared>>, Path(id): Path<u64>) -> Reply {
     let (system, state) = {
-        let mut plays = shared.plays();
+        let mut plays = shared.plays.lock();
         let play = plays.find(id)?;
         (play.system.clone(), play.state().clone())
     };
@@ -354,7 +351,7 @@ fn file(kind: &'static str, text: String) -> Response {
 }
 
 async fn trace(State(shared): State<Arc<Shared>>, Path(id): Path<u64>) -> Result<Response, Error> {
-    let text = shared.plays().find(id)?.as_file();
+    let text = shared.plays.lock().find(id)?.as_file();
     Ok(file("application/json", text))
 }
 
@@ -362,7 +359,7 @@ async fn scenario(
     State(shared): State<Arc<Shared>>,
     Path(id): Path<u64>,
 ) -> Result<Response, Error> {
-    let mut plays = shared.plays();
+    let mut plays = shared.plays.lock();
     let play = plays.find(id)?;
     let bounds = &play.system.bounds;
     scenario_export::check(bounds)?;
@@ -374,7 +371,7 @@ async fn drawing(
     State(shared): State<Arc<Shared>>,
     Path(id): Path<u64>,
 ) -> Result<Response, Error> {
-    let text = diagram::draw(&shared.plays().find(id)?.trace());
+    let text = diagram::draw(&shared.plays.lock().find(id)?.trace());
     Ok(file("image/svg+xml", text))
 }
 

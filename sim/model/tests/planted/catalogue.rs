@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::sync::{Mutex, PoisonError};
 
 use kv_core::planted::{BUGS, plant};
 use model::bounds::Bounds;
@@ -10,6 +9,7 @@ use model::checked_system::Goal;
 use model::exploration::{Findings, Order, Plan, explore};
 use model::ghost::Property;
 use model::resharding::Limits;
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 /// A planted bug that the model of a shard finds.
@@ -82,7 +82,7 @@ fn planted() -> BTreeMap<String, Entry> {
 /// gets a new thread, since the model caches steps per thread.
 pub(crate) fn with<T: Send>(bug: Option<&str>, act: impl FnOnce() -> T + Send) -> T {
     static CHOICE: Mutex<()> = Mutex::new(());
-    let _one_at_a_time = CHOICE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _one_at_a_time = CHOICE.lock();
     plant(bug);
     std::thread::scope(|scope| scope.spawn(act).join()).expect("what panics is caught")
 }

@@ -7,12 +7,12 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use kv::error::{ClientError, Outcome, reason};
 use kv::request::Reply;
 use kv_core::Version;
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::plan::{Kind, Operation, number_in};
@@ -151,7 +151,7 @@ impl HistoryWriter {
     /// Writes the buffered lines to the file. Returns the first error of the history, if there was
     /// one.
     pub(super) fn finish(&self) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match state.failed.take() {
             Some(error) => Err(error),
             None => state.out.flush(),
@@ -197,7 +197,7 @@ impl HistoryWriter {
     }
 
     fn write(&self, mut line: Line<'_>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.failed.is_some() {
             return;
         }
@@ -209,13 +209,9 @@ impl HistoryWriter {
     }
 
     fn next_process(&self) -> u64 {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.next_process += 1;
         state.next_process - 1
-    }
-
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
