@@ -1,7 +1,6 @@
 //! Sinks for a node's events.
 
 pub mod clock;
-pub mod messages;
 
 use std::time::Duration;
 

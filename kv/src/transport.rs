@@ -5,6 +5,8 @@
 //! arrival, and the protocol repeats the important ones. Incoming messages arrive through the
 //! server's `Peer` service, on streams that the other members opened.
 
+pub mod recording;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,9 +8,11 @@ use bytes::Bytes;
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{Condition, Epoch, NodeId, Offset, Version};
 use prost::Message as _;
+use tokio::sync::watch;
 
 use crate::message::PeerMessage;
 use crate::request::Request;
+use crate::status::ClusterMap;
 
 mod change;
 mod cluster;
@@ -64,6 +66,14 @@ pub const REQUEST_MESSAGE_BYTES_MAX: usize = KEY_BYTES_MAX + 2 * VALUE_BYTES_MAX
 pub const NUMBER_MAX: u64 = 1 << 62;
 
 const _: () = assert!(2 * kv_core::limits::BATCH_BYTES_MAX <= MESSAGE_BYTES_MAX);
+
+/// The node whose reply is encoded.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplyingNode<'a> {
+    pub id: NodeId,
+    /// Its cluster map. Only a redirect reads it.
+    pub cluster: &'a watch::Receiver<ClusterMap>,
+}
 
 /// Reason why a message is invalid. No part of it took effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

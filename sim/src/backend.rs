@@ -14,6 +14,7 @@ mod messages;
 mod operator;
 mod records;
 mod recovery;
+mod rest;
 mod restart;
 
 use std::collections::BTreeMap;

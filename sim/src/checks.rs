@@ -9,15 +9,13 @@
 //! | `leases.rs` | a lease ends before its session (R16) |
 //! | `storage.rs` | data that counts as durable is synced; stores agree; only damaged disks are repaired |
 //! | `driver.rs` | each request of a replica gets one result, and only timers that are set fire |
-//! | `rest.rs` | an idle, healthy cluster finishes all pending work |
+//! | `../backend/rest.rs` | an idle, healthy cluster finishes all pending work |
 //!
 //! Each check is a property of every correct implementation; none limits latency or the number of
 //! messages. They hold under `Fencing::Epoch` only.
 
 mod driver;
 mod leases;
-#[cfg(madsim)]
-mod rest;
 mod storage;
 
 use std::fmt::Display;
@@ -25,16 +23,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv::events::Events;
-use kv::events::messages::Messages;
 use kv::store::{Applied, View};
+use kv::transport::recording::Messages;
 use kv_audit::{Audit, Incarnation};
 use kv_core::{
     Effect, Event, Input, Message, NodeId, RecordedMessage, Replica, SessionId, ShardEvent,
 };
 use parking_lot::Mutex;
 
-#[cfg(madsim)]
-pub use self::rest::unfinished;
 use crate::clock::SimClock;
 use crate::disk::SimDisk;
 use crate::recorder::Recorder;
@@ -42,7 +38,7 @@ use crate::recorder::Recorder;
 /// The checks of one run.
 #[derive(Debug)]
 pub struct Checks {
-    recorder: Arc<Recorder>,
+    pub(crate) recorder: Arc<Recorder>,
     state: Mutex<State>,
 }
 
@@ -83,8 +79,14 @@ impl Checks {
         clock: SimClock,
         disk: SimDisk,
     ) -> Arc<Observer> {
-        let (checks, duties, sequence) = (self.clone(), Mutex::default(), Mutex::default());
-        Arc::new(Observer { checks, process, clock, disk, duties, sequence })
+        Arc::new(Observer {
+            checks: self.clone(),
+            process,
+            clock,
+            disk,
+            duties: Mutex::default(),
+            sequence: Mutex::default(),
+        })
     }
 
     /// Records that the coordination service will keep a session for `time` from now, even without
@@ -106,6 +108,12 @@ impl Checks {
         self.keep_first(&mut state.long_lease, checked);
     }
 
+    /// Whether a session is alive, but has had no lease for `time`.
+    #[cfg(madsim)]
+    pub(crate) fn has_lease_lapsed(&self, session: SessionId, time: Duration) -> bool {
+        self.state.lock().leases.has_lapsed(session, time)
+    }
+
     fn check<E: Display>(&self, check: impl FnOnce(&mut State) -> Result<(), E>) {
         let mut state = self.state.lock();
         let checked = check(&mut state);
@@ -125,10 +133,18 @@ pub struct Observer {
     checks: Arc<Checks>,
     process: Incarnation,
     clock: SimClock,
-    disk: SimDisk,
+    pub(crate) disk: SimDisk,
     duties: Mutex<driver::Duties>,
     /// Number of the events so far.
     sequence: Mutex<u64>,
+}
+
+#[cfg(madsim)]
+impl Observer {
+    /// Describes a request of the replica that has been pending since before `before`.
+    pub(crate) fn unanswered(&self, before: Duration) -> Option<&'static str> {
+        self.duties.lock().unanswered(before)
+    }
 }
 
 impl Events for Observer {

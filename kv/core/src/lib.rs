@@ -68,6 +68,7 @@
 
 mod condition;
 mod display;
+mod entry;
 mod event;
 pub mod limits;
 mod log;
@@ -82,6 +83,7 @@ mod step;
 mod types;
 
 pub use condition::{Condition, Etag, MalformedEtag, Versioned};
+pub use entry::{Entry, Operation};
 pub use event::{Configuration, RecordedEvent, RecordedMessage, ShardEvent};
 pub use log::{LogEpochs, follows};
 pub use message::{Body, Message};
@@ -92,6 +94,4 @@ pub use record::{
 pub use replica::{Recovered, Renaming, Replica, Write};
 pub use slots::{SLOT_COUNT, Slot, SlotRange, slot_of};
 pub use step::{Effect, Event, Input, SetResult, Timer};
-pub use types::{
-    Entry, Epoch, Fencing, Level, NodeId, Offset, Operation, RequestId, SessionId, ShardId, Version,
-};
+pub use types::{Epoch, Fencing, Level, NodeId, Offset, RequestId, SessionId, ShardId, Version};

@@ -18,33 +18,15 @@ mod record;
 mod restore;
 mod table;
 
-use std::fmt;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{Epoch, Offset, Refusal, SlotRange};
 
-pub use record::{EndedMigration, Migration};
+pub use crate::record::{Migration, MigrationId};
+pub use record::EndedMigration;
 pub use restore::{last_migration, owner_by_logs, restore_slots};
 pub use table::{LogSlots, SlotTable};
-
-/// ID of a migration. IDs are never reused (R24).
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub struct MigrationId(pub u64);
-
-impl MigrationId {
-    /// The ID used by entries that are not part of a migration.
-    pub const NONE: Self = Self(0);
-}
-
-impl fmt::Display for MigrationId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// Entry of a log that changes the state of slots (R23).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

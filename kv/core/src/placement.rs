@@ -35,18 +35,12 @@ use std::fmt;
 
 use crate::{NodeId, ShardId, SlotRange};
 
+pub use crate::types::names;
 pub use cluster::{Cluster, LossRecord, Node};
 pub use command::{Command, Refused};
 pub use desired::{Change, Desired, PlacementMode, Request, RequestState, Setting};
 pub use overview::{Overview, ShardOverview, quorum_warning};
 pub use submit::Accepted;
-
-/// Formats nodes as a human-readable list.
-#[must_use]
-pub fn names(nodes: &BTreeSet<NodeId>) -> String {
-    let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-    if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
-}
 
 /// Formats slots as a human-readable list.
 #[must_use]

@@ -2,10 +2,11 @@
 //! conditional set.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::migration::{Migration, SlotRecord};
+use crate::types::names;
 use crate::{Epoch, Fencing, NodeId, SessionId, ShardId, Slot, SlotRange};
 
 /// The configuration of a shard in one epoch.
@@ -98,9 +99,9 @@ impl Membership {
     }
 }
 
-impl std::fmt::Display for Membership {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let voters = crate::placement::names(&self.voters);
+impl fmt::Display for Membership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let voters = names(&self.voters);
         write!(f, "{voters} (write quorum {})", self.write_quorum)
     }
 }
@@ -170,25 +171,45 @@ impl ShardRecord {
         OwnedSlots::since(&self.slots, slot)
     }
 
-    /// The part of the record that concerns one slot.
-    #[must_use]
-    pub fn slot(&self, slot: Slot) -> SlotRecord {
-        let found =
-            self.migrations.iter().find(|it| it.slots.iter().any(|range| range.contains(slot)));
-        let is_leaving = |migration: &&Migration| migration.source == self.shard;
-        SlotRecord {
-            since: self.since(slot),
-            leaving: found.filter(is_leaving).map(|it| it.id),
-            arriving: found.filter(|it| !is_leaving(it)).map(|it| it.id),
-        }
-    }
-
     /// The members.
     #[must_use]
     pub fn members(&self) -> BTreeSet<NodeId> {
         let joining = self.requested.iter().flat_map(|requested| &requested.voters);
         self.voters.iter().chain(joining).copied().collect()
     }
+}
+
+/// ID of a migration. IDs are never reused (R24).
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct MigrationId(pub u64);
+
+impl MigrationId {
+    /// The ID used by entries that are not part of a migration.
+    pub const NONE: Self = Self(0);
+}
+
+impl fmt::Display for MigrationId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A migration, as stored in the records of both shards.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Migration {
+    /// ID of the migration.
+    pub id: MigrationId,
+    /// The shard that the slots move from.
+    pub source: ShardId,
+    /// The shard that the slots move to.
+    pub target: ShardId,
+    /// The slots.
+    pub slots: Vec<SlotRange>,
+    /// The epoch in which the source got the slots.
+    pub since: Epoch,
 }
 
 /// The writer as the record names it (R11). Another session of the same node is not the writer.
@@ -236,8 +257,8 @@ pub enum QuorumError {
     },
 }
 
-impl std::fmt::Display for QuorumError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Display for QuorumError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::ReplicationFactor(n) => write!(
                 f,

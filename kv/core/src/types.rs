@@ -1,11 +1,9 @@
-//! Basic types of the protocol: identifiers, log entries, read levels and fencing modes.
+//! Basic types of the protocol: identifiers, versions, read levels and fencing modes.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-use crate::migration::SlotEntry;
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident, $prefix:literal) => {
@@ -47,6 +45,13 @@ number!(
     /// Identifies one waiting request of one driver. The driver never uses an id twice.
     RequestId, "r"
 );
+
+/// Formats nodes as a human-readable list.
+#[must_use]
+pub fn names(nodes: &BTreeSet<NodeId>) -> String {
+    let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+    if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
+}
 
 impl Epoch {
     /// The epoch after this one.
@@ -107,47 +112,6 @@ impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.epoch, self.offset)
     }
-}
-
-/// Effect of a log entry on the store.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Operation {
-    /// The first entry of a writer's epoch (R6, R15). Changes no key.
-    EpochStart,
-    /// Sets `key` to `value`.
-    Set {
-        /// 1 to `limits::KEY_BYTES_MAX` bytes.
-        key: Bytes,
-        /// Up to `limits::VALUE_BYTES_MAX` bytes.
-        value: Bytes,
-    },
-    /// Deletes `key`. Deleting an absent key is a valid operation and gets an entry, too.
-    Delete {
-        /// 1 to `limits::KEY_BYTES_MAX` bytes.
-        key: Bytes,
-    },
-    /// Changes the state of slots, and sets the rows that it copies (R23, R25).
-    Slots(Box<SlotEntry>),
-}
-
-impl Operation {
-    /// The key that a client's write changes.
-    #[must_use]
-    pub fn key(&self) -> Option<&Bytes> {
-        match self {
-            Self::Set { key, .. } | Self::Delete { key } => Some(key),
-            Self::EpochStart | Self::Slots(_) => None,
-        }
-    }
-}
-
-/// One entry of a shard's log.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Entry {
-    /// The epoch and offset of the entry.
-    pub version: Version,
-    /// The operation that the entry applies.
-    pub operation: Operation,
 }
 
 /// Consistency level of a read.

@@ -35,15 +35,20 @@ pub struct KvService {
 }
 
 impl KvService {
+    fn node(&self) -> wire::ReplyingNode<'_> {
+        wire::ReplyingNode { id: self.handle.node, cluster: &self.handle.cluster }
+    }
+
     /// Answers one request of a stream.
     fn answer_streamed(self: Arc<Self>, request: proto::PipelineRequest) -> pipeline::Answer {
         let number = request.number;
         // The future is copied into its box, so it holds as little as possible.
         match wire::pipeline_request_from_proto(request) {
             Ok((request, deadline)) => Box::pin(async move {
-                let (is_read, slot, node) = (request.is_read(), request.slot(), &self.handle);
-                let (outcome, permit) = node.request(request, limited(deadline)).await;
-                (wire::pipeline_reply_to_proto(number, is_read, node, slot, outcome), permit)
+                let is_read = request.is_read();
+                let slot = request.slot();
+                let (outcome, permit) = self.handle.request(request, limited(deadline)).await;
+                (wire::pipeline_reply_to_proto(number, is_read, self.node(), slot, outcome), permit)
             }),
             Err(error) => Box::pin(ready((wire::pipeline_rejected_to_proto(number, &error), None))),
         }
@@ -79,7 +84,7 @@ impl KvService {
         request: Result<(request::Request, Option<Duration>), WireError>,
     ) -> Result<Response<proto::WriteReply>, Status> {
         let (slot, outcome, _) = self.perform(request).await?;
-        let reply = wire::write_reply_to_proto(&self.handle, slot, outcome);
+        let reply = wire::write_reply_to_proto(self.node(), slot, outcome);
         Ok(Response::new(reply))
     }
 
@@ -111,7 +116,7 @@ impl Kv for KvService {
         check_cluster(&self.handle, &request)?;
         let (slot, outcome, permit) =
             self.perform(wire::get_from_proto(request.into_inner())).await?;
-        Ok(respond(wire::read_reply_to_proto(&self.handle, slot, outcome), permit))
+        Ok(respond(wire::read_reply_to_proto(self.node(), slot, outcome), permit))
     }
 
     async fn scan(
@@ -121,7 +126,7 @@ impl Kv for KvService {
         check_cluster(&self.handle, &request)?;
         let request = wire::scan_from_proto(request.into_inner(), self.handle.cluster_id());
         let (slot, outcome, permit) = self.perform(request).await?;
-        Ok(respond(wire::scan_reply_to_proto(&self.handle, slot, outcome), permit))
+        Ok(respond(wire::scan_reply_to_proto(self.node(), slot, outcome), permit))
     }
 
     async fn write_if(

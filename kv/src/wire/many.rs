@@ -9,8 +9,7 @@ use super::request::{
     read_reply_to_proto, set_from_proto, set_to_proto, write_if_from_proto, write_if_to_proto,
     write_reply_from_proto, write_reply_to_proto,
 };
-use super::{WireError, proto};
-use crate::handle::NodeHandle;
+use super::{ReplyingNode, WireError, proto};
 use crate::request::{Reply, Request};
 
 type ProtoRequest = proto::pipeline_request::Request;
@@ -56,7 +55,7 @@ pub fn pipeline_request_from_proto(
 pub fn pipeline_reply_to_proto(
     number: u64,
     is_read: bool,
-    node: &NodeHandle,
+    node: ReplyingNode<'_>,
     slot: Slot,
     outcome: Outcome<Reply>,
 ) -> proto::PipelineReply {

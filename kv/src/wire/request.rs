@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_core::{Condition, Epoch, Etag, Level, NodeId, Outcome, Refusal, ShardId, Slot, Version};
 
-use super::{WireError, check_key, check_value, epoch, own, proto, version, version_to_proto};
-use crate::handle::NodeHandle;
+use super::{
+    ReplyingNode, WireError, check_key, check_value, epoch, own, proto, version, version_to_proto,
+};
 use crate::request::{Reply, ReplyKind, Request};
 
 type ReadResult = proto::read_reply::Result;
@@ -200,7 +201,7 @@ fn value_from_proto(read: proto::Value, kind: ReplyKind, node: u64) -> Result<Re
 /// Encodes the outcome that a read has at a node.
 #[must_use]
 pub fn read_reply_to_proto(
-    node: &NodeHandle,
+    node: ReplyingNode<'_>,
     slot: Slot,
     outcome: Outcome<Reply>,
 ) -> proto::ReadReply {
@@ -210,7 +211,7 @@ pub fn read_reply_to_proto(
         Outcome::Fail(refusal) => refused(refusal),
         Outcome::Info(()) => refused(Refusal::NotReady), // A read has no effect.
     };
-    proto::ReadReply { node: node.node.0, result: Some(result) }
+    proto::ReadReply { node: node.id.0, result: Some(result) }
 }
 
 /// Decodes the reply to a read.
@@ -229,7 +230,7 @@ pub fn read_reply_from_proto(reply: proto::ReadReply) -> Result<Outcome<Reply>, 
 /// Encodes the outcome that a write has at a node.
 #[must_use]
 pub fn write_reply_to_proto(
-    node: &NodeHandle,
+    node: ReplyingNode<'_>,
     slot: Slot,
     outcome: Outcome<Reply>,
 ) -> proto::WriteReply {
@@ -246,7 +247,7 @@ pub fn write_reply_to_proto(
         Outcome::Fail(refusal) => WriteResult::Refusal(refusal_to_proto(node, slot, refusal)),
         Outcome::Info(()) => WriteResult::Unknown(proto::Unknown {}),
     };
-    proto::WriteReply { node: node.node.0, result: Some(result) }
+    proto::WriteReply { node: node.id.0, result: Some(result) }
 }
 
 /// Decodes the reply to a write.
@@ -274,7 +275,11 @@ pub fn write_reply_from_proto(reply: proto::WriteReply) -> Result<Outcome<Reply>
 
 /// Encodes a refusal. A redirect also contains what the node knows about the slot, so that a client
 /// need not look it up.
-pub(super) fn refusal_to_proto(node: &NodeHandle, slot: Slot, refusal: Refusal) -> proto::Refusal {
+pub(super) fn refusal_to_proto(
+    node: ReplyingNode<'_>,
+    slot: Slot,
+    refusal: Refusal,
+) -> proto::Refusal {
     let reason = match refusal {
         Refusal::NotWriter(writer) => {
             let cluster = node.cluster.borrow();

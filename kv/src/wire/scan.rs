@@ -7,8 +7,7 @@ use kv_core::{Epoch, Level, NodeId, Outcome, Refusal, ShardId, Slot};
 use super::request::{
     deadline_from_proto, deadline_to_proto, level_from_proto, refusal_from_proto, refusal_to_proto,
 };
-use super::{WireError, check_key, proto, version, version_to_proto};
-use crate::handle::NodeHandle;
+use super::{ReplyingNode, WireError, check_key, proto, version, version_to_proto};
 use crate::request::{Reply, ReplyKind, Request};
 use crate::scan::{Cursor, LIMIT_DEFAULT, Page, Row, Scan};
 
@@ -51,7 +50,7 @@ pub fn scan_from_proto(
 /// Encodes the outcome that a request for a page has at a node.
 #[must_use]
 pub fn scan_reply_to_proto(
-    node: &NodeHandle,
+    node: ReplyingNode<'_>,
     slot: Slot,
     outcome: Outcome<Reply>,
 ) -> proto::ScanReply {
@@ -69,7 +68,7 @@ pub fn scan_reply_to_proto(
         Outcome::Fail(refusal) => refused(refusal),
         Outcome::Ok(_) | Outcome::Info(()) => refused(Refusal::NotReady), // A read has no effect.
     };
-    proto::ScanReply { node: node.node.0, result: Some(result) }
+    proto::ScanReply { node: node.id.0, result: Some(result) }
 }
 
 /// Decodes the reply to a request for a page.

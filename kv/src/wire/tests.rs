@@ -13,10 +13,8 @@ use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
 use prost::Message as _;
-use tokio::sync::{mpsc, watch};
 
 use super::*;
-use crate::handle::NodeHandle;
 use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest, SnapshotChunk};
 use crate::request::{Reply, Request};
 use crate::server::mock::one_shard;
@@ -26,8 +24,8 @@ use crate::store::copied_entries;
 const NODE: NodeId = NodeId(1);
 
 /// A node that knows this cluster map.
-fn node(map: ClusterMap) -> NodeHandle {
-    NodeHandle::new(NODE, mpsc::channel(1).0, watch::channel(map).1)
+fn node(cluster: &watch::Receiver<ClusterMap>) -> ReplyingNode<'_> {
+    ReplyingNode { id: NODE, cluster }
 }
 
 fn any_version() -> impl Strategy<Value = Version> {
@@ -368,10 +366,11 @@ proptest! {
 
     #[test]
     fn outcome_round_trips(read in any_read_outcome(), write in any_write_outcome()) {
-        let (node, slot) = (node(ClusterMap::default()), Slot::new(0).unwrap());
-        let sent = read_reply_to_proto(&node, slot, read.clone());
+        let (_, cluster) = watch::channel(ClusterMap::default());
+        let slot = Slot::new(0).unwrap();
+        let sent = read_reply_to_proto(node(&cluster), slot, read.clone());
         prop_assert_eq!(read_reply_from_proto(over_the_wire(&sent)).unwrap(), read);
-        let sent = write_reply_to_proto(&node, slot, write.clone());
+        let sent = write_reply_to_proto(node(&cluster), slot, write.clone());
         prop_assert_eq!(write_reply_from_proto(over_the_wire(&sent)).unwrap(), write);
     }
 
@@ -484,7 +483,8 @@ fn redirect_contains_the_address_of_the_writer() {
     let moved =
         proto::Moved { slot: 7, shard: Some(0), writer: Some(2), address: Some("b:2".to_owned()) };
     let refusal = proto::Refusal { kind: Some(proto::refusal::Kind::Moved(moved)) };
-    let reply = write_reply_to_proto(&node(map), slot, outcome);
+    let (_, cluster) = watch::channel(map);
+    let reply = write_reply_to_proto(node(&cluster), slot, outcome);
     let expected = proto::write_reply::Result::Refusal(refusal);
     assert_eq!(reply.result, Some(expected));
 }
@@ -493,7 +493,8 @@ fn redirect_contains_the_address_of_the_writer() {
 fn reply_of_another_kind_than_the_request_is_refused() {
     let outcome = Outcome::Ok(Reply::written(Version::ZERO, ShardId(0), Epoch(1), NODE));
     let slot = Slot::new(0).unwrap();
-    let reply = pipeline_reply_to_proto(1, false, &node(ClusterMap::default()), slot, outcome);
+    let (_, cluster) = watch::channel(ClusterMap::default());
+    let reply = pipeline_reply_to_proto(1, false, node(&cluster), slot, outcome);
     assert!(pipeline_reply_from_proto(false, reply.clone()).is_ok());
     assert_eq!(pipeline_reply_from_proto(true, reply), Err(WireError::Mismatch));
 }

@@ -9,7 +9,7 @@ use testbed::run::result::Failure;
 use tokio::time::sleep;
 
 use super::operator::{SimOperator, note};
-use crate::checks;
+use super::rest;
 use crate::system::{Settings, has_operator};
 
 impl SimOperator {
@@ -57,7 +57,7 @@ impl Ending for SimOperator {
         }
         if cluster.settings.cluster.fencing == Fencing::Epoch && cluster.scenario.must_recover() {
             let processes = cluster.cluster.lock().await.processes();
-            let unfinished = checks::unfinished(
+            let unfinished = rest::unfinished(
                 &cluster.checks,
                 &processes,
                 &cluster.coordination,

@@ -1,26 +1,8 @@
-//! The part of the shard records that describes migrations (R24, R27).
+//! How migrations read and change the shard records (R24, R27).
 
-use serde::{Deserialize, Serialize};
-
-use super::MigrationId;
-use crate::record::OwnedSlots;
-use crate::{Epoch, ShardId, ShardRecord, SlotRange};
-
-/// A migration, as stored in the records of both shards.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Migration {
-    /// ID of the migration.
-    pub id: MigrationId,
-    /// The shard that the slots move from.
-    pub source: ShardId,
-    /// The shard that the slots move to.
-    pub target: ShardId,
-    /// The slots.
-    pub slots: Vec<SlotRange>,
-    /// The epoch in which the source got the slots.
-    pub since: Epoch,
-}
+use super::SlotRecord;
+use crate::record::{Migration, OwnedSlots};
+use crate::{Epoch, ShardRecord, Slot, SlotRange};
 
 /// The end of a migration. One conditional set changes the records of both shards.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -32,6 +14,21 @@ pub struct EndedMigration {
 }
 
 impl ShardRecord {
+    /// The part of the record that concerns one slot.
+    #[must_use]
+    pub fn slot(&self, slot: Slot) -> SlotRecord {
+        let migration = self
+            .migrations
+            .iter()
+            .find(|migration| migration.slots.iter().any(|range| range.contains(slot)));
+        let (leaving, arriving) = match migration {
+            Some(migration) if migration.source == self.shard => (Some(migration.id), None),
+            Some(migration) => (None, Some(migration.id)),
+            None => (None, None),
+        };
+        SlotRecord { since: self.since(slot), leaving, arriving }
+    }
+
     /// R24: this record, of the source or of the target, after the end of a migration. `None` if
     /// the record does not name the migration.
     #[must_use]

@@ -16,11 +16,11 @@ mod sections;
 mod security;
 
 pub(super) use check::CheckedConfig;
+pub(super) use sections::CoordinationKind;
 use sections::{
     ClusterSection, CoordinationSection, HttpSection, LogSection, NodeSection, StorageSection,
     TimingSection,
 };
-pub(super) use sections::{CoordinationKind, LogFormat};
 
 /// Config as written. `kv/server/kv.example.toml` describes every key.
 #[derive(Debug, Default, Deserialize, Serialize)]

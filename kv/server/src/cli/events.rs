@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use kv::events::Events;
 use kv::events::clock::monotonic;
-use kv::events::messages::Messages;
+use kv::transport::recording::Messages;
 use kv_core::{Message, NodeId, RecordedEvent, RecordedMessage, Replica, ShardEvent};
 use parking_lot::Mutex;
 use serde::Serialize;

@@ -8,11 +8,10 @@ use std::io::IsTerminal as _;
 use std::sync::Arc;
 
 use kv::agent::AgentState;
-
 use kv::events::Events;
-
 use kv_core::migration::SlotChange;
 use kv_core::{Event, NodeId, Replica, ShardEvent};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::watch;
 use tracing::field::display;
@@ -22,7 +21,13 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use super::config::LogFormat;
+/// Format of the lines.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum LogFormat {
+    Human,
+    Json,
+}
 
 /// Parses a list such as `info,kv::agent=debug`. Returns `None` for a bare word that is not a
 /// level: `Targets` would take it for a module, and log nothing else.

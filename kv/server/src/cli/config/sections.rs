@@ -13,6 +13,7 @@ use kv_core::placement::PlacementMode;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::cli::cluster_flags::Fencing;
+use crate::cli::log::LogFormat;
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
@@ -184,11 +185,4 @@ impl Default for LogSection {
     fn default() -> Self {
         Self { level: "info".to_owned(), format: LogFormat::Human, events: None, messages: None }
     }
-}
-
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(in crate::cli) enum LogFormat {
-    Human,
-    Json,
 }

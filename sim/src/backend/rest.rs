@@ -10,7 +10,7 @@ use kv_core::limits::ROWS_BYTES_MAX;
 use kv_testbed::data::DataShape;
 use tokio::time::{sleep, timeout};
 
-use super::{Checks, Observer};
+use crate::checks::{Checks, Observer};
 use crate::cluster::SimConfig;
 use crate::coordination::CoordinationService;
 use crate::disk::SNAPSHOT;
@@ -23,7 +23,7 @@ const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Lists the work that the running processes have left unfinished. Call it a few seconds after the
 /// last fault and the last operation.
-pub async fn unfinished(
+pub(super) async fn unfinished(
     checks: &Checks,
     processes: &[(NodeHandle, Arc<Observer>)],
     coordination: &CoordinationService,
@@ -57,19 +57,19 @@ pub async fn unfinished(
             if !record.has_member(node) {
                 continue;
             }
-            if let Some(awaited) = observer.duties.lock().unanswered(before) {
+            if let Some(awaited) = observer.unanswered(before) {
                 unfinished.push(format!(
                     "{node} has waited for {awaited} for more than a session timeout"
                 ));
             }
             let status = timeout(STATUS_TIMEOUT, handle.status()).await;
-            if status.ok().flatten().is_some_and(|it| it.is_repairing) {
+            if status.ok().flatten().is_some_and(|status| status.is_repairing) {
                 unfinished.push(format!("{node} is still repairing its disk"));
             }
         }
         // A late reply of the coordination service may delay one renewal.
         if let Some(writer) = record.writer.filter(|_| timing.lease_reads)
-            && checks.state.lock().leases.has_lapsed(writer.session, timing.session_timeout)
+            && checks.has_lease_lapsed(writer.session, timing.session_timeout)
         {
             unfinished.push(format!("{}, the writer of {shard}, has no lease", writer.node));
         }
