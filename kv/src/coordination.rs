@@ -12,12 +12,11 @@
 //!        └───── tree.rs ─────┘
 //! ```
 //!
-//! `tree.rs` is the service itself as a pure state machine. `conformance.rs` tests the contract for
+//! `tree.rs` is the service itself as a pure state machine. `kv_conformance` tests the contract for
 //! every implementation.
 //!
 //! A path consists of names joined by slashes, without a leading or trailing one: `shards/3`.
 
-pub mod conformance;
 pub mod embedded;
 pub mod lock;
 pub mod records;
@@ -54,7 +53,7 @@ pub enum LeaseProof {
 /// A session with the coordination service. If it is dropped without `close`, it ends after its
 /// timeout.
 ///
-/// Contract, asserted for every implementation by `conformance::check`:
+/// Contract, asserted for every implementation by `kv_conformance::coordination::check`:
 /// 1. a session id is never used twice; the session's ephemeral znodes are removed when it is
 ///    closed, or has not been heard from for its timeout;
 /// 2. `multi` is atomic: all of its changes happen or none; a failed version or existence check is

@@ -23,7 +23,6 @@ use crate::fs::files::{UNFINISHED, exists};
 use crate::fs::{Context as _, FileSystem};
 
 pub(crate) mod changes;
-pub mod conformance;
 mod error;
 mod memory;
 mod poison;
@@ -37,7 +36,7 @@ pub use error::EngineError;
 
 /// A durable, ordered map of bytes.
 ///
-/// Contract, asserted for every implementation by `conformance::check`:
+/// Contract, asserted for every implementation by `kv_conformance::engine::check`:
 /// 1. `write` is atomic and durable: once it has returned `Ok`, the whole batch survives a crash;
 ///    if a crash interrupts it, all of the batch is there or nothing; within a batch, the last
 ///    change of a key counts;
@@ -271,45 +270,6 @@ impl Page {
 mod tests {
     use super::*;
     use crate::fs::memory::MemoryFileSystem;
-    use crate::fs::os::OsFileSystem;
-
-    fn check(kind: EngineKind, file_system: Arc<dyn FileSystem>) {
-        conformance::check(kind, &file_system);
-        conformance::check_readers(kind, &file_system);
-        assert!(
-            file_system.list("").unwrap().iter().all(|name| !name.contains(kind.name())),
-            "a removed engine leaves nothing"
-        );
-    }
-
-    fn check_in_a_real_dir(kind: EngineKind) {
-        let dir = tempfile::tempdir().unwrap();
-        check(kind, Arc::new(OsFileSystem::open(dir.path()).unwrap()));
-    }
-
-    #[test]
-    fn memory_keeps_the_contract() {
-        check(EngineKind::Memory, Arc::new(MemoryFileSystem::default()));
-        check_in_a_real_dir(EngineKind::Memory);
-    }
-
-    #[test]
-    fn redb_keeps_the_contract() {
-        check(EngineKind::Redb, Arc::new(MemoryFileSystem::default()));
-        check_in_a_real_dir(EngineKind::Redb);
-    }
-
-    #[cfg(feature = "sled")]
-    #[test]
-    fn sled_keeps_the_contract() {
-        check_in_a_real_dir(EngineKind::Sled);
-    }
-
-    #[cfg(feature = "rocksdb")]
-    #[test]
-    fn rocksdb_keeps_the_contract() {
-        check_in_a_real_dir(EngineKind::Rocksdb);
-    }
 
     fn refusal(kind: EngineKind) -> String {
         let dir: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());

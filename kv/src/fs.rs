@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-pub mod conformance;
 pub(crate) mod files;
 pub mod memory;
 pub mod os;
@@ -42,7 +41,7 @@ impl<T> Context<T> for io::Result<T> {
 
 /// The data directory of one node.
 ///
-/// Contract, asserted for every implementation by `conformance::check`:
+/// Contract, asserted for every implementation by `kv_conformance::fs::check`:
 /// 1. `open` creates a missing file, empty, and its directory;
 /// 2. `list` returns the sorted names in a directory: files and directories for the data directory
 ///    itself (`""`), and nothing for a missing directory;
@@ -108,7 +107,7 @@ impl DiskSpace {
 
 /// One open file.
 ///
-/// Contract, asserted for every implementation by `conformance::check`:
+/// Contract, asserted for every implementation by `kv_conformance::fs::check`:
 /// 1. `read_at` sees every `write_at` and `set_len` that returned before it; it returns fewer bytes
 ///    than requested only at the end of the file;
 /// 2. once `sync` or `sync_now` has returned `Ok`, all earlier writes survive a crash;

@@ -169,14 +169,3 @@ impl File for MemoryFile {
 fn index(position: u64) -> io::Result<usize> {
     usize::try_from(position).map_err(io::Error::other)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_dir_in_memory_keeps_the_contract() {
-        let dir = MemoryFileSystem::default();
-        super::super::conformance::check(&|| Arc::new(dir.clone())).await;
-    }
-}

@@ -275,13 +275,6 @@ impl File for OsFile {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn the_operating_system_keeps_the_contract() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("data");
-        super::super::conformance::check(&|| Arc::new(OsFileSystem::open(&path).unwrap())).await;
-    }
-
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().permissions().mode() & 0o777
     }

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kv::coordination::conformance;
 use kv::coordination::embedded::{Embedded, OpenError};
 use kv::coordination::{Change, Coordination, CoordinationError, CreateMode};
 use kv::fs::{File, FileSystem};
+use kv_conformance::coordination as conformance;
 
 const TIMEOUT: Duration = Duration::from_millis(200);
 

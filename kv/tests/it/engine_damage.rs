@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::engine::conformance::contents;
 use kv::engine::{Change, EngineConfig, EngineError, EngineKind, Pair, files, open};
 use kv::fs::memory::MemoryFileSystem;
 use kv::fs::{File, FileSystem};
+use kv_conformance::engine::contents;
 
 fn batch(number: u8) -> Vec<Change> {
     let change = |key: u8| Change {

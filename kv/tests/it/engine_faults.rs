@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use kv::engine::conformance::contents;
 use kv::engine::{Change, Engine, EngineConfig, EngineError, EngineKind, open};
 use kv::fs::memory::MemoryFileSystem;
 use kv::fs::{DiskSpace, FileSystem};
+use kv_conformance::engine::contents;
 
 mod hooks;
 
@@ -156,7 +156,7 @@ fn check_every_step(kind: EngineKind) {
 async fn a_hooked_dir_keeps_the_contract() {
     let dir = MemoryFileSystem::default();
     let hooked = || HookedFileSystem::new(Arc::new(dir.clone()), Arc::new(|_| Ok(())));
-    kv::fs::conformance::check(&|| Arc::new(hooked())).await;
+    kv_conformance::fs::check(&|| Arc::new(hooked())).await;
 }
 
 #[test]

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod bounded;
+mod conformance;
 mod coordination_agent;
 mod coordination_embedded;
 mod engine_damage;

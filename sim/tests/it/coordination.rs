@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use kv::agent::lease_duration;
 use kv::coordination::registry::{self, Registered};
-use kv::coordination::{
-    Change, CoordinationError, CreateMode, LeaseProof, Session, SessionEvent, conformance,
-};
+use kv::coordination::{Change, CoordinationError, CreateMode, LeaseProof, Session, SessionEvent};
+use kv_conformance::coordination as conformance;
 use kv_core::NodeId;
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle, Runtime};

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use kv::agent::lease_duration;
 use kv::coordination::registry::{self, Registered};
 use kv::coordination::{
-    Change, Coordination, CoordinationError, CreateMode, Session, SessionEvent, conformance,
+    Change, Coordination, CoordinationError, CreateMode, Session, SessionEvent,
 };
+use kv_conformance::coordination as conformance;
 use kv_core::{NodeId, SessionId};
 use kv_server::zookeeper::{Identity, ZooKeeper};
 

@@ -28,7 +28,7 @@ fn durable_file(dir: &Arc<dyn FileSystem>, name: &str, bytes: &[u8]) -> Arc<dyn 
 #[test]
 fn the_simulated_disk_keeps_the_contract() {
     let disk = disk(1);
-    finish(kv::fs::conformance::check(&|| disk.mount()));
+    finish(kv_conformance::fs::check(&|| disk.mount()));
 }
 
 #[test]

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use kv::engine::conformance::contents;
 use kv::engine::{Change, Engine, EngineConfig, EngineError, EngineKind, open, remove};
 use kv::fs::FileSystem;
+use kv_conformance::engine::contents;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sim::disk::{DirtyPages, SimDisk};
@@ -34,8 +34,8 @@ type Map = BTreeMap<Bytes, Bytes>;
 #[test]
 fn engines_keep_the_contract_on_the_simulated_disk() {
     for kind in ON_THIS_DISK {
-        kv::engine::conformance::check(kind, &disk(1).mount());
-        kv::engine::conformance::check_readers(kind, &disk(2).mount());
+        kv_conformance::engine::check(kind, &disk(1).mount());
+        kv_conformance::engine::check_readers(kind, &disk(2).mount());
     }
 }
 

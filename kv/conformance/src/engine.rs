@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use kv::engine::{Change, Engine, EngineConfig, EngineKind, Pair, open, remove};
+use kv::fs::FileSystem;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-
-use super::{Change, Engine, EngineConfig, EngineKind, Pair, open, remove};
-use crate::fs::FileSystem;
 
 const NAME: &str = "conformance";
 /// Greater than every key in this test.

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use kv_core::SessionId;
-
-use crate::coordination::{
+use kv::coordination::{
     Change, Changed, Coordination, CoordinationError, CreateMode, Session, SessionEvent, Znode,
 };
+use kv_core::SessionId;
 
 /// Ends a session in the service while its handle still exists.
 pub type Expire = Arc<dyn Fn(SessionId) -> BoxFuture<'static, ()> + Send + Sync>;

@@ -5,7 +5,7 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use super::{File, FileSystem};
+use kv::fs::{File, FileSystem};
 
 /// Checks an implementation. Each call of `open` must open the same directory, which is empty at
 /// first, as another holder.
