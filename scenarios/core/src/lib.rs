@@ -17,6 +17,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`problem`], [`seed`], [`units`] | errors in files; random streams; durations and sizes |
+//! | `fault_event` | the recorded events of faults |
 //! | [`workload`] | what clients do, and what is checked about it |
 //! | [`spec`] | the formats of system files and scenarios |
 //! | [`cluster`] | a running system, as the runner sees it, and the record of a run |
@@ -27,6 +28,7 @@
 
 pub mod cluster;
 pub mod error;
+mod fault_event;
 mod named;
 pub mod nemesis;
 pub mod output;

@@ -1,0 +1,69 @@
+//! The events in which the nemesis has recorded its faults, as checks, reports and the search read
+//! them.
+
+use checker::{NodeEvent, NodeEventKind};
+use serde_json::{Map, Value};
+
+/// The step that a fault has reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString)]
+#[strum(serialize_all = "snake_case")]
+pub(crate) enum Phase {
+    /// The fault is injected.
+    Begin,
+    /// The fault of a disk has taken effect.
+    Hit,
+    /// A node has refused to run on its damaged disk.
+    Refusal,
+    /// The fault is healed.
+    End,
+}
+
+/// A node event of the kind `fault`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FaultEvent<'a> {
+    /// Time since the workload began, in nanoseconds.
+    pub(crate) time: u64,
+    /// Index of the fault in its scenario, from 0.
+    pub(crate) index: usize,
+    pub(crate) phase: Phase,
+    /// Name of the fault's kind, as in a scenario file.
+    pub(crate) kind: &'a str,
+    /// The ids of the nodes that each target has stood for.
+    roles: &'a Map<String, Value>,
+}
+
+impl<'a> FaultEvent<'a> {
+    /// Parses an event. Returns `None` if it is not about a fault.
+    pub(crate) fn of(event: &'a NodeEvent) -> Option<Self> {
+        let NodeEventKind::Other { kind, fields } = &event.kind else { return None };
+        if kind != "fault" {
+            return None;
+        }
+
+        // Users read these events, so they count the faults from 1.
+        let number = usize::try_from(fields.get("fault")?.as_u64()?).ok()?;
+        Some(Self {
+            time: event.time,
+            index: number.checked_sub(1)?,
+            phase: fields.get("phase")?.as_str()?.parse().ok()?,
+            kind: fields.get("kind")?.as_str()?,
+            roles: fields.get("roles")?.as_object()?,
+        })
+    }
+
+    /// Parses an event with which a fault begins. Returns `None` for any other.
+    pub(crate) fn beginning(event: &'a NodeEvent) -> Option<Self> {
+        Self::of(event).filter(|fault| fault.phase == Phase::Begin)
+    }
+
+    /// The targets that were resolved to nodes, as a scenario file names them.
+    pub(crate) fn targets(self) -> impl Iterator<Item = &'a str> {
+        self.roles.keys().map(String::as_str)
+    }
+
+    /// The nodes that one of these targets has stood for.
+    pub(crate) fn nodes_of(self, target: &str) -> Option<Vec<u64>> {
+        let ids = self.roles.get(target)?.as_array()?;
+        Some(ids.iter().filter_map(Value::as_u64).collect())
+    }
+}
