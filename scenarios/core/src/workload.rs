@@ -54,7 +54,7 @@ use rand::rngs::StdRng;
 pub use self::bank::OPENING_BALANCE;
 pub use self::broadcast::topology;
 pub use self::check::Check;
-use self::check::{Claims, Judge};
+use self::check::{Claims, Judge, UnknownCheck};
 pub use self::custom::WorkloadError;
 pub use self::operation::{Client, Completion, Function, Invocation};
 use self::protocol::Message;
@@ -249,9 +249,11 @@ impl WorkloadKind {
     ///
     /// # Errors
     /// If there is none.
-    pub fn check(self, name: &str) -> Result<Check, String> {
-        let own = self.explanations().iter().find(|entry| entry.name == name);
-        own.map_or_else(|| name.parse(), |entry| Ok(Check::of(entry)))
+    pub fn check(self, name: &str) -> Result<Check, UnknownCheck> {
+        match self.explanations().iter().find(|entry| entry.name == name) {
+            Some(entry) => Ok(Check::of(entry)),
+            None => name.parse(),
+        }
     }
 
     /// Whether `splitbrain check` can reach the verdicts of a run from its history.

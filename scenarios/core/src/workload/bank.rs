@@ -89,6 +89,7 @@ fn read() -> Invocation {
     Invocation::new(Function::READ, None, Value::from_iter(0..ACCOUNTS))
 }
 
+/// Transfers random amounts between two accounts, and reads all balances.
 struct Teller {
     is_reader: bool,
 }
@@ -153,6 +154,7 @@ fn is_done(transfer: &Operation) -> bool {
     transfer.output() == Some(&true.into())
 }
 
+/// The final balances of an account that its transfers allow.
 fn possible_balances(history: &History, account: i64) -> RangeInclusive<i64> {
     let mut least = OPENING_BALANCE;
     let mut most = OPENING_BALANCE;
@@ -168,6 +170,7 @@ fn possible_balances(history: &History, account: i64) -> RangeInclusive<i64> {
             least += change;
             most += change;
         } else if !transfer.is_ok() && !transfer.is_failed() {
+            // The outcome is indeterminate, so the transfer only widens the range.
             least += change.min(0);
             most += change.max(0);
         }

@@ -34,6 +34,7 @@ fn list(_: &Invocation, value: &Value) -> Option<Value> {
     list_of(value, |_| true)
 }
 
+/// The two workloads that spread numbers to all nodes.
 pub(super) enum Spread {
     Broadcast,
     GSet,
@@ -105,8 +106,10 @@ impl Workload for Spread {
     }
 }
 
+/// Adds numbers, and reads the set.
 struct Sender {
     shared: Arc<Shared>,
+    /// The function that adds a number.
     add: Function,
     is_reader: bool,
     /// The value that this session has sent last.
@@ -120,10 +123,11 @@ impl Generator for Sender {
         }
 
         // Only an element that is added twice shows whether the nodes keep a set, or a list.
-        let again =
-            self.last.filter(|_| self.add == Function::ADD && rng.random_ratio(1, AGAIN_ONE_IN));
-        // As in Maelstrom, the values count from 0.
-        let value = again.unwrap_or_else(|| self.shared.next_value() - 1);
+        let value = match self.last {
+            Some(last) if self.add == Function::ADD && rng.random_ratio(1, AGAIN_ONE_IN) => last,
+            // As in Maelstrom, the values count from 0.
+            _ => self.shared.next_value() - 1,
+        };
         self.last = Some(value);
         Invocation::new(self.add, None, value)
     }
@@ -144,10 +148,12 @@ pub fn topology<'n>(shape: &str, nodes: &'n [String]) -> BTreeMap<&'n str, Vec<&
         None if shape == "line" => high == low + 1,
         None => high == low + side || (high == low + 1 && !high.is_multiple_of(side)),
     };
+
     let neighbours = |one: usize| {
-        let others =
-            (0..nodes.len()).filter(|it| *it != one && are_linked(one.min(*it), one.max(*it)));
-        others.map(|it| &*nodes[it]).collect()
+        (0..nodes.len())
+            .filter(|&other| other != one && are_linked(one.min(other), one.max(other)))
+            .map(|other| nodes[other].as_str())
+            .collect()
     };
     nodes.iter().enumerate().map(|(index, node)| (&**node, neighbours(index))).collect()
 }
@@ -159,7 +165,8 @@ mod tests {
     #[test]
     fn shapes_are_those_of_maelstrom() {
         let nodes = ["a", "b", "c", "d", "e"].map(str::to_owned);
-        let text = |shape| Vec::from_iter(topology(shape, &nodes).values().map(|it| it.concat()));
+        let text =
+            |shape| Vec::from_iter(topology(shape, &nodes).values().map(|names| names.concat()));
         assert_eq!(text("grid"), ["bd", "ace", "b", "ae", "bd"]);
         assert_eq!(text("line"), ["b", "ac", "bd", "ce", "d"]);
         assert_eq!(text("tree"), ["bc", "ade", "a", "b", "b"]);

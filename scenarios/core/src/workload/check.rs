@@ -1,8 +1,10 @@
 //! The checks of a run: their names in files and on the command line, and how each reaches its
 //! verdict.
 //!
-//! A name is valid if it has an explanation: in the checker's registry, among the limits here, or
+//! A name is valid if it has an explanation: in the checker's registry, in `check/entries.rs`, or
 //! in a workload. So `explain` knows every check that a run can print.
+
+pub(super) mod entries;
 
 use std::cell::OnceCell;
 use std::fmt;
@@ -15,7 +17,7 @@ use checker::{Consistency, Guarantee, History, Invalid, Limits, NodeEvent, Opera
 use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::{ALL, Breakdown, WorkloadKind, limits};
+use super::{ALL, Breakdown, Function, WorkloadKind};
 use crate::problem::listed;
 
 /// The name of a check.
@@ -36,15 +38,15 @@ const OF_LOSSES: [&str; 7] = [
 /// The checks that reads return nothing that no client has written.
 const OF_INVENTIONS: [&str; 3] = ["no_invented_value", "no_invented_element", "possible_counts"];
 
-const ASSERTIONS: Entry = Entry {
-    name: "assertions",
-    summary: "The programs' own assertions hold.",
-    definition: "No `always` of an Antithesis SDK was false, no `unreachable` was reached, and no \
-        line of a server's log matches `log_failures` of its system file.",
-    source: "The assertions of the Antithesis SDKs (antithesis.com).",
-    needs: "A program that uses such an SDK, or `log_failures`.",
-    evidence: "The message, the place and the details of the assertion, or the line of the log.",
-};
+/// No check has this name.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "unknown guarantee \"{name}\"; the guarantees are {}",
+    listed(explanations().map(|entry| entry.name))
+)]
+pub struct UnknownCheck {
+    name: String,
+}
 
 impl Check {
     /// The guarantees of registers that can be checked without node events.
@@ -60,7 +62,7 @@ impl Check {
     pub const ONE_LEADER_PER_TERM: Self = Self("one_leader_per_term");
 
     /// The programs' own assertions hold.
-    pub const ASSERTIONS: Self = Self::of(&ASSERTIONS);
+    pub const ASSERTIONS: Self = Self::of(&entries::ASSERTIONS);
 
     /// The check that an entry explains.
     #[must_use]
@@ -89,7 +91,7 @@ impl Check {
     /// Whether it is a limit on the statistics of a run.
     #[must_use]
     pub fn is_limit(self) -> bool {
-        limits::EXPLANATIONS.iter().any(|entry| entry.name == self.0)
+        entries::LIMITS.iter().any(|entry| entry.name == self.0)
     }
 
     /// Whether it goes beyond Maelstrom's checks.
@@ -118,8 +120,11 @@ impl Check {
 
     /// Whether a system that promises this check promises the other one, too.
     pub(crate) fn implies(self, other: Self) -> bool {
+        if other.needs_events() {
+            return false;
+        }
+
         match self.0 {
-            _ if other.needs_events() => false,
             "linearizable" | "strict-serializable" => true,
             "no_lost_write" => OF_LOSSES.contains(&other.0),
             "set" | "counter" | "all_nodes_converge" | "final_count" => other.0 == "no_lost_write",
@@ -134,12 +139,16 @@ impl Check {
 
     /// Whether a verdict on this check is one on the promise, too.
     pub(crate) fn covers(self, promise: Self) -> bool {
-        match (self.level(), promise.level()) {
-            (Some(checked), Some(promised)) => checked.implies(promised),
-            _ if promise.0 == "no_phantom" => {
+        if let (Some(checked), Some(promised)) = (self.level(), promise.level()) {
+            return checked.implies(promised);
+        }
+
+        match promise.0 {
+            "no_phantom" => {
                 matches!(self.0, "no_phantom" | "no_invented_element" | "possible_counts")
             }
-            _ => self == promise || (self.0, promise.0) == ("queue", "no_lost_write"),
+            "no_lost_write" => matches!(self.0, "no_lost_write" | "queue"),
+            _ => self == promise,
         }
     }
 
@@ -158,19 +167,24 @@ impl Check {
 /// The explanations of all checks.
 pub fn explanations() -> impl Iterator<Item = &'static Entry> {
     let of_workloads = ALL.iter().flat_map(|kind| kind.explanations());
-    registry::all().chain(of_workloads).chain(&limits::EXPLANATIONS).chain([&ASSERTIONS])
+    registry::all().chain(of_workloads).chain(&entries::LIMITS).chain([&entries::ASSERTIONS])
 }
 
 /// Explains a check, an anomaly, a model or a workload.
 #[must_use]
 pub fn explain(name: &str) -> Option<String> {
     let of_workload =
-        WorkloadKind::find(name).map(|it| format!("Workload {it}: {}.", it.summary()));
+        WorkloadKind::find(name).map(|kind| format!("Workload {kind}: {}.", kind.summary()));
     let of_check = find(name).map(Entry::text).or_else(|| registry::explain(name));
-    [of_check, of_workload].into_iter().flatten().reduce(|one, other| one + "\n\n" + &other)
+
+    // Some names, such as `set`, are both.
+    match (of_check, of_workload) {
+        (Some(check), Some(workload)) => Some(format!("{check}\n\n{workload}")),
+        (check, workload) => check.or(workload),
+    }
 }
 
-/// Accepts the name in snake_case or kebab-case.
+/// Finds the explanation of a check, by its name in snake_case or kebab-case.
 fn find(name: &str) -> Option<&'static Entry> {
     explanations().find(|entry| entry.name.replace('-', "_") == name.replace('-', "_"))
 }
@@ -206,13 +220,10 @@ impl fmt::Display for Check {
 }
 
 impl FromStr for Check {
-    type Err = String;
+    type Err = UnknownCheck;
 
-    fn from_str(name: &str) -> Result<Self, String> {
-        find(name).map(Self::of).ok_or_else(|| {
-            let known = listed(explanations().map(|entry| entry.name));
-            format!("unknown guarantee \"{name}\"; the guarantees are {known}")
-        })
+    fn from_str(name: &str) -> Result<Self, UnknownCheck> {
+        find(name).map(Self::of).ok_or_else(|| UnknownCheck { name: name.to_owned() })
     }
 }
 
@@ -274,8 +285,12 @@ impl<'a> Recorded<'a> {
         let verdicts = self.verdicts.get_or_init(|| {
             checker::check_all(self.history, self.events, &self.guarantees, &self.limits)
         });
-        let found = verdicts.iter().find(|(checked, _)| *checked == guarantee);
-        found.expect("the run has a judge of this name").1.clone()
+
+        let (_, verdict) = verdicts
+            .iter()
+            .find(|(checked, _)| *checked == guarantee)
+            .expect("the run has a judge of this name");
+        verdict.clone()
     }
 
     /// The verdict of one of the checker's checks.
@@ -285,6 +300,14 @@ impl<'a> Recorded<'a> {
     pub fn check(&self, check: &dyn checker::Check) -> Result<Verdict, Invalid> {
         Ok(check.check_within(self.history, &self.limits)?.verdict)
     }
+}
+
+/// The operations of one function.
+pub(super) fn calls_of(
+    history: &History,
+    function: Function,
+) -> impl DoubleEndedIterator<Item = &Operation> {
+    history.operations().iter().filter(move |operation| operation.f() == function.name())
 }
 
 /// The node that has served an operation, for the sentence of a violation.
@@ -321,6 +344,7 @@ impl Judge {
         })
     }
 
+    /// A check that may also reach no verdict because its program does not work.
     pub(super) fn fallible(
         check: Check,
         decide: impl Fn(&Recorded<'_>) -> Result<Verdict, Undecided> + 'static,
@@ -333,8 +357,9 @@ impl Judge {
     /// # Panics
     /// If its name has no explanation.
     pub fn of(check: impl checker::Check + 'static) -> Self {
-        let entry = explanations().find(|entry| entry.name == check.name());
-        let entry = entry.expect("every check has an explanation");
+        let entry = explanations()
+            .find(|entry| entry.name == check.name())
+            .expect("every check has an explanation");
         Self::new(Check::of(entry), move |recorded| recorded.check(&check))
     }
 

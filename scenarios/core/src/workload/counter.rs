@@ -111,6 +111,7 @@ impl Client for InRegister {
         let read = Invocation { level: self.level, is_final: invocation.is_final, ..read() };
         let found = self.client.invoke(&read).await;
         if found.kind != EventKind::Ok {
+            // Nothing was written yet, so even a timeout is a definite failure.
             return Completion { kind: EventKind::Fail, ..found };
         }
 
@@ -119,9 +120,9 @@ impl Client for InRegister {
         if invocation.function == Function::READ {
             return Completion { value: count.into(), ..found };
         }
+
         let next = count.saturating_add(1);
-        self.client
-            .invoke(&Invocation::new(Function::CAS, Some(KEY), [found.value, next.into()]))
-            .await
+        let cas = Invocation::new(Function::CAS, Some(KEY), [found.value, next.into()]);
+        self.client.invoke(&cas).await
     }
 }

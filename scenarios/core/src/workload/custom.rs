@@ -55,6 +55,7 @@ pub enum WorkloadError {
     Line(#[from] LineError),
 }
 
+/// A workload file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -64,6 +65,7 @@ struct File {
     timeout: Option<HumanDuration>,
 }
 
+/// `[generator]` of a workload file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GeneratorTable {
@@ -133,6 +135,7 @@ fn parse(path: &'static Path, text: &str) -> Located<Custom> {
     Ok(Custom { name, path, operations, checks, explanations: explanations.leak() })
 }
 
+/// Validates `[generator]`, and makes a workload of it.
 fn requests(table: &Spanned<GeneratorTable>, script: Script) -> Located<Requests> {
     let GeneratorTable { writes, reads, ready, .. } = table.get_ref();
     if let Some(both) = reads.iter().find(|read| writes.contains(read)) {
@@ -149,6 +152,7 @@ fn requests(table: &Spanned<GeneratorTable>, script: Script) -> Located<Requests
     Ok(Requests { script, messages, ready })
 }
 
+/// Validates the name of a user's check. Its explanation has nothing but that name.
 fn explanation(name: &Spanned<String>) -> Located<Entry> {
     let text = name.get_ref();
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';

@@ -22,6 +22,9 @@ use super::{Completion, Function, Generator, Invocation, Shared, Workload};
 const POLLED_MAX: usize = 4;
 const FINAL_MAX: usize = 32;
 
+/// One in this many operations takes other keys.
+const REASSIGNS_ONE_IN: u32 = 16;
+
 const SEND: Function = Function::writing("send");
 const POLL: Function = Function::reading("poll");
 const FINAL_POLL: Function = Function::reading("final-poll");
@@ -113,7 +116,7 @@ struct Consumer {
     polled: BTreeMap<i64, i64>,
 }
 
-/// Keys are strings on the wire.
+/// The offsets of some keys, as an object. Keys are strings on the wire.
 fn offsets<'a>(all: impl IntoIterator<Item = (&'a i64, &'a i64)>) -> Value {
     Value::map(all.into_iter().map(|(key, offset)| (key.to_string().into(), (*offset).into())))
 }
@@ -122,34 +125,48 @@ fn number(key: &Value) -> Option<i64> {
     key.as_str()?.parse().ok()
 }
 
+/// The highest offset in a list of `[offset, message]`.
+fn last_offset(messages: &Value) -> Option<i64> {
+    messages
+        .as_list()?
+        .iter()
+        .filter_map(Value::as_pair)
+        .filter_map(|(offset, _)| offset.as_i64())
+        .max()
+}
+
 impl Consumer {
     /// Notes the offset of an acknowledged message, which the final polls must reach.
-    fn note_sent(&self, request: &Value, offset: &Value) -> Option<()> {
-        let (key, offset) = (number(request.as_pair()?.0)?, offset.as_i64()?);
+    fn note_sent(&self, request: &Value, offset: &Value) {
+        let key = request.as_pair().and_then(|(key, _)| number(key));
+        let (Some(key), Some(offset)) = (key, offset.as_i64()) else { return };
+
         let ends = &mut self.shared.keys().offsets;
         let end = ends.entry(key).or_insert(offset);
         *end = offset.max(*end);
-        Some(())
     }
 
     /// Moves the position of a key past the messages of a poll.
-    fn advance(&mut self, key: &Value, messages: &Value) -> Option<()> {
-        let offsets = messages.as_list()?.iter().filter_map(|it| it.as_pair()?.0.as_i64());
-        let (key, last) = (number(key)?, offsets.max()?);
-        let position = self.positions.get_mut(&key).filter(|position| **position <= last)?;
-        *position = last.saturating_add(1);
-        self.polled.insert(key, last);
-        Some(())
+    fn advance(&mut self, key: &Value, messages: &Value) {
+        if let Some(key) = number(key)
+            && let Some(last) = last_offset(messages)
+            && let Some(position) = self.positions.get_mut(&key)
+            && *position <= last
+        {
+            *position = last.saturating_add(1);
+            self.polled.insert(key, last);
+        }
     }
 }
 
 impl Generator for Consumer {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
         let mut keys = self.shared.keys();
-        if self.positions.is_empty() || rng.random_ratio(1, 16) {
-            let chosen = (0..POLLED_MAX).map(|_| keys.at(keys.draw(rng)).0);
+        if self.positions.is_empty() || rng.random_ratio(1, REASSIGNS_ONE_IN) {
+            let chosen = (0..POLLED_MAX).map(|_| keys.at(keys.draw(rng)));
             let position = |key| (key, self.positions.get(&key).copied().unwrap_or(0));
             self.positions = chosen.map(position).collect();
+
             let names = self.positions.keys().map(i64::to_string).collect::<Value>();
             Invocation::new(LIST_OFFSETS, None, names)
         } else if self.is_reader || rng.random_bool(0.5) {
@@ -163,11 +180,12 @@ impl Generator for Consumer {
 
     fn observe(&mut self, invocation: &Invocation, completion: &Completion) {
         self.polled.clear();
+        if completion.kind != EventKind::Ok {
+            return;
+        }
+
         match invocation.function {
-            _ if completion.kind != EventKind::Ok => {}
-            SEND => {
-                self.note_sent(&invocation.value, &completion.value);
-            }
+            SEND => self.note_sent(&invocation.value, &completion.value),
             POLL | FINAL_POLL => {
                 for (key, messages) in completion.value.as_map().unwrap_or_default() {
                     self.advance(key, messages);

@@ -95,14 +95,17 @@ impl Generator for Operations {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
         let mut keys = self.shared.keys();
         let place = keys.draw(rng);
+
+        // Half of the choices are reads, a quarter writes, and a quarter compare-and-sets.
         let choice = rng.random_range(if self.is_reader { 0..10 } else { 0..20 });
         match choice {
             // A key that is no longer in use shows whether its last write has lasted.
             0 => return on_key(Function::READ, rng.random_range(0..keys.count), ()),
-            1..10 => return on_key(Function::READ, keys.at(place).0, ()),
+            1..10 => return on_key(Function::READ, keys.at(place), ()),
             _ => {}
         }
 
+        // A new key has no value that a `cas` could expect, so it begins with a write.
         let (key, to) = keys.write(place);
         let value = |number| self.shared.value_of_write(number);
         if choice < 15 || to == 1 {

@@ -16,14 +16,15 @@ use std::time::Duration;
 
 use checker::registry::Entry;
 use checker::text::seconds;
-use checker::{History, NodeEvent, NodeEventKind, Operation, Value, Verdict};
+use checker::{History, NodeEvent, Operation, Value, Verdict};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Claims, Judge};
+use super::check::{Check, Claims, Judge, calls_of};
 use super::protocol::{Key, Message};
 use super::settings::{Abilities, Setting};
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
+use crate::fault_event::FaultEvent;
 use crate::units::nanoseconds;
 
 const LEASE: Duration = Duration::from_secs(2);
@@ -129,7 +130,9 @@ impl Workload for Lock {
     }
 
     fn checks(&self, claims: &Claims) -> Vec<Judge> {
+        // A server whose clock runs fast ends a lease early.
         let lease = (LEASE - MARGIN).div_f64(1.0 + claims.drift_ppm as f64 / 1e6);
+
         vec![
             Judge::new(Check::of(&EXCLUSIVE_LEASES), move |recorded| {
                 let jumps = clock_jumps(recorded.events);
@@ -159,6 +162,7 @@ fn is_granted(result: &Value) -> bool {
     matches!(result, Value::Bool(true) | Value::Int(_))
 }
 
+/// Takes a lock, and releases it with its next operation.
 struct Locker {
     shared: Arc<Shared>,
     /// The locks. In the end, those that it has still to get.
@@ -190,7 +194,9 @@ impl Generator for Locker {
             && is_granted(&completion.value)
         {
             self.unlock = Some(Invocation::new(UNLOCK, invocation.key.as_deref(), owner.clone()));
-            self.keys.retain(|key| !self.is_final || Some(key) != invocation.key.as_ref());
+            if self.is_final {
+                self.keys.retain(|key| Some(key) != invocation.key.as_ref());
+            }
         }
     }
 
@@ -223,7 +229,7 @@ struct Conflict<'g> {
     grants: [&'g Grant<'g>; 2],
 }
 
-/// `rule` gets the grants of one lock, in the order of their times.
+/// Checks a rule for each lock. `rule` gets the grants of one lock, in the order of their times.
 fn of_each_lock(
     history: &History,
     rule: impl for<'g> Fn(&'g [Grant<'g>]) -> Option<Conflict<'g>>,
@@ -236,17 +242,18 @@ fn of_each_lock(
             return Verdict::Violated(history.evidence(why, operations.flatten()));
         }
     }
+
     if locks.is_empty() { Verdict::unknown("no lock was granted") } else { Verdict::Holds }
 }
 
+/// The grants of each lock, in the order of their times.
 fn grants(history: &History) -> BTreeMap<&Value, Vec<Grant<'_>>> {
-    let named = |function: Function| {
-        history.operations().iter().filter(move |operation| operation.f() == function.name())
-    };
-    let unlocks: BTreeMap<_, _> = named(UNLOCK).map(|unlock| (unlock.input(), unlock)).collect();
+    // Each request has a new owner, which therefore identifies its unlock.
+    let unlocks: BTreeMap<_, _> =
+        calls_of(history, UNLOCK).map(|unlock| (unlock.input(), unlock)).collect();
 
     let mut locks: BTreeMap<_, Vec<Grant<'_>>> = BTreeMap::new();
-    for lock in named(LOCK).filter(|lock| lock.output().is_some_and(is_granted)) {
+    for lock in calls_of(history, LOCK).filter(|lock| lock.output().is_some_and(is_granted)) {
         locks.entry(history.key(lock)).or_default().push(Grant {
             lock,
             unlock: lock.input().as_pair().and_then(|(owner, _)| unlocks.get(owner).copied()),
@@ -270,6 +277,7 @@ impl Grant<'_> {
     }
 }
 
+/// Finds a grant that came while another client certainly held the lock.
 fn exclusive_leases<'g>(
     grants: &'g [Grant<'g>],
     lease: Duration,
@@ -283,6 +291,7 @@ fn exclusive_leases<'g>(
     let certain: Vec<_> = grants.iter().filter(is_certain).collect();
     let &[first, second] =
         certain.array_windows().find(|[first, second]| second.time < first.certain_until(lease))?;
+
     let why = format!(
         "{} got it at {}, but {} held it from {} to {}, within its lease",
         second.lock.client(),
@@ -296,13 +305,15 @@ fn exclusive_leases<'g>(
 
 /// The times at which a fault has changed some clock, in nanoseconds.
 fn clock_jumps(events: &[NodeEvent]) -> Vec<u64> {
-    let is_jump = |event: &&NodeEvent| {
-        let NodeEventKind::Other { kind, fields } = &event.kind else { return false };
-        kind == "fault" && fields.get("kind").is_some_and(|kind| kind == "clock")
-    };
-    events.iter().filter(is_jump).map(|event| event.time).collect()
+    events
+        .iter()
+        .filter_map(FaultEvent::of)
+        .filter(|fault| fault.kind == "clock")
+        .map(|fault| fault.time)
+        .collect()
 }
 
+/// Finds two grants whose tokens are equal, or contradict their order in time.
 fn fencing_tokens<'g>(grants: &'g [Grant<'g>]) -> Option<Conflict<'g>> {
     let mut by_token: Vec<_> = grants.iter().filter(|grant| grant.token.is_some()).collect();
     by_token.sort_by_key(|grant| grant.token);
@@ -327,6 +338,7 @@ fn fencing_tokens<'g>(grants: &'g [Grant<'g>]) -> Option<Conflict<'g>> {
     None
 }
 
+/// Replays the reads and writes of the resource, and finds a lost update.
 fn mutual_exclusion<'g>(grants: &'g [Grant<'g>]) -> Option<Conflict<'g>> {
     let write_of = |grant: &'g Grant<'g>| Some((grant.unlock?.invocation().time, grant));
     let mut writes: Vec<_> = grants.iter().filter_map(write_of).collect();
@@ -361,6 +373,7 @@ fn mutual_exclusion<'g>(grants: &'g [Grant<'g>]) -> Option<Conflict<'g>> {
     None
 }
 
+/// Checks that each lock was granted again after the workload.
 fn leases_expire(history: &History) -> Verdict {
     let mut attempts: BTreeMap<_, Vec<&Operation>> = BTreeMap::new();
     for lock in history.operations().iter().filter(|lock| lock.is_final() && lock.is_ok()) {

@@ -19,6 +19,7 @@ const MESSAGES: &[Message] = &[
     Message::new(Function::ADD, &["delta"]),
 ];
 
+/// The two workloads, which differ in whether an amount may be negative.
 pub(super) enum Counter {
     GrowOnly,
     UpAndDown,

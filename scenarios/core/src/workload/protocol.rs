@@ -10,9 +10,13 @@ use super::WorkloadKind;
 use super::operation::{Completion, Function, Invocation};
 use crate::problem::listed;
 
+/// Error code: the node does not implement the request.
 pub const NOT_SUPPORTED: u32 = 10;
+/// Error code: the request is malformed.
 pub const MALFORMED: u32 = 12;
+/// Error code: the key does not exist.
 pub const NO_SUCH_KEY: u32 = 20;
+/// Error code: the key does not have the value that a `cas` expects.
 pub const MISMATCH: u32 = 22;
 
 /// The errors after which an operation has certainly not happened. After any other it may have.
@@ -28,6 +32,7 @@ const DEFINITE: [(u32, &str); 9] = [
     (30, "txn-conflict"),
 ];
 
+/// The fields that every message has.
 const ENVELOPE: [&str; 3] = ["type", "in_reply_to", "msg_id"];
 
 /// The fields that any reply may have. `docs/systems.md` describes them.
@@ -36,6 +41,31 @@ const OPTIONAL: [&str; 7] =
 
 /// Maximum length of the text of an error in a history, in characters.
 const TEXT_MAX: usize = 400;
+
+/// The reason why a reply is invalid. Its text says what to change.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplyError {
+    /// The reply is neither an error nor the one that belongs to the request.
+    #[error("its type must be {expected}, or error")]
+    WrongType {
+        /// The type of a successful reply.
+        expected: String,
+    },
+    /// The field with the result is missing, or has something else.
+    #[error("it needs the field `{}` with {}", .0.name, .0.content)]
+    BadResult(ResultField),
+    /// An error has no valid code.
+    #[error("an error needs the field `code` with a number, such as 11 for \"unavailable\"")]
+    NoCode,
+    /// The reply has a field that is not documented.
+    #[error("remove the field `{}`; this reply has only {}", shortened(.name, 40), listed(.allowed))]
+    UnknownField {
+        /// Name of the field.
+        name: String,
+        /// The fields of this type of reply.
+        allowed: Vec<&'static str>,
+    },
+}
 
 /// A request, and its reply.
 #[derive(Clone, Copy, Debug)]
@@ -173,7 +203,9 @@ pub(super) fn content(body: &Value) -> Value {
 /// The code of a reply that is an error.
 #[must_use]
 pub fn error_code(body: &Value) -> Option<u32> {
-    field(body, "type")?.as_str().filter(|kind| *kind == "error")?;
+    if field(body, "type")?.as_str()? != "error" {
+        return None;
+    }
     field(body, "code")?.as_u64()?.try_into().ok()
 }
 
@@ -184,8 +216,10 @@ pub fn request(workload: WorkloadKind, invocation: &Invocation) -> serde_json::V
     let mut request = json!({ "type": invocation.function.request_type() });
 
     if let Some(key) = &invocation.key {
-        let number = key.parse::<i64>().ok().filter(|_| message.key == Key::Number);
-        request["key"] = number.map_or_else(|| json!(key), |number| json!(number));
+        request["key"] = match key.parse::<i64>() {
+            Ok(number) if message.key == Key::Number => json!(number),
+            _ => json!(key),
+        };
     }
     if let Some(level) = invocation.level {
         request["level"] = json!(level);
@@ -194,14 +228,17 @@ pub fn request(workload: WorkloadKind, invocation: &Invocation) -> serde_json::V
         request["token"] = json!(token);
     }
 
-    for (name, value) in
-        invocation.value.as_map().filter(|_| message.is_verbatim).unwrap_or_default()
-    {
-        request[name.name()] = json!(value);
+    if message.is_verbatim {
+        for (name, value) in invocation.value.as_map().unwrap_or_default() {
+            request[name.name()] = json!(value);
+        }
     }
 
-    let several = invocation.value.as_list().filter(|_| message.fields.len() > 1);
-    let values = several.unwrap_or(std::slice::from_ref(&invocation.value));
+    // A single field takes the whole value, even if that is a list.
+    let values = match invocation.value.as_list() {
+        Some(values) if message.fields.len() > 1 => values,
+        _ => std::slice::from_ref(&invocation.value),
+    };
     for (name, value) in message.fields.iter().zip(values) {
         request[name] = json!(value);
     }
@@ -211,27 +248,35 @@ pub fn request(workload: WorkloadKind, invocation: &Invocation) -> serde_json::V
 /// Converts the body of a reply.
 ///
 /// # Errors
-/// What is wrong with the reply, and what to do.
+/// If the reply has the wrong type, or lacks its result or its error code.
 pub fn completion(
     workload: WorkloadKind,
     invocation: &Invocation,
     body: &Value,
-) -> Result<Completion, String> {
+) -> Result<Completion, ReplyError> {
     let &Message { result, is_verbatim, .. } = Message::sent_for(workload, invocation);
-    let expected = format!("{}_ok", invocation.function.request_type());
+    let kind = field(body, "type").and_then(Value::as_str);
+    if kind == Some("error") {
+        return Ok(with_optional_fields(error(invocation, result, body)?, body));
+    }
 
-    let completion = match (field(body, "type").and_then(Value::as_str), result) {
-        (Some("error"), _) => error(invocation, result, body)?,
-        (Some(kind), _) if kind == expected && is_verbatim => {
-            return Ok(Completion::ok(content(body)));
+    let expected = format!("{}_ok", invocation.function.request_type());
+    if kind != Some(&expected) {
+        return Err(ReplyError::WrongType { expected });
+    }
+
+    // All fields of such a reply are the user's, even those that are named like optional ones.
+    if is_verbatim {
+        return Ok(Completion::ok(content(body)));
+    }
+
+    let completion = match result {
+        Some(result) => {
+            let value =
+                field(body, result.name).and_then(|value| (result.parse)(invocation, value));
+            Completion::ok(value.ok_or(ReplyError::BadResult(result))?)
         }
-        (Some(kind), None) if kind == expected => Completion::ok(()),
-        (Some(kind), Some(ResultField { name, content, parse, .. })) if kind == expected => {
-            let value = field(body, name).and_then(|value| parse(invocation, value));
-            let missing = || format!("it needs the field `{name}` with {content}");
-            Completion::ok(value.ok_or_else(missing)?)
-        }
-        _ => return Err(format!("its type must be {expected}, or error")),
+        None => Completion::ok(()),
     };
     Ok(with_optional_fields(completion, body))
 }
@@ -244,20 +289,17 @@ pub fn check_fields(
     workload: WorkloadKind,
     invocation: &Invocation,
     body: &Value,
-) -> Result<(), String> {
+) -> Result<(), ReplyError> {
     if error_code(body).is_some() || Message::sent_for(workload, invocation).is_verbatim {
         return Ok(());
     }
+
     let mut allowed = Vec::from(ENVELOPE);
     allowed.extend(Message::sent_for(workload, invocation).result.map(|result| result.name));
 
     let mut names = body.as_map().into_iter().flatten().filter_map(|(name, _)| name.as_str());
     match names.find(|name| !allowed.contains(name) && !OPTIONAL.contains(name)) {
-        Some(other) => Err(format!(
-            "remove the field `{}`; this reply has only {}",
-            shortened(other, 40),
-            listed(allowed)
-        )),
+        Some(name) => Err(ReplyError::UnknownField { name: name.to_owned(), allowed }),
         None => Ok(()),
     }
 }
@@ -269,23 +311,26 @@ pub fn without_reply(invocation: &Invocation, why: String) -> Completion {
     Completion { kind, ..Completion::info(why) }
 }
 
+/// Converts a reply of the type `error`.
 fn error(
     invocation: &Invocation,
     result: Option<ResultField>,
     body: &Value,
-) -> Result<Completion, String> {
-    let code = error_code(body)
-        .ok_or("an error needs the field `code` with a number, such as 11 for \"unavailable\"")?;
+) -> Result<Completion, ReplyError> {
+    let code = error_code(body).ok_or(ReplyError::NoCode)?;
 
     // A read that finds nothing is an answer. As a failure, it would hide a lost write.
-    let absent = result.filter(|result| code == NO_SUCH_KEY && result.may_be_absent);
-    if let Some(nothing) = absent.and_then(|result| (result.parse)(invocation, &Value::Null)) {
+    if code == NO_SUCH_KEY
+        && let Some(ResultField { may_be_absent: true, parse, .. }) = result
+        && let Some(nothing) = parse(invocation, &Value::Null)
+    {
         return Ok(Completion::ok(nothing));
     }
 
     let definite = DEFINITE.iter().find(|(known, _)| *known == code);
     let mut why = definite.map_or_else(|| format!("error {code}"), |(_, name)| (*name).to_owned());
-    if let Some(text) = field(body, "text").and_then(Value::as_str).filter(|it| !it.is_empty()) {
+    if let Some(text) = field(body, "text").and_then(Value::as_str).filter(|text| !text.is_empty())
+    {
         why += &format!(": {}", shortened(text, TEXT_MAX));
     }
 

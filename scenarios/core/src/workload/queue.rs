@@ -13,7 +13,7 @@ use checker::{Check as _, EventKind, History, Invalid, Operation, Value, Verdict
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Claims, Judge, Recorded, node_of};
+use super::check::{Check, Claims, Judge, Recorded, calls_of, node_of};
 use super::protocol::Message;
 use super::settings::Abilities;
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
@@ -73,6 +73,7 @@ impl Workload for Queue {
         MESSAGES
     }
 
+    /// All but `ack`.
     fn required(&self, _: &Abilities) -> &'static [Message] {
         &MESSAGES[..2]
     }
@@ -116,6 +117,7 @@ struct Ledger {
     removed: BTreeSet<i64>,
 }
 
+/// Enqueues and dequeues elements, and acknowledges most of those that it gets.
 struct Worker {
     shared: Arc<Shared>,
     /// The element that the last dequeue has returned.
@@ -144,7 +146,9 @@ impl Generator for Worker {
             (ENQUEUE, EventKind::Ok) => ledger.enqueued.extend(invocation.value.as_i64()),
             (DEQUEUE, EventKind::Ok) => {
                 self.taken = completion.value.as_i64();
-                ledger.removed.extend(self.taken.filter(|_| !self.shared.client.has(ACK)));
+                if !self.shared.client.has(ACK) {
+                    ledger.removed.extend(self.taken);
+                }
             }
             (ACK, EventKind::Ok | EventKind::Info) => {
                 ledger.removed.extend(invocation.value.as_i64())
@@ -154,8 +158,10 @@ impl Generator for Worker {
     }
 
     fn follow_up(&mut self) -> Option<Invocation> {
-        let element = self.taken.filter(|_| self.shared.client.has(ACK) && !self.forgets)?;
-        Some(Invocation::new(ACK, None, element))
+        if self.forgets || !self.shared.client.has(ACK) {
+            return None;
+        }
+        Some(Invocation::new(ACK, None, self.taken?))
     }
 
     fn probe(&mut self, _: &str) -> Option<Invocation> {
@@ -167,13 +173,16 @@ impl Generator for Worker {
     }
 
     fn further_reads(&mut self) -> Vec<Invocation> {
+        // A wrong queue may deliver the same elements for ever.
         self.drained += i64::from(self.taken.is_some());
-        let is_endless = self.drained > 3 * self.shared.last_value();
+        if self.drained > 3 * self.shared.last_value() {
+            return Vec::new();
+        }
 
         // A queue that seems empty may still wait for the ack of an element that it has lent.
         let lacks_some =
             self.shared.with(|ledger: &mut Ledger| !ledger.enqueued.is_subset(&ledger.removed));
-        Vec::from_iter(((self.taken.is_some() || lacks_some) && !is_endless).then(dequeue))
+        if self.taken.is_some() || lacks_some { vec![dequeue()] } else { Vec::new() }
     }
 }
 
@@ -185,22 +194,25 @@ fn no_invented_element(recorded: &Recorded<'_>) -> Result<Verdict, Invalid> {
 }
 
 fn delivers_until_ack(history: &History) -> Verdict {
-    let named = |function: Function| {
-        history.operations().iter().filter(move |operation| operation.f() == function.name())
-    };
-    let mut owed: BTreeSet<_> =
-        named(ENQUEUE).filter(|enqueue| enqueue.is_ok()).map(Operation::input).collect();
-    for ack in named(ACK).filter(|ack| !ack.is_failed()) {
+    if !history.has(ACK.name()) {
+        return Verdict::Holds;
+    }
+
+    // An ack with an indeterminate outcome may have removed its element, too.
+    let mut owed: BTreeSet<_> = calls_of(history, ENQUEUE)
+        .filter(|enqueue| enqueue.is_ok())
+        .map(Operation::input)
+        .collect();
+    for ack in calls_of(history, ACK).filter(|ack| !ack.is_failed()) {
         owed.remove(ack.input());
     }
 
-    let unacknowledged =
-        named(DEQUEUE).rev().find_map(|dequeue| Some((dequeue, owed.get(dequeue.output()?)?)));
-    let Some((dequeue, element)) = unacknowledged.filter(|_| history.has(ACK.name())) else {
-        return Verdict::Holds;
-    };
+    let unacknowledged = calls_of(history, DEQUEUE)
+        .rev()
+        .find_map(|dequeue| Some((dequeue, owed.get(dequeue.output()?)?)));
+    let Some((dequeue, element)) = unacknowledged else { return Verdict::Holds };
 
-    match named(DEQUEUE).next_back() {
+    match calls_of(history, DEQUEUE).next_back() {
         Some(last) if last.is_final() && last.output() == Some(&Value::Null) => {
             let why = format!("{element} got no ack, and was never delivered again");
             Verdict::Violated(history.evidence(why, [dequeue, last]))

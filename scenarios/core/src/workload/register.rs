@@ -6,7 +6,7 @@ use std::sync::Arc;
 use checker::maelstrom::Promise;
 use checker::outcome::Data;
 use checker::registry::Entry;
-use checker::{EventKind, Guarantee, Level, Value, Verdict, Version};
+use checker::{EventKind, Guarantee, History, Level, Operation, Value, Verdict, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -105,38 +105,49 @@ const NO_INVENTED_VALUE: Entry = Entry {
 
 /// Linearizability includes this, but a system that allows stale reads promises it, too.
 pub(super) fn no_invented_value() -> Judge {
-    Judge::new(Check::of(&NO_INVENTED_VALUE), |recorded| {
-        let history = recorded.history;
-        let mut first_writes = BTreeMap::new();
-        for write in history.operations().iter().filter(|it| matches!(it.f(), "write" | "cas")) {
-            let value = write.input().as_pair().map_or(write.input(), |(_, to)| to);
-            first_writes.entry((history.key(write), value)).or_insert(write);
-        }
+    Judge::new(Check::of(&NO_INVENTED_VALUE), |recorded| Ok(reads_written_values(recorded.history)))
+}
 
-        for read in history.operations() {
-            let rows = match (read.f(), read.output()) {
-                ("read" | "final-read", Some(value)) if !value.is_null() => {
-                    vec![(history.key(read), value)]
-                }
-                ("scan", Some(rows)) => {
-                    rows.as_list().into_iter().flatten().filter_map(Value::as_pair).collect()
-                }
-                _ => continue,
-            };
-            let is_invented =
-                |row: &_| first_writes.get(row).is_none_or(|write| read.precedes(write));
-            if let Some((key, value)) = rows.into_iter().find(is_invented) {
-                let node = node_of(read);
-                let why = format!(
-                    "{node} returned {} for the key {}, which no client had written there",
-                    value.brief(),
-                    key.brief()
-                );
-                return Ok(Verdict::Violated(history.evidence(why, [read])));
-            }
+fn reads_written_values(history: &History) -> Verdict {
+    let mut first_writes = BTreeMap::new();
+    for operation in history.operations() {
+        if matches!(operation.f(), "write" | "cas") {
+            let row = (history.key(operation), written(operation.input()));
+            first_writes.entry(row).or_insert(operation);
         }
-        Ok(Verdict::Holds)
-    })
+    }
+
+    for read in history.operations() {
+        let is_invented = |row: &_| first_writes.get(row).is_none_or(|write| read.precedes(write));
+        if let Some((key, value)) = rows_read(history, read).into_iter().find(is_invented) {
+            let node = node_of(read);
+            let why = format!(
+                "{node} returned {} for the key {}, which no client had written there",
+                value.brief(),
+                key.brief()
+            );
+            return Verdict::Violated(history.evidence(why, [read]));
+        }
+    }
+    Verdict::Holds
+}
+
+/// The keys and values that an operation has returned, if it is a read or a scan.
+fn rows_read<'h>(history: &'h History, read: &'h Operation) -> Vec<(&'h Value, &'h Value)> {
+    match (read.f(), read.output()) {
+        ("read" | "final-read", Some(value)) if !value.is_null() => {
+            vec![(history.key(read), value)]
+        }
+        ("scan", Some(rows)) => {
+            rows.as_list().into_iter().flatten().filter_map(Value::as_pair).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// The new value in the argument of a write, or in the `[from, to]` of a `cas`.
+fn written(argument: &Value) -> &Value {
+    argument.as_pair().map_or(argument, |(_, to)| to)
 }
 
 /// A system with events has no separate `truthful_errors`: its `linearizable` already verifies a
@@ -144,7 +155,8 @@ pub(super) fn no_invented_value() -> Judge {
 fn with_events(guarantee: Guarantee) -> Judge {
     Judge::new(guarantee, move |recorded| {
         let verdict = recorded.verdict(guarantee);
-        let has_refusals = || recorded.history.operations().iter().any(|it| it.refusal().is_some());
+        let has_refusals =
+            || recorded.history.operations().iter().any(|operation| operation.refusal().is_some());
         if guarantee == Guarantee::Linearizable && verdict.holds() && has_refusals() {
             return recorded.check(&Promise::TruthfulErrors);
         }
@@ -152,6 +164,7 @@ fn with_events(guarantee: Guarantee) -> Judge {
     })
 }
 
+/// Draws operations by the `mix` and the `levels` of the scenario.
 struct Operations {
     shared: Arc<Shared>,
     keys: Vec<String>,
@@ -167,16 +180,21 @@ impl Operations {
     fn on_key(&self, function: Function, key: &str, level: Option<Level>) -> Invocation {
         let value =
             Value::from((function == Function::WRITE).then(|| self.shared.next_value_of(key)));
-        let token = || self.tokens.get(&self.shared.shard_of(key)?).copied();
-        let token = (level == Some(Level::Replica)).then(token).flatten();
+        let token = if level == Some(Level::Replica) {
+            self.shared.shard_of(key).and_then(|shard| self.tokens.get(&shard)).copied()
+        } else {
+            None
+        };
         Invocation { level, token, ..Invocation::new(function, Some(key), value) }
     }
-}
 
-impl Generator for Operations {
-    fn next(&mut self, rng: &mut StdRng) -> Invocation {
+    fn draw_function(&self, rng: &mut StdRng) -> Function {
+        if self.is_reader {
+            return Function::READ;
+        }
+
         let Mix { get, set, delete, cas, scan } = self.shared.settings.mix;
-        let cas = if self.seen.is_some() { cas } else { 0 };
+        let cas = if self.seen.is_some() { cas } else { 0 }; // It needs a value to expect.
         let functions = [
             (get, Function::READ),
             (set, Function::WRITE),
@@ -184,18 +202,11 @@ impl Generator for Operations {
             (cas, Function::CAS),
             (scan, Function::SCAN),
         ];
-        let function = if self.is_reader { Function::READ } else { *pick(rng, &functions) };
-        if let Some((key, from)) = self.seen.take_if(|_| function == Function::CAS) {
-            return Invocation::new(function, Some(&key), [from, self.shared.next_value()]);
-        }
-        let key = self.keys[rng.random_range(0..self.keys.len())].clone();
-        if function == Function::SCAN {
-            let prefix: String = key.chars().take(rng.random_range(0..=2)).collect();
-            let Levels { lease, quorum, .. } = self.shared.settings.levels;
-            let levels = [(lease, Level::Lease), (quorum, Level::Quorum)];
-            let level = (lease + quorum > 0).then(|| *pick(rng, &levels));
-            return Invocation { level, ..Invocation::new(function, Some(&prefix), ()) };
-        }
+        *pick(rng, &functions)
+    }
+
+    /// Draws the level of a read. `None` if the system has no levels.
+    fn draw_level(&self, rng: &mut StdRng) -> Option<Level> {
         let shares @ Levels { lease, quorum, local, replica } = self.shared.settings.levels;
         let levels = [
             (lease, Level::Lease),
@@ -203,8 +214,35 @@ impl Generator for Operations {
             (local, Level::Local),
             (replica, Level::Replica),
         ];
-        let has_level = function == Function::READ && shares != Levels::default();
-        self.on_key(function, &key, has_level.then(|| *pick(rng, &levels)))
+        (shares != Levels::default()).then(|| *pick(rng, &levels))
+    }
+
+    /// Draws a scan of a prefix of this key, at a level that is never stale.
+    fn draw_scan(&self, key: &str, rng: &mut StdRng) -> Invocation {
+        let prefix: String = key.chars().take(rng.random_range(0..=2)).collect();
+
+        let Levels { lease, quorum, .. } = self.shared.settings.levels;
+        let levels = [(lease, Level::Lease), (quorum, Level::Quorum)];
+        let level = (lease + quorum > 0).then(|| *pick(rng, &levels));
+        Invocation { level, ..Invocation::new(Function::SCAN, Some(&prefix), ()) }
+    }
+}
+
+impl Generator for Operations {
+    fn next(&mut self, rng: &mut StdRng) -> Invocation {
+        let function = self.draw_function(rng);
+        if function == Function::CAS
+            && let Some((key, from)) = self.seen.take()
+        {
+            return Invocation::new(function, Some(&key), [from, self.shared.next_value()]);
+        }
+
+        let key = &self.keys[rng.random_range(0..self.keys.len())];
+        match function {
+            Function::SCAN => self.draw_scan(key, rng),
+            Function::READ => self.on_key(function, key, self.draw_level(rng)),
+            _ => self.on_key(function, key, None),
+        }
     }
 
     fn observe(&mut self, invocation: &Invocation, completion: &Completion) {
@@ -212,11 +250,13 @@ impl Generator for Operations {
             let known = self.tokens.entry(completion.shard.unwrap_or(0)).or_insert(token);
             *known = token.max(*known);
         }
+
         if completion.kind == EventKind::Ok && self.shared.settings.mix.cas > 0 {
             let value = match invocation.function {
                 Function::READ => &completion.value,
-                _ => invocation.value.as_pair().map_or(&invocation.value, |(_, to)| to),
+                _ => written(&invocation.value),
             };
+
             // To the built-in clients, a `cas` from an empty text is one from no value.
             let value = value.as_i64().filter(|value| *value != EMPTY_VALUE);
             self.seen = invocation.key.clone().zip(value);

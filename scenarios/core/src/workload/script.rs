@@ -28,50 +28,52 @@ pub struct Step {
     pub level: Option<Level>,
 }
 
-/// The read levels with their names in a file.
-const LEVELS: [(Level, &str); 4] = [
-    (Level::Lease, "lease"),
-    (Level::Quorum, "quorum"),
-    (Level::Local, "local"),
-    (Level::Replica, "replica"),
-];
-
 /// Finds a level by its name in a file.
 #[must_use]
 pub fn level(name: &str) -> Option<Level> {
-    let found = LEVELS.into_iter().find(|(_, known)| *known == name);
-    found.map(|(level, _)| level)
+    [Level::Lease, Level::Quorum, Level::Local, Level::Replica]
+        .into_iter()
+        .find(|level| level_name(*level) == name)
 }
 
 /// Name of a level in a file.
 #[must_use]
 pub fn level_name(level: Level) -> &'static str {
-    let found = LEVELS.into_iter().find(|(known, _)| *known == level);
-    found.map_or("lease", |(_, name)| name)
+    match level {
+        Level::Lease => "lease",
+        Level::Quorum => "quorum",
+        Level::Local => "local",
+        Level::Replica => "replica",
+    }
 }
 
 impl Step {
     /// Type and key of the operation, without time and client.
     #[must_use]
     pub fn operation(&self) -> String {
-        let verb = match self.function {
+        format!("{} {}", self.verb(), self.key)
+    }
+
+    /// Name of the function in a file.
+    fn verb(&self) -> &'static str {
+        match self.function {
             Function::READ => "get",
             Function::WRITE => "set",
             other => other.name(),
-        };
-        format!("{verb} {}", self.key)
+        }
     }
 }
 
 /// Formats the step as in a file.
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operation = self.operation();
-        let (verb, key) = operation.split_once(' ').unwrap_or((&operation, ""));
-        let (at, client) = (HumanDuration(self.at), self.client);
+        let Self { client, key, .. } = self;
+        let at = HumanDuration(self.at);
+        let verb = self.verb();
+
         write!(f, "{{ at = \"{at}\", client = {client}, {verb} = \"{key}\"")?;
-        if let Some((_, name)) = LEVELS.iter().find(|(level, _)| Some(*level) == self.level) {
-            write!(f, ", level = \"{name}\"")?;
+        if let Some(level) = self.level {
+            write!(f, ", level = \"{}\"", level_name(level))?;
         }
         f.write_str(" }")
     }

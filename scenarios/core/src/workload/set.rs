@@ -106,6 +106,7 @@ impl Workload for Set {
         if is_in_registers(client) {
             return 0.0;
         }
+
         let readers =
             f64::from(settings.readers.min(settings.clients - 1)) / f64::from(settings.clients);
         (readers + share_of_reads(settings)) * elements_if_all_read(settings)
@@ -116,6 +117,7 @@ fn read() -> Invocation {
     Invocation::new(Function::READ, None, ())
 }
 
+/// Adds unique elements, and sometimes reads the set.
 struct Adder {
     shared: Arc<Shared>,
     share_of_reads: f64,
@@ -162,15 +164,15 @@ impl Client for InRegisters {
 
     async fn invoke(&mut self, invocation: &Invocation) -> Completion {
         if invocation.function == Function::ADD {
-            let (key, element) = (format!("e{}", invocation.value), invocation.value.clone());
-            return self
-                .client
-                .invoke(&Invocation::new(Function::WRITE, Some(&key), element))
-                .await;
+            let key = format!("e{}", invocation.value);
+            let write = Invocation::new(Function::WRITE, Some(&key), invocation.value.clone());
+            return self.client.invoke(&write).await;
         }
 
+        // The elements count from 1, so these are all keys that may have been written.
+        let first_unread = self.found.len() as i64 + 1;
         let mut node = None;
-        for element in self.found.len() as i64 + 1..=self.shared.last_value() {
+        for element in first_unread..=self.shared.last_value() {
             let read = Invocation {
                 level: self.shared.client.strong_level(),
                 is_final: invocation.is_final,

@@ -150,9 +150,9 @@ pub(crate) fn odd_key(number: u32) -> String {
 
 /// The number in a key.
 pub(crate) fn key_number(key: &str) -> u32 {
-    let digits = key.split(|letter: char| !letter.is_ascii_digit());
-    let mut numbers = digits.filter_map(|digits| digits.parse().ok());
-    numbers.next().unwrap_or(0)
+    key.split(|letter: char| !letter.is_ascii_digit())
+        .find_map(|digits| digits.parse().ok())
+        .unwrap_or(0)
 }
 
 /// Relative frequencies of the read levels. They need not add up to 100.

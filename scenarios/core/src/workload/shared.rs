@@ -2,9 +2,10 @@
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -19,10 +20,16 @@ const REPEATED_VALUES: i64 = 3;
 /// One in this many writes to a register may have an edge value, of each of the two.
 const EDGE_ONE_IN: i64 = 5;
 
-/// A program of a workload does not work. The text names it, and says what it did.
+/// A program of a workload does not work.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Breakdown(pub(super) String);
+#[error("{role} (`{command}`) {what}")]
+pub struct Breakdown {
+    /// The part of the workload, such as "the generator".
+    pub(super) role: String,
+    pub(super) command: String,
+    /// What the program did, as the rest of a sentence.
+    pub(super) what: String,
+}
 
 /// The state of a workload that all its sessions share.
 pub struct Shared {
@@ -64,7 +71,7 @@ impl Shared {
     /// # Panics
     /// If the workload uses two types of state.
     pub fn with<S: Any + Default + Send, T>(&self, work: impl FnOnce(&mut S) -> T) -> T {
-        let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut own = self.own.lock();
         let state = own.get_or_insert_with(|| Box::new(S::default()));
         work(state.downcast_mut().expect("a workload has one type of state"))
     }
@@ -91,8 +98,10 @@ impl Shared {
             (Values::Edge, 2) => EMPTY_VALUE,
             _ => return value,
         };
-        let mut edges = self.edges.lock().unwrap_or_else(PoisonError::into_inner);
-        if edges.insert((key.to_owned(), edge)) { edge } else { value }
+
+        // A key gets each edge value only once, so that a read still shows which write it saw.
+        let is_new = self.edges.lock().insert((key.to_owned(), edge));
+        if is_new { edge } else { value }
     }
 
     /// The value of the write with this number to one of the [`Keys`].
@@ -111,17 +120,17 @@ impl Shared {
 
     /// The numbered keys.
     pub fn keys(&self) -> MutexGuard<'_, Keys> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock()
     }
 
     /// The shard of a key, as far as the replies show it.
     pub fn shard_of(&self, key: &str) -> Option<u32> {
-        let shards = self.shards.lock().unwrap_or_else(PoisonError::into_inner);
-        shards.get(key).copied().or((!self.is_sharded).then_some(0))
+        let learned = self.shards.lock().get(key).copied();
+        if self.is_sharded { learned } else { learned.or(Some(0)) }
     }
 
     pub(crate) fn learn_shard(&self, key: &str, shard: u32) {
-        self.shards.lock().unwrap_or_else(PoisonError::into_inner).insert(key.to_owned(), shard);
+        self.shards.lock().insert(key.to_owned(), shard);
     }
 }
 
@@ -129,8 +138,7 @@ impl Shared {
 /// them much more than others. A key is replaced after a number of writes, so its history stays
 /// short.
 pub struct Keys {
-    /// The keys in use, each with the number of its writes so far.
-    active: Vec<(i64, i64)>,
+    active: Vec<ActiveKey>,
     /// Number of keys so far. They count from 0.
     pub count: i64,
     writes_max: i64,
@@ -138,10 +146,18 @@ pub struct Keys {
     pub(super) offsets: BTreeMap<i64, i64>,
 }
 
+/// A key that is in use.
+struct ActiveKey {
+    key: i64,
+    /// Number of its writes so far.
+    writes: i64,
+}
+
 impl Keys {
     fn new(settings: &WorkloadSettings) -> Self {
-        let (count, writes_max) = (settings.keys.into(), settings.max_writes_per_key.into());
-        let active = (0..count).map(|key| (key, 0)).collect();
+        let count = settings.keys.into();
+        let writes_max = settings.max_writes_per_key.into();
+        let active = (0..count).map(|key| ActiveKey { key, writes: 0 }).collect();
         Self { active, count, writes_max, offsets: BTreeMap::new() }
     }
 
@@ -160,18 +176,19 @@ impl Keys {
         self.count - 1
     }
 
-    /// The key in a place, and its last value. That is 0 if it has none.
-    pub fn at(&self, place: usize) -> (i64, i64) {
-        self.active[place]
+    /// The key in a place.
+    pub fn at(&self, place: usize) -> i64 {
+        self.active[place].key
     }
 
     /// The key in a place, and a new value for it. The values of each key count from 1.
     pub fn write(&mut self, place: usize) -> (i64, i64) {
-        if self.active[place].1 >= self.writes_max {
-            self.active[place] = (self.count, 0);
-            self.count += 1;
+        if self.active[place].writes >= self.writes_max {
+            self.active[place] = ActiveKey { key: self.unused(), writes: 0 };
         }
-        self.active[place].1 += 1;
-        self.active[place]
+
+        let active = &mut self.active[place];
+        active.writes += 1;
+        (active.key, active.writes)
     }
 }

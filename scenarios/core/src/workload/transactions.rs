@@ -36,17 +36,18 @@ const OF_LISTS: &[Message] = &[Message::new(Function::TXN, &["txn"]).returning(
 
 /// Whether a reply repeats the steps of the request, with a valid result for each read.
 fn has_steps(request: &Invocation, reply: &Value, is_result: fn(&Value) -> bool) -> bool {
-    let is_same = |(asked, answered): (&Value, &Value)| match (asked.as_list(), answered.as_list())
-    {
-        (Some([f, key, Value::Null]), Some([same_f, same_key, result])) => {
-            (f, key) == (same_f, same_key) && is_result(result)
-        }
-        _ => asked == answered,
-    };
-    let Some((asked, answered)) = request.value.as_list().zip(reply.as_list()) else {
+    let (Some(sent), Some(returned)) = (request.value.as_list(), reply.as_list()) else {
         return false;
     };
-    asked.len() == answered.len() && asked.iter().zip(answered).all(is_same)
+
+    let is_same = |(sent, returned): (&Value, &Value)| match (sent.as_list(), returned.as_list()) {
+        // A step without a value is a read, which the reply fills in.
+        (Some([function, key, Value::Null]), Some([same_function, same_key, result])) => {
+            function == same_function && key == same_key && is_result(result)
+        }
+        _ => sent == returned,
+    };
+    sent.len() == returned.len() && sent.iter().zip(returned).all(is_same)
 }
 
 pub(super) enum Transactions {
@@ -125,6 +126,7 @@ impl Workload for Transactions {
     }
 }
 
+/// Draws transactions, each of whose steps reads or writes one key.
 struct Steps {
     shared: Arc<Shared>,
     /// Name of a step that writes.
@@ -142,7 +144,7 @@ fn read(key: i64) -> Value {
 }
 
 impl Steps {
-    fn write(&self, (key, value): (i64, i64)) -> Value {
+    fn write(&self, key: i64, value: i64) -> Value {
         [Value::from(self.write), key.into(), value.into()].into()
     }
 }
@@ -151,13 +153,14 @@ impl Generator for Steps {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
         let mut keys = self.shared.keys();
         let length = rng.random_range(1..=i64::from(self.shared.settings.max_txn_length));
+
         let steps = (0..length).map(|_| {
             let place = keys.draw(rng);
             if self.is_reader || rng.random_bool(0.5) {
-                read(keys.at(place).0)
+                read(keys.at(place))
             } else {
                 let (key, number) = keys.write(place);
-                self.write((key, self.shared.value_of_write(number)))
+                self.write(key, self.shared.value_of_write(number))
             }
         });
         Invocation::new(Function::TXN, None, steps.collect::<Value>())
@@ -166,7 +169,7 @@ impl Generator for Steps {
     /// A new key, so that the probe hides no loss by replacing a value.
     fn probe(&mut self, _: &str) -> Option<Invocation> {
         let key = self.shared.keys().unused();
-        Some(Invocation::new(Function::TXN, None, [self.write((key, 1))]))
+        Some(Invocation::new(Function::TXN, None, [self.write(key, 1)]))
     }
 
     fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {

@@ -137,6 +137,7 @@ fn watch(after: i64) -> Invocation {
     Invocation::new(WATCH, None, after)
 }
 
+/// One `[revision, key, value]` in the result of a watch.
 #[derive(Clone, Copy, PartialEq)]
 struct Change<'v> {
     revision: i64,
@@ -162,10 +163,12 @@ struct Known {
     acknowledged: BTreeSet<Value>,
 }
 
+/// Writes keys, and watches for their changes.
 struct Watcher {
     shared: Arc<Shared>,
     keys: Vec<String>,
     is_reader: bool,
+    /// The revision after which its next watch begins.
     revision: i64,
     /// The acknowledged values that the final watches have not returned yet.
     awaited: BTreeSet<Value>,
@@ -219,7 +222,7 @@ impl Generator for Watcher {
     }
 
     fn further_reads(&mut self) -> Vec<Invocation> {
-        Vec::from_iter((!self.awaited.is_empty()).then(|| watch(self.revision)))
+        if self.awaited.is_empty() { Vec::new() } else { vec![watch(self.revision)] }
     }
 }
 
@@ -255,7 +258,10 @@ impl<'h> Seen<'h> {
             Self { calm, deliveries: Vec::new(), log: BTreeMap::new(), writes: BTreeMap::new() };
 
         for operation in history.operations() {
-            seen.writes.extend(operation.input().as_pair().map(|pair| (pair, operation)));
+            // The argument of a write is `[key, value]`, and that of a watch is a revision.
+            if let Some(row) = operation.input().as_pair() {
+                seen.writes.insert(row, operation);
+            }
 
             let Some(mut after) = operation.input().as_i64() else { continue };
             for change in Change::all(operation.output()) {
@@ -274,19 +280,26 @@ impl<'h> Seen<'h> {
 }
 
 /// A sentence, and the operations that prove it.
-type Violation<'h> = (String, Vec<&'h Operation>);
+struct Violation<'h> {
+    why: String,
+    proof: Vec<&'h Operation>,
+}
 
+/// The check that holds unless `find` finds a violation.
 fn judge(entry: &Entry, find: for<'h> fn(&Seen<'h>) -> Option<Violation<'h>>) -> Judge {
     Judge::new(Check::of(entry), move |recorded| {
         let seen = Seen::new(recorded);
         Ok(match find(&seen) {
-            Some((why, proof)) => Verdict::Violated(recorded.history.evidence(why, proof)),
+            Some(Violation { why, proof }) => {
+                Verdict::Violated(recorded.history.evidence(why, proof))
+            }
             None if seen.log.is_empty() => Verdict::unknown("no watcher has got a change"),
             None => Verdict::Holds,
         })
     })
 }
 
+/// Finds a change that is not newer than the revision which its watcher had.
 fn goes_back<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
     let &Delivery { watch, after, change } =
         seen.deliveries.iter().find(|delivery| delivery.change.revision <= delivery.after)?;
@@ -295,9 +308,10 @@ fn goes_back<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
         node_of(watch),
         change.revision
     );
-    Some((why, vec![watch]))
+    Some(Violation { why, proof: vec![watch] })
 }
 
+/// Finds two writes whose revisions contradict their order in time.
 fn reorders_writes<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
     // Of the writes with lower revisions, the one that began last.
     let mut latest: Option<(i64, &Operation)> = None;
@@ -306,7 +320,7 @@ fn reorders_writes<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
         let Some(write) = seen.write_of(delivery.change) else { continue };
         if let Some((lower, later)) = latest.filter(|(_, later)| write.precedes(later)) {
             let why = format!("a write got revision {revision}, and a later one revision {lower}");
-            return Some((why, vec![write, later, delivery.watch]));
+            return Some(Violation { why, proof: vec![write, later, delivery.watch] });
         }
 
         if latest.is_none_or(|(_, other)| other.invocation().time < write.invocation().time) {
@@ -316,6 +330,7 @@ fn reorders_writes<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
     None
 }
 
+/// Finds a watch that has skipped a revision which some watcher has got.
 fn gap<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
     seen.deliveries.iter().find_map(|&Delivery { watch, after, change }| {
         let before = seen.log.range(..change.revision).next_back();
@@ -325,33 +340,41 @@ fn gap<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
             node_of(watch),
             change.revision
         );
-        Some((why, vec![watch, other.watch]))
+        Some(Violation { why, proof: vec![watch, other.watch] })
     })
 }
 
+/// Finds a watcher that waits too long for an acknowledged write, before any fault.
 fn stall<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
     // The first watch in vain, by client and revision.
     let mut waits = BTreeMap::new();
 
     seen.calm.iter().find_map(|watch| {
         let after = watch.input().as_i64()?;
-        watch.output()?.as_list().filter(|changes| changes.is_empty())?;
+        if !watch.output()?.as_list()?.is_empty() {
+            return None;
+        }
+
+        // An empty result is in vain only if the next change was acknowledged before.
         let (next, delivery) = seen.log.range(after.saturating_add(1)..).next()?;
         let write = seen.write_of(delivery.change).filter(|write| write.precedes(watch))?;
 
         let first = *waits.entry((watch.process(), after)).or_insert(watch);
         let waited = watch.invocation().time - first.invocation().time;
-        (waited >= nanoseconds(DELAY_MAX) && !watch.is_final()).then(|| {
-            let why = format!(
-                "{} kept revision {next} from a watcher for {}",
-                node_of(watch),
-                seconds(waited)
-            );
-            (why, vec![write, first, watch])
-        })
+        if waited < nanoseconds(DELAY_MAX) || watch.is_final() {
+            return None;
+        }
+
+        let why = format!(
+            "{} kept revision {next} from a watcher for {}",
+            node_of(watch),
+            seconds(waited)
+        );
+        Some(Violation { why, proof: vec![write, first, watch] })
     })
 }
 
+/// Finds a change that no client has made, or on which two watches differ.
 fn disagreement<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
     let text = |Delivery { watch, change, .. }: Delivery<'_>| {
         let write = format!("{} = {}", change.key.brief(), change.value.brief());
@@ -364,16 +387,19 @@ fn disagreement<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
         let write = seen.write_of(change);
         if write.is_none_or(|write| write.is_failed() || watch.precedes(write)) {
             let why = format!("{}, but no such write had happened", text(delivery));
-            return Some((why, write.into_iter().chain([watch]).collect()));
+            return Some(Violation { why, proof: write.into_iter().chain([watch]).collect() });
         }
 
-        let firsts =
-            [seen.log[&change.revision], *by_value.entry(change.value).or_insert(delivery)];
-        let other = firsts.into_iter().find(|first| first.change != change)?;
-        Some((format!("{}, and {}", text(other), text(delivery)), vec![other.watch, watch]))
+        let of_revision = seen.log[&change.revision];
+        let of_value = *by_value.entry(change.value).or_insert(delivery);
+        let other = [of_revision, of_value].into_iter().find(|first| first.change != change)?;
+
+        let why = format!("{}, and {}", text(other), text(delivery));
+        Some(Violation { why, proof: vec![other.watch, watch] })
     })
 }
 
+/// Checks that the final watches of each node return every acknowledged write.
 fn no_lost_write(history: &History) -> Verdict {
     let mut by_node: BTreeMap<_, Vec<&Operation>> = BTreeMap::new();
     for watch in history.operations().iter().filter(|operation| operation.is_final()) {

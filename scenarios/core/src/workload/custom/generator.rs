@@ -7,12 +7,11 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::json;
 
-use super::program::{Running, Script};
-use crate::problem::listed;
+use super::program::{AnswerError, Running, Script};
 use crate::workload::check::{Claims, Judge};
 use crate::workload::protocol::{Message, content, field};
 use crate::workload::settings::Abilities;
-use crate::workload::{Completion, Generator, Invocation, Shared, Workload};
+use crate::workload::{Completion, Function, Generator, Invocation, Shared, Workload};
 
 /// `[generator]` of a workload file, as a workload without checks.
 pub(super) struct Requests {
@@ -49,6 +48,7 @@ impl Workload for Requests {
             state.clients += 1;
             state.clients - 1
         });
+
         Box::new(Asker {
             shared,
             script: self.script.clone(),
@@ -68,24 +68,27 @@ impl Workload for Requests {
     }
 }
 
-/// Converts a request as the user writes it. An error says what is wrong with it.
-pub(super) fn invocation(messages: &[Message], request: &Value) -> Result<Invocation, String> {
+/// Converts a request as the user writes it.
+pub(super) fn invocation(messages: &[Message], request: &Value) -> Result<Invocation, AnswerError> {
     let functions = || messages.iter().map(|message| message.function);
     let name = field(request, "type").and_then(Value::as_str);
 
     let function = functions().find(|function| Some(function.name()) == name).ok_or_else(|| {
-        let known = listed(functions().map(|function| function.name()));
-        format!("a request is an object whose `type` is among `reads` and `writes`: {known}")
+        AnswerError::UnknownRequest { known: functions().map(Function::name).collect() }
     })?;
     Ok(Invocation::new(function, None, content(request)))
 }
 
+/// The state that all sessions of a run share.
 #[derive(Default)]
 struct State {
+    /// Number of sessions so far.
     clients: u64,
+    /// The program. The first question starts it.
     running: Option<Running>,
 }
 
+/// Asks the program for the operations of one client.
 struct Asker {
     shared: Arc<Shared>,
     script: Script,
@@ -97,11 +100,11 @@ struct Asker {
 }
 
 impl Asker {
-    /// Returns `None` if the program does not work, which ends the run.
+    /// Asks one question. Returns `None` if the program does not work, which ends the run.
     fn ask<T>(
         &self,
         question: &serde_json::Value,
-        convert: impl FnOnce(Value) -> Result<T, String>,
+        convert: impl FnOnce(Value) -> Result<T, AnswerError>,
     ) -> Option<T> {
         if self.shared.breakdown().is_some() {
             return None;
@@ -115,14 +118,22 @@ impl Asker {
             running.send(format!("{question}\n"));
             running.answer(convert)
         });
-        answer.map_err(|broken| self.shared.give_up(broken)).ok()
+
+        match answer {
+            Ok(answer) => Some(answer),
+            Err(breakdown) => {
+                self.shared.give_up(breakdown);
+                None
+            }
+        }
     }
 }
 
 impl Generator for Asker {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
         let seed = rng.random::<u32>();
-        let question = json!({ "type": "next", "client": self.client, "seed": seed, "last": self.last.take() });
+        let last = self.last.take();
+        let question = json!({ "type": "next", "client": self.client, "seed": seed, "last": last });
 
         // After a breakdown, the session discards the operation.
         self.ask(&question, |request| invocation(self.messages, &request))
@@ -141,7 +152,7 @@ impl Generator for Asker {
 
     fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
         let reads = self.ask(&json!({ "type": "final" }), |requests| {
-            let requests = requests.as_list().ok_or("answer `final` with a list of requests")?;
+            let requests = requests.as_list().ok_or(AnswerError::NotAList)?;
             requests.iter().map(|request| invocation(self.messages, request)).collect()
         });
 

@@ -5,12 +5,13 @@ use checker::{History, Operation, Verdict};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::program::Script;
+use super::program::{AnswerError, Script};
 use crate::workload::check::Undecided;
 
 /// Maximum length of a reason, in characters.
 const WHY_MAX: usize = 1000;
 
+/// The line that a check prints.
 #[derive(Deserialize)]
 #[serde(tag = "verdict", rename_all = "lowercase", deny_unknown_fields)]
 enum Answer {
@@ -28,6 +29,7 @@ enum Answer {
     },
 }
 
+/// Starts the program of a check, sends it all operations, and reads its verdict.
 pub(super) fn ask(script: &Script, history: &History) -> Result<Verdict, Undecided> {
     let operations = history.operations();
     if !operations.iter().any(Operation::is_ok) {
@@ -45,6 +47,7 @@ pub(super) fn ask(script: &Script, history: &History) -> Result<Verdict, Undecid
     Ok(verdict)
 }
 
+/// An operation as the program reads it.
 fn line(history: &History, id: usize, operation: &Operation) -> serde_json::Value {
     let (invocation, completion) = history.events(operation);
     let has_ended = operation.is_ok() || operation.is_failed();
@@ -64,13 +67,13 @@ fn line(history: &History, id: usize, operation: &Operation) -> serde_json::Valu
     })
 }
 
-fn verdict(history: &History, answer: Answer) -> Result<Verdict, String> {
+fn verdict(history: &History, answer: Answer) -> Result<Verdict, AnswerError> {
     Ok(match answer {
         Answer::Holds { .. } => Verdict::Holds,
         Answer::Unknown { why } => Verdict::unknown(shortened(&why, WHY_MAX)),
         Answer::Violated { why, evidence } => {
             let find = |id: usize| {
-                history.operations().get(id).ok_or_else(|| format!("no operation has the id {id}"))
+                history.operations().get(id).ok_or(AnswerError::UnknownOperation { id })
             };
             let operations: Vec<_> = evidence.into_iter().map(find).collect::<Result<_, _>>()?;
             Verdict::Violated(history.evidence(shortened(&why, WHY_MAX), operations))

@@ -12,6 +12,7 @@ use std::time::Duration;
 use checker::text::shortened;
 use serde::de::DeserializeOwned;
 
+use crate::problem::listed;
 use crate::units::HumanDuration;
 use crate::workload::Breakdown;
 
@@ -36,6 +37,20 @@ pub(super) struct Script {
     pub(super) timeout: Duration,
 }
 
+/// The reason why a line of a program is not a valid answer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AnswerError {
+    #[error("{0}; print each answer as one line of JSON, and all else on stderr")]
+    Json(serde_json::Error),
+    #[error("a request is an object whose `type` is among `reads` and `writes`: {}", listed(.known))]
+    UnknownRequest { known: Vec<&'static str> },
+    #[error("answer `final` with a list of requests")]
+    NotAList,
+    #[error("no operation has the id {id}")]
+    UnknownOperation { id: usize },
+}
+
+/// A line on a program's stdout, or its end.
 enum Output {
     Line(String),
     Exit(io::Result<ExitStatus>),
@@ -48,6 +63,7 @@ pub(super) struct Running {
     output: Receiver<Output>,
     /// The last lines of its stderr, once that is closed.
     log: Receiver<Vec<String>>,
+    /// The input of the guard. Closing it kills the program.
     lifeline: Option<io::PipeWriter>,
 }
 
@@ -74,6 +90,7 @@ impl Script {
             }
         });
 
+        // A write blocks if the program does not read, so it needs a thread, too.
         let (input, questions) = mpsc::channel::<String>();
         thread::spawn(move || {
             questions.iter().try_for_each(|line| to_stdin.write_all(line.as_bytes()))
@@ -92,7 +109,7 @@ impl Script {
     }
 
     fn breakdown(&self, what: &str) -> Breakdown {
-        Breakdown(format!("{} (`{}`) {what}", self.role, self.command))
+        Breakdown { role: self.role.clone(), command: self.command.clone(), what: what.to_owned() }
     }
 }
 
@@ -147,19 +164,17 @@ impl Running {
         self.input = None;
     }
 
-    /// Reads the next line. An error of `convert` says what is wrong with it.
+    /// Reads the next line, and converts it. An invalid one ends the program.
     pub(super) fn answer<A: DeserializeOwned, T>(
         &mut self,
-        convert: impl FnOnce(A) -> Result<T, String>,
+        convert: impl FnOnce(A) -> Result<T, AnswerError>,
     ) -> Result<T, Breakdown> {
         let line = match self.output.recv_timeout(self.script.timeout) {
             Ok(Output::Line(line)) => line,
             other => return Err(self.unexpected(other)),
         };
 
-        let answer = serde_json::from_str(&line).map_err(|error| {
-            format!("{error}; print each answer as one line of JSON, and all else on stderr")
-        });
+        let answer = serde_json::from_str(&line).map_err(AnswerError::Json);
         answer.and_then(convert).map_err(|why| {
             self.give_up(&format!("has printed `{}`: {why}", shortened(&line, SHOWN_CHARS_MAX)))
         })
@@ -193,11 +208,15 @@ impl Running {
         self.give_up(&what)
     }
 
+    /// Kills the program, and adds the end of its stderr to what it did.
     fn give_up(&mut self, what: &str) -> Breakdown {
         self.lifeline = None;
-        match self.log.recv_timeout(KILL_TAKES).unwrap_or_default().join("\n  ").as_str() {
-            "" => self.script.breakdown(what),
-            log => self.script.breakdown(&format!("{what}; its stderr ends with:\n  {log}")),
+
+        let log = self.log.recv_timeout(KILL_TAKES).unwrap_or_default().join("\n  ");
+        if log.is_empty() {
+            self.script.breakdown(what)
+        } else {
+            self.script.breakdown(&format!("{what}; its stderr ends with:\n  {log}"))
         }
     }
 }
