@@ -98,12 +98,16 @@ impl Run {
 
     /// Runs the clients and the nemesis at the same time. All faults are healed when this returns.
     pub async fn workload(&mut self, actions: Arc<dyn Actions>) {
-        let (scenario, cluster) = (self.scenario.clone(), self.cluster.clone());
+        let scenario = self.scenario.clone();
+        let cluster = self.cluster.clone();
         let nemesis =
             Nemesis::new(scenario.clone(), cluster, self.record.clone(), actions, self.seed);
         nemesis.begin().await;
-        let faults = 0..scenario.faults.len();
-        let faults: Vec<_> = faults.map(|index| tokio::spawn(nemesis.clone().run(index))).collect();
+
+        let faults: Vec<_> = (0..scenario.faults.len())
+            .map(|index| tokio::spawn(nemesis.clone().run(index)))
+            .collect();
+
         let mut sessions = Vec::new();
         for session in 0..u64::from(scenario.workload.clients) {
             let cluster = self.cluster.clone();
@@ -113,6 +117,7 @@ impl Run {
             let work = Box::pin(nemesis.session(client, connect, create).work());
             sessions.push(self.cluster.spawn(session, work).await);
         }
+
         for session in sessions {
             session.await.expect("a session does not panic");
         }
@@ -121,6 +126,7 @@ impl Run {
         for fault in faults {
             results.push(fault.await.expect("the nemesis does not panic"));
         }
+
         self.failures.extend(effect::failures(&self.scenario, &nemesis, results));
         self.notes = nemesis.notes();
         self.damaged = nemesis.damaged().await;
@@ -130,10 +136,10 @@ impl Run {
     /// Lets the system recover, and reads all its data.
     pub async fn final_checks(&mut self, ending: &dyn Ending) {
         self.counts = Some(self.record.counts());
-        let (scenario, record) = (&self.scenario, &self.record);
+
         let phase = FinalPhase {
-            scenario,
-            record,
+            scenario: &self.scenario,
+            record: &self.record,
             cluster: &*self.cluster,
             damaged: &self.damaged,
             seed: self.seed,
@@ -162,10 +168,13 @@ impl Run {
             return RunResult::failed(Failure::BadWorkload { what: breakdown.to_string() });
         }
 
-        let stopped = exited.into_iter().filter(|(node, _)| !self.damaged.contains(node));
-        let stopped = stopped.map(|(node, why)| Failure::NodeStopped { node, why });
+        // A stopped node or a broken invariant explains the other failures, so it comes first.
+        let stopped = exited
+            .into_iter()
+            .filter(|(node, _)| !self.damaged.contains(node))
+            .map(|(node, why)| Failure::NodeStopped { node, why });
         let violation = self.record.violation().map(|what| Failure::Invariant { what });
-        self.failures.splice(..0, stopped.chain(violation)); // These explain the other failures.
+        self.failures.splice(..0, stopped.chain(violation));
 
         let counts = self.counts.unwrap_or_else(|| self.record.counts());
         let (mut history, events) = self.record.finish();
@@ -173,6 +182,7 @@ impl Run {
         self.failures.extend(promises::check(&self.scenario, &self.record, &history, &events));
         self.failures.extend(effect::without_traffic(&self.scenario, &history, &events));
         self.failures.extend(traffic::stall(&self.scenario, &history, &events));
+
         RunResult {
             notes: self.notes,
             history,

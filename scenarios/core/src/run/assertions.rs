@@ -35,6 +35,7 @@ enum Outcome {
     Failed(String),
 }
 
+/// A line of an SDK's output that is about an assertion.
 #[derive(Deserialize)]
 struct Line {
     antithesis_assert: Report,
@@ -65,9 +66,11 @@ enum Type {
 
 impl Report {
     fn outcome(&self, program: &str) -> Outcome {
+        if !self.hit {
+            return if self.must_hit { Outcome::Unmet } else { Outcome::Met };
+        }
+
         match self.assert_type {
-            _ if !self.hit && self.must_hit => Outcome::Unmet,
-            _ if !self.hit => Outcome::Met,
             Type::Always if !self.condition => self.failure(program),
             Type::Reachability if !self.must_hit => self.failure(program),
             Type::Sometimes if !self.condition => Outcome::Unmet,
@@ -102,22 +105,28 @@ impl Assertions {
 
     /// Adds the assertion that no line of a program's log matches a pattern.
     pub fn search_log(&mut self, program: &str, pattern: &Pattern, log: impl BufRead) {
-        let lines = log.split(b'\n').map_while(Result::ok);
-        let mut lines = lines.map(|line| String::from_utf8_lossy(&line).trim_end().to_owned());
-        let outcome = lines.find(|line| pattern.matches(line)).map_or(Outcome::Met, |line| {
+        let matching = log
+            .split(b'\n')
+            .map_while(Result::ok)
+            .map(|line| String::from_utf8_lossy(&line).trim_end().to_owned())
+            .find(|line| pattern.matches(line));
+
+        let outcome = matching.map_or(Outcome::Met, |line| {
             let line = shortened(&printable(&line), DETAILS_MAX);
             Outcome::Failed(format!("{program} has logged a line that matches {pattern}: {line}"))
         });
+
         self.add(format!("no log has {pattern}"), outcome);
     }
 
-    /// Adds those of another run.
+    /// Adds the assertions of another run.
     pub fn merge(&mut self, other: &Self) {
         for (message, outcome) in other.0.clone() {
             self.add(message, outcome);
         }
     }
 
+    /// Keeps the weightier outcome of an assertion. Of several failures, the first stays.
     fn add(&mut self, message: String, outcome: Outcome) {
         let known = self.0.entry(message).or_insert(Outcome::Unmet);
         if outcome > *known && !matches!(known, Outcome::Failed(_)) {
@@ -125,7 +134,7 @@ impl Assertions {
         }
     }
 
-    /// Their number.
+    /// Number of assertions.
     #[must_use]
     pub fn count(&self) -> usize {
         self.0.len()
@@ -133,8 +142,10 @@ impl Assertions {
 
     /// The messages of those that should be true in some run, and never were.
     pub fn unmet(&self) -> impl Iterator<Item = &str> {
-        let unmet = self.0.iter().filter(|(_, outcome)| **outcome == Outcome::Unmet);
-        unmet.map(|(message, _)| message.as_str())
+        self.0
+            .iter()
+            .filter(|(_, outcome)| **outcome == Outcome::Unmet)
+            .map(|(message, _)| message.as_str())
     }
 
     /// The messages of those that have failed, each with a sentence about its first failure.
@@ -151,9 +162,7 @@ impl Assertions {
         if why.is_empty() {
             return Verdict::Holds;
         }
-        let evidence =
-            Evidence { why, events: Vec::new(), cycle: Vec::new(), premises: Vec::new() };
-        Verdict::Violated(evidence)
+        Verdict::Violated(Evidence { why, ..Evidence::default() })
     }
 }
 

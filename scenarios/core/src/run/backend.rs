@@ -52,7 +52,8 @@ pub trait Backend: Send + Sync {
     /// real time, the same scenario and seed give the same result.
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult;
 
-    /// The same for a run that the user has not asked for. Flags that look into a run do not apply.
+    /// Like [`run`](Self::run), for a run that the user has not asked for. Flags that look into a
+    /// run do not apply.
     fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
         self.run(scenario, seed)
     }

@@ -5,12 +5,13 @@
 //! in a field that never held a number before a client had sent it. That excludes counters and ids.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use checker::text::seconds;
-use checker::{Event, EventKind, Evidence, Verdict, Witness};
+use checker::{EventKind, Evidence, Verdict, Witness};
 use serde_json::Value;
 
-use crate::cluster::messages::{Loss, Message, Party};
+use crate::cluster::messages::{Message, Party};
 use crate::problem::listed;
 use crate::run::result::RunResult;
 use crate::workload::Check;
@@ -18,14 +19,17 @@ use crate::workload::Check;
 /// Number of messages from which the fields are learned.
 const SAMPLE: usize = 2000;
 
-/// Maximum number of messages that are marked, besides those to the node that lacks the value.
-const OTHERS_MAX: usize = 8;
+/// Number of messages that are marked as evidence: of those to the node that lacks the value, and
+/// of the others.
+const MARKED_MAX: usize = 8;
 
 /// Adds the cause to the sentence of a violation, and marks the messages that show it.
 pub(crate) fn explain(verdicts: &mut [(Check, Verdict)], result: &mut RunResult) {
-    if !result.traffic.as_ref().is_some_and(|it| it.is_complete) {
+    // Only a complete record can show that a value was never sent.
+    if !result.traffic.as_ref().is_some_and(|traffic| traffic.is_complete) {
         return;
     }
+
     for (check, verdict) in verdicts {
         let Verdict::Violated(evidence) = verdict else { continue };
         let cause = match check.name() {
@@ -33,122 +37,173 @@ pub(crate) fn explain(verdicts: &mut [(Check, Verdict)], result: &mut RunResult)
             "final_count" => losses(result),
             _ => None,
         };
-        evidence.why.extend(cause.map(|cause| format!("; {cause}")));
+        if let Some(cause) = cause {
+            evidence.why += &format!("; {cause}");
+        }
     }
 }
 
-/// Calls `visit` with each integer in a body, and the name of its field.
-fn numbers(value: &Value, field: &str, visit: &mut impl FnMut(&str, i64)) {
+/// A value that a client has added, and that a later read lacks.
+struct Missing {
+    value: i64,
+    /// The node that has served the read.
+    node: u64,
+    /// From the invocation of the add to that of the read, in nanoseconds.
+    period: RangeInclusive<u64>,
+}
+
+impl Missing {
+    fn of(evidence: &Evidence) -> Option<Self> {
+        let mut served = evidence.events.iter().filter_map(|witness| match witness {
+            Witness::Operation { invoke, completion, .. } => {
+                Some((invoke, completion.as_ref()?.node?))
+            }
+            Witness::Node(_) => None,
+        });
+
+        let (add, _) = served.clone().find(|(invoke, _)| !invoke.value.is_null())?;
+        let (read, node) = served.next_back()?;
+        Some(Self { value: add.value.as_i64()?, node, period: add.time..=read.time })
+    }
+
+    /// Whether a message was sent in the period, and has the value outside the `ignored` fields.
+    fn is_carried_by(&self, message: &Message, ignored: &BTreeSet<String>) -> bool {
+        // Searching the text first saves parsing most messages.
+        let is_in_period = message.sent.is_some_and(|sent| self.period.contains(&sent));
+        if !is_in_period || !message.text.contains(&self.value.to_string()) {
+            return false;
+        }
+
+        let mut carries = false;
+        visit_body(message, &mut |field, number| {
+            carries |= number == self.value && !ignored.contains(field);
+        });
+        carries
+    }
+}
+
+/// Follows a missing value through the messages, marks some of them, and describes its fate.
+fn follow(evidence: &Evidence, result: &mut RunResult) -> Option<String> {
+    let missing = Missing::of(evidence)?;
+    let Missing { value, node, .. } = missing;
+    let ignored = fields_without_values(result);
+    let (mut to_node, mut elsewhere): (Vec<_>, Vec<_>) = result
+        .messages
+        .iter_mut()
+        .filter(|message| missing.is_carried_by(message, &ignored))
+        .partition(|message| message.to == Party::Node(node));
+
+    for message in to_node.iter_mut().take(MARKED_MAX).chain(elsewhere.iter_mut().take(MARKED_MAX))
+    {
+        message.evidence = true;
+    }
+    if let Some(arrived) = to_node.iter_mut().find(|message| message.received.is_some()) {
+        arrived.evidence = true;
+    }
+
+    // If the node once had the value, the network is not to blame.
+    if evidence.why.contains(" has lost ") {
+        let restart = result.events.iter().rfind(|event| {
+            event.node == Some(node)
+                && event.time > *missing.period.start()
+                && event.kind.has_name("restarted")
+        })?;
+        return Some(format!("n{node} was restarted at {}", seconds(restart.time)));
+    }
+
+    if to_node.is_empty() && elsewhere.is_empty() {
+        return Some(format!(
+            "no message between the nodes has {value}, so it seems that none sent it"
+        ));
+    }
+    describe_fate(&missing, &to_node)
+}
+
+/// Describes what happened to the messages that carried the value to the node that lacks it.
+fn describe_fate(missing: &Missing, messages: &[&mut Message]) -> Option<String> {
+    let Missing { value, node, .. } = missing;
+    let Some(last) = messages.last() else { return Some(format!("no node sent it to n{node}")) };
+
+    if let Some(arrived) = messages.iter().find(|message| message.received.is_some()) {
+        let sender = &arrived.from;
+        let time = seconds(arrived.received?);
+        return Some(format!("a message from {sender} with {value} did reach n{node} at {time}"));
+    }
+
+    let senders = listed(messages.iter().map(|message| &message.from).collect::<BTreeSet<_>>());
+    let time = seconds(last.sent?);
+    let loss = last.lost?;
+    Some(match messages.len() {
+        1 => format!("{senders} sent it to n{node} once, at {time}, and it was lost {loss}"),
+        count => format!(
+            "{senders} sent it to n{node} {count} times, and each was lost, the last at {time} \
+             {loss}"
+        ),
+    })
+}
+
+/// The fields that have held a number before any client had sent it, such as counters and ids.
+fn fields_without_values(result: &RunResult) -> BTreeSet<String> {
+    let mut first_sent = BTreeMap::new();
+    for event in result.history.iter().filter(|event| event.kind == EventKind::Invoke) {
+        if let Some(value) = event.value.as_i64() {
+            first_sent.entry(value).or_insert(event.time);
+        }
+    }
+
+    let mut fields = BTreeSet::new();
+    for message in result.messages.iter().take(SAMPLE) {
+        visit_body(message, &mut |field, number| {
+            if first_sent.get(&number).is_none_or(|time| Some(*time) > message.sent) {
+                fields.insert(field.to_owned());
+            }
+        });
+    }
+    fields
+}
+
+/// Calls `visit` with each integer in the body of a message, and the name of its field.
+fn visit_body(message: &Message, visit: &mut dyn FnMut(&str, i64)) {
+    visit_integers(&serde_json::from_str(&message.text).unwrap_or_default(), "", visit);
+}
+
+fn visit_integers(value: &Value, field: &str, visit: &mut dyn FnMut(&str, i64)) {
     match value {
-        Value::Number(number) => number.as_i64().into_iter().for_each(|it| visit(field, it)),
-        Value::Array(all) => all.iter().for_each(|it| numbers(it, field, visit)),
+        Value::Number(number) => {
+            if let Some(integer) = number.as_i64() {
+                visit(field, integer);
+            }
+        }
+        Value::Array(elements) => {
+            for element in elements {
+                visit_integers(element, field, visit);
+            }
+        }
         Value::Object(fields) => {
-            for (name, value) in
-                fields.iter().filter(|it| it.0 != "msg_id" && it.0 != "in_reply_to")
-            {
+            for (name, value) in fields {
+                if name == "msg_id" || name == "in_reply_to" {
+                    continue;
+                }
+
                 // A set is often a map with the values as its keys.
-                name.parse().into_iter().for_each(|it| visit(field, it));
-                numbers(value, name, visit);
+                if let Ok(integer) = name.parse() {
+                    visit(field, integer);
+                }
+                visit_integers(value, name, visit);
             }
         }
         _ => {}
     }
 }
 
-fn visit_body(message: &Message, mut visit: impl FnMut(&str, i64)) {
-    numbers(&serde_json::from_str(&message.text).unwrap_or_default(), "", &mut visit);
-}
-
-fn follow(evidence: &Evidence, result: &mut RunResult) -> Option<String> {
-    let completion = |witness: &Witness| match witness {
-        Witness::Operation { invoke, completion, .. } => {
-            Some((invoke.clone(), completion.as_ref()?.node?))
-        }
-        Witness::Node(_) => None,
-    };
-    let operations: Vec<_> = evidence.events.iter().filter_map(completion).collect();
-    let (add, _) = operations.iter().find(|(it, _)| !it.value.is_null())?;
-    let (value, (read, node)) = (add.value.as_i64()?, operations.last()?);
-
-    let invoked =
-        |it: &Event| Some((it.value.as_i64()?, it.time)).filter(|_| it.kind == EventKind::Invoke);
-    // Of a value that is sent twice, the first time counts.
-    let invoked: BTreeMap<i64, u64> = result.history.iter().rev().filter_map(invoked).collect();
-    let mut others = BTreeSet::new();
-    for message in result.messages.iter().take(SAMPLE) {
-        visit_body(message, |field, number| {
-            if invoked.get(&number).is_none_or(|time| Some(*time) > message.sent) {
-                others.insert(field.to_owned());
-            }
-        });
-    }
-    let digits = value.to_string();
-    let carries = |message: &&mut Message| {
-        let mut carries = false;
-        if message.sent.is_some_and(|it| (add.time..=read.time).contains(&it))
-            && message.text.contains(&digits)
-        {
-            visit_body(message, |field, number| {
-                carries |= number == value && !others.contains(field)
-            });
-        }
-        carries
-    };
-    let (mut to_it, mut elsewhere): (Vec<_>, Vec<_>) =
-        result.messages.iter_mut().filter(carries).partition(|it| it.to == Party::Node(*node));
-    let arrived = to_it.iter().position(|it| it.received.is_some());
-    let marked = to_it
-        .iter_mut()
-        .enumerate()
-        .filter(|(index, _)| *index < OTHERS_MAX || Some(*index) == arrived);
-    marked
-        .map(|it| it.1)
-        .chain(elsewhere.iter_mut().take(OTHERS_MAX))
-        .for_each(|it| it.evidence = true);
-
-    if evidence.why.contains(" has lost ") {
-        let restart = result.events.iter().rfind(|it| {
-            it.node == Some(*node) && it.time > add.time && it.kind.has_name("restarted")
-        });
-        return restart.map(|it| format!("n{node} was restarted at {}", seconds(it.time)));
-    }
-    Some(match (arrived.map(|it| &to_it[it]), &to_it[..]) {
-        (Some(message), _) => {
-            format!(
-                "a message from {} with {value} did reach n{node} at {}",
-                message.from,
-                seconds(message.received?)
-            )
-        }
-        (None, []) if elsewhere.is_empty() => {
-            format!("no message between the nodes has {value}, so it seems that none sent it")
-        }
-        (None, []) => format!("no node sent it to n{node}"),
-        (None, [only]) => {
-            format!(
-                "{} sent it to n{node} once, at {}, and it was lost {}",
-                only.from,
-                seconds(only.sent?),
-                only.lost?
-            )
-        }
-        (None, all @ [.., last]) => {
-            let senders = listed(all.iter().map(|it| &it.from).collect::<BTreeSet<_>>());
-            let (count, time) = (all.len(), seconds(last.sent?));
-            format!(
-                "{senders} sent it to n{node} {count} times, and each was lost, the last at {time} {}",
-                last.lost?
-            )
-        }
-    })
-}
-
+/// Says how many messages the faults have dropped, if any.
 fn losses(result: &RunResult) -> Option<String> {
-    let lost: Vec<(Option<u64>, Loss)> =
-        result.messages.iter().filter_map(|it| Some((it.sent, it.lost?))).collect();
-    let (count, (time, loss)) = (lost.len(), lost.first()?);
+    let lost: Vec<_> = result.messages.iter().filter(|message| message.lost.is_some()).collect();
+    let first = lost.first()?;
     Some(format!(
-        "the faults dropped {count} of the messages, the first at {} {loss}",
-        seconds((*time)?)
+        "the faults dropped {} of the messages, the first at {} {}",
+        lost.len(),
+        seconds(first.sent?),
+        first.lost?
     ))
 }

@@ -70,8 +70,26 @@ pub(super) struct FinalPhase<'a> {
     pub(super) seed: u64,
 }
 
-/// The results of the final reads of one node, or a name of the data that it did not return.
-type Answers = Result<Vec<Value>, String>;
+/// A final read did not succeed in time.
+struct Unreadable {
+    /// Its key, if it has one.
+    key: Option<String>,
+}
+
+impl From<Unreadable> for Failure {
+    fn from(Unreadable { key }: Unreadable) -> Self {
+        Self::Unreadable { what: key.map_or("the data".to_owned(), |key| format!("the key {key}")) }
+    }
+}
+
+/// The results of the final reads of one node.
+type Answers = Result<Vec<Value>, Unreadable>;
+
+/// Data that all nodes have returned in each round since some time.
+struct Agreement {
+    data: Vec<Value>,
+    since: Duration,
+}
 
 impl FinalPhase<'_> {
     /// Returns what has not worked in time.
@@ -99,10 +117,10 @@ impl FinalPhase<'_> {
             }
 
             let probed: Vec<String> = probes.into_iter().map(|(_, key)| key).collect();
-            let unreadable = self.read_in_rounds(sessions, &probed).await;
+            let unreadable = self.read_in_rounds(sessions, &probed).await.err();
             // Without events, the check `answers_again` tells of this, and names the node.
             if failures.is_empty() && self.scenario.description().events.is_some() {
-                failures.extend(unreadable.map(|what| Failure::Unreadable { what }));
+                failures.extend(unreadable.map(Failure::from));
             }
         }
 
@@ -137,6 +155,7 @@ impl FinalPhase<'_> {
             let node = self.scenario.nodes().start() + session % count;
             !(self.damaged.contains(&node) && exited.contains_key(&node))
         };
+
         if sessions.iter().any(should_serve) {
             sessions.retain(should_serve);
         }
@@ -148,7 +167,8 @@ impl FinalPhase<'_> {
         let within = self.scenario.workload.recovery_timeout;
         let give_up_at = self.record.now() + within;
         for (shard, key) in probes.iter().cloned() {
-            let (session, within_ns) = (sessions[0].number(), nanoseconds(within));
+            let session = sessions[0].number();
+            let within_ns = nanoseconds(within);
             self.record.note(None, NodeEventKind::Probe { shard, session, key, within_ns });
         }
 
@@ -157,6 +177,8 @@ impl FinalPhase<'_> {
             let mut attempts = 0;
             while let Some(error) = self.try_probe(sessions, key).await {
                 attempts += 1;
+
+                // Each session gets a turn, even if the others have used up the time.
                 if self.record.now() >= give_up_at && attempts >= sessions.len() {
                     let has_shards = self.scenario.description().sharding.is_some();
                     let shard = has_shards.then_some(u64::from(*shard));
@@ -173,6 +195,7 @@ impl FinalPhase<'_> {
     async fn try_probe(&self, sessions: &mut Vec<Session>, key: &str) -> Option<String> {
         let probe = sessions[0].generator.probe(key)?;
         let mut session = sessions.remove(0);
+
         let (session, completion) = self
             .on_machine_of(session.number(), async move {
                 let completion = session.perform(&probe).await;
@@ -184,51 +207,51 @@ impl FinalPhase<'_> {
         (completion.kind != EventKind::Ok).then(|| completion.error.unwrap_or_default())
     }
 
-    /// Reads all data at each node, until nothing is missing or waiting no longer helps. Returns a
-    /// name of the data that a node did not return.
+    /// Reads all data at each node, until nothing is missing or waiting no longer helps.
     async fn read_in_rounds(
         &self,
         mut sessions: Vec<Session>,
         probed: &[String],
-    ) -> Option<String> {
+    ) -> Result<(), Unreadable> {
         let workload = &self.scenario.workload;
         let has_rounds = self.scenario.description().may_be_stale() && !workload.kind.is_eventual();
         let give_up_at = self.record.now() + workload.recovery_timeout;
-        let mut agreement: Option<(Vec<Value>, Duration)> = None;
+        let mut agreement: Option<Agreement> = None;
 
         loop {
             let rounds = sessions.into_iter().map(|mut session| {
-                let (probed, patience) = (probed.to_vec(), workload.recovery_timeout);
+                let probed = probed.to_vec();
+                let timeout = workload.recovery_timeout;
                 self.on_machine_of(session.number(), async move {
-                    let answers = read_all(&mut session, &probed, patience).await;
+                    let answers = read_all(&mut session, &probed, timeout).await;
                     (session, answers)
                 })
             });
             let answers: Vec<Answers>;
             (sessions, answers) = join_all(rounds).await.into_iter().unzip();
+            let mut answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
 
-            let mut answers = match answers.into_iter().collect::<Result<Vec<_>, _>>() {
-                Ok(answers) => answers,
-                Err(unreadable) => return Some(unreadable),
-            };
             let now = self.record.now();
             if !has_rounds || now >= give_up_at || !self.is_data_missing() {
-                return None;
+                return Ok(());
             }
 
+            // While the nodes differ or their data changes, they may still be catching up.
             answers.dedup();
             agreement = match (<[_; 1]>::try_from(answers), agreement) {
-                (Ok([data]), Some((before, since))) if data == before => Some((data, since)),
-                (Ok([data]), _) => Some((data, now)),
+                (Ok([data]), Some(earlier)) if data == earlier.data => Some(earlier),
+                (Ok([data]), _) => Some(Agreement { data, since: now }),
                 (Err(_), _) => None,
             };
-            if agreement.as_ref().is_some_and(|(_, since)| now >= *since + AGREEMENT_LASTS) {
-                return None;
+            if agreement.as_ref().is_some_and(|agreed| now >= agreed.since + AGREEMENT_LASTS) {
+                return Ok(());
             }
+
             sleep(ROUND_AFTER).await;
         }
     }
 
+    /// Whether the history so far violates `no_lost_write`.
     fn is_data_missing(&self) -> bool {
         // The checks report a history that contradicts itself.
         let Ok(history) = self.record.with_history(History::from_events) else { return false };
@@ -255,13 +278,15 @@ impl FinalPhase<'_> {
         let work = Box::pin(async move {
             let _ = report.send(work.await); // The receiver is gone only if the run is over.
         });
-        self.cluster.spawn(session, work).await.await.expect("a final session does not panic");
+
+        let task = self.cluster.spawn(session, work).await;
+        task.await.expect("a final session does not panic");
         reported.await.expect("a final session reports")
     }
 }
 
-/// Performs the final reads of one node. It gives up after `patience` without anything new.
-async fn read_all(session: &mut Session, probed: &[String], patience: Duration) -> Answers {
+/// Performs the final reads of one node. It gives up after `timeout` without anything new.
+async fn read_all(session: &mut Session, probed: &[String], timeout: Duration) -> Answers {
     let mut answers = Vec::new();
     let mut reads = session.generator.final_reads(probed);
     // A wrong node may never run out of new answers.
@@ -272,7 +297,7 @@ async fn read_all(session: &mut Session, probed: &[String], patience: Duration) 
     while !reads.is_empty() {
         let mut has_news = false;
         for read in &reads {
-            let answer = unordered(read_one(session, read, patience).await?);
+            let answer = unordered(read_one(session, read, timeout).await?);
             session.follow_up().await;
             has_news |= known.insert(answer.clone());
             answers.push(answer);
@@ -281,7 +306,7 @@ async fn read_all(session: &mut Session, probed: &[String], patience: Duration) 
         let further = session.generator.further_reads();
         if further.is_empty() || (has_news && answers.len() < answers_max) {
             last_progress = session.now();
-        } else if session.now() < last_progress + patience {
+        } else if session.now() < last_progress + timeout {
             sleep(RETRY_AFTER).await;
         } else {
             break; // The node answers, but lacks the rest. The checks report that.
@@ -291,26 +316,28 @@ async fn read_all(session: &mut Session, probed: &[String], patience: Duration) 
     Ok(answers)
 }
 
+/// Repeats a final read until it is `ok`, or `timeout` has passed.
 async fn read_one(
     session: &mut Session,
     read: &Invocation,
-    patience: Duration,
-) -> Result<Value, String> {
+    timeout: Duration,
+) -> Result<Value, Unreadable> {
     let read = Invocation { is_final: true, ..read.clone() };
-    let give_up_at = session.now() + patience;
+    let give_up_at = session.now() + timeout;
+
     loop {
         let completion = session.perform(&read).await;
         if completion.kind == EventKind::Ok {
             return Ok(completion.value);
         }
         if session.now() >= give_up_at {
-            return Err(read.key.map_or("the data".into(), |key| format!("the key {key}")));
+            return Err(Unreadable { key: read.key });
         }
         sleep(RETRY_AFTER).await;
     }
 }
 
-/// Nodes that agree may still list the elements of a set in different orders.
+/// Sorts a list. Nodes that agree may still list the elements of a set in different orders.
 fn unordered(value: Value) -> Value {
     let Some(elements) = value.as_list() else { return value };
     let mut elements = elements.to_vec();

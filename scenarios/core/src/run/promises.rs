@@ -5,12 +5,14 @@
 //! promise: everything works while an `optional` service is down.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use checker::{Event, EventKind, Guarantee, Level, NodeEvent, NodeEventKind};
+use checker::{Event, EventKind, Guarantee, NodeEvent};
 
 use crate::cluster::record::RunRecorder;
+use crate::fault_event::FaultEvent;
 use crate::run::result::Failure;
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Fault, Scenario};
 
 /// Time in which the cluster recovers from an earlier fault, in nanoseconds.
 const RECOVERY_NS: u64 = 10_000_000_000;
@@ -26,51 +28,63 @@ pub(super) fn check(
 ) -> Option<Failure> {
     let is_promising = scenario.description().events.is_none()
         || scenario.description().is_promised(Guarantee::Availability.into());
-    if !is_promising || scenario.faults.iter().any(|it| it.fault.is_command()) {
+    if !is_promising || scenario.faults.iter().any(|scheduled| scheduled.fault.is_command()) {
         return None;
     }
-    let (periods, rules) = (periods(events), scenario.subject.rules);
-    periods.iter().find_map(|(index, &(begin, end))| {
-        let overlaps = |(from, to): &(u64, u64)| *from < end && to + RECOVERY_NS > begin;
-        if periods.iter().any(|(other, period)| other != index && overlaps(period)) {
+
+    let periods = periods(events);
+    periods.iter().find_map(|(index, period)| {
+        let overlaps =
+            |other: &Range<u64>| other.start < period.end && other.end + RECOVERY_NS > period.start;
+        if periods.iter().any(|(other_index, other)| other_index != index && overlaps(other)) {
             return None;
         }
-        let fault = &scenario.faults.get(index.checked_sub(1)?)?.fault;
+
         // The cluster may take the first half to react.
-        let is_during = |event: &&Event| (begin.midpoint(end)..end).contains(&event.time);
-        let completions = history.iter().filter(|event| event.kind != EventKind::Invoke);
-        let mut outcomes: BTreeMap<(u32, String), Vec<EventKind>> = BTreeMap::new();
-        for event in completions
-            .filter(is_during)
-            .filter(|it| !matches!(&*it.f, "cas" | "scan"))
-            .filter(|it| rules.is_promised(scenario, fault, it))
-        {
-            let shard =
-                event.key.as_deref().and_then(|key| record.shared.shard_of(key)).unwrap_or(0);
-            let level = event.level.map(|level: Level| format!(" at level {level:?}"));
-            let kind = format!("{:?}{}", event.f, level.unwrap_or_default()).to_lowercase();
-            outcomes.entry((shard, kind)).or_default().push(event.kind);
-        }
-        let has_failed =
-            |all: &[EventKind]| all.len() >= FAILED_MIN && !all.contains(&EventKind::Ok);
-        let ((shard, kind), _) = outcomes.iter().find(|(_, all)| has_failed(all))?;
-        let sharding = scenario.description().sharding.as_ref();
-        let of_shard = sharding.map_or(String::new(), |_| format!(" of shard {shard}"));
-        let what = format!("no {kind}{of_shard} was ok while {fault}");
-        Some(Failure::BrokenPromise { what })
+        let second_half = period.start.midpoint(period.end)..period.end;
+        let fault = &scenario.faults.get(*index)?.fault;
+        check_during(scenario, record, history, fault, second_half)
     })
 }
 
-/// The begin and the end of each fault that has fired, by its number.
-fn periods(events: &[NodeEvent]) -> BTreeMap<usize, (u64, u64)> {
+/// Finds a kind of operation that should work during a fault, and that was never `ok` at some shard
+/// in this period.
+fn check_during(
+    scenario: &Scenario,
+    record: &RunRecorder,
+    history: &[Event],
+    fault: &Fault,
+    period: Range<u64>,
+) -> Option<Failure> {
+    let is_promised = |event: &&Event| {
+        event.kind != EventKind::Invoke
+            && period.contains(&event.time)
+            && !matches!(&*event.f, "cas" | "scan")
+            && scenario.subject.rules.is_promised(scenario, fault, event)
+    };
+
+    let mut outcomes: BTreeMap<(u32, String), Vec<EventKind>> = BTreeMap::new();
+    for event in history.iter().filter(is_promised) {
+        let shard = event.key.as_deref().and_then(|key| record.shared.shard_of(key)).unwrap_or(0);
+        let level = event.level.map(|level| format!(" at level {level:?}"));
+        let kind = format!("{:?}{}", event.f, level.unwrap_or_default()).to_lowercase();
+        outcomes.entry((shard, kind)).or_default().push(event.kind);
+    }
+
+    let has_failed = |all: &[EventKind]| all.len() >= FAILED_MIN && !all.contains(&EventKind::Ok);
+    let ((shard, kind), _) = outcomes.iter().find(|(_, all)| has_failed(all))?;
+
+    let has_shards = scenario.description().sharding.is_some();
+    let of_shard = if has_shards { format!(" of shard {shard}") } else { String::new() };
+    let what = format!("no {kind}{of_shard} was ok while {fault}");
+    Some(Failure::BrokenPromise { what })
+}
+
+/// The time from the first to the last event of each fault that has fired, by its index.
+fn periods(events: &[NodeEvent]) -> BTreeMap<usize, Range<u64>> {
     let mut periods = BTreeMap::new();
-    for event in events {
-        if let NodeEventKind::Other { kind, fields } = &event.kind
-            && let Some(fault) = fields.get("fault").and_then(|it| it.as_u64()?.try_into().ok())
-            && kind == "fault"
-        {
-            periods.entry(fault).or_insert((event.time, event.time)).1 = event.time;
-        }
+    for FaultEvent { index, time, .. } in events.iter().filter_map(FaultEvent::of) {
+        periods.entry(index).or_insert(time..time).end = time;
     }
     periods
 }

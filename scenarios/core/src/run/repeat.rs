@@ -17,28 +17,18 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use crate::cluster::messages::Message;
+pub use crate::run::result::Inputs;
 use crate::run::result::RunResult;
 use crate::spec::scenario::Scenario;
 
 /// Name of the file with the fingerprint, in the directory of a run.
 pub(crate) const FILE: &str = "inputs.json";
 
-/// A larger file is known by its size and its time, not by its content.
+/// Size in bytes above which a file is known by its size and its time, not by its content.
 const HASHED_MAX: u64 = 64 << 20;
 
 /// Maximum number of changed inputs that are named.
 const NAMED_MAX: usize = 5;
-
-/// What a run in virtual time depends on, besides its scenario and its seed.
-#[derive(Clone, Debug, Default)]
-pub struct Inputs {
-    /// The program and its arguments.
-    pub command: Vec<String>,
-    /// The environment of the nodes.
-    pub environment: BTreeMap<String, String>,
-    /// The paths that they have tried to read or to run.
-    pub files: BTreeSet<PathBuf>,
-}
 
 /// Hashes of the inputs. The values of variables are not kept, since they may be secrets.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -59,6 +49,7 @@ pub fn hash(value: impl Hash) -> String {
 
 fn hash_of_file(path: &Path) -> Option<String> {
     let metadata = path.metadata().ok().filter(fs::Metadata::is_file)?;
+
     // Packages change the files of the system, and with them their times.
     let is_large =
         metadata.len() > HASHED_MAX || (path.starts_with("/usr") && metadata.len() > 1 << 20);
@@ -69,90 +60,113 @@ fn hash_of_file(path: &Path) -> Option<String> {
     })
 }
 
-impl Inputs {
-    pub(crate) fn fingerprint(&self) -> Fingerprint {
-        let file = |path: &PathBuf| {
-            Some((
-                path.components().collect::<PathBuf>().display().to_string(),
-                hash_of_file(path)?,
-            ))
-        };
-        Fingerprint {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            command: self.command.clone(),
-            environment: self
-                .environment
-                .iter()
-                .map(|(name, it)| (name.clone(), hash(it)))
-                .collect(),
-            files: self
-                .files
-                .iter()
-                .filter(|path| !suspects::is_of_kernel(path))
-                .filter_map(file)
-                .collect(),
-        }
-    }
-}
-
 impl Fingerprint {
+    /// Hashes the inputs of a run, with its files as they are now.
+    pub(crate) fn of(inputs: &Inputs) -> Self {
+        let mut environment = BTreeMap::new();
+        for (name, value) in &inputs.environment {
+            environment.insert(name.clone(), hash(value));
+        }
+
+        let mut files = BTreeMap::new();
+        for path in inputs.files.iter().filter(|path| !suspects::is_of_kernel(path)) {
+            if let Some(hash) = hash_of_file(path) {
+                files.insert(normalized(path), hash);
+            }
+        }
+
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        Self { version, command: inputs.command.clone(), environment, files }
+    }
+
     /// The inputs that differ from those of a later run.
     fn changes(&self, later: &Self) -> Vec<String> {
         let mut changes = Vec::new();
-        changes.extend((self.version != later.version).then(|| "the version of splitbrain".into()));
-        changes.extend((self.command != later.command).then(|| "the command".into()));
-        let files = self
-            .files
-            .iter()
-            .filter(|(path, old)| hash_of_file(Path::new(path)).as_ref() != Some(old));
-        changes.extend(files.map(|(path, _)| path.clone()));
+        if self.version != later.version {
+            changes.push("the version of splitbrain".to_owned());
+        }
+        if self.command != later.command {
+            changes.push("the command".to_owned());
+        }
+
+        // The later run may not have opened all of these files, so they are hashed again.
+        for (path, recorded) in &self.files {
+            if hash_of_file(Path::new(path)).as_ref() != Some(recorded) {
+                changes.push(path.clone());
+            }
+        }
+
         let names: BTreeSet<_> = self.environment.keys().chain(later.environment.keys()).collect();
-        let names =
-            names.into_iter().filter(|it| self.environment.get(*it) != later.environment.get(*it));
-        changes.extend(names.map(|name| format!("the variable {name}")));
+        for name in names {
+            if self.environment.get(name) != later.environment.get(name) {
+                changes.push(format!("the variable {name}"));
+            }
+        }
         changes
     }
 }
 
+/// A path as text, without repeated slashes and inner `.` components.
+fn normalized(path: &Path) -> String {
+    path.components().collect::<PathBuf>().display().to_string()
+}
+
+/// A message or an event of a client, in words.
+#[derive(PartialEq)]
+struct Observation {
+    /// Time since the workload began, in nanoseconds.
+    time: u64,
+    what: String,
+}
+
 /// All that a run shows, by time. Stderr is left out, so that it may be used for debugging.
-fn observations(history: &[Event], messages: &[Message]) -> Vec<(u64, String)> {
-    let operations = history.iter().map(|it| {
-        let key = it.key.as_ref().map_or(String::new(), |key| format!(" of {key}"));
-        let error = it.error.as_ref().map_or(String::new(), |error| format!(" ({error})"));
-        (
-            it.time,
-            format!(
-                "client {}: {} {}{key} {}{error}",
-                it.session.unwrap_or(0),
-                it.kind,
-                it.f,
-                it.value
-            ),
-        )
-    });
-    let messages = messages
-        .iter()
-        .map(|it| (it.sent.unwrap_or(0), format!("{} sends to {}: {}", it.from, it.to, it.text)));
-    let mut all: Vec<_> = messages.chain(operations).collect();
-    all.sort_by_key(|(time, _)| *time);
+fn observations(history: &[Event], messages: &[Message]) -> Vec<Observation> {
+    let mut all = Vec::new();
+    for Message { from, to, text, sent, .. } in messages {
+        let what = format!("{from} sends to {to}: {text}");
+        all.push(Observation { time: sent.unwrap_or(0), what });
+    }
+
+    for event in history {
+        let client = event.session.unwrap_or(0);
+        let key = event.key.as_ref().map_or(String::new(), |key| format!(" of {key}"));
+        let error = event.error.as_ref().map_or(String::new(), |error| format!(" ({error})"));
+        let what =
+            format!("client {client}: {} {}{key} {}{error}", event.kind, event.f, event.value);
+        all.push(Observation { time: event.time, what });
+    }
+
+    all.sort_by_key(|observation| observation.time);
     all
 }
 
 /// The first difference between two runs, in words.
-fn difference(first: &[(u64, String)], second: &[(u64, String)]) -> Option<String> {
-    let index = (0..first.len().max(second.len())).find(|it| first.get(*it) != second.get(*it))?;
-    let [before, now] = [first, second].map(|it| match it.get(index) {
-        Some((time, what)) => format!("at {:.6} s, {}", *time as f64 / 1e9, shortened(what, 200)),
+fn difference(first: &[Observation], second: &[Observation]) -> Option<String> {
+    let equal = first.iter().zip(second).take_while(|(before, now)| before == now).count();
+    let before = first.get(equal);
+    let now = second.get(equal);
+    let time = before.into_iter().chain(now).map(|observation| observation.time).min()?;
+
+    let describe = |observation: Option<&Observation>| match observation {
+        Some(Observation { time, what }) => {
+            format!("at {:.6} s, {}", *time as f64 / 1e9, shortened(what, 200))
+        }
         None => "nothing more happens".to_owned(),
-    });
-    let time = [first, second].iter().filter_map(|it| Some(it.get(index)?.0)).min()?;
-    Some(format!("diverges at {}\n  before: {before}\n  now:    {now}", seconds(time)))
+    };
+    Some(format!(
+        "diverges at {}\n  before: {}\n  now:    {}",
+        seconds(time),
+        describe(before),
+        describe(now)
+    ))
 }
 
 /// Where a second run differs from the first, if it does.
 #[must_use]
 pub fn divergence(first: &RunResult, second: &RunResult) -> Option<String> {
-    let [before, now] = [first, second].map(|run| observations(&run.history, &run.messages));
+    let before = observations(&first.history, &first.messages);
+    let now = observations(&second.history, &second.messages);
+
     if let Some(difference) = difference(&before, &now) {
         Some(difference)
     } else if first.failures != second.failures {
@@ -166,22 +180,7 @@ pub fn divergence(first: &RunResult, second: &RunResult) -> Option<String> {
 
 /// Compares a replay with the run that is recorded in a directory. `None` if there is none.
 pub fn compare(dir: &Path, scenario: &Scenario, replay: &RunResult) -> Option<String> {
-    fn lines<T: DeserializeOwned>(path: &Path) -> Vec<T> {
-        let bytes = fs::read(path).unwrap_or_default();
-        serde_json::Deserializer::from_slice(&bytes).into_iter().map_while(Result::ok).collect()
-    }
-    let recorded: Fingerprint = serde_json::from_slice(&fs::read(dir.join(FILE)).ok()?).ok()?;
-    let mut changes = recorded.changes(&replay.inputs.as_ref()?.fingerprint());
-    if fs::read_to_string(dir.join("system.toml")).ok() != scenario.system().text {
-        changes.insert(0, "the system file".to_owned());
-    }
-    if fs::read_to_string(dir.join("scenario.toml")).ok() != Some(scenario.to_toml()) {
-        changes.insert(0, "the scenario or its flags".to_owned());
-    }
-    if changes.len() > NAMED_MAX {
-        let more = changes.split_off(NAMED_MAX).len();
-        changes.push(format!("and {more} more"));
-    }
+    let changes = changed_inputs(dir, scenario, replay.inputs.as_ref()?)?;
 
     // Of the messages between servers, the directory has only a selection.
     let (compared, before, now) = if scenario.has_stdio_nodes() {
@@ -206,4 +205,30 @@ pub fn compare(dir: &Path, scenario: &Scenario, replay: &RunResult) -> Option<St
             text + &format!("Compared with the run in {dir}, the replay {difference}\n")
         }
     })
+}
+
+/// Names the inputs that differ from those of a recorded run. `None` if the directory has none.
+fn changed_inputs(dir: &Path, scenario: &Scenario, inputs: &Inputs) -> Option<Vec<String>> {
+    let recorded: Fingerprint = serde_json::from_slice(&fs::read(dir.join(FILE)).ok()?).ok()?;
+
+    let mut changes = Vec::new();
+    if fs::read_to_string(dir.join("scenario.toml")).ok() != Some(scenario.to_toml()) {
+        changes.push("the scenario or its flags".to_owned());
+    }
+    if fs::read_to_string(dir.join("system.toml")).ok() != scenario.system().text {
+        changes.push("the system file".to_owned());
+    }
+    changes.extend(recorded.changes(&Fingerprint::of(inputs)));
+
+    if changes.len() > NAMED_MAX {
+        let more = changes.split_off(NAMED_MAX).len();
+        changes.push(format!("and {more} more"));
+    }
+    Some(changes)
+}
+
+/// Reads a file of JSON lines, up to the first invalid one. A missing file has none.
+fn lines<T: DeserializeOwned>(path: &Path) -> Vec<T> {
+    let bytes = fs::read(path).unwrap_or_default();
+    serde_json::Deserializer::from_slice(&bytes).into_iter().map_while(Result::ok).collect()
 }

@@ -2,7 +2,9 @@
 
 mod failure;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
 
 use checker::{Event, Gap, NodeEvent, Verdict};
 use serde::Serialize;
@@ -11,7 +13,6 @@ pub use self::failure::Failure;
 use crate::cluster::calls::Calls;
 use crate::cluster::messages::{Message, Printed};
 use crate::run::assertions::Assertions;
-use crate::run::repeat::Inputs;
 use crate::run::statistics::Statistics;
 use crate::workload::Check;
 
@@ -37,7 +38,7 @@ pub struct RunResult {
     /// Of programs in virtual time: a hash of all their system calls, and of the bytes they wrote.
     pub digest: Option<u64>,
     /// The time at which `replay --until` has stopped the run. Such a run is not checked.
-    pub stopped_at: Option<std::time::Duration>,
+    pub stopped_at: Option<Duration>,
     /// Number of reads of the workload that were `ok`.
     pub ok_reads: u64,
     /// Number of writes and deletes of the workload that were `ok`.
@@ -49,7 +50,18 @@ pub struct RunResult {
     /// Other artifacts to keep, by file name in the run's directory.
     pub artifacts: BTreeMap<String, Vec<u8>>,
     /// With `--keep-data`: a copy of the nodes' data, which is moved into the run's directory.
-    pub data: Option<std::path::PathBuf>,
+    pub data: Option<PathBuf>,
+}
+
+/// What a run in virtual time depends on, besides its scenario and its seed.
+#[derive(Clone, Debug, Default)]
+pub struct Inputs {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// The environment of the nodes.
+    pub environment: BTreeMap<String, String>,
+    /// The paths that they have tried to read or to run.
+    pub files: BTreeSet<PathBuf>,
 }
 
 /// The messages between programs, and between them and the services.
@@ -65,7 +77,10 @@ impl RunResult {
     /// The shard that first replied for a key.
     #[must_use]
     pub fn shard_of(&self, key: &str) -> Option<u32> {
-        self.history.iter().filter(|it| it.key.as_deref() == Some(key)).find_map(|it| it.shard)
+        self.history
+            .iter()
+            .filter(|event| event.key.as_deref() == Some(key))
+            .find_map(|event| event.shard)
     }
 
     /// Removes the copy of the nodes' data, if the run is not saved.
@@ -120,7 +135,7 @@ impl SeedReport {
     #[must_use]
     pub fn verdict(&self, check: impl Into<Check>) -> Option<&Verdict> {
         let check = check.into();
-        self.verdicts.iter().find(|(it, _)| *it == check).map(|(_, verdict)| verdict)
+        self.verdicts.iter().find(|(checked, _)| *checked == check).map(|(_, verdict)| verdict)
     }
 
     /// Number of reads and writes that were `ok`.

@@ -37,6 +37,7 @@ pub fn run_seed(
 ) -> (SeedReport, RunResult) {
     let scenario = &survey::drawn(backend, scenario, seed);
     quiet_panics();
+
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(format!("{THREAD_PREFIX}{seed}"));
         let run = thread.spawn_scoped(scope, || {
@@ -50,15 +51,20 @@ pub fn run_seed(
 
 fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (SeedReport, RunResult) {
     let mut result = backend.run(scenario, seed);
-    let (ok_reads, ok_writes, failures) =
-        (result.ok_reads, result.ok_writes, result.failures.clone());
-    let mut report = SeedReport { seed, ok_reads, ok_writes, failures, ..SeedReport::default() };
-    report.notes.clone_from(&result.notes);
-    report.assertions.clone_from(&result.assertions);
+    let mut report = SeedReport {
+        seed,
+        ok_reads: result.ok_reads,
+        ok_writes: result.ok_writes,
+        failures: result.failures.clone(),
+        notes: result.notes.clone(),
+        assertions: result.assertions.clone(),
+        ..SeedReport::default()
+    };
     if result.stopped_at.is_some() {
         return (report, result);
     }
 
+    // If the server is not installed, that says more than its failure to start.
     if let Some(Failure::NotReady { why }) = report.failures.first_mut()
         && backend.starts_servers()
         && backend.name() != "docker"
@@ -70,33 +76,43 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
     if let Err(failure) = check(scenario, &result, &mut report) {
         report.failures.push(failure);
     }
-    // A history in which the test did not take place as planned shows no guarantee.
-    if !scenario.is_simulated() && !report.failures.is_empty() {
-        // A missed limit explains why too few operations were ok.
-        let is_whole = report.failures.iter().all(|it| {
-            matches!(
-                it,
-                Failure::TooFewOk { .. } | Failure::Stalled { .. } | Failure::NotRecovered { .. }
-            )
-        });
-        report
-            .verdicts
-            .retain(|(check, verdict)| verdict.is_violated() && (is_whole || !check.is_limit()));
-    }
-    if report.failures.iter().any(|it| matches!(it, Failure::Misbehaved { .. })) {
-        // The others may only be its effects.
-        report.verdicts.retain(|(check, _)| *check == Check::ASSERTIONS);
-    }
+    discard_doubtful_verdicts(scenario, &mut report);
     cause::explain(&mut report.verdicts, &mut result);
     (report, result)
 }
 
+/// Removes the verdicts that the failures of a run make meaningless.
+fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
+    // A history in which the test did not take place as planned shows no guarantee.
+    if !scenario.is_simulated() && !report.failures.is_empty() {
+        // A missed limit explains why too few operations were ok.
+        let keeps_limits = report.failures.iter().all(|failure| {
+            matches!(
+                failure,
+                Failure::TooFewOk { .. } | Failure::Stalled { .. } | Failure::NotRecovered { .. }
+            )
+        });
+        report.verdicts.retain(|(check, verdict)| {
+            verdict.is_violated() && (keeps_limits || !check.is_limit())
+        });
+    }
+
+    if report.failures.iter().any(|failure| matches!(failure, Failure::Misbehaved { .. })) {
+        // The others may only be its effects.
+        report.verdicts.retain(|(check, _)| *check == Check::ASSERTIONS);
+    }
+}
+
+/// Adds the verdicts and the statistics of a run to its report.
 fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Result<(), Failure> {
     let history = &History::from_events(&result.history)
         .map_err(|error| Failure::BadHistory { why: error.to_string() })?;
-    let (judges, events) = (scenario.judges(), &result.events);
+    let judges = scenario.judges();
+    let events = &result.events;
     let recorded = Recorded::new(history, events, &judges);
-    let statistics = LazyCell::new(|| Statistics::new(scenario, history, result));
+    let messages = result.traffic.map_or(0, |traffic| traffic.sent);
+    let statistics =
+        LazyCell::new(|| Statistics::new(scenario, history, messages, &result.printed));
 
     let mut verdicts = Vec::new();
     for check in scenario.checks() {
@@ -124,13 +140,14 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
     Ok(())
 }
 
+/// The result of a run whose thread has just panicked.
 fn panicked(seed: u64) -> (SeedReport, RunResult) {
-    let message = LAST_PANIC.with(|last| last.borrow_mut().take());
-    let message = message.unwrap_or_else(|| "without a message".to_owned());
+    let message = LAST_PANIC.take().unwrap_or_else(|| "without a message".to_owned());
     let failures = vec![Failure::Panicked { message }];
     (SeedReport { seed, failures, ..SeedReport::default() }, RunResult::default())
 }
 
+/// The names of the threads of runs begin with this, so that the panic hook recognizes them.
 const THREAD_PREFIX: &str = "seed ";
 
 thread_local! {
@@ -141,13 +158,14 @@ thread_local! {
 fn quiet_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let loud = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             let is_run =
                 thread::current().name().is_some_and(|name| name.starts_with(THREAD_PREFIX));
             if !is_run {
-                return loud(panic);
+                return previous_hook(panic);
             }
+
             let what = panic.payload_as_str().unwrap_or("no text").replace('\n', " ");
             let place = panic.location().map_or(String::new(), |location| format!(" ({location})"));
             // The first panic is the cause. Later ones come from the clean-up.

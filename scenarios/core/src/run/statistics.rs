@@ -8,8 +8,8 @@ use checker::text::{counted, printable, seconds, shortened};
 use checker::{History, Operation, Value, Verdict};
 use serde::Serialize;
 
-use super::result::RunResult;
 use crate::cluster::messages::Printed;
+use crate::problem::listed;
 use crate::spec::scenario::{Expected, Scenario};
 use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::Check;
@@ -42,7 +42,7 @@ pub struct Statistics {
     pub availability: f64,
     /// Number of sent messages that involve no client. Those of services count.
     pub messages: u64,
-    /// The same for each operation.
+    /// Number of such messages for each operation.
     pub msgs_per_op: f64,
     /// Of a set: the milliseconds until every read has an element, at the quantiles 0, 0.5, 0.95,
     /// 0.99 and 1.
@@ -52,33 +52,35 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    pub(crate) fn new(scenario: &Scenario, history: &History, result: &RunResult) -> Self {
+    /// Computes the statistics of a run whose servers have sent this many messages.
+    pub(crate) fn new(
+        scenario: &Scenario,
+        history: &History,
+        messages: u64,
+        printed: &[Printed],
+    ) -> Self {
         let own = of_workload(scenario, history);
-        let operations = own.iter().filter(|it| it.f() != "commit_offsets").count();
-        let ok = operations.saturating_sub(own.iter().filter(|it| !it.is_ok()).count());
+        let operations = own.iter().filter(|operation| operation.f() != "commit_offsets").count();
+        let not_ok = own.iter().filter(|operation| !operation.is_ok()).count();
+        let ok = operations.saturating_sub(not_ok);
 
         // The other operations cause messages, too.
-        let messages = result.traffic.map_or(0, |traffic| traffic.sent);
         let causes = operations + history.operations().len() - own.len();
 
-        let latencies =
-            has_stable_latencies(scenario).then(|| stable_latencies(history).ok()).flatten();
-        let quantiles = |all: Vec<u64>| {
-            let index = |share: f64| ((all.len() as f64 * share) as usize).min(all.len() - 1);
-            QUANTILES.map(|(share, _)| all[index(share)] / 1_000_000)
+        let latencies = if has_stable_latencies(scenario) {
+            stable_latencies(history).unwrap_or_default()
+        } else {
+            Vec::new()
         };
-        let is_crash = |it: &&Printed| CRASHES.iter().any(|word| it.text.contains(word));
-        let crash = result.printed.iter().filter(|_| ok < operations).find(is_crash);
+
         Self {
-            crash: crash.map(|it| {
-                format!("n{} at {}: {}", it.node, seconds(it.time), shortened(&it.text, 120))
-            }),
             operations,
             ok,
             availability: ok as f64 / operations.max(1) as f64,
             messages,
             msgs_per_op: messages as f64 / causes.max(1) as f64,
-            stable_latencies_ms: latencies.filter(|it| !it.is_empty()).map(quantiles),
+            stable_latencies_ms: quantiles_ms(&latencies),
+            crash: if ok < operations { first_crash(printed) } else { None },
         }
     }
 
@@ -86,11 +88,7 @@ impl Statistics {
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let Self { operations, ok, availability, messages, msgs_per_op, .. } = self;
-        let latencies = self.stable_latencies_ms.map(|all| {
-            let named = QUANTILES.iter().zip(all).map(|((_, name), ms)| format!("{name} {ms} ms"));
-            format!("stable latencies: {}", crate::problem::listed(named))
-        });
-        let lines = [
+        let mut lines = vec![
             format!(
                 "availability: {} ({ok} of {} ok)",
                 percent(*availability),
@@ -101,11 +99,16 @@ impl Statistics {
                 counted(*messages as usize, "message")
             ),
         ];
+
+        if let Some(latencies) = self.stable_latencies_ms {
+            let named =
+                QUANTILES.iter().zip(latencies).map(|((_, name), ms)| format!("{name} {ms} ms"));
+            lines.push(format!("stable latencies: {}", listed(named)));
+        }
+        if let Some(crash) = &self.crash {
+            lines.push(format!("see the stderr of {crash}"));
+        }
         lines
-            .into_iter()
-            .chain(latencies)
-            .chain(self.crash.iter().map(|it| format!("see the stderr of {it}")))
-            .collect()
     }
 
     /// The verdict on a limit that the scenario has.
@@ -113,24 +116,19 @@ impl Statistics {
         if self.operations == 0 {
             return Verdict::unknown("no operation was invoked; raise the rate or the duration");
         }
-        let (limits, operations) = (scenario.limits, of_workload(scenario, history));
 
+        let limits = scenario.limits;
+        let operations = of_workload(scenario, history);
         let violation = match limit {
             PROGRESS => match never_ok(history, &operations) {
                 // Such a scenario may leave a correct system no chance.
-                Some((why, _)) if scenario.expected(PROGRESS) == Expected::Any => {
+                Some(Violation { why, .. }) if scenario.expected(PROGRESS) == Expected::Any => {
                     return Verdict::unknown(why);
                 }
                 violation => violation,
             },
             AVAILABILITY => self.unavailable(limits, history, &operations),
-            MESSAGES => limits.msgs_per_op.filter(|most| self.msgs_per_op > *most).map(|most| {
-                let sent = self.msgs_per_op;
-                let why = format!(
-                    "the servers sent {sent:.2} messages for each operation, and the limit is {most}"
-                );
-                (why, None)
-            }),
+            MESSAGES => self.too_many_messages(limits),
             LATENCY if has_stable_latencies(scenario) => {
                 let Some([_, median, _, _, max]) = self.stable_latencies_ms else {
                     return Verdict::unknown("no value has reached all nodes");
@@ -147,8 +145,20 @@ impl Statistics {
             OUTAGE => limits.max_outage.and_then(|most| outage(scenario, &operations, most)),
             other => unreachable!("{other} is no limit"),
         };
-        violation
-            .map_or(Verdict::Holds, |(why, proof)| Verdict::Violated(history.evidence(why, proof)))
+
+        match violation {
+            Some(Violation { why, proof }) => Verdict::Violated(history.evidence(why, proof)),
+            None => Verdict::Holds,
+        }
+    }
+
+    fn too_many_messages(&self, limits: Limits) -> Option<Violation<'static>> {
+        let sent = self.msgs_per_op;
+        let most = limits.msgs_per_op.filter(|most| sent > *most)?;
+        let why = format!(
+            "the servers sent {sent:.2} messages for each operation, and the limit is {most}"
+        );
+        Some(Violation { why, proof: None })
     }
 
     fn unavailable<'h>(
@@ -158,21 +168,39 @@ impl Statistics {
         operations: &[&'h Operation],
     ) -> Option<Violation<'h>> {
         let least = limits.availability.filter(|least| self.availability < *least)?;
-        let first = operations.iter().copied().find(|it| !it.is_ok());
+
+        let first = operations.iter().copied().find(|operation| !operation.is_ok());
         let why = format!(
             "{} of {} operations were ok ({}), and {} must be; the first error is: {}",
             self.ok,
             self.operations,
             percent(self.availability),
             percent(least),
-            first.map(|it| error(history, it)).unwrap_or_default(),
+            first.map(|operation| error(history, operation)).unwrap_or_default(),
         );
-        Some((why, first))
+        Some(Violation { why, proof: first })
     }
 }
 
-/// A sentence, and an operation that proves it.
-type Violation<'h> = (String, Option<&'h Operation>);
+/// A missed limit.
+struct Violation<'h> {
+    why: String,
+    /// An operation that shows it, if a single one can.
+    proof: Option<&'h Operation>,
+}
+
+/// The [`QUANTILES`] of ascending nanoseconds, in milliseconds. `None` if there are none.
+fn quantiles_ms(latencies: &[u64]) -> Option<[u64; 5]> {
+    let last = latencies.len().checked_sub(1)?;
+    let index = |share: f64| ((latencies.len() as f64 * share) as usize).min(last);
+    Some(QUANTILES.map(|(share, _)| latencies[index(share)] / 1_000_000))
+}
+
+/// The first line on stderr that looks like the crash of a thread, with its node and its time.
+fn first_crash(printed: &[Printed]) -> Option<String> {
+    let line = printed.iter().find(|line| CRASHES.iter().any(|words| line.text.contains(words)))?;
+    Some(format!("n{} at {}: {}", line.node, seconds(line.time), shortened(&line.text, 120)))
+}
 
 /// Whether latency means the time until all nodes have a value.
 fn has_stable_latencies(scenario: &Scenario) -> bool {
@@ -190,20 +218,26 @@ fn of_workload<'h>(scenario: &Scenario, history: &'h History) -> Vec<&'h Operati
 
 /// The nanoseconds from request to reply of the `ok` operations, in ascending order.
 fn reply_latencies(operations: &[&Operation]) -> Vec<u64> {
-    let latency = |it: &&Operation| Some(it.completion()?.time - it.invocation().time);
-    let mut latencies: Vec<u64> =
-        operations.iter().filter(|it| it.is_ok()).filter_map(latency).collect();
+    let mut latencies: Vec<u64> = operations
+        .iter()
+        .filter(|operation| operation.is_ok())
+        .filter_map(|operation| Some(operation.completion()?.time - operation.invocation().time))
+        .collect();
     latencies.sort_unstable();
     latencies
 }
 
+/// Compares the median and the maximum latency, in nanoseconds, with their limits.
 fn too_slow(what: &str, limits: Limits, median: u64, max: u64) -> Option<Violation<'static>> {
-    let both = [("median", median, limits.median_latency), ("maximum", max, limits.max_latency)];
-    both.into_iter().find_map(|(name, measured, most)| {
+    let check = |name: &str, measured: u64, most: Option<HumanDuration>| {
         let most = most.filter(|most| measured > nanoseconds(most.0))?;
         let ms = measured.div_ceil(1_000_000);
-        Some((format!("the {name} {what} is {ms} ms, and the limit is {most}"), None))
-    })
+        let why = format!("the {name} {what} is {ms} ms, and the limit is {most}");
+        Some(Violation { why, proof: None })
+    };
+
+    check("median", median, limits.median_latency)
+        .or_else(|| check("maximum", max, limits.max_latency))
 }
 
 /// Finds the longest time in which no change is acknowledged, until the last request of the
@@ -213,56 +247,70 @@ fn outage(
     operations: &[&Operation],
     most: HumanDuration,
 ) -> Option<Violation<'static>> {
-    let messages = scenario.workload.kind.messages();
-    let is_read_step =
-        |step: &Value| step.as_list().and_then(|it| it.first()?.as_str()) == Some("r");
-    let is_read = |it: &Operation| {
-        messages
-            .iter()
-            .any(|message| message.function.is_read() && message.function.name() == it.f())
-            || it.input().as_list().is_some_and(|steps| steps.iter().all(is_read_step))
-    };
+    // An outage may also begin with the workload, or last until its end.
+    let during_workload = operations.iter().filter(|operation| !operation.is_final());
+    let mut times = vec![0];
+    times.extend(during_workload.clone().map(|operation| operation.invocation().time).max());
 
-    let before_the_end = operations.iter().filter(|it| !it.is_final());
-    let end = before_the_end.clone().map(|it| it.invocation().time).max();
-    let changes = before_the_end.filter(|it| it.is_ok() && !is_read(it));
-    let mut times: Vec<u64> =
-        changes.filter_map(|it| Some(it.completion()?.time)).chain([0]).chain(end).collect();
+    for operation in during_workload {
+        if operation.is_ok() && !only_reads(scenario, operation) {
+            times.extend(operation.completion().map(|completion| completion.time));
+        }
+    }
     times.sort_unstable();
 
-    let longest = times.windows(2).max_by_key(|period| period[1] - period[0])?;
-    (longest[1] - longest[0] > nanoseconds(most.0)).then(|| {
-        let (from, to) = (seconds(longest[0]), seconds(longest[1]));
-        (format!("no write was acknowledged from {from} to {to}, and the limit is {most}"), None)
-    })
+    let &[from, to] = times.array_windows().max_by_key(|[from, to]| to - from)?;
+    if to - from <= nanoseconds(most.0) {
+        return None;
+    }
+
+    let why = format!(
+        "no write was acknowledged from {} to {}, and the limit is {most}",
+        seconds(from),
+        seconds(to)
+    );
+    Some(Violation { why, proof: None })
 }
 
-/// Rounded down, so that 100% means all.
+/// Whether an operation is a read, or a transaction of nothing but reads.
+fn only_reads(scenario: &Scenario, operation: &Operation) -> bool {
+    let mut functions = scenario.workload.kind.messages().iter().map(|message| message.function);
+    let is_read_step =
+        |step: &Value| step.as_list().and_then(|parts| parts.first()?.as_str()) == Some("r");
+
+    functions.any(|function| function.is_read() && function.name() == operation.f())
+        || operation.input().as_list().is_some_and(|steps| steps.iter().all(is_read_step))
+}
+
+/// Formats a share. It is rounded down, so that 100% means all.
 fn percent(share: f64) -> String {
     format!("{}%", (share * 1e4 + 1e-6).floor() / 100.0)
 }
 
 fn error(history: &History, operation: &Operation) -> String {
-    let error = history.events(operation).1.and_then(|it| it.error);
+    let (_, completion) = history.events(operation);
+    let error = completion.and_then(|completion| completion.error);
     printable(&error.unwrap_or_default()).into_owned()
 }
 
 /// Finds a kind of operation that has never succeeded.
 fn never_ok<'h>(history: &History, operations: &[&'h Operation]) -> Option<Violation<'h>> {
     let mut by_function: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
-    for operation in operations.iter().filter(|it| !it.is_final()) {
+    for operation in operations.iter().filter(|operation| !operation.is_final()) {
         by_function.entry(operation.f()).or_default().push(operation);
     }
 
     by_function.into_iter().find_map(|(function, attempts)| {
-        let may_be_right =
-            attempts.len() < REFUSALS_MAX && attempts.iter().all(|it| it.refusal().is_some());
-        if may_be_right || attempts.iter().any(|it| it.is_ok()) {
+        let may_be_right = attempts.len() < REFUSALS_MAX
+            && attempts.iter().all(|attempt| attempt.refusal().is_some());
+        if may_be_right || attempts.iter().any(|attempt| attempt.is_ok()) {
             return None;
         }
+
         let last = *attempts.last()?;
-        let (attempts, error) = (counted(attempts.len(), "attempt"), error(history, last));
+        let attempts = counted(attempts.len(), "attempt");
+        let error = error(history, last);
         let why = format!("no {function} has succeeded in {attempts}; the last error is: {error}");
-        Some((why, Some(last)))
+        Some(Violation { why, proof: Some(last) })
     })
 }

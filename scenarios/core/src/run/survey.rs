@@ -24,8 +24,10 @@ use crate::spec::scenario::{
     Call, CallKind, End, Fault, Random, Scenario, ScheduledFault, Start, Survey, Target,
 };
 
-/// The time before, between and after the faults, and the length of each.
+/// The time before, between and after the faults.
 const CALM: Duration = Duration::from_secs(3);
+
+/// The time for which each victim fails.
 const OUTAGE: Duration = Duration::from_secs(5);
 
 /// A reaction that comes sooner follows from a closed connection, not from a timeout.
@@ -55,8 +57,11 @@ pub fn drawn(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Arc<
 /// Whatever goes wrong in this run only leaves less known. The runs that follow report it.
 pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a Survey> {
     let limits = scenario.random.as_ref().filter(|_| !scenario.is_simulated())?;
+
     Some(limits.survey.get_or_init(|| {
         let first = first_scenario(scenario, limits);
+
+        // A backend needs a new thread for each run.
         let result = thread::scope(|scope| scope.spawn(|| backend.run_aside(&first, 0)).join());
         let result = result.unwrap_or_default();
         result.discard_data();
@@ -64,19 +69,22 @@ pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a S
     }))
 }
 
+/// The scenario of the survey: each victim fails in turn, and then all nodes crash.
 fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
     let kinds = scenario.drawn_kinds(limits);
-    let victims = match scenario.cluster.nodes {
-        1 => Vec::new(),
-        _ if scenario.has_servers() && scenario.description().has_leader() => {
-            vec![Target::Writer(0)]
-        }
-        _ => scenario.nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect(),
+    let victims = if scenario.cluster.nodes == 1 {
+        Vec::new()
+    } else if can_find_leader(scenario) {
+        vec![Target::Writer(0)]
+    } else {
+        scenario.nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect()
     };
 
     let mut first = Scenario { random: None, ..scenario.clone() };
     // A node that is alone gets time for its rare steps, such as a snapshot.
     let mut at = if victims.is_empty() { 10 * CALM } else { CALM };
+
+    // Only faults that `random` may draw are allowed, so each step has alternatives.
     let mut add = |choices: &[Fault], lasts| {
         if let Some(fault) = choices.iter().find(|fault| kinds.contains(&fault.kind())) {
             first.faults.push(ScheduledFault::within(fault.clone(), at, at + lasts));
@@ -89,27 +97,36 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
         add(&[cut, Fault::Pause(victim.into()), Fault::Kill(victim.into())], OUTAGE);
     }
 
-    add(
-        &[Fault::Kill, Fault::PowerLoss, Fault::Restart].map(|crash| crash(Target::All.into())),
-        TIMEOUT_MIN,
-    );
+    let crashes = [Fault::Kill, Fault::PowerLoss, Fault::Restart];
+    add(&crashes.map(|crash| crash(Target::All.into())), TIMEOUT_MIN);
 
     first.workload.duration = at;
     first.workload.deadline = DEADLINE;
     first
 }
 
+/// Whether the system file says how to find the leader of the servers.
+fn can_find_leader(scenario: &Scenario) -> bool {
+    scenario.has_servers() && scenario.description().has_leader()
+}
+
+/// Extracts the timeouts and the kinds of calls from the first run.
 fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
     let is_write = |event: &&Event| event.kind == EventKind::Ok && !event.f.contains("read");
-    let writes = result.history.iter().filter(is_write);
-    let writes: Vec<Duration> = writes.map(|event| Duration::from_nanos(event.time)).collect();
+    let writes: Vec<Duration> = result
+        .history
+        .iter()
+        .filter(is_write)
+        .map(|event| Duration::from_nanos(event.time))
+        .collect();
+    let calls: Vec<&MadeCall> = result
+        .calls
+        .made
+        .iter()
+        .filter(|made| made.kind.call != Call::Log || scenario.has_servers())
+        .collect();
 
-    let calls = result.calls.made.iter();
-    let calls: Vec<&MadeCall> =
-        calls.filter(|made| made.kind.call != Call::Log || scenario.has_servers()).collect();
-    let sends: Vec<&MadeCall> =
-        calls.iter().copied().filter(|made| made.kind.call == Call::Send).collect();
-
+    // The nodes that make each kind of call while nothing is wrong.
     let mut steady: BTreeMap<&CallKind, BTreeSet<u64>> = BTreeMap::new();
     for made in calls.iter().filter(|made| STEADY.contains(&made.time)) {
         steady.entry(&made.kind).or_default().insert(made.node);
@@ -127,40 +144,49 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
         .filter(|made| failovers.contains(&made.time))
         .collect();
 
-    // Of all steps, a change of the role has most consequences, so it counts three times.
-    let mut of_failover = kinds(&news);
-    let of_leaders: Vec<_> =
-        of_failover.iter().filter(|kind| kind.pattern.contains("leader")).cloned().collect();
-    of_failover.extend([of_leaders.clone(), of_leaders].concat());
-
     let of_one_node = steady.iter().filter(|(kind, nodes)| {
         kind.call == Call::Send && nodes.len() == 1 && !is_of_workload(scenario, kind)
     });
-    let last_send =
-        |time: &Duration| sends[..sends.partition_point(|made| made.time <= *time)].last();
 
     Survey {
         warm_up: writes.first().map_or(CALM, |first| CALM.min(*first)),
         timeouts: timeouts(scenario, &writes, &news),
         calls: kinds(&calls),
-        of_failover,
+        of_failover: weighted_kinds(&news),
         of_one_node: of_one_node.map(|(kind, _)| CallKind::clone(kind)).collect(),
-        acknowledgements: writes
-            .iter()
-            .filter_map(last_send)
-            .map(|made| CallKind::clone(&made.kind))
-            .collect(),
-        knows_leaders: (scenario.has_servers() && scenario.description().has_leader())
+        acknowledgements: acknowledgements(&calls, &writes),
+        knows_leaders: can_find_leader(scenario)
             || result.events.iter().any(|event| event.kind.has_name("leader")),
     }
 }
 
+/// The kind of the last send before each of the times at which a write was acknowledged.
+fn acknowledgements(calls: &[&MadeCall], writes: &[Duration]) -> Vec<CallKind> {
+    let sends: Vec<&MadeCall> =
+        calls.iter().copied().filter(|made| made.kind.call == Call::Send).collect();
+    let last_send =
+        |time: &Duration| sends[..sends.partition_point(|made| made.time <= *time)].last();
+
+    writes.iter().filter_map(last_send).map(|made| CallKind::clone(&made.kind)).collect()
+}
+
+/// The kinds of the calls of a failover. Of all its steps, a change of the role has most
+/// consequences, so it is listed three times.
+fn weighted_kinds(calls: &[&MadeCall]) -> Vec<CallKind> {
+    let all = kinds(calls);
+    let of_leaders: Vec<_> =
+        all.iter().filter(|kind| kind.pattern.contains("leader")).cloned().collect();
+    [all, of_leaders.clone(), of_leaders].concat()
+}
+
+/// The distinct kinds of some calls.
 fn kinds(calls: &[&MadeCall]) -> Vec<CallKind> {
     BTreeSet::from_iter(calls.iter().map(|made| &*made.kind)).into_iter().cloned().collect()
 }
 
 /// Whether a message is a request of the workload that a node passes on, or a reply to one.
 fn is_of_workload(scenario: &Scenario, kind: &CallKind) -> bool {
+    // The pattern of a JSON message ends with its type in quotes.
     let name = kind.pattern.rsplit('"').nth(1).unwrap_or_default().trim_end_matches("_ok");
     let messages = scenario.workload.kind.messages();
     name == "error" || messages.iter().any(|message| message.function.request_type() == name)

@@ -20,7 +20,9 @@ const STALL: Duration = Duration::from_secs(5);
 
 /// Checks the numbers of the operations that were `ok` during the workload.
 pub(super) fn too_few(scenario: &Scenario, counts: Counts) -> Vec<Failure> {
-    let (Counts { reads, writes }, workload) = (counts, &scenario.workload);
+    let Counts { reads, writes } = counts;
+    let workload = &scenario.workload;
+
     let mut failures = Vec::new();
     if reads + writes < workload.min_ok() {
         failures.push(Failure::TooFewOk { ok: reads + writes, min_ok: workload.min_ok() });
@@ -51,17 +53,22 @@ pub(super) fn stall(
     if scenario.workload.min_ok() == 0 || scenario.is_simulated() {
         return None;
     }
-    let first_fault = events.iter().find(|event| event.kind.has_name("fault")).map(|it| it.time);
-    let end = first_fault.unwrap_or(nanoseconds(scenario.workload.duration));
-    let completions = history.iter().filter(|it| it.kind != EventKind::Invoke && it.time < end);
 
-    let (mut last_answer, mut failed) = (None, Vec::new());
+    let first_fault =
+        events.iter().find(|event| event.kind.has_name("fault")).map(|event| event.time);
+    let end = first_fault.unwrap_or(nanoseconds(scenario.workload.duration));
+    let completions =
+        history.iter().filter(|event| event.kind != EventKind::Invoke && event.time < end);
+
+    let mut has_answered = false;
+    let mut failed = Vec::new();
     for completion in completions {
+        // A refused `cas` shows that the system serves, too.
         if completion.kind == EventKind::Ok || completion.refusal.is_some() {
             if let Some(failure) = stalled(&failed, STALL) {
                 return Some(failure);
             }
-            last_answer = Some(completion);
+            has_answered = true;
             failed.clear();
         } else {
             failed.push(completion);
@@ -72,11 +79,14 @@ pub(super) fn stall(
     // come during the first election.
     let is_drawn =
         first_fault.is_some() && scenario.faults.iter().all(|fault| fault.start_by.is_some());
-    stalled(&failed, if last_answer.is_some() || is_drawn { STALL } else { Duration::ZERO })
+    stalled(&failed, if has_answered || is_drawn { STALL } else { Duration::ZERO })
 }
 
+/// The stall that these consecutive failures show, if they are many and span enough time.
 fn stalled(failed: &[&Event], at_least: Duration) -> Option<Failure> {
-    let (first, last) = (failed.first()?, failed.last()?);
+    let first = failed.first()?;
+    let last = failed.last()?;
+
     let is_stall = failed.len() >= FAILED_MIN && last.time - first.time >= nanoseconds(at_least);
     is_stall.then(|| Failure::Stalled {
         from: first.time,

@@ -58,6 +58,7 @@ pub fn compare(first: impl BufRead, second: impl BufRead) -> io::Result<Comparis
         if let Some(path) = opened_by(&call) {
             opened.entry(machine(&call).to_owned()).or_default().insert(path.into(), equal);
         }
+
         if context.len() == CONTEXT {
             context.pop_front();
         }

@@ -8,6 +8,7 @@ use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use super::normalized;
 use crate::problem::listed;
 
 /// Maximum number of files that are named for one cause.
@@ -66,7 +67,10 @@ impl Suspects {
             is_of_kernel(path) && !path.starts_with("/dev") && self.files.contains_key(path)
         };
         let live = named(recent.iter().filter(|path| is_live(path))).map(|files| {
-            format!("a program has read the state of the real machine in {files}; turn off the feature that reads it")
+            format!(
+                "a program has read the state of the real machine in {files}; turn off the \
+                 feature that reads it"
+            )
         });
 
         let random = named(ordinary().filter(|path| may_use_rdrand(path))).map(|files| {
@@ -86,11 +90,9 @@ impl Suspects {
     }
 }
 
+/// Lists the first few paths. `None` if there are none.
 fn named<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Option<String> {
-    let names: Vec<_> = paths
-        .take(NAMED_MAX)
-        .map(|path| path.components().collect::<PathBuf>().display().to_string())
-        .collect();
+    let names: Vec<_> = paths.take(NAMED_MAX).map(|path| normalized(path)).collect();
     (!names.is_empty()).then(|| listed(names))
 }
 
@@ -114,8 +116,11 @@ fn has_rdrand(code: &[u8]) -> bool {
 
     memchr::memmem::find_iter(code, &[0x0f, 0xc7]).any(|at| {
         let [0xf0..=0xff, rest @ ..] = &code[at + 2..] else { return false };
+
         // A short jump has a single byte to recognize. It counts at once, or after a store.
         let jumps = matches!(rest, [0x72 | 0x73, ..] | [0x89, _, _, _, 0x72 | 0x73, ..]);
+
+        // Any other test is a `cmov`, a near jump or a `set` on that flag.
         let mut pairs = rest.windows(2).take(WINDOW);
         jumps || pairs.any(|pair| matches!(pair, [0x0f, 0x42 | 0x43 | 0x82 | 0x83 | 0x92 | 0x93]))
     })
