@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::output::run_dir::write_file;
 use crate::output::summary::{BatchSummary, Outcome, Summary, Tally};
+use crate::spec::scenario::Expected;
 use crate::workload::Check;
 
 /// Results of several batches.
@@ -119,9 +120,12 @@ impl Matrix {
             let cells = cells.map(|cell| format!(" {cell:>CELL_WIDTH$}")).concat();
             format!("{name:<NAME_WIDTH$} {system:<width$}{cells}\n")
         };
-        let mut text = line("", "", Guarantee::ALL.map(|it| head(it).to_owned()));
+
+        let mut text = line("", "", Guarantee::ALL.map(|guarantee| head(guarantee).to_owned()));
         for row in &self.rows {
-            let cell = |it: Guarantee| row.cells.get(&it.into()).map_or("-".to_owned(), Cell::text);
+            let cell = |guarantee: Guarantee| {
+                row.cells.get(&guarantee.into()).map_or("-".to_owned(), Cell::text)
+            };
             text += &line(&row.scenario, &row.system, Guarantee::ALL.map(cell));
         }
         format!("{text}{LEGEND}\n")
@@ -134,22 +138,26 @@ impl Matrix {
     /// If a file cannot be written.
     pub fn write(&self, out: &Path) -> Result<PathBuf, Error> {
         let data = out.join("matrix.json");
+
+        // A file that is missing or unreadable counts as empty.
         let older = fs::read(&data).unwrap_or_default();
         let mut all: Self = serde_json::from_slice(&older).unwrap_or_default();
+
         for row in &self.rows {
             let is_same =
                 |known: &&mut Row| known.scenario == row.scenario && known.column() == row.column();
             match all.rows.iter_mut().find(is_same) {
-                Some(known) if row.outcome.is_some() || known.outcome.is_none() => {
-                    known.clone_from(row)
-                }
-                Some(_) => {}
+                // A scenario that was left out this time keeps its earlier result.
+                Some(known) if row.outcome.is_none() && known.outcome.is_some() => {}
+                Some(known) => known.clone_from(row),
                 None => all.rows.push(row.clone()),
             }
         }
+
         let mut text = serde_json::to_string_pretty(&all).expect("a matrix has a text form");
         text.push('\n');
         write_file(&data, &text)?;
+
         let index = out.join("index.html");
         write_file(&index, &page::page(&all, out))?;
         Ok(index)
@@ -157,14 +165,19 @@ impl Matrix {
 }
 
 impl Row {
+    /// The system and the backend, which together name a column of the page.
     fn column(&self) -> (&str, &str) {
         (&self.system, &self.backend)
+    }
+
+    fn has_violation(&self) -> bool {
+        self.cells.values().any(|cell| cell.violated > 0)
     }
 }
 
 fn cell(tally: &Tally) -> (Check, Cell) {
     let cell = Cell {
-        expected: tally.expected.to_owned(),
+        expected: tally.expected.to_string(),
         holds: tally.holds,
         violated: tally.violated,
         unknown: tally.unknown,
@@ -174,6 +187,10 @@ fn cell(tally: &Tally) -> (Check, Cell) {
 }
 
 impl Cell {
+    fn expects(&self, expected: Expected) -> bool {
+        self.expected == expected.to_string()
+    }
+
     /// Returns the cell as text. Seeds without a verdict are not counted.
     fn text(&self) -> String {
         match (self.holds, self.violated, self.unknown) {
@@ -197,7 +214,8 @@ mod tests {
             unknown,
             page: (violated > 0).then_some(3),
         };
-        let mut cells = BTreeMap::from(Guarantee::ALL.map(|it| (Check::from(it), cell(0, 0))));
+        let mut cells =
+            BTreeMap::from(Guarantee::ALL.map(|guarantee| (Check::from(guarantee), cell(0, 0))));
         cells.insert(Guarantee::Linearizable.into(), cell(100, 0));
         cells.insert(Guarantee::OneLog.into(), cell(7, 2));
         cells.insert(Guarantee::NoPhantom.into(), cell(0, 3));
@@ -231,7 +249,8 @@ mod tests {
     #[test]
     fn the_files_keep_other_scenarios_show_failures_first_and_encode_links() {
         let out = tempfile::tempdir().expect("a temporary directory");
-        let (out, odd) = (out.path(), "a #1?");
+        let out = out.path();
+        let odd = "a #1?";
         matrix(odd, Outcome::AsExpected).write(out).expect("there is room");
         let page = out.join(odd).join("none/3");
         fs::create_dir_all(&page).expect("there is room");

@@ -36,14 +36,21 @@ pub fn path(out: &Path, scenario: &Scenario, seed: u64) -> PathBuf {
 pub fn of_batch(scenario: &Scenario) -> PathBuf {
     let name = Path::new(&scenario.id).file_name().unwrap_or("scenario".as_ref());
     let label = scenario.label().replace(':', "-");
+
+    // A label such as `..` would lead out of the directory.
     Path::new(name).join(if label.trim_matches('.').is_empty() { "system" } else { &label })
 }
 
 /// Reserves the directory of a batch until the file is dropped.
+///
+/// # Errors
+/// If the directory cannot be created, or another command has reserved it.
 pub fn lock(out: &Path, scenario: &Scenario) -> Result<fs::File, Error> {
     let path = out.join(of_batch(scenario));
-    let dir = fs::create_dir_all(&path).and_then(|()| fs::File::open(&path));
-    let dir = dir.map_err(|source| Error::Unwritable { path: path.clone(), source })?;
+    let dir = fs::create_dir_all(&path)
+        .and_then(|()| fs::File::open(&path))
+        .map_err(|source| Error::Unwritable { path: path.clone(), source })?;
+
     match dir.try_lock() {
         Err(fs::TryLockError::WouldBlock) => Err(Error::Usage(format!(
             "another command is writing to {}; wait for it, or name another directory with --out",
@@ -55,9 +62,11 @@ pub fn lock(out: &Path, scenario: &Scenario) -> Result<fs::File, Error> {
 
 /// The checker's options for the history of a scenario.
 pub(crate) fn checker_options(scenario: &Scenario) -> Options {
-    let (model, claims) = (scenario.workload.kind.model(), scenario.claims());
-    let mut options = Options { model, ..Options::default() };
+    let model = scenario.workload.kind.model();
+    let claims = scenario.claims();
     let checks = scenario.checks();
+
+    let mut options = Options { model, ..Options::default() };
     if model.is_none() {
         options.guarantees = checks.iter().filter_map(|check| check.guarantee()).collect();
     }
@@ -93,8 +102,9 @@ pub fn write(
     let unwritable = |source| Error::Unwritable { path: dir.clone(), source };
     let parent = dir.parent().unwrap_or(out);
     fs::create_dir_all(parent).map_err(unwritable)?;
+
     let unfinished = parent.join(format!(".{}.{}", report.seed, std::process::id()));
-    let written = fill((out, &unfinished), scenario, report, result, again)
+    let written = fill(&unfinished, scenario, report, result, &again.of(report, out))
         .and_then(|()| replace(&unfinished, &dir, again));
     if let Err(source) = written {
         let _ = fs::remove_dir_all(&unfinished); // The first error is the one that matters.
@@ -109,20 +119,20 @@ pub fn write(
 /// If the history cannot be read, or the page cannot be written.
 pub fn write_page(out: &Path, scenario: &Scenario, seed: u64) -> Result<PathBuf, Error> {
     let dir = path(out, scenario, seed);
+    let history = dir.join("history.jsonl");
+    let run = ::report::Run::read(&history, None, &Default::default(), &checker_options(scenario))
+        .map_err(|error| Error::NoPage { error })?
+        .with_flags(&checker_flags(scenario));
+
     let page = dir.join(PAGE);
-    let run = ::report::Run::read(
-        &dir.join("history.jsonl"),
-        None,
-        &Default::default(),
-        &checker_options(scenario),
-    )
-    .map_err(|error| Error::NoPage { error })?
-    .with_flags(&checker_flags(scenario));
     write_file(&page, &::report::page(&run))?;
     Ok(page)
 }
 
 /// Writes a file, and creates its directory. Readers never see a partial file.
+///
+/// # Errors
+/// If the file or its directory cannot be written.
 pub fn write_file(path: &Path, text: &str) -> Result<(), Error> {
     let unfinished = path.with_extension(format!("{}.unfinished", std::process::id()));
     let write = || {
@@ -132,6 +142,7 @@ pub fn write_file(path: &Path, text: &str) -> Result<(), Error> {
         fs::write(&unfinished, text)?;
         fs::rename(&unfinished, path)
     };
+
     write().map_err(|source| {
         let _ = fs::remove_file(&unfinished); // The first error is the one that matters.
         Error::Unwritable { path: path.to_owned(), source }
@@ -152,18 +163,21 @@ pub fn remove(out: &Path, scenario: &Scenario, seed: u64) -> Result<(), Error> {
     }
 }
 
+/// Gives a complete directory its final name.
 fn replace(unfinished: &Path, dir: &Path, again: &Reproduction) -> io::Result<()> {
     if dir.exists() && *again == Reproduction::Replayed {
         fs::remove_dir_all(dir)?;
     } else if dir.exists() {
+        // The earlier run cannot be repeated, so its files are all that is left of it.
         let mut names = (1..u32::MAX).map(|number| dir.with_extension(number.to_string()));
-        fs::rename(dir, names.find(|it| !it.exists()).expect("a number is free"))?;
+        fs::rename(dir, names.find(|name| !name.exists()).expect("a number is free"))?;
     }
     fs::rename(unfinished, dir)
 }
 
+/// Creates `dir` with all files of a run.
 fn fill(
-    (out, dir): (&Path, &Path),
+    dir: &Path,
     scenario: &Scenario,
     report: &SeedReport,
     result: &RunResult,
@@ -173,9 +187,10 @@ fn fill(
         fs::remove_dir_all(dir)?;
     }
     fs::create_dir(dir)?;
-    let mut itself = scenario.clone();
-    itself.seed = Some(report.seed);
-    fs::write(dir.join("scenario.toml"), itself.to_toml())?;
+
+    let with_seed = Scenario { seed: Some(report.seed), ..scenario.clone() };
+    fs::write(dir.join("scenario.toml"), with_seed.to_toml())?;
+
     // The system of a simulator is part of its program.
     if let Some(text) = &scenario.system().text
         && !scenario.is_simulated()
@@ -185,38 +200,43 @@ fn fill(
     if let Some(data) = &result.data {
         fs::rename(data, dir.join("data"))?;
     }
-    lines(&dir.join("history.jsonl"), &result.history)?;
-    lines(&dir.join("events.jsonl"), &result.events)?;
-    if let Some(inputs) = &result.inputs {
-        let fingerprint = serde_json::to_string_pretty(&inputs.fingerprint())?;
-        fs::write(dir.join(repeat::FILE), fingerprint + "\n")?;
-    }
-    if scenario.has_stdio_nodes() || !result.printed.is_empty() {
-        lines(&dir.join("stderr.jsonl"), &result.printed)?;
-    }
-    if scenario.has_stdio_nodes() {
-        lines(&dir.join("messages.jsonl"), &result.messages)?;
-    } else if !result.messages.is_empty() {
-        let heartbeat =
-            scenario.description().events.as_ref().and_then(|it| it.heartbeat.as_deref());
-        lines(&dir.join("messages.jsonl"), &messages::pair(&result.messages, heartbeat))?;
-    }
+
+    write_records(dir, scenario, result)?;
     for (name, bytes) in &result.artifacts {
         let path = dir.join(name);
         fs::create_dir_all(path.parent().unwrap_or(dir))?;
         fs::write(path, bytes)?;
     }
-    let mut verdict = serde_json::to_string_pretty(&VerdictFile::new(
-        scenario,
-        report,
-        result,
-        &again.of(report, out),
-    ))?;
-    verdict.push('\n');
-    fs::write(dir.join("verdict.json"), verdict)
+
+    let verdict = VerdictFile::new(scenario, report, result, again);
+    fs::write(dir.join("verdict.json"), serde_json::to_string_pretty(&verdict)? + "\n")
 }
 
-fn lines<T: Serialize>(path: &Path, items: &[T]) -> io::Result<()> {
+/// Writes what a run has recorded: its history, events, inputs, stderr and messages.
+fn write_records(dir: &Path, scenario: &Scenario, result: &RunResult) -> io::Result<()> {
+    write_lines(&dir.join("history.jsonl"), &result.history)?;
+    write_lines(&dir.join("events.jsonl"), &result.events)?;
+
+    if let Some(inputs) = &result.inputs {
+        let fingerprint = serde_json::to_string_pretty(&repeat::Fingerprint::of(inputs))?;
+        fs::write(dir.join(repeat::FILE), fingerprint + "\n")?;
+    }
+    if scenario.has_stdio_nodes() || !result.printed.is_empty() {
+        write_lines(&dir.join("stderr.jsonl"), &result.printed)?;
+    }
+
+    if scenario.has_stdio_nodes() {
+        write_lines(&dir.join("messages.jsonl"), &result.messages)?;
+    } else if !result.messages.is_empty() {
+        let heartbeat =
+            scenario.description().events.as_ref().and_then(|events| events.heartbeat.as_deref());
+        write_lines(&dir.join("messages.jsonl"), &messages::pair(&result.messages, heartbeat))?;
+    }
+    Ok(())
+}
+
+/// Writes each item as one line of JSON.
+fn write_lines<T: Serialize>(path: &Path, items: &[T]) -> io::Result<()> {
     let mut file = BufWriter::new(fs::File::create(path)?);
     for item in items {
         serde_json::to_writer(&mut file, item)?;
@@ -277,7 +297,7 @@ impl Counts {
         let count = |kind| {
             history
                 .iter()
-                .filter(|it| it.kind == kind && scenario.is_of_workload(it.process))
+                .filter(|event| event.kind == kind && scenario.is_of_workload(event.process))
                 .count()
         };
         let counts = Self {
@@ -285,7 +305,9 @@ impl Counts {
             fail: count(EventKind::Fail),
             info: count(EventKind::Info),
         };
-        let summarized = report.statistics.as_ref().map_or(report.ok() as usize, |it| it.ok);
+
+        let summarized =
+            report.statistics.as_ref().map_or(report.ok() as usize, |statistics| statistics.ok);
         (counts.ok == summarized).then_some(counts)
     }
 }
@@ -310,12 +332,17 @@ impl<'a> VerdictFile<'a> {
             expected: scenario.expected(*guarantee).word(),
             verdict,
         };
+
         Self {
             scenario: &scenario.id,
             title: &scenario.title,
             system: &scenario.system().name,
             variant: scenario.variant,
-            statistics: report.statistics.iter().flat_map(|it| it.lines()).collect(),
+            statistics: report
+                .statistics
+                .iter()
+                .flat_map(|statistics| statistics.lines())
+                .collect(),
             inconclusive: !scenario.is_simulated() && !report.failures.is_empty(),
             own_checks: !scenario.workload.kind.fits_the_checker(),
             stopped_at: result.stopped_at.map(|time| HumanDuration(time).to_string()),
@@ -358,9 +385,11 @@ impl Reproduction {
             Self::Replayed => replay_command(scenario, seed),
             Self::Checked(out) => {
                 let mut history = path(out, scenario, seed).join("history.jsonl");
+                // Otherwise the path would be taken for a flag.
                 if history.to_string_lossy().starts_with('-') {
                     history = Path::new(".").join(history);
                 }
+
                 if !scenario.workload.kind.fits_the_checker() {
                     let verdicts = history.with_file_name("verdict.json");
                     return format!("cat {}", quoted(&verdicts.to_string_lossy()));
@@ -382,34 +411,51 @@ pub fn replay_command(scenario: &Scenario, seed: u64) -> String {
 /// Returns the command line that applies a subcommand to one run.
 #[must_use]
 pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
-    let (system, program) = (scenario.system(), scenario.subject.rules.program());
+    let system = scenario.system();
+    let program = scenario.subject.rules.program();
     let mut words =
         vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.address)];
+
     if system.program.is_some() {
         words.push(format!("--bin {} --seed {seed}", quoted(&system.address)));
     } else {
-        words.extend(program.is_none().then(|| format!("--system {}", quoted(&system.address))));
+        if program.is_none() {
+            words.push(format!("--system {}", quoted(&system.address)));
+        }
         words.push(format!("--seed {seed}"));
+
         // A system file may give its variants any name, but the command line has no flag for it.
         let flag = if program.is_some() { system.variant_field() } else { "variant" };
         if system.variants().len() > 1 {
             words.push(format!("--{flag} {}", scenario.variant));
         }
     }
-    words.extend(
-        scenario.subject.workload.map(|kind| format!("--workload {}", quoted(&kind.address()))),
-    );
-    let setting = |(name, value)| format!("--set {}", quoted(&format!("{name}={}", text(value))));
-    words.extend(system.settings.iter().map(setting));
-    words.extend(scenario.subject.rate_factor.map(|factor| format!("--rate-factor {factor}")));
-    let runs = system.runs.as_ref().filter(|_| name == "replay");
-    words.extend(runs.map(|dir| format!("--out {}", quoted(&dir.to_string_lossy()))));
+
+    if let Some(workload) = scenario.subject.workload {
+        words.push(format!("--workload {}", quoted(&workload.address())));
+    }
+    for (setting, value) in &system.settings {
+        words.push(format!("--set {}", quoted(&format!("{setting}={}", text(value)))));
+    }
+    if let Some(factor) = scenario.subject.rate_factor {
+        words.push(format!("--rate-factor {factor}"));
+    }
+
+    // A replay compares itself with the recorded run, so it must find that.
+    if name == "replay"
+        && let Some(dir) = &system.runs
+    {
+        words.push(format!("--out {}", quoted(&dir.to_string_lossy())));
+    }
 
     if let Some(program) = &system.program {
-        let variable = |(name, value): &_| format!("--env {}", quoted(&format!("{name}={value}")));
-        words.extend(program.environment.iter().map(variable));
-        words.extend(program.arguments.first().map(|_| "--".to_owned()));
-        words.extend(program.arguments.iter().map(|it| quoted(it)));
+        for (variable, value) in &program.environment {
+            words.push(format!("--env {}", quoted(&format!("{variable}={value}"))));
+        }
+        if !program.arguments.is_empty() {
+            words.push("--".to_owned());
+        }
+        words.extend(program.arguments.iter().map(|argument| quoted(argument)));
     }
     words.join(" ")
 }

@@ -2,23 +2,31 @@
 //! expected result.
 
 mod programs;
+mod tally;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::fmt::Write;
+use std::fmt::{self, Write};
 use std::path::PathBuf;
 
-use checker::{Gap, Verdict};
+use checker::Gap;
+use checker::text::{counted, printable};
 use serde::{Deserialize, Serialize};
 
+pub use self::tally::Tally;
 use crate::output::run_dir::{self, Reproduction};
 use crate::problem::listed;
 use crate::run::assertions::Assertions;
 use crate::run::result::{Failure, SeedReport};
 use crate::run::runner::Batch;
 use crate::run::statistics::Statistics;
-use crate::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION};
+use crate::spec::scenario::{Expected, Scenario};
 use crate::workload::Check;
-use crate::workload::limits::PROGRESS;
+
+/// Maximum number of guarantees that hold and are listed by name.
+const NAMED_MAX: usize = 12;
+/// Maximum number of failed seeds that are listed for a batch.
+const FAILED_SHOWN_MAX: usize = 3;
 
 /// Comparison with the expected results, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,6 +43,22 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// The outcome of a run with this failure.
+    fn of_failure(failure: &Failure, scenario: &Scenario) -> Self {
+        // A simulator and its scenarios are written together, so any failure there is a defect.
+        if scenario.is_simulated() {
+            return Self::NotAsExpected;
+        }
+
+        match failure {
+            Failure::NotReady { .. } | Failure::Broken { .. } | Failure::FaultFailed { .. } => {
+                Self::Broken
+            }
+            _ if failure.is_vacuous() => Self::Unknown,
+            _ => Self::NotAsExpected,
+        }
+    }
+
     /// Returns the text for the summary.
     #[must_use]
     pub fn text(self) -> &'static str {
@@ -135,36 +159,6 @@ pub struct LongestGap {
     pub gap: Gap,
 }
 
-/// Results of one guarantee over all seeds.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Tally {
-    /// Guarantee.
-    pub guarantee: Check,
-    /// Expected result.
-    pub expected: &'static str,
-    /// Number of seeds in which the guarantee holds.
-    pub holds: usize,
-    /// Number of seeds in which it is violated.
-    pub violated: usize,
-    /// Number of seeds in which the verdict is unknown.
-    pub unknown: usize,
-    /// First seed in which it is violated.
-    pub first_violated: Option<u64>,
-    /// First seed in which the verdict is unknown.
-    pub first_unknown: Option<u64>,
-    /// Seed of a run with a page in which the guarantee is violated.
-    pub page: Option<u64>,
-    /// The sentence of the first violation, or else of the first unknown verdict.
-    pub why: Option<String>,
-    /// The whole evidence of the first violation, as text.
-    #[serde(skip)]
-    evidence: Option<String>,
-    #[serde(skip)]
-    violating: Vec<u64>,
-    /// Comparison with the expected result.
-    pub outcome: Outcome,
-}
-
 /// A seed whose run failed, regardless of the guarantees.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct FailedSeed {
@@ -187,6 +181,7 @@ impl Summary {
         Self { outcome: outcome.unwrap_or(Outcome::AsExpected), batches }
     }
 
+    /// Whether the summary is that of a single run of stdio nodes.
     pub fn is_one_run_of_nodes(&self) -> bool {
         matches!(&self.batches[..], [only] if only.has_stdio_nodes && only.seeds == 1)
     }
@@ -194,20 +189,16 @@ impl Summary {
     /// Returns the summary as text.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut text: String = self.batches.iter().map(BatchSummary::text).collect();
+        let text: String = self.batches.iter().map(BatchSummary::text).collect();
         if self.is_one_run_of_nodes() {
             return text;
         }
-        let runs: usize = self.batches.iter().map(|batch| batch.seeds).sum();
+
+        let outcome = self.outcome.text();
         let good = self.batches.iter().filter(|batch| batch.outcome == Outcome::AsExpected).count();
-        let (all, runs) = (self.batches.len(), checker::text::counted(runs, "run"));
-        writeln!(
-            text,
-            "\nOverall: {} ({good} of {all} results as expected, {runs})",
-            self.outcome.text()
-        )
-        .expect("a string takes everything");
-        text
+        let all = self.batches.len();
+        let runs = counted(self.batches.iter().map(|batch| batch.seeds).sum(), "run");
+        format!("{text}\nOverall: {outcome} ({good} of {all} results as expected, {runs})\n")
     }
 }
 
@@ -222,71 +213,43 @@ fn notes<'a>(mut reports: impl Iterator<Item = &'a SeedReport>) -> Vec<String> {
 /// A note for each assertion that should be true in some run, and was in none.
 fn unmet_assertions(reports: &[SeedReport]) -> Vec<String> {
     let mut all = Assertions::default();
-    reports.iter().for_each(|report| all.merge(&report.assertions));
+    for report in reports {
+        all.merge(&report.assertions);
+    }
     all.unmet().map(|message| format!("never happened: \"{message}\"")).collect()
 }
 
 impl BatchSummary {
     fn new(batch: &Batch, reports: &[SeedReport], again: &Reproduction) -> Self {
-        let (scenario, repeats) = (&batch.scenario, *again == Reproduction::Replayed);
-        let tally = |check| Tally::new(check, scenario.expected(check), reports);
-        let mut guarantees: Vec<Tally> = scenario.checks().into_iter().map(tally).collect();
-        // Only a system that reports its leaders, or asserts something, gets a verdict on that.
-        let optional = [Check::ONE_LEADER_PER_TERM, Check::ASSERTIONS];
-        guarantees.retain(|tally| {
-            !optional.contains(&tally.guarantee)
-                || reports.iter().any(|report| report.verdict(tally.guarantee).is_some())
-        });
-        let failed: Vec<FailedSeed> = reports
+        let scenario = &batch.scenario;
+        let repeats = *again == Reproduction::Replayed;
+        let only_seed = if let [only] = reports { Some(only.seed) } else { None };
+
+        let mut guarantees = tallies(scenario, reports);
+        let failed = failed_seeds(reports);
+        let outcome = reports
             .iter()
-            .filter(|report| !report.failures.is_empty())
-            .map(|report| FailedSeed {
-                seed: report.seed,
-                why: report.failures.iter().map(ToString::to_string).collect(),
-            })
-            .collect();
-        let of_failure = |failure: &Failure| match failure {
-            // A simulator and its scenarios are written together, so any failure there is a defect.
-            _ if scenario.is_simulated() => Outcome::NotAsExpected,
-            Failure::NotReady { .. } | Failure::Broken { .. } | Failure::FaultFailed { .. } => {
-                Outcome::Broken
-            }
-            _ if failure.is_vacuous() => Outcome::Unknown,
-            _ => Outcome::NotAsExpected,
-        };
-        let failures = reports.iter().flat_map(|report| &report.failures);
-        let of_failed = failures.map(of_failure).max().unwrap_or(Outcome::AsExpected);
-        let outcome = guarantees.iter().map(|tally| tally.outcome).fold(of_failed, Ord::max);
-        let gaps = reports.iter().filter_map(|report| {
-            let (seed, gap) = (report.seed, report.longest_gap.clone()?);
-            Some(LongestGap { seed, gap })
-        });
-        let longest_gap =
-            gaps.reduce(
-                |longest, other| {
-                    if other.gap.waited_ns > longest.gap.waited_ns { other } else { longest }
-                },
-            );
+            .flat_map(|report| &report.failures)
+            .map(|failure| Outcome::of_failure(failure, scenario))
+            .chain(guarantees.iter().map(|tally| tally.outcome))
+            .fold(Outcome::AsExpected, Ord::max);
+
         let first = first_of_interest(&guarantees, &failed);
         let mut pages = representatives(reports, first);
-        let only_seed = reports.first().filter(|_| reports.len() == 1).map(|it| it.seed);
         if !repeats || (!scenario.is_simulated() && only_seed.is_some()) {
             // Such a run is too expensive to be left without a page, or is the only one.
-            let others = reports.iter().map(|it| it.seed).filter(|seed| !pages.contains(seed));
+            let others =
+                reports.iter().map(|report| report.seed).filter(|seed| !pages.contains(seed));
             pages.extend(others.collect::<Vec<_>>());
         }
         for tally in &mut guarantees {
-            let is_violated =
-                |report: &SeedReport| violations(report).any(|it| it == tally.guarantee);
-            let shows = |seed: &&u64| {
-                let mut of_seed = reports.iter().filter(|report| report.seed == **seed);
-                of_seed.any(is_violated)
-            };
-            tally.page = pages.iter().find(shows).copied();
+            tally.page = pages.iter().copied().find(|seed| tally.violating.contains(seed));
         }
-        let shown = reports.iter().find(|it| first.is_none_or(|seed| it.seed == seed));
-        let divergence = shown.and_then(|it| it.divergence.clone());
+
+        let shown = reports.iter().find(|report| first.is_none_or(|seed| report.seed == seed));
+        let divergence = shown.and_then(|report| report.divergence.clone());
         let oks = reports.iter().map(SeedReport::ok);
+
         Self {
             scenario: scenario.id.clone(),
             system: scenario.system().name.clone(),
@@ -301,7 +264,7 @@ impl BatchSummary {
             replay: first
                 .filter(|_| divergence.is_none())
                 .map(|seed| again.command(scenario, seed)),
-            statistics: shown.and_then(|it| Some((it.seed, it.statistics.clone()?))),
+            statistics: shown.and_then(|report| Some((report.seed, report.statistics.clone()?))),
             divergence,
             notes: [notes(shown.into_iter().chain(reports)), unmet_assertions(reports)].concat(),
             only_seed,
@@ -310,24 +273,21 @@ impl BatchSummary {
             pages,
             guarantees,
             not_checked: scenario.unchecked_promises(),
-            longest_gap,
+            longest_gap: longest_gap(reports),
             failed,
         }
     }
 
     /// Describes the first result that is not as expected.
     pub fn reason(&self) -> Option<String> {
-        let bad = |it: &&Tally| it.outcome == self.outcome && it.outcome != Outcome::AsExpected;
-        let of_guarantee = self.guarantees.iter().find(bad).map(|tally| {
-            let (guarantee, why) = (tally.guarantee, tally.why.as_deref().unwrap_or_default());
-            match (tally.outcome, tally.violated) {
-                (Outcome::Unknown, _) => format!("{guarantee} unknown: {why}"),
-                (_, 0) => format!("{guarantee} was expected to be violated, and was not"),
-                _ => format!("{guarantee} violated: {why}"),
-            }
-        });
-        let of_run = |it: &FailedSeed| format!("seed {} failed: {}", it.seed, it.why.join("; "));
-        of_guarantee.or(self.failed.first().map(of_run))
+        if self.outcome != Outcome::AsExpected
+            && let Some(tally) = self.guarantees.iter().find(|tally| tally.outcome == self.outcome)
+        {
+            return Some(tally.reason());
+        }
+
+        let failed = self.failed.first()?;
+        Some(format!("seed {} failed: {}", failed.seed, failed.why.join("; ")))
     }
 
     /// Returns this batch's part of [`Summary::text`].
@@ -338,56 +298,74 @@ impl BatchSummary {
         text
     }
 
-    fn write(&self, text: &mut String) -> std::fmt::Result {
+    fn write(&self, text: &mut String) -> fmt::Result {
         if self.has_stdio_nodes {
             return programs::write(self, text);
         }
-        let Self { scenario, label, seeds, ok_min, ok_mean, outcome, longest_gap, .. } = self;
-        let outcome = outcome.text();
-        if self.is_simulated {
-            let gap = longest_gap.as_ref().map_or(0, |longest| longest.gap.waited_ns) as f64 / 1e9;
-            writeln!(
-                text,
-                "{scenario:<30} {label:<6} {seeds:>5} seeds  ok min {ok_min:>4} mean {ok_mean:>6.1}  longest outage {gap:>5.2} s  {outcome}"
-            )?;
-        } else {
-            let runs = checker::text::counted(*seeds, "run");
-            let time = if self.repeats { " in virtual time" } else { "" };
-            let least = if *seeds > 1 { "at least " } else { "" };
-            writeln!(
-                text,
-                "{scenario} on {label}: {outcome} ({runs}{time}, {least}{ok_min} operations ok)"
-            )?;
-        }
-        for tally in self.guarantees.iter().filter(|it| it.is_worth_a_line()) {
+
+        self.write_headline(text)?;
+        for tally in self.guarantees.iter().filter(|tally| tally.is_worth_a_line()) {
             tally.write(text, self.seeds)?;
-            if let Some(why) = tally.why.as_ref().filter(|_| !self.is_simulated) {
-                writeln!(text, "        {}", checker::text::printable(why))?;
+            if !self.is_simulated
+                && let Some(why) = &tally.why
+            {
+                writeln!(text, "        {}", printable(why))?;
             }
         }
+
         for failed in self.failed.iter().take(FAILED_SHOWN_MAX) {
-            writeln!(
-                text,
-                "    seed {} failed: {}",
-                failed.seed,
-                failed.why.join("; ").replace('\n', "\n        ")
-            )?;
+            let why = failed.why.join("; ").replace('\n', "\n        ");
+            writeln!(text, "    seed {} failed: {why}", failed.seed)?;
         }
-        if self.failed.len() > FAILED_SHOWN_MAX {
-            writeln!(text, "    and {} more seeds failed", self.failed.len() - FAILED_SHOWN_MAX)?;
-        }
+        self.write_more_failed(text)?;
+
         if !self.is_simulated {
             self.write_holding(text)?;
         }
-        match &self.replay {
-            _ if self.repeats => self.write_replay(text),
-            Some(check) if self.failed.is_empty() => writeln!(text, "    evidence: {check}"),
-            _ => Ok(()),
+
+        if self.repeats {
+            self.write_replay(text)?;
+        } else if self.failed.is_empty()
+            && let Some(command) = &self.replay
+        {
+            writeln!(text, "    evidence: {command}")?;
         }
+        Ok(())
+    }
+
+    /// Writes the first line: a row of a table for a simulator, and otherwise a sentence.
+    fn write_headline(&self, text: &mut String) -> fmt::Result {
+        let Self { scenario, label, seeds, ok_min, ok_mean, outcome, longest_gap, .. } = self;
+        let outcome = outcome.text();
+
+        if self.is_simulated {
+            let gap = longest_gap.as_ref().map_or(0, |longest| longest.gap.waited_ns) as f64 / 1e9;
+            return writeln!(
+                text,
+                "{scenario:<30} {label:<6} {seeds:>5} seeds  ok min {ok_min:>4} mean \
+                 {ok_mean:>6.1}  longest outage {gap:>5.2} s  {outcome}"
+            );
+        }
+
+        let runs = counted(*seeds, "run");
+        let time = if self.repeats { " in virtual time" } else { "" };
+        let least = if *seeds > 1 { "at least " } else { "" };
+        writeln!(
+            text,
+            "{scenario} on {label}: {outcome} ({runs}{time}, {least}{ok_min} operations ok)"
+        )
+    }
+
+    /// Counts the failed seeds that are not listed, if there are any.
+    fn write_more_failed(&self, text: &mut String) -> fmt::Result {
+        if self.failed.len() > FAILED_SHOWN_MAX {
+            writeln!(text, "    and {} more seeds failed", self.failed.len() - FAILED_SHOWN_MAX)?;
+        }
+        Ok(())
     }
 
     /// Gives the command that replays the seed to look at first, or the reason why there is none.
-    fn write_replay(&self, text: &mut String) -> std::fmt::Result {
+    fn write_replay(&self, text: &mut String) -> fmt::Result {
         match (&self.divergence, &self.replay) {
             (Some(divergence), _) => {
                 let divergence = divergence.replace('\n', "\n    ");
@@ -399,9 +377,13 @@ impl BatchSummary {
     }
 
     /// Lists what holds in every run, and the promises on which the runs say nothing.
-    fn write_holding(&self, text: &mut String) -> std::fmt::Result {
-        let holding = self.guarantees.iter().filter(|tally| tally.holds == self.seeds);
-        let holding: Vec<Check> = holding.map(|tally| tally.guarantee).collect();
+    fn write_holding(&self, text: &mut String) -> fmt::Result {
+        let holding: Vec<Check> = self
+            .guarantees
+            .iter()
+            .filter(|tally| tally.holds == self.seeds)
+            .map(|tally| tally.guarantee)
+            .collect();
         if holding.len() > NAMED_MAX {
             writeln!(text, "    holds: {} guarantees", holding.len())?;
         } else if !holding.is_empty() {
@@ -415,145 +397,93 @@ impl BatchSummary {
     }
 }
 
-/// Maximum number of guarantees that hold and are listed by name.
-const NAMED_MAX: usize = 12;
-/// Maximum number of failed seeds that are listed for a batch.
-const FAILED_SHOWN_MAX: usize = 3;
+/// The results of each check of a scenario.
+fn tallies(scenario: &Scenario, reports: &[SeedReport]) -> Vec<Tally> {
+    // Only a system that reports its leaders, or asserts something, gets a verdict on that.
+    let optional = [Check::ONE_LEADER_PER_TERM, Check::ASSERTIONS];
+    let applies = |check: &Check| {
+        !optional.contains(check) || reports.iter().any(|report| report.verdict(*check).is_some())
+    };
+
+    let tally = |check| Tally::new(check, scenario.expected(check), reports);
+    scenario.checks().into_iter().filter(applies).map(tally).collect()
+}
+
+fn failed_seeds(reports: &[SeedReport]) -> Vec<FailedSeed> {
+    reports
+        .iter()
+        .filter(|report| !report.failures.is_empty())
+        .map(|report| FailedSeed {
+            seed: report.seed,
+            why: report.failures.iter().map(ToString::to_string).collect(),
+        })
+        .collect()
+}
+
+/// The longest gap of all runs. Of equal ones, it is the first.
+fn longest_gap(reports: &[SeedReport]) -> Option<LongestGap> {
+    reports
+        .iter()
+        .filter_map(|report| {
+            Some(LongestGap { seed: report.seed, gap: report.longest_gap.clone()? })
+        })
+        .min_by_key(|longest| Reverse(longest.gap.waited_ns))
+}
 
 /// Returns the seed to look at first: an unexpected result, else a violation, else an unknown
 /// verdict.
 fn first_of_interest(guarantees: &[Tally], failed: &[FailedSeed]) -> Option<u64> {
-    let unexpected = guarantees.iter().filter(|tally| tally.expected == Expected::Holds.word());
-    let unexpected = unexpected.filter_map(|tally| tally.first_violated);
-    let first_unexpected = unexpected.chain(failed.iter().map(|failed| failed.seed)).min();
+    let first_unexpected = guarantees
+        .iter()
+        .filter(|tally| tally.expected == Expected::Holds)
+        .filter_map(|tally| tally.first_violated)
+        .chain(failed.iter().map(|failed| failed.seed))
+        .min();
     let first_violated = guarantees.iter().filter_map(|tally| tally.first_violated).min();
     let first_unknown = guarantees.iter().filter_map(|tally| tally.first_unknown).min();
+
     first_unexpected.or(first_violated).or(first_unknown)
 }
 
-/// Guarantees that are violated in a run.
-fn violations(report: &SeedReport) -> impl Iterator<Item = Check> {
-    let violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
-    violated.map(|(guarantee, _)| *guarantee)
+/// The names of a run's violated guarantees, and of its failures.
+fn symptoms(report: &SeedReport) -> BTreeSet<String> {
+    let violated = report
+        .verdicts
+        .iter()
+        .filter(|(_, verdict)| verdict.is_violated())
+        .map(|(guarantee, _)| guarantee.to_string());
+    let failures = report.failures.iter().map(Failure::name);
+    violated.chain(failures).collect()
 }
 
 /// Selects few runs that together show every violation and every kind of failure, beginning with
 /// `first`.
 fn representatives(reports: &[SeedReport], first: Option<u64>) -> Vec<u64> {
-    let symptoms = |report: &SeedReport| -> BTreeSet<String> {
-        let violated = violations(report).map(|guarantee| guarantee.to_string());
-        let failures = report.failures.iter().map(Failure::name);
-        violated.chain(failures).collect()
-    };
     let mut left: Vec<(u64, BTreeSet<String>)> =
         reports.iter().map(|report| (report.seed, symptoms(report))).collect();
+
     let mut chosen = Vec::new();
     let mut next = first;
     while let Some(seed) = next {
         chosen.push(seed);
-        let place = left.iter().position(|(other, _)| *other == seed);
-        let shown = place.map_or(BTreeSet::new(), |place| left.remove(place).1);
-        for (_, symptoms) in &mut left {
-            symptoms.retain(|symptom| !shown.contains(symptom));
+        if let Some(place) = left.iter().position(|(other, _)| *other == seed) {
+            let (_, shown) = left.remove(place);
+            for (_, symptoms) in &mut left {
+                symptoms.retain(|symptom| !shown.contains(symptom));
+            }
         }
-        let most = left.iter().rev(); // Of equal ones, `max_by_key` takes the last.
-        let most = most.max_by_key(|(_, symptoms)| symptoms.len());
+
+        // The run with most new symptoms comes next. Of equal ones `max_by_key` takes the last, so
+        // the order is reversed.
+        let most = left.iter().rev().max_by_key(|(_, symptoms)| symptoms.len());
         next = most.filter(|(_, symptoms)| !symptoms.is_empty()).map(|(seed, _)| *seed);
     }
     chosen
 }
 
-impl Tally {
-    fn new(guarantee: Check, expected: Expected, reports: &[SeedReport]) -> Self {
-        let (mut holds, mut violated, mut unknown) = (0, 0, 0);
-        let (mut first_violated, mut first_unknown) = (None, None);
-        for report in reports {
-            match report.verdict(guarantee) {
-                Some(Verdict::Holds) => holds += 1,
-                Some(Verdict::Violated(_)) => {
-                    violated += 1;
-                    first_violated.get_or_insert(report.seed);
-                }
-                Some(Verdict::Unknown(_)) => {
-                    unknown += 1;
-                    first_unknown.get_or_insert(report.seed);
-                }
-                None => {} // The run failed, which its report lists.
-            }
-        }
-
-        // Among runs with drawn loads, one in which every operation has worked speaks for all.
-        if guarantee == PROGRESS && holds > 0 {
-            unknown = 0;
-            first_unknown = None;
-        }
-
-        let why = match first_violated
-            .or(first_unknown)
-            .and_then(|seed| reports.iter().find(|it| it.seed == seed)?.verdict(guarantee))
-        {
-            Some(Verdict::Violated(evidence)) => Some(evidence.why.clone()),
-            Some(Verdict::Unknown(reason)) => Some(reason.to_string()),
-            _ => None,
-        };
-        let verdicts = reports.iter().filter_map(|it| Some((it.seed, it.verdict(guarantee)?)));
-        let violating: Vec<_> = verdicts.filter(|(_, verdict)| verdict.is_violated()).collect();
-        let outcome = match expected {
-            Expected::Holds if violated > 0 => Outcome::NotAsExpected,
-            Expected::Holds if unknown > 0 => Outcome::Unknown,
-            Expected::Violated if violated == 0 && reports.len() >= SEEDS_TO_SHOW_VIOLATION => {
-                Outcome::NotAsExpected
-            }
-            Expected::Holds | Expected::Violated | Expected::Any => Outcome::AsExpected,
-        };
-        Self {
-            guarantee,
-            expected: expected.word(),
-            holds,
-            violated,
-            unknown,
-            first_violated,
-            first_unknown,
-            page: None,
-            evidence: violating.first().map(|(_, it)| it.to_string()),
-            violating: violating.iter().map(|(seed, _)| *seed).collect(),
-            why,
-            outcome,
-        }
-    }
-
-    /// Whether the guarantee gets a line in the summary. It needs none if it simply holds, as
-    /// expected.
-    fn is_worth_a_line(&self) -> bool {
-        self.violated + self.unknown > 0
-            || (self.holds > 0 && self.expected == Expected::Violated.word())
-    }
-
-    /// What the scenario expects of the guarantee, as a remark on its verdict.
-    fn expectation(&self) -> String {
-        match self.expected {
-            any if any == Expected::Any.word() => "not promised".to_owned(),
-            expected => format!("expected: {expected}"),
-        }
-    }
-
-    fn write(&self, text: &mut String, seeds: usize) -> std::fmt::Result {
-        let Self { guarantee, violated, unknown, expected, .. } = self;
-        write!(text, "    {guarantee:<25} violated in {violated} of {seeds}")?;
-        if *unknown > 0 {
-            write!(text, ", unknown in {unknown}")?;
-        }
-        let too_few = *expected == Expected::Violated.word() && seeds < SEEDS_TO_SHOW_VIOLATION;
-        if too_few && *violated == 0 {
-            return writeln!(text, " (expected: violated, within {SEEDS_TO_SHOW_VIOLATION} seeds)");
-        }
-        writeln!(text, " ({})", self.expectation())
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use checker::Guarantee;
+    use checker::{Guarantee, Verdict};
 
     use super::*;
 

@@ -12,24 +12,50 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use checker::node_events::{Configuration, Transition};
-use checker::{
-    Event, EventKind, Guarantee, Level, NodeEvent, NodeEventKind, Verdict, Version, Witness,
-};
+use checker::{Event, EventKind, Guarantee, NodeEvent, NodeEventKind, Verdict, Witness};
 
 pub use self::around::Around;
 pub use self::colour::colourize;
+use crate::fault_event::FaultEvent;
 use crate::output::run_dir::replay_command;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::Scenario;
 use crate::units::HumanDuration;
+use crate::workload::script::level_name;
+use crate::workload::settings::WorkloadSettings;
 
 /// Maximum events of a timeline around the verdict. With the head and the verdict it fits a screen.
 const BRIEF_EVENTS_MAX: usize = 36;
 
+/// Number of the clients' last events that are shown if a run has failed without a violation.
+const LAST_EVENTS: usize = 4;
+
+/// The events that a timeline shows, by their indexes.
+enum Selection {
+    All,
+    /// These events, with a mark for each gap between them.
+    Excerpt(BTreeSet<u64>),
+    /// These events, without the marks of gaps and without the repeated list of evidence.
+    Brief(BTreeSet<u64>),
+}
+
+impl Selection {
+    fn contains(&self, index: u64) -> bool {
+        match self {
+            Self::All => true,
+            Self::Excerpt(kept) | Self::Brief(kept) => kept.contains(&index),
+        }
+    }
+
+    fn is_brief(&self) -> bool {
+        matches!(self, Self::Brief(_))
+    }
+}
+
 /// Renders the timeline of a run.
 #[must_use]
 pub fn render(scenario: &Scenario, report: &SeedReport, result: &RunResult) -> String {
-    render_kept(scenario, report, result, None, false)
+    render_selection(scenario, report, result, Selection::All)
 }
 
 /// Renders the events around a focus. Returns `None` if the run does not contain the focus.
@@ -41,88 +67,66 @@ pub fn render_around(
     result: &RunResult,
 ) -> Option<String> {
     let evidence = evidence(report);
-    if !scenario.is_simulated() && *around == Around::Verdict && evidence.is_empty() {
-        // A node that misbehaves ends the run.
-        let last = result.history.iter().rev().take(if report.failures.is_empty() { 0 } else { 4 });
-        return Some(render_kept(
-            scenario,
-            report,
-            result,
-            Some(last.filter_map(|it| it.index).collect()),
-            true,
-        ));
-    }
-    let mut kept = around::cut(around, result, &evidence)?;
-    let is_brief = *around == Around::Verdict;
-    if is_brief {
-        kept = around::nearest(&kept, &evidence, BRIEF_EVENTS_MAX);
-    }
-    Some(render_kept(scenario, report, result, Some(kept), is_brief))
+    let selection = if *around != Around::Verdict {
+        Selection::Excerpt(around::cut(around, result, &evidence)?)
+    } else if !scenario.is_simulated() && evidence.is_empty() {
+        // A node that misbehaves ends the run, so the last events lead up to that.
+        let count = if report.failures.is_empty() { 0 } else { LAST_EVENTS };
+        let last = result.history.iter().rev().take(count);
+        Selection::Brief(last.filter_map(|event| event.index).collect())
+    } else {
+        let kept = around::cut(around, result, &evidence)?;
+        Selection::Brief(around::nearest(&kept, &evidence, BRIEF_EVENTS_MAX))
+    };
+
+    Some(render_selection(scenario, report, result, selection))
 }
 
 /// Renders the loss of an acknowledged write in a few lines: the last fault before it, its
 /// acknowledgement, the next writers, and the final log. Returns `None` if no write was lost.
 #[must_use]
 pub fn render_lost_write(report: &SeedReport, result: &RunResult) -> Option<String> {
-    let lost = report.verdicts.iter().find_map(|(guarantee, verdict)| {
-        let Verdict::Violated(evidence) = verdict else {
-            return None;
-        };
-        (*guarantee == Guarantee::NoLostWrite).then_some(evidence)
-    })?;
+    let Verdict::Violated(lost) = report.verdict(Guarantee::NoLostWrite)? else { return None };
     let (invoke, completion) = lost.events.iter().find_map(|witness| match witness {
         Witness::Operation { invoke, completion, .. } => Some((invoke, completion.as_ref()?)),
         Witness::Node(_) => None,
     })?;
     let written = completion.index?;
     let shard = completion.shard.unwrap_or(0);
-    let begins = |event: &&NodeEvent| match &event.kind {
-        NodeEventKind::Other { kind, fields } => {
-            kind == "fault" && fields.get("phase").is_some_and(|phase| phase == "begin")
-        }
-        _ => false,
-    };
-    let mut faults = result.events.iter().filter(begins);
-    let fault = faults.rfind(|event| event.index < written);
+
+    let fault = result
+        .events
+        .iter()
+        .rfind(|event| event.index < written && FaultEvent::beginning(event).is_some());
     let writers = result.events.iter().filter(|event| {
-        let is_promoted = matches!(event.kind.node_event(), Some(Transition::Promoted { .. }));
-        is_promoted && event.kind.shard() == Some(shard)
+        matches!(event.kind.node_event(), Some(Transition::Promoted { .. }))
+            && event.kind.shard() == Some(shard)
+            && fault.is_none_or(|fault| event.index > fault.index)
     });
-    let writers = writers.filter(|event| fault.is_none_or(|fault| event.index > fault.index));
     let end = lost.events.iter().find_map(|witness| match witness {
         Witness::Node(event) => Some(event.index),
         Witness::Operation { .. } => None,
     });
+
     let mut kept: BTreeSet<u64> = writers.take(2).map(|event| event.index).collect();
     kept.extend(fault.map(|event| event.index));
     kept.extend(invoke.index);
-    kept.extend([written]);
+    kept.insert(written);
     kept.extend(end);
-    let mut timeline = TimelineWriter::new(evidence(report), Some(kept), true);
-    timeline.body(result).expect("a string takes everything");
+
+    let mut timeline = TimelineWriter::new(evidence(report), Selection::Brief(kept));
+    timeline.body(result).expect("writing to a string cannot fail");
     Some(format!("{}So {}.\n", timeline.text, lost.why))
 }
 
-fn render_kept(
+fn render_selection(
     scenario: &Scenario,
     report: &SeedReport,
     result: &RunResult,
-    kept: Option<BTreeSet<u64>>,
-    is_brief: bool,
+    selection: Selection,
 ) -> String {
-    let mut timeline = TimelineWriter::new(evidence(report), kept, is_brief);
-    timeline.head(scenario, report).expect("a string takes everything");
-    let body = if scenario.has_stdio_nodes() {
-        timeline.body_of_programs(result)
-    } else {
-        timeline.body(result)
-    };
-    body.expect("a string takes everything");
-    if let Some(time) = result.stopped_at {
-        let time = HumanDuration(time);
-        timeline.text += &format!("\nStopped at {time}. A part of a run gets no verdict.");
-    }
-    timeline.verdict(scenario, report).expect("a string takes everything");
+    let mut timeline = TimelineWriter::new(evidence(report), selection);
+    timeline.write(scenario, report, result).expect("writing to a string cannot fail");
     timeline.text
 }
 
@@ -139,20 +143,21 @@ fn evidence(report: &SeedReport) -> BTreeSet<u64> {
                     places.extend(invoke.index);
                     places.extend(completion.as_ref().and_then(|completion| completion.index));
                 }
-                Witness::Node(event) => drop(places.insert(event.index)),
+                Witness::Node(event) => {
+                    places.insert(event.index);
+                }
             }
         }
     }
     places
 }
 
+/// Writes a timeline, and tracks the roles of the nodes along the way.
 struct TimelineWriter {
     text: String,
+    /// Indexes of the events that prove a violation.
     evidence: BTreeSet<u64>,
-    /// Indexes of the events to include. If `None`, all are included.
-    kept: Option<BTreeSet<u64>>,
-    /// Whether to leave out the gap marks and the repeated list of evidence.
-    is_brief: bool,
+    selection: Selection,
     /// Number of lines left out since the last one.
     left_out: usize,
     /// Shard of every node that has reported the writer role. Several nodes may have it at the same
@@ -167,12 +172,11 @@ struct TimelineWriter {
 }
 
 impl TimelineWriter {
-    fn new(evidence: BTreeSet<u64>, kept: Option<BTreeSet<u64>>, is_brief: bool) -> Self {
+    fn new(evidence: BTreeSet<u64>, selection: Selection) -> Self {
         Self {
             text: String::new(),
             evidence,
-            kept,
-            is_brief,
+            selection,
             left_out: 0,
             writers: BTreeMap::new(),
             homes: BTreeMap::new(),
@@ -181,72 +185,81 @@ impl TimelineWriter {
         }
     }
 
-    fn head(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
-        let workload = &scenario.workload;
-        let text = &mut self.text;
-        writeln!(text, "{}: {}", scenario.id, scenario.title)?;
-        if !scenario.is_simulated() && scenario.description().events.is_none() {
-            let (seed, cluster, duration) = (
-                report.seed,
-                scenario.subject.rules.describe(scenario),
-                HumanDuration(workload.duration),
-            );
-            let (kind, clients) = (workload.kind, workload.clients);
-            return writeln!(
-                text,
-                "seed {seed}. {cluster}. {kind}, {clients} clients, {duration}. Lines marked >> prove a violation.\n"
-            );
+    fn write(
+        &mut self,
+        scenario: &Scenario,
+        report: &SeedReport,
+        result: &RunResult,
+    ) -> std::fmt::Result {
+        self.head(scenario, report)?;
+        if scenario.has_stdio_nodes() {
+            self.body_of_programs(result)?;
+        } else {
+            self.body(result)?;
         }
-        writeln!(
-            text,
-            "seed {}, {} {}. {}. {} clients, {} keys, {}.",
-            report.seed,
-            scenario.system().variant_field(),
-            scenario.variant,
-            scenario.subject.rules.describe(scenario),
-            workload.clients,
-            workload.keys,
-            HumanDuration(workload.duration),
-        )?;
-        writeln!(
-            text,
-            "Entries of a shard's log are named EPOCH.OFFSET. Lines marked >> prove a violation.\n"
-        )
+
+        if let Some(time) = result.stopped_at {
+            let time = HumanDuration(time);
+            write!(self.text, "\nStopped at {time}. A part of a run gets no verdict.")?;
+        }
+        self.verdict(scenario, report)
     }
 
-    fn body(&mut self, result: &RunResult) -> std::fmt::Result {
-        let mut history = result.history.iter().peekable();
-        let mut events = result.events.iter().peekable();
-        loop {
-            let asked = history.peek().map_or(u64::MAX, |event| event.index.unwrap_or(0));
-            match events.peek() {
-                Some(event) if event.index < asked => {
-                    let event = events.next().expect("it was peeked at");
-                    self.node(event)?;
-                }
-                _ => match history.next() {
-                    Some(event) => self.client(event)?,
-                    None => return self.gap(),
-                },
-            }
+    fn head(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
+        let text = &mut self.text;
+        writeln!(text, "{}: {}", scenario.id, scenario.title)?;
+
+        let seed = report.seed;
+        let cluster = scenario.subject.rules.describe(scenario);
+        let WorkloadSettings { kind, clients, keys, duration, .. } = scenario.workload;
+        let duration = HumanDuration(duration);
+
+        if !scenario.is_simulated() && scenario.description().events.is_none() {
+            write!(text, "seed {seed}. {cluster}. {kind}, {clients} clients, {duration}. ")?;
+        } else {
+            let variant = format!("{} {}", scenario.system().variant_field(), scenario.variant);
+            writeln!(
+                text,
+                "seed {seed}, {variant}. {cluster}. {clients} clients, {keys} keys, {duration}."
+            )?;
+            write!(text, "Entries of a shard's log are named EPOCH.OFFSET. ")?;
         }
+        writeln!(text, "Lines marked >> prove a violation.\n")
+    }
+
+    /// Writes the events of the clients and of the nodes, merged by their indexes.
+    fn body(&mut self, result: &RunResult) -> std::fmt::Result {
+        let mut of_nodes = result.events.iter().peekable();
+        for of_client in &result.history {
+            let index = of_client.index.unwrap_or(0);
+            while let Some(event) = of_nodes.next_if(|event| event.index < index) {
+                self.node(event)?;
+            }
+            self.client(of_client)?;
+        }
+
+        for event in of_nodes {
+            self.node(event)?;
+        }
+        self.gap()
     }
 
     /// Writes the number of lines that were left out.
     fn gap(&mut self) -> std::fmt::Result {
         match std::mem::take(&mut self.left_out) {
             0 => Ok(()),
-            _ if self.is_brief => Ok(()),
+            _ if self.selection.is_brief() => Ok(()),
             1 => writeln!(self.text, "            ... one line left out"),
             lines => writeln!(self.text, "            ... {lines} lines left out"),
         }
     }
 
     fn line(&mut self, time: u64, index: u64, actor: &str, what: &str) -> std::fmt::Result {
-        if self.kept.as_ref().is_some_and(|kept| !kept.contains(&index)) {
+        if !self.selection.contains(index) {
             self.left_out += 1;
             return Ok(());
         }
+
         self.gap()?;
         let mark = if self.evidence.contains(&index) { ">>" } else { "  " };
         let seconds = time as f64 / 1e9;
@@ -257,12 +270,16 @@ impl TimelineWriter {
         let key = event.key.as_deref().unwrap_or("the data");
         let session = event.session.unwrap_or(event.process);
         let operation = match &*event.f {
-            "read" => format!("get {key}{}", event.level.map_or("", level)),
+            "read" => match event.level {
+                Some(level) => format!("get {key} ({})", level_name(level)),
+                None => format!("get {key}"),
+            },
             "write" => format!("set {key} = {}", event.value),
             "delete" => format!("delete {key}"),
             "cas" => format!("cas {key} {}", event.value),
             other => format!("{other} {}", event.value),
         };
+
         let what = match event.kind {
             EventKind::Invoke => format!("invokes: {operation}"),
             EventKind::Ok => {
@@ -271,9 +288,9 @@ impl TimelineWriter {
                     ("read", value) => format!("{operation} -> {value}"),
                     _ => operation,
                 };
-                let entry = event
-                    .version
-                    .map_or(String::new(), |version| format!(", entry {}", name(version)));
+                let entry = event.version.map_or(String::new(), |version| {
+                    format!(", entry {}.{}", version.epoch, version.offset)
+                });
                 let node =
                     event.node.map_or(String::new(), |node| format!(", by {}", self.role(node)));
                 format!("ok: {result}{entry}{node}")
@@ -281,6 +298,7 @@ impl TimelineWriter {
             EventKind::Fail => format!("FAIL: {operation} did not happen{}", because(event)),
             EventKind::Info => format!("INFO: {operation}, outcome unknown{}", because(event)),
         };
+
         self.line(event.time, event.index.unwrap_or(0), &format!("client {session}"), &what)
     }
 
@@ -295,9 +313,10 @@ impl TimelineWriter {
 
     fn node(&mut self, event: &NodeEvent) -> std::fmt::Result {
         let is_evidence = self.evidence.contains(&event.index);
-        let Some(what) = self.what(event, is_evidence) else {
+        let Some(what) = self.describe(event, is_evidence) else {
             return Ok(());
         };
+
         let actor = match (event.kind.node_event(), event.node) {
             (Some(Transition::ShardRecord(_)), _) => "coordination".to_owned(),
             (_, Some(node)) => self.role(node),
@@ -308,16 +327,18 @@ impl TimelineWriter {
 
     /// Returns the text of an event, and updates the known roles. Returns `None` for an event that
     /// is not worth a line.
-    fn what(&mut self, event: &NodeEvent, is_evidence: bool) -> Option<String> {
+    fn describe(&mut self, event: &NodeEvent, is_evidence: bool) -> Option<String> {
         let what = event.kind.sentence(is_evidence)?;
         let NodeEventKind::Node(recorded) = &event.kind else {
             return Some(what);
         };
-        let (shard, node) = (event.kind.shard().unwrap_or_default(), event.node?);
+
+        let shard = event.kind.shard().unwrap_or_default();
+        let node = event.node?;
         match &recorded.event {
             Transition::ShardRecord(published) => {
-                let voters = published.voters.iter();
-                self.homes.extend(voters.map(|voter| (*voter, shard)));
+                self.homes.extend(published.voters.iter().map(|voter| (*voter, shard)));
+
                 let order = |known: &Configuration| (known.epoch, known.writer);
                 let newest = self.published.get(&shard);
                 if newest.is_some_and(|newest| order(newest) >= order(published)) {
@@ -325,7 +346,9 @@ impl TimelineWriter {
                 }
                 self.published.insert(shard, published.clone());
             }
-            Transition::Promoted { .. } => drop(self.writers.insert(node, shard)),
+            Transition::Promoted { .. } => {
+                self.writers.insert(node, shard);
+            }
             Transition::Started | Transition::Demoted { .. } => {
                 self.writers.remove(&node);
             }
@@ -339,14 +362,18 @@ impl TimelineWriter {
 
     fn verdict(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
         let text = &mut self.text;
-        let (reads, writes) = (report.ok_reads, report.ok_writes);
-        writeln!(text, "\n{reads} reads and {writes} writes of the workload succeeded.")?;
-        for note in report.notes.iter().filter(|_| !scenario.is_simulated()) {
-            writeln!(text, "Note: {note}")?;
+        let SeedReport { ok_reads, ok_writes, .. } = report;
+        writeln!(text, "\n{ok_reads} reads and {ok_writes} writes of the workload succeeded.")?;
+
+        if !scenario.is_simulated() {
+            for note in &report.notes {
+                writeln!(text, "Note: {note}")?;
+            }
         }
         for failure in &report.failures {
             writeln!(text, "THE RUN FAILED: {failure}")?;
         }
+
         for (guarantee, verdict) in &report.verdicts {
             let expected = scenario.expected(*guarantee);
             match verdict {
@@ -358,30 +385,22 @@ impl TimelineWriter {
                         "{guarantee:<25} VIOLATED (expected: {expected}): {}",
                         evidence.why
                     )?;
-                    // The brief form has marked them in the timeline.
-                    for witness in evidence.events.iter().filter(|_| !self.is_brief) {
-                        writeln!(text, "    >> {witness}")?;
+
+                    // The brief form only marks the witnesses in the timeline.
+                    if !self.selection.is_brief() {
+                        for witness in &evidence.events {
+                            writeln!(text, "    >> {witness}")?;
+                        }
                     }
                 }
             }
         }
+
         writeln!(text, "Replay: {}", replay_command(scenario, report.seed))
     }
 }
 
-fn level(level: Level) -> &'static str {
-    match level {
-        Level::Local => " (local)",
-        Level::Lease => " (lease)",
-        Level::Quorum => " (quorum)",
-        Level::Replica => " (replica)",
-    }
-}
-
-fn name(version: Version) -> String {
-    format!("{}.{}", version.epoch, version.offset)
-}
-
+/// The error of a completion in parentheses, if it has one.
 fn because(event: &Event) -> String {
     event.error.as_ref().map_or(String::new(), |error| format!(" ({error})"))
 }

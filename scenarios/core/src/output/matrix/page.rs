@@ -11,6 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use super::{Cell, Matrix, Row};
 use crate::output::run_dir::PAGE;
 use crate::output::summary::Outcome;
+use crate::spec::scenario::Expected;
 use crate::workload::Check;
 
 /// The bytes of a path that a link encodes.
@@ -50,12 +51,11 @@ enum Kind {
 
 impl Kind {
     fn of(row: &Row) -> Self {
-        let any = |count: fn(&Cell) -> usize| row.cells.values().any(|it| count(it) > 0);
         match row.outcome {
             None => Self::LeftOut,
             Some(Outcome::Broken | Outcome::NotAsExpected) => Self::Unexpected,
-            Some(_) if any(|it| it.violated) => Self::Violated,
-            Some(_) if any(|it| it.unknown) => Self::Unknown,
+            Some(_) if row.has_violation() => Self::Violated,
+            Some(_) if row.cells.values().any(|cell| cell.unknown > 0) => Self::Unknown,
             Some(_) => Self::Holds,
         }
     }
@@ -71,13 +71,15 @@ impl Kind {
     }
 }
 
+/// The items without repetitions, in the order in which they first appear.
 fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
-    all.fold(Vec::new(), |mut seen, it| {
-        if !seen.contains(&it) {
-            seen.push(it);
+    let mut seen = Vec::new();
+    for item in all {
+        if !seen.contains(&item) {
+            seen.push(item);
         }
-        seen
-    })
+    }
+    seen
 }
 
 /// Renders the page. `out` is its directory.
@@ -85,48 +87,25 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
     let rows = || matrix.rows.iter();
     let columns = distinct(rows().map(Row::column));
     let mut scenarios = distinct(rows().map(|row| &row.scenario));
+
     // What was not as expected comes first, then other violations.
-    let urgency = |row: &Row| {
-        (row.outcome.unwrap_or(Outcome::AsExpected), row.cells.values().any(|it| it.violated > 0))
+    let urgency = |row: &Row| (row.outcome.unwrap_or(Outcome::AsExpected), row.has_violation());
+    scenarios.sort_by_key(|name| {
+        Reverse(rows().filter(|row| row.scenario == **name).map(urgency).max())
+    });
+
+    let find = |scenario: &str, column| {
+        rows().find(|row| row.scenario == scenario && row.column() == column)
     };
-    scenarios
-        .sort_by_key(|name| Reverse(rows().filter(|it| it.scenario == **name).map(urgency).max()));
-    let count = |kind| rows().filter(|row| Kind::of(row) == kind).count();
-    let parts = [
-        (Kind::Holds, "all checked guarantees hold"),
-        (Kind::Violated, "violates only what the system does not promise"),
-        (Kind::Unknown, "a guarantee could not be checked"),
-        (Kind::LeftOut, "left out"),
-    ];
     let body = html! {
-        header {
-            h1 { "Runs" }
-            @match count(Kind::Unexpected) {
-                0 => h2 { "No promise was broken" },
-                1 => h2.failed { "1 result is not as expected" },
-                many => h2.failed { (many) " results are not as expected" },
-            }
-            p {
-                (counted(rows().map(|row| row.seeds).sum(), "run")) " of " (counted(scenarios.len(), "scenario")) "."
-                @for (kind, text) in parts {
-                    @if count(kind) > 0 { " " span.tag.(kind.class()) { (count(kind)) " × " (text) } }
-                }
-            }
-            p {
-                input #words type="search" placeholder="Scenario or guarantee" aria-label="Filter by words";
-                " "
-                select #kind aria-label="Filter by result" {
-                    option value="td" { "All results" }
-                    option value=".unexpected" { "Not as expected" }
-                    option value=".unexpected, .violated" { "Violated or failed" }
-                }
-            }
-        }
+        (header(matrix, scenarios.len()))
         table.matrix {
             thead {
                 tr {
                     th { "scenario" }
-                    @for (system, backend) in &columns { th { (system) " " br; span.muted { (backend) } } }
+                    @for (system, backend) in &columns {
+                        th { (system) " " br; span.muted { (backend) } }
+                    }
                 }
             }
             tbody {
@@ -134,7 +113,7 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
                     tr {
                         th scope="row" { (scenario) " " }
                         @for column in &columns {
-                            @match rows().find(|row| row.scenario == *scenario && row.column() == *column) {
+                            @match find(scenario, *column) {
                                 Some(row) => (cell(row, out)),
                                 None => td {},
                             }
@@ -148,11 +127,53 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
     document("Runs", &body, SCRIPT)
 }
 
+/// The overall result, the number of results of each kind, and the filters.
+fn header(matrix: &Matrix, scenarios: usize) -> Markup {
+    let runs = matrix.rows.iter().map(|row| row.seeds).sum();
+    let count = |kind| matrix.rows.iter().filter(|row| Kind::of(row) == kind).count();
+    let parts = [
+        (Kind::Holds, "all checked guarantees hold"),
+        (Kind::Violated, "violates only what the system does not promise"),
+        (Kind::Unknown, "a guarantee could not be checked"),
+        (Kind::LeftOut, "left out"),
+    ];
+
+    html! {
+        header {
+            h1 { "Runs" }
+            @match count(Kind::Unexpected) {
+                0 => h2 { "No promise was broken" },
+                1 => h2.failed { "1 result is not as expected" },
+                many => h2.failed { (many) " results are not as expected" },
+            }
+            p {
+                (counted(runs, "run")) " of " (counted(scenarios, "scenario")) "."
+                @for (kind, text) in parts {
+                    @if count(kind) > 0 {
+                        " " span.tag.(kind.class()) { (count(kind)) " × " (text) }
+                    }
+                }
+            }
+            p {
+                input #words type="search" placeholder="Scenario or guarantee"
+                    aria-label="Filter by words";
+                " "
+                select #kind aria-label="Filter by result" {
+                    option value="td" { "All results" }
+                    option value=".unexpected" { "Not as expected" }
+                    option value=".unexpected, .violated" { "Violated or failed" }
+                }
+            }
+        }
+    }
+}
+
 /// Why a run has failed or was left out. The latter, and most of a long text, need a click.
 fn reason(why: &str, is_left_out: bool) -> Markup {
     let first_line = why.lines().next().unwrap_or_default();
     let beginning: String = first_line.chars().take(REASON_CHARS_MAX).collect();
     let whole: String = why.chars().take(OPENED_CHARS_MAX).collect();
+
     html! {
         @if is_left_out {
             details.reason { summary { "why" } div { (whole) } }
@@ -164,50 +185,67 @@ fn reason(why: &str, is_left_out: bool) -> Markup {
     }
 }
 
+/// The result of one scenario on one system: a verdict, and the guarantees behind it.
 fn cell(row: &Row, out: &Path) -> Markup {
-    let link = |seed: Option<u64>, text: &str| {
-        let page = seed.map(|seed| row.dir.join(seed.to_string()).join(PAGE));
-        match page.filter(|page| out.join(page).exists()) {
-            Some(page) => {
-                html! { a href=(percent_encode(page.as_os_str().as_encoded_bytes(), IN_LINK)) { (text) } }
-            }
-            None => html! { (text) },
-        }
-    };
-    let in_runs = |count| {
-        if row.seeds > 1 { format!(" in {count} of {} runs", row.seeds) } else { String::new() }
-    };
-    let is_missing =
-        |cell: &Cell| cell.expected == "violated" && row.outcome == Some(Outcome::NotAsExpected);
-    let finding = |(check, cell): (&Check, &Cell)| match (cell.violated, cell.unknown) {
-        (0, 0) if cell.holds > 0 && is_missing(cell) => {
-            Some(html! { (check) " was never violated" })
-        }
-        (0, 0) => None,
-        (0, unknown) => Some(html! { (check) " unknown" (in_runs(unknown)) }),
-        (violated, _) => Some(html! { (link(cell.page, check.name())) (in_runs(violated)) }),
-    };
     // What must hold comes first, and of the rest what clients see.
     let mut cells: Vec<_> = row.cells.iter().rev().collect();
-    cells.sort_by_key(|(_, cell)| (cell.expected != "holds", cell.violated == 0));
-    let findings: Vec<Markup> = cells.into_iter().filter_map(finding).collect();
+    cells.sort_by_key(|(_, cell)| (!cell.expects(Expected::Holds), cell.violated == 0));
+    let findings: Vec<Markup> =
+        cells.into_iter().filter_map(|(check, cell)| finding(row, *check, cell, out)).collect();
     let (first, more) = findings.split_at(findings.len().min(SHOWN_MAX));
-    let is_violated = row.cells.values().any(|cell| cell.violated > 0);
+
     let verdict = match Kind::of(row) {
         Kind::LeftOut => "left out".to_owned(),
-        _ if row.failed > 0 => format!("failed{}", in_runs(row.failed)),
-        _ if is_violated => "violated".to_owned(),
+        _ if row.failed > 0 => format!("failed{}", in_runs(row, row.failed)),
+        _ if row.has_violation() => "violated".to_owned(),
         Kind::Unknown => "unknown".to_owned(),
         _ => "holds".to_owned(),
     };
+
     html! {
         td.(Kind::of(row).class()) {
-            b { (link(row.pages.first().copied(), &verdict)) }
+            b { (link(row, row.pages.first().copied(), &verdict, out)) }
             @if let Some(why) = &row.why { " " (reason(why, row.outcome.is_none())) }
             @for finding in first { " " div { (finding) } }
             @if !more.is_empty() {
-                " " details { summary { (more.len()) " more" } @for finding in more { " " div { (finding) } } }
+                " "
+                details {
+                    summary { (more.len()) " more" }
+                    @for finding in more { " " div { (finding) } }
+                }
             }
         }
     }
+}
+
+/// A line about one guarantee. `None` if there is nothing to remark.
+fn finding(row: &Row, check: Check, cell: &Cell, out: &Path) -> Option<Markup> {
+    let lacks_violation =
+        cell.expects(Expected::Violated) && row.outcome == Some(Outcome::NotAsExpected);
+
+    if cell.violated > 0 {
+        Some(html! { (link(row, cell.page, check.name(), out)) (in_runs(row, cell.violated)) })
+    } else if cell.unknown > 0 {
+        Some(html! { (check) " unknown" (in_runs(row, cell.unknown)) })
+    } else if cell.holds > 0 && lacks_violation {
+        Some(html! { (check) " was never violated" })
+    } else {
+        None
+    }
+}
+
+/// A link to the page of a seed, or plain text if that page does not exist.
+fn link(row: &Row, seed: Option<u64>, text: &str, out: &Path) -> Markup {
+    let page = seed.map(|seed| row.dir.join(seed.to_string()).join(PAGE));
+    match page.filter(|page| out.join(page).exists()) {
+        Some(page) => {
+            let address = percent_encode(page.as_os_str().as_encoded_bytes(), IN_LINK);
+            html! { a href=(address) { (text) } }
+        }
+        None => html! { (text) },
+    }
+}
+
+fn in_runs(row: &Row, count: usize) -> String {
+    if row.seeds > 1 { format!(" in {count} of {} runs", row.seeds) } else { String::new() }
 }

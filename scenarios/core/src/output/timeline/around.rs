@@ -35,13 +35,15 @@ impl FromStr for Around {
     type Err = Infallible;
 
     fn from_str(text: &str) -> Result<Self, Infallible> {
-        let index = text.parse().map(Self::Index).ok();
-        let time = || text.parse().map(Self::Time).ok();
-        let other = || match text {
-            "verdict" => Self::Verdict,
-            key => Self::Key(key.to_owned()),
-        };
-        Ok(index.or_else(time).unwrap_or_else(other))
+        Ok(if text == "verdict" {
+            Self::Verdict
+        } else if let Ok(index) = text.parse() {
+            Self::Index(index)
+        } else if let Ok(time) = text.parse() {
+            Self::Time(time)
+        } else {
+            Self::Key(text.to_owned())
+        })
     }
 }
 
@@ -59,26 +61,34 @@ impl std::fmt::Display for Around {
 /// Returns the indexes of the events to include, or `None` if the run does not contain the focus.
 pub(super) fn cut(
     around: &Around,
-
     result: &RunResult,
     evidence: &BTreeSet<u64>,
 ) -> Option<BTreeSet<u64>> {
     let focus = focus(around, result, evidence);
     let is_in_focus = |index: Option<u64>| index.is_some_and(|index| focus.contains(&index));
-    let asked = result.history.iter().filter(|event| is_in_focus(event.index));
+    let of_clients = result.history.iter().filter(|event| is_in_focus(event.index));
     let of_nodes = result.events.iter().filter(|event| is_in_focus(Some(event.index)));
-    let times = asked.clone().map(|event| event.time);
-    let times: BTreeSet<u64> = times.chain(of_nodes.clone().map(|event| event.time)).collect();
-    let (first, last) = (*times.first()?, *times.last()?);
-    let keys: BTreeSet<&String> = asked.filter_map(|event| event.key.as_ref()).collect();
-    let shards = keys.iter().filter_map(|key| result.shard_of(key));
-    let shards: BTreeSet<u32> =
-        shards.chain(of_nodes.filter_map(|event| event.kind.shard())).collect();
-    let window = first.saturating_sub(WINDOW_NS)..=last.saturating_add(WINDOW_NS);
+
+    // The times, keys and shards of the focus decide which other events matter.
+    let mut times = BTreeSet::new();
+    let mut keys = BTreeSet::new();
+    let mut shards = BTreeSet::new();
+    for event in of_clients {
+        times.insert(event.time);
+        keys.extend(event.key.as_ref());
+    }
+    for event in of_nodes {
+        times.insert(event.time);
+        shards.extend(event.kind.shard());
+    }
+    shards.extend(keys.iter().filter_map(|key: &&String| result.shard_of(key)));
+
+    let window = times.first()?.saturating_sub(WINDOW_NS)..=times.last()?.saturating_add(WINDOW_NS);
     let operations = result.history.iter().filter(|event| {
         let is_ours = event.key.as_ref().is_some_and(|key| keys.contains(key));
         is_ours && window.contains(&event.time)
     });
+
     let is_close = |time: u64| {
         let close = time.saturating_sub(CLOSE_NS)..=time.saturating_add(CLOSE_NS);
         times.range(close).next().is_some()
@@ -88,6 +98,7 @@ pub(super) fn cut(
         let is_ours = shard.is_none_or(|shard| shards.is_empty() || shards.contains(&shard));
         is_ours && (is_turn(event) || is_close(event.time))
     });
+
     let mut kept: BTreeSet<u64> = operations.filter_map(|event| event.index).collect();
     kept.extend(turns.map(|event| event.index));
     kept.extend(focus);
@@ -104,18 +115,20 @@ pub(super) fn nearest(
     let distance = |index: &u64| {
         let before = evidence.range(..=index).next_back();
         let after = evidence.range(index..).next();
-        let distances = before.into_iter().chain(after);
-        distances.map(|known| known.abs_diff(*index)).min()
+        before.into_iter().chain(after).map(|known| known.abs_diff(*index)).min()
     };
+
     let mut by_distance: Vec<u64> = kept.iter().copied().collect();
     by_distance.sort_by_key(distance);
     by_distance.into_iter().take(events_max).collect()
 }
 
+/// The indexes of the events that `around` names.
 fn focus(around: &Around, result: &RunResult, evidence: &BTreeSet<u64>) -> BTreeSet<u64> {
-    let asked = result.history.iter();
-    let placed = asked.clone().filter_map(|event| Some((event.time, event.index?)));
-    let placed = placed.chain(result.events.iter().map(|event| (event.time, event.index)));
+    let of_clients = result.history.iter().filter_map(|event| Some((event.time, event.index?)));
+    let of_nodes = result.events.iter().map(|event| (event.time, event.index));
+    let placed = of_clients.chain(of_nodes);
+
     match around {
         Around::Verdict => evidence.clone(),
         Around::Index(index) => {
@@ -126,7 +139,9 @@ fn focus(around: &Around, result: &RunResult, evidence: &BTreeSet<u64>) -> BTree
             let nearest = placed.min_by_key(|(at, _)| at.abs_diff(time));
             nearest.map(|(_, index)| index).into_iter().collect()
         }
-        Around::Key(key) => asked
+        Around::Key(key) => result
+            .history
+            .iter()
             .filter(|event| event.key.as_ref() == Some(key))
             .filter_map(|event| event.index)
             .collect(),

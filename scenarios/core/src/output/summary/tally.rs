@@ -1,0 +1,140 @@
+//! The verdicts on one guarantee over all seeds of a batch, compared with the expected result.
+
+use std::fmt::{self, Write as _};
+
+use checker::Verdict;
+use serde::{Serialize, Serializer};
+
+use super::Outcome;
+use crate::run::result::SeedReport;
+use crate::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION};
+use crate::workload::Check;
+use crate::workload::limits::PROGRESS;
+
+/// Results of one guarantee over all seeds.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Tally {
+    /// Guarantee.
+    pub guarantee: Check,
+    /// Expected result.
+    #[serde(serialize_with = "as_word")]
+    pub expected: Expected,
+    /// Number of seeds in which the guarantee holds.
+    pub holds: usize,
+    /// Number of seeds in which it is violated.
+    pub violated: usize,
+    /// Number of seeds in which the verdict is unknown.
+    pub unknown: usize,
+    /// First seed in which it is violated.
+    pub first_violated: Option<u64>,
+    /// First seed in which the verdict is unknown.
+    pub first_unknown: Option<u64>,
+    /// Seed of a run with a page in which the guarantee is violated.
+    pub page: Option<u64>,
+    /// The sentence of the first violation, or else of the first unknown verdict.
+    pub why: Option<String>,
+    /// The whole evidence of the first violation, as text.
+    #[serde(skip)]
+    pub(super) evidence: Option<String>,
+    /// All seeds in which the guarantee is violated.
+    #[serde(skip)]
+    pub(super) violating: Vec<u64>,
+    /// Comparison with the expected result.
+    pub outcome: Outcome,
+}
+
+fn as_word<S: Serializer>(expected: &Expected, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(expected)
+}
+
+impl Tally {
+    pub(super) fn new(guarantee: Check, expected: Expected, reports: &[SeedReport]) -> Self {
+        let mut holds = 0;
+        let mut violated = Vec::new();
+        let mut unknown = Vec::new();
+        for report in reports {
+            match report.verdict(guarantee) {
+                Some(Verdict::Holds) => holds += 1,
+                Some(Verdict::Violated(_)) => violated.push(report),
+                Some(Verdict::Unknown(_)) => unknown.push(report),
+                None => {} // The run failed, which its report lists.
+            }
+        }
+
+        // Among runs with drawn loads, one in which every operation has worked speaks for all.
+        if guarantee == PROGRESS && holds > 0 {
+            unknown.clear();
+        }
+
+        let example =
+            violated.first().or(unknown.first()).and_then(|report| report.verdict(guarantee));
+        let why = match example {
+            Some(Verdict::Violated(evidence)) => Some(evidence.why.clone()),
+            Some(Verdict::Unknown(reason)) => Some(reason.to_string()),
+            _ => None,
+        };
+
+        let has_enough_seeds = reports.len() >= SEEDS_TO_SHOW_VIOLATION;
+        let outcome = match expected {
+            Expected::Holds if !violated.is_empty() => Outcome::NotAsExpected,
+            Expected::Holds if !unknown.is_empty() => Outcome::Unknown,
+            Expected::Violated if violated.is_empty() && has_enough_seeds => Outcome::NotAsExpected,
+            Expected::Holds | Expected::Violated | Expected::Any => Outcome::AsExpected,
+        };
+
+        Self {
+            guarantee,
+            expected,
+            holds,
+            violated: violated.len(),
+            unknown: unknown.len(),
+            first_violated: violated.first().map(|report| report.seed),
+            first_unknown: unknown.first().map(|report| report.seed),
+            page: None,
+            evidence: example.filter(|verdict| verdict.is_violated()).map(ToString::to_string),
+            violating: violated.iter().map(|report| report.seed).collect(),
+            why,
+            outcome,
+        }
+    }
+
+    /// Whether the guarantee gets a line in the summary. It needs none if it simply holds, as
+    /// expected.
+    pub(super) fn is_worth_a_line(&self) -> bool {
+        self.violated + self.unknown > 0 || (self.holds > 0 && self.expected == Expected::Violated)
+    }
+
+    /// Describes a result that is not as expected.
+    pub(super) fn reason(&self) -> String {
+        let guarantee = self.guarantee;
+        let why = self.why.as_deref().unwrap_or_default();
+        match (self.outcome, self.violated) {
+            (Outcome::Unknown, _) => format!("{guarantee} unknown: {why}"),
+            (_, 0) => format!("{guarantee} was expected to be violated, and was not"),
+            _ => format!("{guarantee} violated: {why}"),
+        }
+    }
+
+    /// What the scenario expects of the guarantee, as a remark on its verdict.
+    pub(super) fn expectation(&self) -> String {
+        match self.expected {
+            Expected::Any => "not promised".to_owned(),
+            expected => format!("expected: {expected}"),
+        }
+    }
+
+    /// Writes the line of the guarantee, for a batch of this many seeds.
+    pub(super) fn write(&self, text: &mut String, seeds: usize) -> fmt::Result {
+        let Self { guarantee, violated, unknown, expected, .. } = self;
+        write!(text, "    {guarantee:<25} violated in {violated} of {seeds}")?;
+        if *unknown > 0 {
+            write!(text, ", unknown in {unknown}")?;
+        }
+
+        let too_few = *expected == Expected::Violated && seeds < SEEDS_TO_SHOW_VIOLATION;
+        if too_few && *violated == 0 {
+            return writeln!(text, " (expected: violated, within {SEEDS_TO_SHOW_VIOLATION} seeds)");
+        }
+        writeln!(text, " ({})", self.expectation())
+    }
+}
