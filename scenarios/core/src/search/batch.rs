@@ -4,9 +4,11 @@
 //! no effect.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
+
+use parking_lot::Mutex;
 
 use super::second_run;
 use crate::error::Error;
@@ -54,26 +56,23 @@ pub fn run_all(
         .flat_map(|(index, batch)| batch.seeds.iter().map(move |seed| (index, *seed)))
         .collect();
     let next = AtomicUsize::new(0);
-    let results = Mutex::new(batches.iter().map(|_| Vec::new()).collect::<Vec<Vec<SeedReport>>>());
-    let first_error: Mutex<Option<Error>> = Mutex::new(None);
+    let results = Mutex::new(vec![Vec::new(); batches.len()]);
+    let first_error = Mutex::new(None);
+
     let worker = || {
         while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
             let scenario = &survey::drawn(backend, &batches[*batch].scenario, *seed);
-            let (mut report, result) = run_seed(backend, scenario, *seed);
-            let kept = check_not_aborted(&report).and_then(|()| {
-                if report.is_worth_keeping() {
-                    report.divergence = second_run::divergence(backend, scenario, *seed, &result)?;
+            match run_and_keep(backend, config, scenario, *seed) {
+                Ok(report) => {
+                    done(scenario, &report);
+                    results.lock()[*batch].push(report);
                 }
-                keep(config, scenario, &report, &result)
-            });
-            if let Err(error) = kept {
-                result.discard_data();
-                next.store(work.len(), Ordering::Relaxed); // The others stop, too.
-                first_error.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
-                return;
+                Err(error) => {
+                    next.store(work.len(), Ordering::Relaxed); // The others stop, too.
+                    first_error.lock().get_or_insert(error);
+                    return;
+                }
             }
-            done(scenario, &report);
-            results.lock().unwrap_or_else(PoisonError::into_inner)[*batch].push(report);
         }
     };
     thread::scope(|scope| {
@@ -81,16 +80,40 @@ pub fn run_all(
             scope.spawn(worker);
         }
     });
-    if let Some(error) = first_error.into_inner().unwrap_or_else(PoisonError::into_inner) {
+
+    if let Some(error) = first_error.into_inner() {
         return Err(error);
     }
-    let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
+
+    let mut results = results.into_inner();
     for reports in &mut results {
         reports.sort_by_key(|report| report.seed);
     }
     Ok(results)
 }
 
+/// Runs one seed. If something broke, a second run shows whether the seed can be replayed.
+fn run_and_keep(
+    backend: &dyn Backend,
+    config: &RunnerConfig,
+    scenario: &Arc<Scenario>,
+    seed: u64,
+) -> Result<SeedReport, Error> {
+    let (mut report, result) = run_seed(backend, scenario, seed);
+    let kept = check_not_aborted(&report).and_then(|()| {
+        if report.is_worth_keeping() {
+            report.divergence = second_run::divergence(backend, scenario, seed, &result)?;
+        }
+        keep(config, scenario, &report, &result)
+    });
+
+    if kept.is_err() {
+        result.discard_data();
+    }
+    kept.map(|()| report)
+}
+
+/// Writes the directory of a run, or else removes that of an earlier run of its seed.
 fn keep(
     config: &RunnerConfig,
     scenario: &Scenario,

@@ -25,8 +25,10 @@ pub(super) fn divergence(
     second.discard_data();
     check_not_aborted(&report)?;
 
-    Ok(repeat::divergence(first, &second).map(|mut text| {
-        text.extend(suspects.causes(&[]).iter().map(|cause| format!("\npossible cause: {cause}")));
-        text + "\nfind the first call that differs: " + &command("repeats", scenario, seed)
-    }))
+    let Some(mut text) = repeat::divergence(first, &second) else { return Ok(None) };
+    for cause in suspects.causes(&[]) {
+        text += &format!("\npossible cause: {cause}");
+    }
+    text += &format!("\nfind the first call that differs: {}", command("repeats", scenario, seed));
+    Ok(Some(text))
 }

@@ -24,16 +24,18 @@ mod tally;
 mod trials;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 pub use self::dir::{Finding, open, resume, tallies};
 pub use self::findings::Keep;
 use self::findings::{Keeper, Outcome};
 pub use self::merge::{Kind, merge, table, write_joined};
 pub use self::tally::{Distinct, Tally};
-use self::trials::{Trial, Trials};
+use self::trials::Trials;
 use crate::error::Error;
 use crate::run::backend::Backend;
 use crate::run::result::{Failure, SeedReport};
@@ -62,6 +64,17 @@ pub struct Plan {
     pub out: PathBuf,
     /// Commit of the program.
     pub commit: String,
+}
+
+/// One run of a soak.
+struct Trial {
+    /// Its number in this slice, from 0.
+    number: u64,
+    /// Its scenario, with nothing left to draw.
+    scenario: Arc<Scenario>,
+    seed: u64,
+    /// The number of its crash point, if it has one. All of these share a seed.
+    crash_point: Option<u64>,
 }
 
 /// The user's side of a soak.
@@ -93,13 +106,12 @@ pub fn soak(
     control: &dyn Control,
 ) -> Result<Tally, Error> {
     open(&plan.out)?;
-    let trials = Trials::new(backend, plan, &mut tally);
-    if trials.is_err() {
-        dir::save(plan, &tally)?; // So `merge` notices a soak that has never got to a run.
-    }
-    let trials = match trials {
-        Err(Error::Interrupted) => return Ok(tally),
-        trials => trials?,
+    let trials = match Trials::new(backend, plan, &mut tally) {
+        Ok(trials) => trials,
+        Err(error) => {
+            dir::save(plan, &tally)?; // So `merge` notices a soak that has never got to a run.
+            return if matches!(error, Error::Interrupted) { Ok(tally) } else { Err(error) };
+        }
     };
 
     let soak = Soak {
@@ -118,16 +130,13 @@ pub fn soak(
         }
     });
 
-    let mut tally = locked(&soak.tally).clone();
+    let mut tally = soak.tally.into_inner();
     tally.elapsed = soak.earlier + control.elapsed();
     dir::save(plan, &tally)?;
-    locked(&soak.error).take().map_or(Ok(tally), Err)
+    soak.error.into_inner().map_or(Ok(tally), Err)
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
+/// The state that the workers of a soak share.
 struct Soak<'a> {
     backend: &'a dyn Backend,
     plan: &'a Plan,
@@ -142,13 +151,16 @@ struct Soak<'a> {
 }
 
 impl Soak<'_> {
+    /// Runs one trial after the other, until the soak ends.
     fn work(&self) {
-        while !self.control.is_over() && locked(&self.error).is_none() {
-            let Some(trial) = locked(&self.trials).next(&mut locked(&self.tally)) else { return };
+        while !self.control.is_over() && self.error.lock().is_none() {
+            let Some(trial) = self.trials.lock().next(&mut self.tally.lock()) else { return };
             match self.run(&trial) {
                 Ok(()) => {}
                 Err(Error::Interrupted) => return, // The trial stays open, for `resume`.
-                Err(error) => drop(locked(&self.error).get_or_insert(error)),
+                Err(error) => {
+                    self.error.lock().get_or_insert(error);
+                }
             }
         }
     }
@@ -161,9 +173,9 @@ impl Soak<'_> {
             return check_not_aborted(&report);
         }
 
-        // Once the system has worked, the same is an outcome of one trial. It has, in the run that
-        // listed the crash points.
-        if self.plan.crash_points.is_none() && locked(&self.tally).runs == 0 {
+        // A system that does not start is an error only in the first run, and later the outcome of
+        // one trial. With crash points, the first run was the one that listed them.
+        if self.plan.crash_points.is_none() && self.tally.lock().runs == 0 {
             check_works(self.backend, &report)?;
         }
 
@@ -175,12 +187,12 @@ impl Soak<'_> {
             Outcome::Failed(symptoms) => keeper.keep(&symptoms, &report, &result)?,
         }
 
-        let mut tally = locked(tally);
+        let mut tally = tally.lock();
         tally.elapsed = self.earlier + control.elapsed();
         tally.add(trial, &result);
         control.progress(&tally);
 
-        let mut saved_at = locked(&self.saved_at);
+        let mut saved_at = self.saved_at.lock();
         if control.elapsed() >= *saved_at + SAVE_INTERVAL {
             *saved_at = control.elapsed();
             dir::save(plan, &tally)?;

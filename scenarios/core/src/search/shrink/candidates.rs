@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use checker::{Event, EventKind, NodeEvent, NodeEventKind, Verdict, Witness};
-use serde_json::Value;
+use checker::{Event, EventKind, Verdict, Witness};
 
+use crate::fault_event::FaultEvent;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::{End, FaultKind, Scenario, ScheduledFault, Start, Target};
 use crate::workload::Function;
@@ -29,22 +29,28 @@ fn nearest(time: Duration, unit: Duration) -> Duration {
 /// becomes a write, and scans are left out.
 pub(super) fn scripted(scenario: &Scenario, history: &[Event], unit: Duration) -> Scenario {
     let clients = u64::from(scenario.workload.clients);
-    let asked = history.iter().filter_map(|event| {
+    let invocations = history.iter().filter(|event| event.kind == EventKind::Invoke);
+    let steps = invocations.filter_map(|event| {
+        // The sessions after those of the clients do the probes and the final reads.
         let session = event.session.filter(|session| *session < clients)?;
-        (event.kind == EventKind::Invoke).then_some(Step {
+        let function = match &*event.f {
+            "read" => Function::READ,
+            "write" | "cas" => Function::WRITE,
+            "delete" => Function::DELETE,
+            _ => return None,
+        };
+        Some(Step {
             at: nearest(Duration::from_nanos(event.time), unit),
             client: u32::try_from(session).ok()?,
-            function: [Function::READ, Function::WRITE, Function::DELETE]
-                .into_iter()
-                .find(|it| *it.name() == *event.f)
-                .or((*event.f == *Function::CAS.name()).then_some(Function::WRITE))?,
+            function,
             key: event.key.clone()?,
             level: event.level,
         })
     });
+
     let default = WorkloadSettings::default_of(scenario.description().client());
     let workload = WorkloadSettings {
-        script: asked.collect(),
+        script: steps.collect(),
         together: false,
         mix: default.mix,
         levels: default.levels,
@@ -59,8 +65,8 @@ pub(super) fn scripted(scenario: &Scenario, history: &[Event], unit: Duration) -
 /// A point is more exact than any time, so it stays.
 pub(super) fn pinned(scenario: &Scenario, result: &RunResult, unit: Duration) -> Scenario {
     let mut smaller = scenario.clone();
-    for event in &result.events {
-        if let Some(fault) = begun(event).and_then(|index| smaller.faults.get_mut(index))
+    for event in result.events.iter().filter_map(FaultEvent::beginning) {
+        if let Some(fault) = smaller.faults.get_mut(event.index)
             && fault.point.is_none()
             && !waits_for_disk(fault)
         {
@@ -68,6 +74,7 @@ pub(super) fn pinned(scenario: &Scenario, result: &RunResult, unit: Duration) ->
             fault.start_by = None;
         }
     }
+
     end_in_time(&mut smaller);
     smaller
 }
@@ -81,30 +88,35 @@ fn waits_for_disk(scheduled: &ScheduledFault) -> bool {
 /// removed.
 pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
     let mut smaller = pinned(scenario, result, Duration::from_millis(1));
-    for event in &result.events {
-        let NodeEventKind::Other { fields, .. } = &event.kind else { continue };
-        let Some(scheduled) = begun(event).and_then(|index| smaller.faults.get_mut(index)) else {
-            continue;
-        };
-        let nodes = |target: Target| {
-            let ids = fields["roles"][target.to_string()]
-                .as_array()
-                .filter(|_| ![Target::All, Target::Caller].contains(&target));
-            let node = |id: &Value| Some(Target::Node(id.as_u64()?.try_into().ok()?));
-            ids.map_or(vec![target], |ids| ids.iter().filter_map(node).collect())
-        };
+    let mut fired = BTreeSet::new();
+    for event in result.events.iter().filter_map(FaultEvent::beginning) {
+        let Some(scheduled) = smaller.faults.get_mut(event.index) else { continue };
+        fired.insert(event.index);
         scheduled.fault = scheduled.fault.clone().map(|mut group| {
-            group.0 = group.0.into_iter().flat_map(nodes).collect();
+            group.0 = group.0.into_iter().flat_map(|target| resolved(target, event)).collect();
             group
         });
     }
 
     // A drawn fault may be skipped, but one in a file would fail the run.
-    let fired: BTreeSet<usize> = result.events.iter().filter_map(begun).collect();
     let is_kept = |index: usize| fired.contains(&index) || !scenario.drawn.contains(index);
-    let faults = smaller.faults.into_iter().enumerate();
-    smaller.faults = faults.filter_map(|(index, fault)| is_kept(index).then_some(fault)).collect();
+    smaller.faults = smaller
+        .faults
+        .into_iter()
+        .enumerate()
+        .filter_map(|(index, fault)| is_kept(index).then_some(fault))
+        .collect();
     smaller
+}
+
+/// The nodes that a target has stood for when its fault began. `all` and `caller` stay as they are.
+fn resolved(target: Target, event: FaultEvent<'_>) -> Vec<Target> {
+    match event.nodes_of(&target.to_string()) {
+        Some(nodes) if !matches!(target, Target::All | Target::Caller) => {
+            nodes.into_iter().flat_map(u16::try_from).map(Target::Node).collect()
+        }
+        _ => vec![target],
+    }
 }
 
 /// The times of the first and the last operation in the evidence of each violation.
@@ -126,18 +138,22 @@ fn times_of_evidence(report: &SeedReport) -> Vec<Duration> {
 pub(super) fn skips(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duration> {
     let WorkloadSettings { skip, duration, .. } = scenario.workload;
     let first = times_of_evidence(report).into_iter().min().unwrap_or(duration).min(duration);
+
     let times = [100, 500, 2000]
         .map(|ms| first.saturating_sub(Duration::from_millis(ms)))
         .into_iter()
         .chain([(skip + first) / 2]);
-    times.map(|time| nearest(time, Duration::from_millis(100))).filter(|it| *it > skip).collect()
+    times
+        .map(|time| nearest(time, Duration::from_millis(100)))
+        .filter(|time| *time > skip)
+        .collect()
 }
 
 /// Times at which to end a run of programs: soon after some evidence, or after a part of the run.
 pub(super) fn ends(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duration> {
     let now = scenario.workload.duration;
     let times = times_of_evidence(report).into_iter().chain([now / 4, now / 2, now * 3 / 4]);
-    times.map(|time| Duration::from_secs(time.as_secs() + 1)).filter(|it| *it < now).collect()
+    times.map(|time| Duration::from_secs(time.as_secs() + 1)).filter(|time| *time < now).collect()
 }
 
 /// Ends the workload earlier, without the faults that would begin later.
@@ -151,31 +167,39 @@ pub(super) fn cut(scenario: &Scenario, end: Duration) -> Scenario {
 pub(super) const FEWER: [fn(&Scenario) -> Option<Scenario>; 4] = [
     |scenario| without_nodes(scenario, 2),
     |scenario| without_nodes(scenario, 1),
-    |scenario| {
-        let mut smaller = scenario.clone();
-        smaller.workload.clients = smaller.workload.clients.div_ceil(2);
-        Some(smaller)
-    },
-    |scenario| {
-        let mut smaller = scenario.clone();
-        smaller.workload.ops_per_second /= 2.0;
-        Some(smaller)
-    },
+    |scenario| Some(with_half_the_clients(scenario)),
+    |scenario| Some(with_half_the_rate(scenario)),
 ];
+
+fn with_half_the_clients(scenario: &Scenario) -> Scenario {
+    let mut smaller = scenario.clone();
+    smaller.workload.clients = smaller.workload.clients.div_ceil(2);
+    smaller
+}
+
+fn with_half_the_rate(scenario: &Scenario) -> Scenario {
+    let mut smaller = scenario.clone();
+    smaller.workload.ops_per_second /= 2.0;
+    smaller
+}
 
 /// Removes the last nodes. A fault of those alone hits the last one that is left.
 fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
     let mut smaller = scenario.clone();
-    smaller.cluster.nodes = smaller.cluster.nodes.checked_sub(count).filter(|it| *it > 0)?;
+    smaller.cluster.nodes = smaller.cluster.nodes.checked_sub(count).filter(|nodes| *nodes > 0)?;
+
     // The other nodes would change their groups, or no longer fit the config of the servers.
     if scenario.has_groups() || scenario.has_servers() {
         return None;
     }
+
     let last = u16::try_from(*smaller.nodes().end()).ok()?;
     for scheduled in &mut smaller.faults {
         scheduled.fault = scheduled.fault.clone().map(|mut group| {
             group.0.retain(|target| !matches!(target, Target::Node(id) if *id > last));
-            group.0.extend(group.0.is_empty().then_some(Target::Node(last)));
+            if group.0.is_empty() {
+                group.0.push(Target::Node(last));
+            }
             group
         });
     }
@@ -198,27 +222,18 @@ fn end_in_time(scenario: &mut Scenario) {
     }
 }
 
-/// Index of the fault that begins with this event.
-fn begun(event: &NodeEvent) -> Option<usize> {
-    let NodeEventKind::Other { kind, fields } = &event.kind else {
-        return None;
-    };
-    let is_begin = kind == "fault" && fields.get("phase").and_then(Value::as_str) == Some("begin");
-    let number = fields.get("fault").and_then(Value::as_u64)?;
-    let index = usize::try_from(number).ok()?.checked_sub(1)?;
-    is_begin.then_some(index)
-}
-
 /// Keeps only the operations whose keys are in the evidence of the verdict.
 pub(super) fn about_the_evidence(scenario: &Scenario, verdict: &Verdict) -> Option<Scenario> {
     let Verdict::Violated(evidence) = verdict else {
         return None;
     };
-    let keys = evidence.events.iter().filter_map(|witness| match witness {
-        Witness::Operation { invoke, .. } => invoke.key.clone(),
-        Witness::Node(_) => None,
-    });
-    let keys: BTreeSet<String> = keys.collect();
+    let mut keys = BTreeSet::new();
+    for witness in &evidence.events {
+        if let Witness::Operation { invoke, .. } = witness {
+            keys.extend(invoke.key.clone());
+        }
+    }
+
     let mut smaller = scenario.clone();
     let script = &mut smaller.workload.script;
     script.retain(|step| keys.contains(&step.key));
@@ -228,21 +243,32 @@ pub(super) fn about_the_evidence(scenario: &Scenario, verdict: &Verdict) -> Opti
 /// Keeps a single shard and the faults that affect it.
 pub(super) fn only_shard(scenario: &Scenario, result: &RunResult, shard: u16) -> Scenario {
     let mut smaller = scenario.clone();
-    let sharding = scenario.description().sharding.iter();
-    smaller.cluster.parameters.extend(sharding.map(|it| (it.shards.get_ref().clone(), 1.into())));
+    if let Some(sharding) = &scenario.description().sharding {
+        smaller.cluster.parameters.insert(sharding.shards.get_ref().clone(), 1.into());
+    }
     smaller.cluster.nodes = scenario.members();
-    let owner = |step: &Step| result.shard_of(&step.key).is_none_or(|it| it == u32::from(shard));
-    smaller.workload.script.retain(owner);
+
+    let is_of_shard =
+        |step: &Step| result.shard_of(&step.key).is_none_or(|owner| owner == u32::from(shard));
+    smaller.workload.script.retain(is_of_shard);
+
+    // The remaining shard becomes shard 0. A fault that names any other is removed.
     smaller.faults.retain_mut(|fault| {
         let mut is_kept = true;
-        let mut renumber = |of: Option<&mut u16>| {
-            is_kept &= of.is_none_or(|of| std::mem::take(of) == shard);
+        let mut renumber = |named: Option<&mut u16>| {
+            if let Some(named) = named {
+                is_kept &= *named == shard;
+                *named = 0;
+            }
         };
+
         if let Start::When(trigger) = &mut fault.start {
             renumber(trigger.shard.as_mut());
         }
         fault.fault = fault.fault.clone().map(|mut group| {
-            group.0.iter_mut().for_each(|target| renumber(target.shard_mut()));
+            for target in &mut group.0 {
+                renumber(target.shard_mut());
+            }
             group
         });
         is_kept
@@ -257,11 +283,20 @@ pub(super) fn without_idle(scenario: &Scenario) -> Scenario {
     smaller
 }
 
+/// The parts of a script that get consecutive numbers.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Renumber {
+    Clients,
+    ClientsAndKeys,
+}
+
 /// Removes clients without operations and renumbers the others. Removes unused keys at the end of
-/// the range. With `keys_too`, also renumbers the keys.
-pub(super) fn renumbered(scenario: &Scenario, keys_too: bool) -> Scenario {
+/// the range.
+pub(super) fn renumbered(scenario: &Scenario, what: Renumber) -> Scenario {
     let mut smaller = scenario.clone();
     let script = &mut smaller.workload.script;
+
+    // Clients keep their order, and keys are numbered by their first use.
     let clients: BTreeSet<u32> = script.iter().map(|step| step.client).collect();
     let clients: BTreeMap<u32, u32> = clients.into_iter().zip(0..).collect();
     let mut names: Vec<String> = Vec::new();
@@ -271,14 +306,15 @@ pub(super) fn renumbered(scenario: &Scenario, keys_too: bool) -> Scenario {
         }
     }
     let place = |key: &str| names.iter().position(|name| name == key).unwrap_or(0);
+
     for step in script.iter_mut() {
         step.client = clients.get(&step.client).copied().unwrap_or(0);
-        if keys_too {
+        if what == Renumber::ClientsAndKeys {
             step.key = format!("k{}", place(&step.key));
         }
     }
-    let number = |step: &Step| key_number(&step.key);
-    let keys = script.iter().map(number).max().unwrap_or(0) + 1;
+
+    let keys = script.iter().map(|step| key_number(&step.key)).max().unwrap_or(0) + 1;
     smaller.workload.clients = u32::try_from(clients.len()).unwrap_or(u32::MAX);
     smaller.workload.keys = keys;
     smaller
@@ -286,11 +322,12 @@ pub(super) fn renumbered(scenario: &Scenario, keys_too: bool) -> Scenario {
 
 /// Renumbers the keys, and gives each operation to the first client that asks the same node.
 pub(super) fn one_client_per_node(scenario: &Scenario) -> Scenario {
-    let mut smaller = renumbered(scenario, true);
+    let mut smaller = renumbered(scenario, Renumber::ClientsAndKeys);
     let script = &mut smaller.workload.script;
     for (step, original) in script.iter_mut().zip(&scenario.workload.script) {
         step.client = original.client % u32::from(scenario.cluster.nodes);
     }
+
     smaller.workload.clients = script.iter().map(|step| step.client + 1).max().unwrap_or(1);
     smaller
 }
@@ -299,8 +336,9 @@ pub(super) fn one_client_per_node(scenario: &Scenario) -> Scenario {
 /// one.
 pub(super) fn earlier(scenario: &Scenario) -> Scenario {
     let mut smaller = scenario.clone();
-    let by = starts(scenario).min().unwrap_or(Duration::ZERO);
-    let by = by.saturating_sub(MARGIN);
+    let first = starts(scenario).min().unwrap_or(Duration::ZERO);
+    let by = first.saturating_sub(MARGIN);
+
     for step in &mut smaller.workload.script {
         step.at -= by;
     }
@@ -312,10 +350,12 @@ pub(super) fn earlier(scenario: &Scenario) -> Scenario {
             *until = until.saturating_sub(by);
         }
     }
+
     smaller.workload.duration -= by;
     smaller
 }
 
+/// The times of all faults and steps. A fault that waits for a condition may start at once.
 fn starts(scenario: &Scenario) -> impl Iterator<Item = Duration> {
     let faults = scenario.faults.iter().map(|fault| match fault.start {
         Start::At(at) => at,
@@ -339,11 +379,13 @@ pub(super) fn durations(scenario: &Scenario) -> Vec<Duration> {
     let last = starts(scenario).max().unwrap_or(Duration::ZERO);
     let second = Duration::from_secs(1);
     let whole = |time: Duration| Duration::from_secs(time.as_secs() + 1).max(second);
+
     let mut shorter = vec![whole(last), whole(last + second), whole(last + 3 * second)];
     shorter.push(whole(last + now.saturating_sub(last) / 2));
     if scenario.workload.script.is_empty() {
         shorter.extend([whole(now / 4), whole(now / 2), whole(now * 3 / 4)]);
     }
+
     shorter.retain(|duration| *duration < now);
     shorter
 }
@@ -353,9 +395,10 @@ pub(super) fn shorter_fault(scenario: &Scenario, index: usize) -> Option<Scenari
     let mut smaller = scenario.clone();
     let fault: &mut ScheduledFault = smaller.faults.get_mut(index)?;
     let round = |time: Duration| {
-        let hundredths = u64::try_from(time.as_millis() / 100).unwrap_or(u64::MAX);
-        Duration::from_millis(hundredths * 100)
+        let tenths = u64::try_from(time.as_millis() / 100).unwrap_or(u64::MAX);
+        Duration::from_millis(tenths * 100)
     };
+
     fault.end = match (&fault.start, fault.end) {
         (Start::At(at), End::Until(until)) => {
             let window = until.checked_sub(*at)?;
@@ -375,6 +418,7 @@ pub(super) fn shorter_fault(scenario: &Scenario, index: usize) -> Option<Scenari
 pub(super) fn rounded(scenario: &Scenario, unit: Duration) -> Scenario {
     let round = |time: &mut Duration| *time = nearest(*time, unit);
     let mut smaller = scenario.clone();
+
     for step in &mut smaller.workload.script {
         round(&mut step.at);
     }
@@ -386,6 +430,7 @@ pub(super) fn rounded(scenario: &Scenario, unit: Duration) -> Scenario {
             round(until);
         }
     }
+
     end_in_time(&mut smaller);
     smaller
 }

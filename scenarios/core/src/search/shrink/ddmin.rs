@@ -11,8 +11,10 @@ pub fn minimise<T: Clone>(items: &[T], mut still_fails: impl FnMut(&[T]) -> bool
     if items.is_empty() || still_fails(&[]) {
         return Vec::new();
     }
+
     let mut parts = 2;
     while items.len() > 1 {
+        // Try the list without each of its parts. If all are needed, cut it into smaller ones.
         let size = items.len().div_ceil(parts);
         let mut starts = (0..items.len()).step_by(size);
         let smaller = starts.find_map(|start| {
@@ -20,6 +22,7 @@ pub fn minimise<T: Clone>(items: &[T], mut still_fails: impl FnMut(&[T]) -> bool
             rest.extend_from_slice(&items[(start + size).min(items.len())..]);
             still_fails(&rest).then_some(rest)
         });
+
         match smaller {
             Some(rest) => {
                 items = rest;

@@ -40,6 +40,7 @@ pub struct Shrunk {
     pub runs: u64,
     /// Whether every reduction was tried. False if the caller stopped shrinking early.
     pub is_finished: bool,
+    /// The scenario, seed and variant of the original run.
     pub(super) origin: String,
 }
 
@@ -48,14 +49,22 @@ impl Shrunk {
     /// to the file as `address`.
     #[must_use]
     pub fn file(&self, address: &str) -> String {
-        let (before, after) = (self.before, self.after);
+        let Self { origin, before, after, symptom, .. } = self;
+        let why = self.why.replace('\n', " ");
+        let why = why.trim_end_matches('.');
+
         let scenario = self.scenario.saved_as(address);
-        let [run, replay] = ["run", "replay"].map(|name| command(name, &scenario, self.seed));
+        let run = command("run", &scenario, self.seed);
+        let replay = command("replay", &scenario, self.seed);
+
         format!(
-            "# Shrunk from {}: from {before}\n# to {after}. It still {}:\n# {}.\n#\n# {run}\n# {replay}\n{}",
-            self.origin,
-            self.symptom,
-            self.why.replace('\n', " ").trim_end_matches('.'),
+            "# Shrunk from {origin}: from {before}\n\
+             # to {after}. It still {symptom}:\n\
+             # {why}.\n\
+             #\n\
+             # {run}\n\
+             # {replay}\n\
+             {}",
             self.scenario.to_toml()
         )
     }

@@ -1,5 +1,6 @@
 //! Symptom of a failing run, which must stay while the run is shrunk.
 
+use std::cmp::Reverse;
 use std::fmt;
 
 use checker::{Event, Guarantee, Verdict, Witness};
@@ -26,33 +27,15 @@ impl Symptom {
     /// scenario expects to be violated. If there is none, a failure of the run. If there is none
     /// either, a guarantee that cannot be checked.
     pub fn of(scenario: &Scenario, report: &SeedReport) -> Option<Self> {
-        let expected = |guarantee: &Check| scenario.expected(*guarantee) == Expected::Violated;
-        let violated =
-            |guarantee: &Check| report.verdict(*guarantee).is_some_and(Verdict::is_violated);
-        let mut all: Vec<Check> = scenario.checks().into_iter().filter(violated).collect();
-        // What a scenario allows of programs is not what the user looks for.
-        all.retain(|it| !scenario.has_stdio_nodes() || scenario.expected(*it) != Expected::Any);
-        // Linearizability comes first: clients see its violation. Other violations may show only in
-        // logs.
-        all.sort_by_key(|guarantee| (!expected(guarantee), *guarantee != Guarantee::Linearizable));
-        // Of servers, a broken promise matters most. Without their logs as evidence, a lost write
-        // is one that clients have seen, and explains the other violations.
-        if scenario.has_servers() && scenario.description().events.is_none() {
-            all.sort_by_key(|check| *check != Guarantee::NoLostWrite);
+        if let Some(check) = main_violation(scenario, report) {
+            return Some(Self::Violated(check));
         }
-        if scenario.has_servers() {
-            all.sort_by_key(|check| scenario.expected(*check) != Expected::Holds);
+        if let Some(failure) = report.failures.iter().find(|failure| !failure.is_vacuous()) {
+            return Some(Self::Failed(failure.clone()));
         }
 
-        let failed = || {
-            let mut failures = report.failures.iter().cloned().map(Self::Failed);
-            failures.find(Self::can_shrink)
-        };
-        let unknown =
-            |guarantee: &Check| report.verdict(*guarantee).is_some_and(Verdict::is_unknown);
-        let unknown = || scenario.checks().into_iter().find(unknown).map(Self::Unknown);
-        let violated = all.first().copied().map(Self::Violated);
-        violated.or_else(failed).or_else(unknown)
+        let is_unknown = |check: &Check| report.verdict(*check).is_some_and(Verdict::is_unknown);
+        scenario.checks().into_iter().find(is_unknown).map(Self::Unknown)
     }
 
     /// Whether a smaller run with this symptom can be useful.
@@ -92,11 +75,12 @@ impl Symptom {
         let Self::Violated(check) = self else { return Vec::new() };
         let Some(Verdict::Violated(evidence)) = report.verdict(*check) else { return Vec::new() };
 
-        let invocations = evidence.events.iter().filter_map(|witness| match witness {
-            Witness::Operation { invoke, .. } => Some(Event::clone(invoke)),
-            Witness::Node(_) => None,
-        });
-        let mut invocations: Vec<Event> = invocations.collect();
+        let mut invocations = Vec::new();
+        for witness in &evidence.events {
+            if let Witness::Operation { invoke, .. } = witness {
+                invocations.push(Event::clone(invoke));
+            }
+        }
         invocations.sort_by_key(|event| event.time);
         invocations
     }
@@ -114,17 +98,48 @@ impl Symptom {
 
     /// Expectations of a scenario that must show the symptom.
     pub(super) fn expected(&self, variant: &'static str) -> Expectations {
-        let named = match self {
-            Self::Violated(guarantee) => Some((*guarantee, Expected::Violated)),
-            Self::Unknown(guarantee) => Some((*guarantee, Expected::Holds)),
+        let (check, expected) = match self {
+            Self::Violated(guarantee) => (*guarantee, Expected::Violated),
+            Self::Unknown(guarantee) => (*guarantee, Expected::Holds),
             // A run without recovery fails only if its scenario expects recovery.
             Self::Failed(Failure::NotRecovered { shard: Some(_), .. }) => {
-                Some((Guarantee::Recovery.into(), Expected::Holds))
+                (Guarantee::Recovery.into(), Expected::Holds)
             }
-            Self::Asserted(_) | Self::Failed(_) => None,
+            Self::Asserted(_) | Self::Failed(_) => return Expectations::new(),
         };
-        named.map(|named| (variant, [named].into())).into_iter().collect()
+
+        let mut expectations = Expectations::new();
+        expectations.entry(variant).or_default().insert(check, expected);
+        expectations
     }
+}
+
+/// The violated check that says most about a run.
+fn main_violation(scenario: &Scenario, report: &SeedReport) -> Option<Check> {
+    let mut violated = scenario.checks();
+    violated.retain(|check| report.verdict(*check).is_some_and(Verdict::is_violated));
+
+    // What a scenario allows of programs is not what the user looks for.
+    if scenario.has_stdio_nodes() {
+        violated.retain(|check| scenario.expected(*check) != Expected::Any);
+    }
+
+    let has_servers = scenario.has_servers();
+    let has_events = scenario.description().events.is_some();
+    violated.into_iter().min_by_key(|&check| {
+        let expected = scenario.expected(check);
+        let preferences = [
+            // Of servers, a broken promise matters most.
+            has_servers && expected == Expected::Holds,
+            // Without their logs as evidence, a lost write is one that clients have seen, and
+            // explains the other violations.
+            has_servers && !has_events && check == Guarantee::NoLostWrite,
+            expected == Expected::Violated,
+            // Clients see this violation. Others may show only in logs.
+            check == Guarantee::Linearizable,
+        ];
+        Reverse(preferences)
+    })
 }
 
 /// Formats the symptom as the end of "it still …".

@@ -50,6 +50,7 @@ impl Behaviour {
         }
     }
 
+    /// Adds each pair of consecutive steps of the same node.
     fn add_steps(&mut self, steps: impl Iterator<Item = (Option<u64>, impl Hash)>) {
         let mut last = BTreeMap::new();
         for (node, step) in steps {
@@ -85,6 +86,8 @@ fn hash(value: impl Hash) -> u32 {
     hasher.finish() as u32
 }
 
+/// The name of an event that counts as a step.
+///
 /// Events of single entries do not count: they would hide which others follow each other.
 fn name(kind: &NodeEventKind) -> Option<String> {
     use Transition::{Acknowledged, Committed, Synced};

@@ -37,6 +37,7 @@ pub(super) struct CrashPoints {
 }
 
 impl CrashPoints {
+    /// Runs a scenario without a crash, and lists the crash points of the plan's slice.
     pub(super) fn find(
         backend: &dyn Backend,
         scenario: &Arc<Scenario>,
@@ -48,8 +49,12 @@ impl CrashPoints {
         let (report, result) = run_seed(backend, &base, seed);
         check_works(backend, &report)?;
 
-        let calls = result.calls.made.iter().filter(|made| made.time < base.workload.duration);
-        let points = points(calls.filter(|made| made.kind.call != Call::Log));
+        let points =
+            points(
+                result.calls.made.iter().filter(|made| {
+                    made.time < base.workload.duration && made.kind.call != Call::Log
+                }),
+            );
         let allowed = scenario.drawn_names(&scenario.random.clone().unwrap_or_default());
         let crashes: Vec<_> =
             points.iter().flat_map(|point| crashes_at(point, &base, &allowed)).collect();
@@ -90,30 +95,10 @@ impl CrashPoints {
     }
 }
 
+/// The scenario to which each crash is added.
 fn base(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Scenario {
     let mut base = match survey(backend, scenario) {
-        Some(survey) => {
-            let mut short = Scenario { random: None, ..Scenario::clone(scenario) };
-            short.title = "a crash at one system call".to_owned();
-            short.workload.duration = survey.warm_up + LENGTH;
-            if short.workload.kind.obeys(Setting::Keys, &short.abilities()) {
-                short.workload.keys = 3;
-            }
-
-            // Otherwise a sync is over before any other node has acted on what came before it.
-            if short
-                .drawn_kinds(&scenario.random.clone().unwrap_or_default())
-                .contains(&FaultKind::SlowDisk)
-            {
-                let slow = Fault::SlowDisk { node: Target::All.into(), delay: SYNC_DELAY };
-                short.faults.push(ScheduledFault::within(
-                    slow,
-                    Duration::ZERO,
-                    short.workload.duration,
-                ));
-            }
-            short
-        }
+        Some(survey) => short_run(scenario, survey.warm_up + LENGTH),
         None => Scenario::clone(&scenario.drawn(seed)),
     };
 
@@ -123,9 +108,28 @@ fn base(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Scenario 
     base
 }
 
+/// The short run that stands in for a scenario with `random`.
+fn short_run(scenario: &Scenario, duration: Duration) -> Scenario {
+    let mut short = Scenario { random: None, ..scenario.clone() };
+    short.title = "a crash at one system call".to_owned();
+    short.workload.duration = duration;
+    if short.workload.kind.obeys(Setting::Keys, &short.abilities()) {
+        short.workload.keys = 3;
+    }
+
+    // On a fast disk, a sync is over before any other node has acted on what came before it.
+    let allowed = short.drawn_kinds(&scenario.random.clone().unwrap_or_default());
+    if allowed.contains(&FaultKind::SlowDisk) {
+        let slow = Fault::SlowDisk { node: Target::All.into(), delay: SYNC_DELAY };
+        short.faults.push(ScheduledFault::within(slow, Duration::ZERO, duration));
+    }
+    short
+}
+
 /// Both points of each call. The kinds of calls take turns, so that a soak that ends early has seen
 /// the rare ones, too. Of one kind the last call comes first, since it has most data to lose.
 fn points<'a>(calls: impl Iterator<Item = &'a MadeCall>) -> Vec<Point> {
+    // A point names its call by a number, which counts the same calls of its node.
     let mut counts = BTreeMap::new();
     let mut by_kind: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for made in calls {
@@ -134,22 +138,22 @@ fn points<'a>(calls: impl Iterator<Item = &'a MadeCall>) -> Vec<Point> {
         by_kind.entry(&made.kind).or_default().push((made, *nth));
     }
 
-    let ranked = by_kind.into_values().flat_map(|calls| calls.into_iter().rev().enumerate());
-    let mut ranked: Vec<_> = ranked.collect();
+    let mut ranked: Vec<_> =
+        by_kind.into_values().flat_map(|calls| calls.into_iter().rev().enumerate()).collect();
     ranked.sort_by_key(|(rank, _)| *rank);
 
-    let sides = ranked.into_iter().flat_map(|(_, (made, nth))| {
-        [Side::After, Side::Before].map(|side| Point {
-            side,
-            call: made.kind.call,
-            matching: None,
-            nth,
-            node: Target::Node(made.node as u16).into(),
-        })
-    });
-    sides.collect()
+    let mut points = Vec::new();
+    for (_, (made, nth)) in ranked {
+        for side in [Side::After, Side::Before] {
+            let node = Target::Node(made.node as u16).into();
+            points.push(Point { side, call: made.kind.call, matching: None, nth, node });
+        }
+    }
+    points
 }
 
+/// The crashes to try at a point, as far as their names are `allowed`.
+///
 /// A kill keeps all that was written, a power loss only what was synced, and a torn write a part.
 fn crashes_at(point: &Point, base: &Scenario, allowed: &[String]) -> Vec<ScheduledFault> {
     // Replicas would hide what one node loses.

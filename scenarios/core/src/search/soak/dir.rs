@@ -28,7 +28,7 @@ const FORMAT: u32 = 4;
 const COMMIT_LETTERS: usize = 12;
 
 /// `version.json`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Version {
     format: u32,
     program: String,
@@ -72,6 +72,7 @@ impl Finding {
         let Self { scenario, variant, seed, commit, .. } = self;
         let commit: String = commit.chars().take(COMMIT_LETTERS).collect();
         let point = self.crash_point.map_or(String::new(), |number| format!(".{number}"));
+
         // A finding may come from another machine, and its name must not lead out of the directory.
         format!("{scenario}-{variant}-{seed}{point}-{commit}").replace(['/', '\\', ':'], "_")
     }
@@ -91,6 +92,7 @@ pub fn open(dir: &Path) -> Result<(), Error> {
     if file.exists() {
         return Ok(check_version(dir)?);
     }
+
     let text = format!("{:#}\n", serde_json::json!(Version::current()));
     write_file(&file, &text)
 }
@@ -99,12 +101,12 @@ pub fn open(dir: &Path) -> Result<(), Error> {
 pub(super) fn check_version(dir: &Path) -> Result<(), SoakDirError> {
     let file = dir.join("version.json");
     let Ok(text) = fs::read_to_string(&file) else {
-        let dir = dir.to_owned();
-        return Err(SoakDirError::NoVersion { dir });
+        return Err(SoakDirError::NoVersion { dir: dir.to_owned() });
     };
+
     let found: Version = read(&file, &text)?;
     let current = Version::current();
-    if (found.format, &found.program) != (current.format, &current.program) {
+    if found != current {
         return Err(SoakDirError::OtherVersion {
             dir: dir.to_owned(),
             found: found.name(),
@@ -116,12 +118,17 @@ pub(super) fn check_version(dir: &Path) -> Result<(), SoakDirError> {
 
 /// The file of a plan's tally. Soaks of other programs, scenarios or slices have their own.
 fn tally_file(plan: &Plan) -> PathBuf {
-    let scenarios = plan.scenarios.iter().chain(&plan.crash_points);
-    let scenarios: Vec<String> = scenarios.map(|scenario| scenario.to_toml()).collect();
+    let scenarios: Vec<String> = plan
+        .scenarios
+        .iter()
+        .chain(&plan.crash_points)
+        .map(|scenario| scenario.to_toml())
+        .collect();
     let name = hash((scenarios, plan.scenarios.len(), plan.slice, &plan.commit));
     plan.out.join(format!("tally-{name}.json"))
 }
 
+/// Writes the tally of a plan, for [`resume`] and [`tallies`].
 pub(super) fn save(plan: &Plan, tally: &Tally) -> Result<(), Error> {
     write_file(&tally_file(plan), &format!("{}\n", serde_json::json!(tally)))
 }
@@ -147,8 +154,9 @@ pub fn resume(plan: &Plan) -> Result<Tally, Error> {
 /// # Errors
 /// If a file is damaged.
 pub fn tallies(dir: &Path) -> Result<Vec<Tally>, SoakDirError> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut names: Vec<_> = entries.flat_map(|entry| entry.file_name().into_string()).collect();
+    let Ok(entries) = fs::read_dir(dir) else { return Ok(Vec::new()) };
+    let mut names: Vec<_> =
+        entries.flatten().flat_map(|entry| entry.file_name().into_string()).collect();
     names.retain(|name| name.starts_with("tally-") && name.ends_with(".json"));
     names.sort();
 
@@ -166,6 +174,7 @@ pub(super) fn findings(dir: &Path) -> Result<Vec<(Finding, PathBuf)>, SoakDirErr
         .filter(|path| path.extension().is_none_or(|end| end != "unfinished"))
         .collect();
     paths.sort();
+
     let finding = |path: PathBuf| {
         let file = path.join("finding.json");
         let text = fs::read_to_string(&file).map_err(|error| SoakDirError::Damaged {
@@ -182,15 +191,21 @@ fn read<T: for<'a> Deserialize<'a>>(file: &Path, text: &str) -> Result<T, SoakDi
         .map_err(|error| SoakDirError::Damaged { file: file.to_owned(), why: error.to_string() })
 }
 
-/// Writes a directory under a temporary name and renames it when it is complete.
-pub(super) fn write(dir: &Path, files: &[(&str, String)]) -> io::Result<()> {
+/// The temporary name under which this process writes a directory.
+pub(super) fn unfinished(dir: &Path) -> PathBuf {
     let mut unfinished = dir.to_owned().into_os_string();
     unfinished.push(format!(".{}.unfinished", std::process::id()));
-    let unfinished = PathBuf::from(unfinished);
+    unfinished.into()
+}
+
+/// Writes a directory under a temporary name and renames it when it is complete.
+pub(super) fn write(dir: &Path, files: &[(&str, String)]) -> io::Result<()> {
+    let unfinished = unfinished(dir);
     fs::create_dir_all(&unfinished)?;
     for (name, text) in files {
         fs::write(unfinished.join(name), text)?;
     }
+
     if !dir.exists() {
         return fs::rename(&unfinished, dir);
     }

@@ -6,16 +6,15 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use checker::Verdict;
 use checker::text::{counted, quoted};
 use clap::ValueEnum;
+use parking_lot::Mutex;
 
 use super::dir::{self, Finding};
 use super::tally::{Distinct, Tally, fired};
-use super::trials::Trial;
-use super::{Control, Plan, locked};
+use super::{Control, Plan, Trial};
 use crate::error::Error;
 use crate::output::run_dir::{self, Reproduction, command, replay_command};
 use crate::problem::listed;
@@ -40,6 +39,9 @@ const RETRIES: usize = 4;
 /// Maximum number of faults that the summary lists for a failure.
 const LISTED_MAX: usize = 6;
 
+/// Remark in the file of a finding that no second run has confirmed.
+const UNCONFIRMED: &str = "This seed has run only once.";
+
 /// Which runs to keep. A run that fails regardless of the guarantees is always kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Keep {
@@ -61,28 +63,33 @@ pub(super) enum Outcome {
 impl Outcome {
     pub(super) fn of(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Self {
         let must_hold = |check: &Check| scenario.expected(*check) == Expected::Holds;
-        let with = |is_it: fn(&Verdict) -> bool| {
+        let with = |is_wanted: fn(&Verdict) -> bool| {
             report
                 .verdicts
                 .iter()
-                .filter(move |(_, verdict)| is_it(verdict))
+                .filter(move |(_, verdict)| is_wanted(verdict))
                 .map(|(check, _)| *check)
         };
 
-        let mut violated: Vec<Check> = with(Verdict::is_violated).collect();
-        violated.retain(|check| must_hold(check) || keep == Keep::Violated);
-        violated.sort_by_key(|check| !must_hold(check));
+        // Broken promises come first, since only the first defect is kept.
+        let (mut violated, allowed): (Vec<_>, Vec<_>) =
+            with(Verdict::is_violated).partition(must_hold);
+        if keep == Keep::Violated {
+            violated.extend(allowed);
+        }
 
         let mut failed = Vec::new();
-        if violated.extract_if(.., |check| *check == Check::ASSERTIONS).count() > 0 {
+        if violated.contains(&Check::ASSERTIONS) {
+            violated.retain(|check| *check != Check::ASSERTIONS);
             let messages = report.assertions.failed().map(|(message, _)| message.to_owned());
             failed.extend(messages.map(Symptom::Asserted));
         }
 
-        let symptoms = violated.into_iter().map(Symptom::Violated);
-        let symptoms = symptoms.chain(report.failures.iter().cloned().map(Symptom::Failed));
-        let symptoms =
-            symptoms.chain(with(Verdict::is_unknown).filter(must_hold).map(Symptom::Unknown));
+        let symptoms = violated
+            .into_iter()
+            .map(Symptom::Violated)
+            .chain(report.failures.iter().cloned().map(Symptom::Failed))
+            .chain(with(Verdict::is_unknown).filter(must_hold).map(Symptom::Unknown));
         let (defects, doubts): (Vec<_>, Vec<_>) =
             symptoms.partition(|symptom| is_defect(symptom, scenario));
         failed.extend(defects.into_iter().next());
@@ -119,6 +126,14 @@ fn is_serious(symptom: &Symptom) -> bool {
     )
 }
 
+/// What further runs have shown about a new failure.
+struct Diagnosis {
+    /// The names of the faults that it needs. `None` unless shrinking has finished.
+    needs: Option<BTreeSet<String>>,
+    /// Its lines for the summary.
+    lines: Vec<String>,
+}
+
 /// Keeps what one trial has shown.
 pub(super) struct Keeper<'a> {
     pub(super) backend: &'a dyn Backend,
@@ -135,7 +150,7 @@ impl Keeper<'_> {
         symptom: &Symptom,
         report: &SeedReport,
     ) -> Result<(), Error> {
-        let mut tally = locked(self.tally);
+        let mut tally = self.tally.lock();
         let runs = tally.inconclusive.entry(symptom.name()).or_default();
         runs.count += 1;
         runs.is_serious = is_serious(symptom);
@@ -157,11 +172,12 @@ impl Keeper<'_> {
         report: &SeedReport,
         result: &RunResult,
     ) -> Result<(), Error> {
-        let faults = fired(&self.trial.scenario, &result.events);
-        let faults: BTreeSet<String> =
-            faults.iter().map(|scheduled| scheduled.fault.name()).collect();
+        let faults: BTreeSet<String> = fired(&self.trial.scenario, &result.events)
+            .iter()
+            .map(|scheduled| scheduled.fault.name())
+            .collect();
 
-        let mut tally = locked(self.tally);
+        let mut tally = self.tally.lock();
         tally.found += 1;
         let known = |symptom: &Symptom| {
             tally.distinct.iter().position(|known| {
@@ -178,35 +194,37 @@ impl Keeper<'_> {
             tally.distinct[index].count += 1;
             finding.form = tally.distinct[index].needs.as_ref().map(form);
             drop(tally);
-            return self.write(&finding, "This seed has run only once.", None);
+            return self.write(&finding, UNCONFIRMED, None);
         }
 
         // Until it is shrunk, it stands for all runs with its symptom.
         let index = tally.distinct.len();
         let lines = vec![finding.why.clone(), format!("in {}", self.dir(&finding).display())];
         tally.distinct.push(Distinct { what: symptom.name(), needs: None, count: 1, lines });
-        drop(tally);
-        self.write(&finding, "This seed has run only once.", None)?;
+        drop(tally); // The other workers go on meanwhile.
+
+        // Shrinking takes long, and the soak may be killed before its end.
+        self.write(&finding, UNCONFIRMED, None)?;
         self.control.found(&finding);
 
-        let (needs, lines) = if self.backend.is_real() {
-            (None, self.retry(&finding, symptom, report, result)?)
+        let Diagnosis { needs, lines } = if self.backend.is_real() {
+            Diagnosis { needs: None, lines: self.retry(&finding, symptom, report, result)? }
         } else {
             self.confirm_and_shrink(finding, symptom, result)?
         };
-        let distinct = &mut locked(self.tally).distinct[index];
+        let distinct = &mut self.tally.lock().distinct[index];
         distinct.needs = needs;
         distinct.lines = lines;
         Ok(())
     }
 
-    /// Returns the faults that a failure needs, and its lines for the summary.
+    /// Runs a new failure again, shrinks it if it repeats, and updates its directory.
     fn confirm_and_shrink(
         &self,
         mut finding: Finding,
         symptom: &Symptom,
         result: &RunResult,
-    ) -> Result<(Option<BTreeSet<String>>, Vec<String>), Error> {
+    ) -> Result<Diagnosis, Error> {
         let Trial { scenario, seed, .. } = self.trial;
         let dir = self.dir(&finding);
 
@@ -216,10 +234,11 @@ impl Keeper<'_> {
         };
         if let Some(doubt) = doubt {
             self.write(&finding, &doubt, None)?;
-            return Ok((None, vec![finding.why, doubt, format!("in {}", dir.display())]));
+            let lines = vec![finding.why, doubt, format!("in {}", dir.display())];
+            return Ok(Diagnosis { needs: None, lines });
         }
 
-        let (shrunk, obstacle) = match self.shrink(symptom).transpose() {
+        let (shrunk, obstacle) = match self.shrink(symptom) {
             Ok(shrunk) => (shrunk, None),
             Err(error) => (None, Some(format!("not shrunk: {error}"))),
         };
@@ -229,18 +248,22 @@ impl Keeper<'_> {
         self.write(&finding, &replay, shrunk.as_ref())?;
 
         let Some(shrunk) = shrunk else {
-            let again = self.again(scenario, *seed, &dir.join("scenario.toml"));
-            return Ok((None, [finding.why].into_iter().chain(obstacle).chain([again]).collect()));
+            let mut lines = vec![finding.why];
+            lines.extend(obstacle);
+            lines.push(self.again(scenario, *seed, &dir.join("scenario.toml")));
+            return Ok(Diagnosis { needs: None, lines });
         };
+
         let mut lines = describe(&shrunk);
         lines.push(self.again(&shrunk.scenario, shrunk.seed, &dir.join("shrunk.toml")));
-        Ok((needs, lines))
+        Ok(Diagnosis { needs, lines })
     }
 
-    fn shrink(&self, symptom: &Symptom) -> Option<Result<Shrunk, Error>> {
+    /// Shrinks the trial. Returns `None` if that is pointless, or if there is no time for it.
+    fn shrink(&self, symptom: &Symptom) -> Result<Option<Shrunk>, Error> {
         let Trial { scenario, seed, .. } = self.trial;
         if !symptom.can_shrink() || self.control.stops_shrinking() {
-            return None;
+            return Ok(None);
         }
 
         let runs_max = if self.backend.starts_servers() {
@@ -251,6 +274,7 @@ impl Keeper<'_> {
             SHRINK_RUNS_IN_SIMULATOR
         };
         let options = shrink::Options { symptom: Some(symptom.clone()), runs_max };
+
         let go_on = |_| {
             if self.control.stops_shrinking() {
                 ControlFlow::Break(())
@@ -258,7 +282,7 @@ impl Keeper<'_> {
                 ControlFlow::Continue(())
             }
         };
-        Some(shrink(self.backend, scenario, *seed, options, &go_on))
+        shrink(self.backend, scenario, *seed, options, &go_on).map(Some)
     }
 
     /// A run in real time cannot be replayed. So all of it is kept, and its scenario runs again to
@@ -275,10 +299,16 @@ impl Keeper<'_> {
         run_dir::write(&out, scenario, report, result, &Reproduction::Checked(out.clone()))?;
         let page = run_dir::write_page(&out, scenario, *seed)?;
 
-        let tries = (0..RETRIES).take_while(|_| !self.control.stops_shrinking());
-        let reports = tries.map(|_| run_seed(self.backend, scenario, *seed).0);
-        let reports: Vec<_> =
-            reports.filter(|again| !again.failures.contains(&Failure::Interrupted)).collect();
+        let mut reports = Vec::new();
+        for _ in 0..RETRIES {
+            if self.control.stops_shrinking() {
+                break;
+            }
+            let (again, _) = run_seed(self.backend, scenario, *seed);
+            if !again.failures.contains(&Failure::Interrupted) {
+                reports.push(again);
+            }
+        }
         let failed = reports.iter().filter(|again| symptom.why(again).is_some()).count();
 
         let recurs = format!(
@@ -300,6 +330,7 @@ impl Keeper<'_> {
         if !self.backend.is_real() {
             return format!("replay: {}", replay_command(&saved, seed));
         }
+
         let run = format!("run --real-time --backend {}", self.backend.name());
         format!("try again: {}", command(&run, &saved, seed))
     }
@@ -323,10 +354,12 @@ impl Keeper<'_> {
         dir::found(&self.plan.out).join(finding.dir_name())
     }
 
+    /// The trial as a file, with a remark as its first comment.
     fn scenario_file(&self, remark: &str) -> String {
-        let itself =
+        let with_seed =
             Scenario { seed: Some(self.trial.seed), ..Scenario::clone(&self.trial.scenario) };
-        remark.lines().map(|line| format!("# {line}\n")).collect::<String>() + &itself.to_toml()
+        let comment: String = remark.lines().map(|line| format!("# {line}\n")).collect();
+        comment + &with_seed.to_toml()
     }
 
     fn write(&self, finding: &Finding, remark: &str, shrunk: Option<&Shrunk>) -> Result<(), Error> {
@@ -342,10 +375,12 @@ impl Keeper<'_> {
     }
 }
 
+/// The faults that a failure needs, as in [`Finding::form`].
 fn form(needs: &BTreeSet<String>) -> String {
     if needs.is_empty() { "no fault".to_owned() } else { listed(needs) }
 }
 
+/// The summary's lines about a shrunk failure: its reason, its size and its faults.
 fn describe(shrunk: &Shrunk) -> Vec<String> {
     let faults = &shrunk.scenario.faults;
     let size = format!(
@@ -363,6 +398,8 @@ fn describe(shrunk: &Shrunk) -> Vec<String> {
         };
         lines.push(format!("  {start}{}", scheduled.with_point(scheduled.fault.to_string())));
     }
-    lines.extend((faults.len() > LISTED_MAX).then(|| "  …".to_owned()));
+    if faults.len() > LISTED_MAX {
+        lines.push("  …".to_owned());
+    }
     lines
 }

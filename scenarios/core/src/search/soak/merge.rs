@@ -5,7 +5,6 @@
 //! directories have it. A merged directory holds every run of its sources and can be merged again.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -32,10 +31,11 @@ pub struct Kind {
 /// # Errors
 /// If a directory does not belong to a soak or has another version, or if a file in it is damaged.
 pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
-    let mut kinds: BTreeMap<_, Kind> = BTreeMap::new();
+    // The first run of a kind becomes its example, and a shrunk one is best.
     let mut runs = runs(dirs)?;
-    runs.sort_by_cached_key(|(_, dir)| !dir.join("shrunk.toml").exists()); // The best examples.
+    runs.sort_by_cached_key(|(_, dir)| !dir.join("shrunk.toml").exists());
 
+    let mut kinds: BTreeMap<_, Kind> = BTreeMap::new();
     for (finding, dir) in runs {
         let key = (
             finding.scenario.clone(),
@@ -46,6 +46,7 @@ pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
         let kind = kinds.entry(key).or_insert_with(|| Kind { count: 0, example: finding, dir });
         kind.count += 1;
     }
+
     let mut kinds: Vec<Kind> = kinds.into_values().collect();
     kinds.sort_by_key(|kind| std::cmp::Reverse(kind.count)); // The sort is stable.
     Ok(kinds)
@@ -57,6 +58,7 @@ fn runs(dirs: &[PathBuf]) -> Result<Vec<(Finding, PathBuf)>, SoakDirError> {
     for dir in dirs {
         check_version(dir)?;
     }
+
     let mut runs: BTreeMap<_, (Finding, PathBuf)> = BTreeMap::new();
     for dir in dirs {
         for (finding, path) in findings(dir)? {
@@ -86,12 +88,10 @@ fn runs(dirs: &[PathBuf]) -> Result<Vec<(Finding, PathBuf)>, SoakDirError> {
 pub fn write_joined(dirs: &[PathBuf], out: &Path) -> Result<(), Error> {
     let runs = runs(dirs)?;
     if out.exists() {
-        let dir = out.to_owned();
-        return Err(SoakDirError::Taken { dir }.into());
+        return Err(SoakDirError::Taken { dir: out.to_owned() }.into());
     }
-    let mut unfinished = out.to_owned().into_os_string();
-    unfinished.push(format!(".{}.unfinished", std::process::id()));
-    let unfinished = PathBuf::from(unfinished);
+
+    let unfinished = dir::unfinished(out);
     let written = fill(dirs, &runs, &unfinished).and_then(|()| {
         fs::rename(&unfinished, out)
             .map_err(|source| Error::Unwritable { path: out.to_owned(), source })
@@ -102,10 +102,12 @@ pub fn write_joined(dirs: &[PathBuf], out: &Path) -> Result<(), Error> {
     written
 }
 
+/// Creates `out` with the tallies of `dirs`, and with these findings.
 fn fill(dirs: &[PathBuf], runs: &[(Finding, PathBuf)], out: &Path) -> Result<(), Error> {
     dir::open(out)?;
     for source in dirs {
         for tally in dir::tallies(source)? {
+            // Named by its content, a tally that several sources have is written once.
             let text = serde_json::json!(tally).to_string();
             write_file(&out.join(format!("tally-{}.json", hash(&text))), &text)?;
         }
@@ -138,17 +140,14 @@ pub fn table(kinds: &[Kind]) -> String {
         "{:>6}  {:<28} {:<width$} {:<26} {:<20} directory\n",
         "count", "scenario", "variant", "what", "seed"
     );
-    for kind in kinds {
-        let Finding { scenario, variant, what, seed, form, .. } = &kind.example;
-        let (count, dir) = (kind.count, kind.dir.display());
-        let line = writeln!(
-            text,
-            "{count:>6}  {scenario:<28} {variant:<width$} {what:<26} {seed:<20} {dir}"
-        );
-        line.expect("a string takes everything");
+
+    for Kind { count, example, dir } in kinds {
+        let Finding { scenario, variant, what, seed, form, .. } = example;
+        let dir = dir.display();
+        text +=
+            &format!("{count:>6}  {scenario:<28} {variant:<width$} {what:<26} {seed:<20} {dir}\n");
         if let Some(form) = form {
-            let line = writeln!(text, "        {form}");
-            line.expect("a string takes everything");
+            text += &format!("        {form}\n");
         }
     }
     text

@@ -36,13 +36,13 @@ impl Tally {
     #[must_use]
     pub fn summary(&self, out: &Path, is_real: bool) -> String {
         let mut text = String::new();
-        let written = self
-            .write_coverage(&mut text, is_real)
-            .and_then(|()| self.write_results(&mut text, out));
-        written.expect("a string takes everything");
+        self.write_coverage(&mut text, is_real)
+            .and_then(|()| self.write_results(&mut text, out))
+            .expect("writing to a string cannot fail");
         text
     }
 
+    /// Writes what the soak has tested, as a table.
     fn write_coverage(&self, text: &mut String, is_real: bool) -> std::fmt::Result {
         write!(text, "\n{} runs in {}, {} found", self.runs, clock(self.elapsed), self.found)?;
         let Some((low, high)) = self.seeds else { return writeln!(text) };
@@ -85,7 +85,9 @@ impl Tally {
         if let Some(last) = self.behaviour.last_news() {
             let count = self.behaviour.count();
             row("behaviours", format!("{count}, the last new one at {}", clock(last)))?;
-            self.plot().into_iter().try_for_each(|line| row("", line))?;
+            for line in self.plot() {
+                row("", line)?;
+            }
         }
         Ok(())
     }
@@ -107,11 +109,14 @@ impl Tally {
         lines
     }
 
+    /// Writes the inconclusive runs, each distinct failure, and the verdict.
     fn write_results(&self, text: &mut String, out: &Path) -> std::fmt::Result {
         let mut block = |title: String, count: u64, lines: &[String]| {
             writeln!(text, "\n{title}, in {count} of {} runs", self.runs)?;
-            let mut lines = lines.iter().flat_map(|line| line.lines());
-            lines.try_for_each(|line| writeln!(text, "    {line}"))
+            lines
+                .iter()
+                .flat_map(|line| line.lines())
+                .try_for_each(|line| writeln!(text, "    {line}"))
         };
         for (what, runs) in &self.inconclusive {
             block(format!("inconclusive: {what}"), runs.count, &runs.lines)?;
@@ -130,10 +135,12 @@ impl Tally {
             )?;
         }
 
-        match self.doubt() {
-            _ if self.found > 0 => writeln!(text, "\nkept in {}", dir::found(out).display()),
-            Some(doubt) => writeln!(text, "\nInconclusive: no failure was found, but {doubt}."),
-            None => writeln!(text, "\nNo failure was found."),
+        if self.found > 0 {
+            writeln!(text, "\nkept in {}", dir::found(out).display())
+        } else if let Some(doubt) = self.doubt() {
+            writeln!(text, "\nInconclusive: no failure was found, but {doubt}.")
+        } else {
+            writeln!(text, "\nNo failure was found.")
         }
     }
 }

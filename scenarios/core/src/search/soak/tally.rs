@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use checker::{EventKind, NodeEvent, NodeEventKind};
+use checker::{EventKind, NodeEvent};
 use serde::{Deserialize, Serialize};
 
+use super::Trial;
 use super::behaviour::Behaviour;
-use super::trials::Trial;
+use crate::fault_event::{FaultEvent, Phase};
 use crate::output::summary::Outcome;
 use crate::run::assertions::Assertions;
 use crate::run::result::RunResult;
@@ -97,6 +98,7 @@ impl Tally {
         Self { start, ..Self::default() }
     }
 
+    /// Counts a trial that has ended, and what its run has tested.
     pub(super) fn add(&mut self, trial: &Trial, result: &RunResult) {
         self.open.remove(&trial.number);
         self.runs += 1;
@@ -105,12 +107,14 @@ impl Tally {
         self.seeds = Some((low.min(trial.seed), high.max(trial.seed)));
 
         self.tested += Duration::from_nanos(result.history.last().map_or(0, |event| event.time));
-        for event in
-            result.history.iter().filter(|event| trial.scenario.is_of_workload(event.process))
-        {
-            *self.operations.entry(event.f.to_string()).or_default() +=
-                u64::from(event.kind == EventKind::Ok);
+        for event in &result.history {
+            // A function that never succeeds gets an entry too, which `doubt` looks for.
+            if trial.scenario.is_of_workload(event.process) {
+                let ok = self.operations.entry(event.f.to_string()).or_default();
+                *ok += u64::from(event.kind == EventKind::Ok);
+            }
         }
+
         for scheduled in fired(&trial.scenario, &result.events) {
             *self.faults.entry(scheduled.fault.name()).or_default() += 1;
             self.faults_at_points += u64::from(scheduled.point.is_some());
@@ -158,42 +162,53 @@ impl Tally {
 
 /// The faults that have taken effect. That of a disk does so only when it hits.
 pub(super) fn fired<'a>(scenario: &'a Scenario, events: &[NodeEvent]) -> Vec<&'a ScheduledFault> {
-    let index_of = |event: &NodeEvent| {
-        let NodeEventKind::Other { kind, fields } = &event.kind else { return None };
-        let number = fields.get("fault").filter(|_| kind == "fault")?.as_u64()?;
-        let index = (number as usize).checked_sub(1)?;
+    let mut indexes = BTreeSet::new();
+    for event in events.iter().filter_map(FaultEvent::of) {
+        let Some(scheduled) = scenario.faults.get(event.index) else { continue };
+        let is_of_disk = scheduled.fault.kind() == FaultKind::Disk;
+        let effective = if is_of_disk { Phase::Hit } else { Phase::Begin };
+        if event.phase == effective {
+            indexes.insert(event.index);
+        }
+    }
 
-        let is_of_disk = scenario.faults.get(index)?.fault.kind() == FaultKind::Disk;
-        (*fields.get("phase")? == if is_of_disk { "hit" } else { "begin" }).then_some(index)
-    };
-    let indexes: BTreeSet<usize> = events.iter().filter_map(index_of).collect();
     indexes.into_iter().map(|index| &scenario.faults[index]).collect()
 }
 
-/// Nodes that report their roles show all changes. Of others, only faults have asked who leads.
+/// A node that was seen to lead.
+struct Sighting {
+    /// A name for the group that it leads.
+    group: String,
+    node: Option<u64>,
+}
+
+/// Counts how often a group was seen with another leader than before.
 fn leader_changes(events: &[NodeEvent]) -> u64 {
-    let reports = events
-        .iter()
-        .filter(|event| event.kind.has_name("leader") || event.kind.has_name("promoted"));
-    let mut seen: Vec<_> =
-        reports.map(|event| (format!("{:?}", event.kind.shard()), event.node)).collect();
-    if seen.is_empty() {
-        seen.extend(events.iter().filter_map(targeted_leader));
+    // Nodes that report their roles show all changes. Of others, only faults have asked who leads.
+    let mut sightings: Vec<_> = events.iter().filter_map(reported_leader).collect();
+    if sightings.is_empty() {
+        sightings.extend(events.iter().filter_map(targeted_leader));
     }
 
     let mut leaders = BTreeMap::new();
-    seen.retain(|(group, node)| {
-        leaders.insert(group.clone(), *node).is_some_and(|last| last != *node)
-    });
-    seen.len() as u64
+    let mut changes = 0;
+    for Sighting { group, node } in sightings {
+        if leaders.insert(group, node).is_some_and(|last| last != node) {
+            changes += 1;
+        }
+    }
+    changes
 }
 
-/// The role and the node, if a fault begins that aims at a leader.
-fn targeted_leader(event: &NodeEvent) -> Option<(String, Option<u64>)> {
-    let NodeEventKind::Other { fields, .. } = &event.kind else { return None };
-    fields.get("phase").filter(|phase| *phase == "begin")?;
+/// The leader, if a node reports that it has become one.
+fn reported_leader(event: &NodeEvent) -> Option<Sighting> {
+    let leads = event.kind.has_name("leader") || event.kind.has_name("promoted");
+    leads.then(|| Sighting { group: format!("{:?}", event.kind.shard()), node: event.node })
+}
 
-    let mut roles = fields.get("roles")?.as_object()?.iter();
-    let (role, nodes) = roles.find(|(role, _)| role.split('(').next() == Some("leader"))?;
-    Some((role.clone(), nodes[0].as_u64()))
+/// The leader, if a fault begins that aims at one.
+fn targeted_leader(event: &NodeEvent) -> Option<Sighting> {
+    let fault = FaultEvent::beginning(event)?;
+    let role = fault.targets().find(|role| role.split('(').next() == Some("leader"))?;
+    Some(Sighting { group: role.to_owned(), node: fault.nodes_of(role)?.first().copied() })
 }

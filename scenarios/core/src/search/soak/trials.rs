@@ -4,30 +4,17 @@
 //! No trial depends on the results of earlier ones. Feedback as in Mallory (Meng et al., CCS 2023)
 //! found planted bugs later, not sooner; `docs/measurements.md` has the figures.
 
-use std::sync::Arc;
-
-use super::Plan;
 use super::crash_points::CrashPoints;
 use super::tally::Tally;
+use super::{Plan, Trial};
 use crate::error::Error;
 use crate::run::backend::Backend;
 use crate::run::survey::survey;
-use crate::spec::scenario::Scenario;
 
 /// One in this many trials is a crash point, as long as some are left.
 const CRASH_POINT_ONE_IN: u64 = 4;
 
-/// One run of a soak.
-pub(super) struct Trial {
-    /// Its number in this slice, from 0.
-    pub(super) number: u64,
-    /// Its scenario, with nothing left to draw.
-    pub(super) scenario: Arc<Scenario>,
-    pub(super) seed: u64,
-    /// The number of its crash point, if it has one. All of these share a seed.
-    pub(super) crash_point: Option<u64>,
-}
-
+/// The source of a soak's trials.
 pub(super) struct Trials<'a> {
     plan: &'a Plan,
     crash_points: CrashPoints,
@@ -44,14 +31,17 @@ impl<'a> Trials<'a> {
         tally: &mut Tally,
     ) -> Result<Self, Error> {
         for scenario in &plan.scenarios {
-            tally
-                .timeouts
-                .extend(survey(backend, scenario).into_iter().flat_map(|seen| &seen.timeouts));
+            if let Some(survey) = survey(backend, scenario) {
+                tally.timeouts.extend(&survey.timeouts);
+            }
+            if scenario.is_simulated() {
+                continue;
+            }
 
             // So a kind that never fires is listed, too.
             let drawn = scenario.random.iter().flat_map(|limits| scenario.drawn_names(limits));
             let scripted = scenario.faults.iter().map(|scheduled| scheduled.fault.name());
-            for name in drawn.chain(scripted).filter(|_| !scenario.is_simulated()) {
+            for name in drawn.chain(scripted) {
                 tally.faults.entry(name).or_default();
             }
         }
@@ -81,6 +71,7 @@ impl<'a> Trials<'a> {
         Some(trial)
     }
 
+    /// The trial of a number. `None` if the plan has only crash points, and none is left.
     fn trial(&self, number: u64, start: u64) -> Option<Trial> {
         let Plan { scenarios, slice: (slice, slices), .. } = self.plan;
         let one_in = if scenarios.is_empty() { 1 } else { CRASH_POINT_ONE_IN };
@@ -91,6 +82,7 @@ impl<'a> Trials<'a> {
             return Some(Trial { number, scenario, seed, crash_point: Some(crash_point) });
         }
 
+        // The crash points so far have used neither a turn nor a seed.
         let turn = number - self.crash_points.count().min(number / one_in);
         let scenario = &scenarios[turn.checked_rem(scenarios.len() as u64)? as usize];
         let seed = start.wrapping_add(turn.wrapping_mul(*slices)).wrapping_add(*slice);
