@@ -1,9 +1,10 @@
 //! One run, from the first operation to the last. Every backend calls its phases in this order:
 //!
 //! ```text
-//!  begin           workload                                  final_checks                     finish
-//!    │  clients and nemesis side by side │ all healed, settle, probes, final reads, inspect │
-//! ───┼───────────────────────────────────┼──────────────────────────────────────────────────┼──
+//!  begin           workload                          final_checks                   finish
+//!    │  clients and nemesis side by side │ settle, probes, final reads, inspection    │
+//! ───┼───────────────────────────────────┼────────────────────────────────────────────┼──
+//!                                    all healed
 //! ```
 //!
 //! [`runner`] then checks what the run has recorded.

@@ -58,7 +58,11 @@ pub enum ReplyError {
     #[error("an error needs the field `code` with a number, such as 11 for \"unavailable\"")]
     NoCode,
     /// The reply has a field that is not documented.
-    #[error("remove the field `{}`; this reply has only {}", shortened(.name, 40), listed(.allowed))]
+    #[error(
+        "remove the field `{}`; this reply has only {}",
+        shortened(.name, 40),
+        listed(.allowed)
+    )]
     UnknownField {
         /// Name of the field.
         name: String,

@@ -42,7 +42,10 @@ pub(super) struct Script {
 pub(super) enum AnswerError {
     #[error("{0}; print each answer as one line of JSON, and all else on stderr")]
     Json(serde_json::Error),
-    #[error("a request is an object whose `type` is among `reads` and `writes`: {}", listed(.known))]
+    #[error(
+        "a request is an object whose `type` is among `reads` and `writes`: {}",
+        listed(.known)
+    )]
     UnknownRequest { known: Vec<&'static str> },
     #[error("answer `final` with a list of requests")]
     NotAList,
