@@ -108,10 +108,7 @@ pub fn soak(
     open(&plan.out)?;
     let trials = match Trials::new(backend, plan, &mut tally) {
         Ok(trials) => trials,
-        Err(error) => {
-            dir::save(plan, &tally)?; // So `merge` notices a soak that has never got to a run.
-            return if matches!(error, Error::Interrupted) { Ok(tally) } else { Err(error) };
-        }
+        Err(error) => return finish(plan, tally, Some(error)),
     };
 
     let soak = Soak {
@@ -132,8 +129,20 @@ pub fn soak(
 
     let mut tally = soak.tally.into_inner();
     tally.elapsed = soak.earlier + control.elapsed();
+    finish(plan, tally, soak.error.into_inner())
+}
+
+/// Saves the tally with the error that has ended the soak, if there is one. So `merge` notices a
+/// soak that has broken down, or that has never got to a run.
+fn finish(plan: &Plan, mut tally: Tally, error: Option<Error>) -> Result<Tally, Error> {
+    // Ctrl-C is an ordinary way to end a soak.
+    let error = error.filter(|error| !matches!(error, Error::Interrupted));
+    if let Some(error) = &error {
+        tally.error = Some(error.to_string());
+    }
+
     dir::save(plan, &tally)?;
-    soak.error.into_inner().map_or(Ok(tally), Err)
+    error.map_or(Ok(tally), Err)
 }
 
 /// The state that the workers of a soak share.
@@ -205,4 +214,34 @@ impl Soak<'_> {
 fn check_works(backend: &dyn Backend, report: &SeedReport) -> Result<(), Error> {
     check_not_aborted(report)?;
     check_started(backend, report)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: `merge` passed a soak that a broken workload had ended after some good runs.
+    #[test]
+    fn saved_tally_is_in_doubt_after_an_error_but_not_after_ctrl_c() {
+        let out = tempfile::tempdir().unwrap();
+        let plan = Plan {
+            scenarios: Vec::new(),
+            crash_points: None,
+            slice: (0, 1),
+            runs_max: None,
+            jobs: 1,
+            keep: Keep::Unexpected,
+            out: out.path().to_owned(),
+            commit: "abc".to_owned(),
+        };
+        let good_runs = Tally { runs: 3, ..Tally::default() };
+        let saved_doubt = || tallies(out.path()).unwrap()[0].doubt();
+
+        assert!(finish(&plan, good_runs.clone(), Some(Error::Interrupted)).is_ok());
+        assert_eq!(saved_doubt(), None);
+
+        let broken = Error::Backend("the generator has failed".to_owned());
+        assert!(finish(&plan, good_runs, Some(broken)).is_err());
+        assert!(saved_doubt().unwrap().contains("the generator has failed"));
+    }
 }

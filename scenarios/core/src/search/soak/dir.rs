@@ -23,7 +23,7 @@ use crate::output::run_dir::write_file;
 use crate::run::repeat::hash;
 
 /// Version of the directory's layout. It changes with every change of a file in it.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 /// Number of letters of the commit in the name of a finding's directory.
 const COMMIT_LETTERS: usize = 12;
 

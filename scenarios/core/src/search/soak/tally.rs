@@ -65,6 +65,8 @@ pub struct Tally {
     pub distinct: Vec<Distinct>,
     /// The runs that have shown too little, by the reason.
     pub inconclusive: BTreeMap<String, Inconclusive>,
+    /// The error that has ended the soak, such as a workload program that does not work.
+    pub(super) error: Option<String>,
 }
 
 /// Failures that probably have the same cause.
@@ -100,7 +102,9 @@ impl Tally {
 
     /// Counts a trial that has ended, and what its run has tested.
     pub(super) fn add(&mut self, trial: &Trial, result: &RunResult) {
+        self.error = None; // A resumed soak works again.
         self.open.remove(&trial.number);
+
         self.runs += 1;
         self.crash_points_tried += u64::from(trial.crash_point.is_some());
         let (low, high) = self.seeds.unwrap_or((trial.seed, trial.seed));
@@ -142,6 +146,9 @@ impl Tally {
     pub fn doubt(&self) -> Option<String> {
         if self.runs == 0 {
             return Some("no run has ended".to_owned());
+        }
+        if let Some(error) = &self.error {
+            return Some(format!("an error has ended the search: {error}"));
         }
         if let Some((function, _)) = self.operations.iter().find(|(_, ok)| **ok == 0) {
             return Some(format!("no {function} has succeeded"));
