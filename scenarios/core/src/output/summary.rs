@@ -405,7 +405,7 @@ fn tallies(scenario: &Scenario, reports: &[SeedReport]) -> Vec<Tally> {
         !optional.contains(check) || reports.iter().any(|report| report.verdict(*check).is_some())
     };
 
-    let tally = |check| Tally::new(check, scenario.expected(check), reports);
+    let tally = |check| Tally::new(check, scenario, reports);
     scenario.checks().into_iter().filter(applies).map(tally).collect()
 }
 

@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 
 use super::Outcome;
 use crate::run::result::SeedReport;
-use crate::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION};
+use crate::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
 
@@ -48,7 +48,7 @@ fn as_word<S: Serializer>(expected: &Expected, serializer: S) -> Result<S::Ok, S
 }
 
 impl Tally {
-    pub(super) fn new(guarantee: Check, expected: Expected, reports: &[SeedReport]) -> Self {
+    pub(super) fn new(guarantee: Check, scenario: &Scenario, reports: &[SeedReport]) -> Self {
         let mut holds = 0;
         let mut violated = Vec::new();
         let mut unknown = Vec::new();
@@ -62,7 +62,7 @@ impl Tally {
         }
 
         // Among runs with drawn loads, one in which every operation has worked speaks for all.
-        if guarantee == PROGRESS && holds > 0 {
+        if guarantee == PROGRESS && scenario.random.is_some() && holds > 0 {
             unknown.clear();
         }
 
@@ -74,6 +74,7 @@ impl Tally {
             _ => None,
         };
 
+        let expected = scenario.expected(guarantee);
         let has_enough_seeds = reports.len() >= SEEDS_TO_SHOW_VIOLATION;
         let outcome = match expected {
             Expected::Holds if !violated.is_empty() => Outcome::NotAsExpected,
@@ -136,5 +137,27 @@ impl Tally {
             return writeln!(text, " (expected: violated, within {SEEDS_TO_SHOW_VIOLATION} seeds)");
         }
         writeln!(text, " ({})", self.expectation())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spec::scenario::Subject;
+    use crate::spec::system::System;
+
+    #[test]
+    fn another_seed_waives_unknown_progress_only_if_the_load_is_drawn() {
+        let report = |seed, verdict| SeedReport {
+            seed,
+            verdicts: vec![(PROGRESS, verdict)],
+            ..SeedReport::default()
+        };
+        let reports = [report(1, Verdict::Holds), report(2, Verdict::unknown("no cas was ok"))];
+        let etcd = Subject::new(System::find("etcd").unwrap().leak());
+        let outcome = |name| Tally::new(PROGRESS, &etcd.find(name).unwrap(), &reports).outcome;
+
+        assert_eq!(outcome("random"), Outcome::AsExpected);
+        assert_eq!(outcome("leader-isolated"), Outcome::Unknown);
     }
 }
