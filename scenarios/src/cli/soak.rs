@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::str::FromStr;
 
+use checker::text::counted;
 use clap::Args;
 use serde_json::json;
 use testbed::error::Error;
@@ -180,7 +181,8 @@ fn run_on(
 
     let terminal = Terminal::new(flags, backend)?;
     let Slice { index, count } = flags.slice;
-    let resumed = if flags.resume { format!(", after {} runs", tally.runs) } else { String::new() };
+    let resumed =
+        if flags.resume { format!(", after {}", tally.counted_runs()) } else { String::new() };
     terminal.print(&format!(
         "soak: seeds from {}, slice {index}/{count}, into {}{resumed}\n",
         tally.start,
@@ -256,7 +258,7 @@ pub(super) fn merge(flags: &MergeFlags) -> Result<ExitCode, Error> {
     if flags.json {
         print(&format!("{:#}\n", json!(kinds)));
     } else if kinds.is_empty() {
-        print(&format!("nothing was found in {runs} runs\n"));
+        print(&format!("nothing was found in {}\n", counted(runs as usize, "run")));
     } else {
         print(&soak::table(&kinds));
     }

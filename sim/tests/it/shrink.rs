@@ -246,8 +246,8 @@ fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
     assert_eq!(soaked.status.code(), Some(1), "{}", text(&soaked.stderr));
     let stdout = text(&soaked.stdout);
     assert!(stdout.starts_with(&format!("soak: seeds from {seed}, slice 0/1")), "{stdout}");
-    assert!(stdout.contains("\n1 runs in 00:0"), "{stdout}");
-    assert!(stdout.contains(&format!(" 1 found, seeds {seed} to {seed}\n")), "{stdout}");
+    assert!(stdout.contains("\n1 run in 00:0"), "{stdout}");
+    assert!(stdout.contains(&format!(" 1 found, seed {seed}\n")), "{stdout}");
     assert!(stdout.contains(&format!("\nkept in {}/found\n", dir.display())));
     let first = fs::read_dir(dir.join("found")).unwrap().next().unwrap();
     let first = first.unwrap().path();
@@ -295,6 +295,7 @@ fn interrupted_soak_prints_its_summary() {
         let mut rest = String::new();
         printed.read_to_string(&mut rest).unwrap();
         assert_eq!(soak.wait().unwrap().code(), Some(code), "{rest}");
-        assert!(rest.contains(" runs in 00:00:") && rest.contains(found), "{rest}");
+        let has_summary = rest.contains(" runs in 00:00:") || rest.contains("\n1 run in 00:00:");
+        assert!(has_summary && rest.contains(found), "{rest}");
     }
 }

@@ -23,10 +23,10 @@ impl Tally {
     #[must_use]
     pub fn progress(&self) -> String {
         format!(
-            "{} runs, {} faults, {} behaviours, {} failed ({} distinct)",
-            self.runs,
-            self.faults.values().sum::<u64>(),
-            self.behaviour.count(),
+            "{}, {}, {}, {} failed ({} distinct)",
+            self.counted_runs(),
+            counted(self.faults.values().sum::<u64>() as usize, "fault"),
+            counted(self.behaviour.count(), "behaviour"),
             self.found,
             self.distinct.len()
         )
@@ -44,9 +44,12 @@ impl Tally {
 
     /// Writes what the soak has tested, as a table.
     fn write_coverage(&self, text: &mut String, is_real: bool) -> std::fmt::Result {
-        write!(text, "\n{} runs in {}, {} found", self.runs, clock(self.elapsed), self.found)?;
-        let Some((low, high)) = self.seeds else { return writeln!(text) };
-        writeln!(text, ", seeds {low} to {high}")?;
+        write!(text, "\n{} in {}, {} found", self.counted_runs(), clock(self.elapsed), self.found)?;
+        match self.seeds {
+            None => return writeln!(text),
+            Some((low, high)) if low == high => writeln!(text, ", seed {low}")?,
+            Some((low, high)) => writeln!(text, ", seeds {low} to {high}")?,
+        }
 
         let mut row = |name: &str, value: String| writeln!(text, "  {name:<15}{value}");
         let time = if is_real { "real time" } else { "virtual time" };
@@ -112,7 +115,7 @@ impl Tally {
     /// Writes the inconclusive runs, each distinct failure, and the verdict.
     fn write_results(&self, text: &mut String, out: &Path) -> std::fmt::Result {
         let mut block = |title: String, count: u64, lines: &[String]| {
-            writeln!(text, "\n{title}, in {count} of {} runs", self.runs)?;
+            writeln!(text, "\n{title}, in {count} of {}", self.counted_runs())?;
             lines
                 .iter()
                 .flat_map(|line| line.lines())
@@ -149,4 +152,22 @@ impl Tally {
 fn clock(time: Duration) -> String {
     let seconds = time.as_secs();
     format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn single_run_is_named_in_the_singular() {
+        let mut tally = Tally { runs: 1, seeds: Some((7, 7)), ..Tally::default() };
+        tally.faults.insert("kill".to_owned(), 1);
+        tally.inconclusive.entry("too few ok".to_owned()).or_default().count = 1;
+
+        assert!(tally.progress().starts_with("1 run, 1 fault, 0 behaviours"));
+        let summary = tally.summary(Path::new("out"), false);
+        for part in ["\n1 run in ", ", seed 7\n", "in 1 of 1 run\n", "1 run was inconclusive"] {
+            assert!(summary.contains(part), "{summary}");
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use checker::text::counted;
 use checker::{EventKind, NodeEvent};
 use serde::{Deserialize, Serialize};
 
@@ -131,6 +132,12 @@ impl Tally {
         self.behaviour.add(result, self.elapsed);
     }
 
+    /// The number of runs with its noun: "1 run", "2 runs".
+    #[must_use]
+    pub fn counted_runs(&self) -> String {
+        counted(self.runs as usize, "run")
+    }
+
     /// What the soak says about the system.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
@@ -157,7 +164,8 @@ impl Tally {
         let inconclusive: u64 = self.inconclusive.values().map(|runs| runs.count).sum();
         let is_serious = self.inconclusive.values().any(|runs| runs.is_serious);
         if is_serious || inconclusive * INCONCLUSIVE_ONE_IN > self.runs {
-            return Some(format!("{inconclusive} of {} runs were inconclusive", self.runs));
+            let verb = if inconclusive == 1 { "was" } else { "were" };
+            return Some(format!("{inconclusive} of {} {verb} inconclusive", self.counted_runs()));
         }
 
         let has_none = self.faults.values().all(|count| *count == 0);
