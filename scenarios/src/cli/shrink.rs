@@ -63,7 +63,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let backend = repeatable(host, &flags.selection, &Inspection::default())?;
     let scenario = selected.subject.find(&flags.scenario)?;
     let guarantee = flags.guarantee.as_ref().map(|name| scenario.workload.kind.check(name));
-    let guarantee = guarantee.transpose().map_err(Error::Usage)?;
+    let guarantee = guarantee.transpose().map_err(|error| Error::Usage(error.to_string()))?;
 
     let mut variants = Vec::new();
     for variant in selected.variants_of(&scenario) {
