@@ -2,11 +2,12 @@
 //! them.
 
 use checker::{NodeEvent, NodeEventKind};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 /// The step that a fault has reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString)]
-#[strum(serialize_all = "snake_case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Phase {
     /// The fault is injected.
     Begin,
@@ -45,7 +46,7 @@ impl<'a> FaultEvent<'a> {
         Some(Self {
             time: event.time,
             index: number.checked_sub(1)?,
-            phase: fields.get("phase")?.as_str()?.parse().ok()?,
+            phase: Phase::deserialize(fields.get("phase")?).ok()?,
             kind: fields.get("kind")?.as_str()?,
             roles: fields.get("roles")?.as_object()?,
         })

@@ -42,6 +42,7 @@ use self::resolve::{Plan, resolve};
 use self::targets::ResolvedTargets;
 use crate::cluster::record::RunRecorder;
 use crate::cluster::{Cluster, Endpoint, ResolvedFault};
+use crate::fault_event::Phase;
 use crate::problem::listed;
 use crate::spec::scenario::{
     Action, End, Fault, Group, Point, Scenario, ScheduledFault, Start, Target,
@@ -162,7 +163,7 @@ impl Nemesis {
             return FaultResult::Failed("it affects no link; name targets that differ".to_owned());
         }
 
-        self.note("begin", index, &scheduled.fault, &targets);
+        self.note(Phase::Begin, index, &scheduled.fault, &targets);
         let result = match plan {
             Plan::Hold(faults) => {
                 self.hold(index, &faults, scheduled.end).await;
@@ -178,7 +179,7 @@ impl Nemesis {
 
         if !scheduled.fault.is_command() {
             self.note_links().await;
-            self.note("end", index, &scheduled.fault, &targets);
+            self.note(Phase::End, index, &scheduled.fault, &targets);
         }
         result
     }
@@ -293,7 +294,7 @@ impl Nemesis {
     }
 
     /// Records that a fault has reached a phase, with the nodes that its targets stand for.
-    fn note(&self, phase: &str, index: usize, fault: &Fault, targets: &ResolvedTargets) {
+    fn note(&self, phase: Phase, index: usize, fault: &Fault, targets: &ResolvedTargets) {
         let roles: Map<String, Value> =
             targets.roles().map(|(target, ids)| (target, json!(ids))).collect();
         let fields = [

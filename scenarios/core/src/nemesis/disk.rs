@@ -24,6 +24,7 @@ use tokio::time::{sleep, timeout};
 use super::active::{ActiveFaults, Disk};
 use super::{FaultResult, Nemesis, POLL_INTERVAL};
 use crate::cluster::{Endpoint, ResolvedFault, Unsupported};
+use crate::fault_event::Phase;
 use crate::seed::stream;
 use crate::spec::scenario::{BitFlipTarget, DiskFault, End, ScheduledFault};
 
@@ -124,7 +125,7 @@ impl Nemesis {
         if fault == DiskFault::Full && active.has_full_disk(node) {
             active.failed_disks.push(disk);
             let what = "the disk is full already, and the node is down";
-            self.note_disk("hit", disk, what);
+            self.note_disk(Phase::Hit, disk, what);
             return FaultResult::Fired;
         }
         drop(active);
@@ -138,7 +139,7 @@ impl Nemesis {
             self.repair(disk, &mut *self.active.lock().await).await;
             return FaultResult::Never;
         };
-        self.note_disk("hit", disk, &what);
+        self.note_disk(Phase::Hit, disk, &what);
 
         let mut result = FaultResult::Fired;
         match fault {
@@ -182,7 +183,7 @@ impl Nemesis {
     }
 
     /// Records an event of one disk.
-    fn note_disk(&self, phase: &str, disk: Disk, what: &str) {
+    fn note_disk(&self, phase: Phase, disk: Disk, what: &str) {
         let fields = [
             ("phase", json!(phase)),
             ("fault", json!(disk.index + 1)),
@@ -271,7 +272,7 @@ impl Nemesis {
         if exit == Ok(Exit::ByItself) {
             // The disk is never released, so the node stays down.
             let why = self.cluster.exited().await.remove(&disk.node);
-            self.note_disk("refusal", disk, &why.unwrap_or_default());
+            self.note_disk(Phase::Refusal, disk, &why.unwrap_or_default());
             return FaultResult::Fired;
         }
         self.active.lock().await.release(disk);

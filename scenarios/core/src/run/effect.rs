@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
-use checker::{Event, EventKind, NodeEvent, NodeEventKind};
+use checker::{Event, EventKind, NodeEvent};
 
 use super::result::Failure;
+use crate::fault_event::{FaultEvent, Phase};
 use crate::nemesis::{FaultResult, Nemesis};
 use crate::spec::scenario::Scenario;
 
@@ -69,8 +70,8 @@ pub(super) fn without_traffic(
         }
 
         let fault = index + 1;
-        if let Some(begin) = time_of(events, fault, "begin")
-            && let Some(end) = time_of(events, fault, "end")
+        if let Some(begin) = time_of(events, index, Phase::Begin)
+            && let Some(end) = time_of(events, index, Phase::End)
             && !has_traffic(history, begin, end)
         {
             let why = format!(
@@ -86,14 +87,13 @@ pub(super) fn without_traffic(
     failures
 }
 
-/// The time at which the fault of this number has reached a phase.
-fn time_of(events: &[NodeEvent], fault: usize, phase: &str) -> Option<u64> {
-    events.iter().find_map(|event| match &event.kind {
-        NodeEventKind::Other { kind, fields } if kind == "fault" => {
-            (*fields.get("fault")? == fault && *fields.get("phase")? == phase).then_some(event.time)
-        }
-        _ => None,
-    })
+/// The time at which the fault of this index has reached a phase.
+fn time_of(events: &[NodeEvent], index: usize, phase: Phase) -> Option<u64> {
+    events
+        .iter()
+        .filter_map(FaultEvent::of)
+        .find(|event| event.index == index && event.phase == phase)
+        .map(|event| event.time)
 }
 
 /// Whether more operations were invoked until `end` than were complete before `begin`.
