@@ -185,7 +185,7 @@ impl Client for ClientProcess {
                 Err("implement the request, or remove it from `operations`".to_owned())
             }
             Some(code) if is_builtin => Ok(clients::program::failure(code, reply)),
-            _ => protocol::completion(kind, invocation, reply),
+            _ => protocol::completion(kind, invocation, reply).map_err(|error| error.to_string()),
         };
 
         let request = protocol::request(kind, invocation);
