@@ -1,5 +1,5 @@
 //! Duration of the checks of a run: each guarantee alone, and all of them.
-//! `cargo bench -p splitbrain-checker --bench check_all`.
+//! `cargo bench --profile dist -p splitbrain-checker --bench check_all`.
 //!
 //! The run keeps every guarantee. That is the common case, and the most expensive one, since no
 //! check stops early.

@@ -1,5 +1,5 @@
 //! Processor time and peak memory of the checks of transactions, reading included.
-//! `cargo bench -p splitbrain-checker --bench transactions`.
+//! `cargo bench --profile dist -p splitbrain-checker --bench transactions`.
 //!
 //! An argument selects the rows whose names contain it. Each history is checked by a process of its
 //! own, under GNU time. That process is this program with the arguments `check FILE LEVEL`.

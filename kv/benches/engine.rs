@@ -1,9 +1,9 @@
 //! Cost of the engine layer: engines and bare libraries, compared in one run.
 //!
-//! `cargo bench -p kv --bench engine`, with `--features rocksdb` for both. *warm* is a store that
-//! fits in the cache. *cold* is one that does not fit, and is read from the page cache of the
-//! operating system. *bare* uses the library as its manual shows. redb's *held* keeps one read
-//! transaction for all reads, as the engine layer does.
+//! `cargo bench --profile dist -p kv --bench engine`, with `--features rocksdb` for both. *warm* is
+//! a store that fits in the cache. *cold* is one that does not fit, and is read from the page cache
+//! of the operating system. *bare* uses the library as its manual shows. redb's *held* keeps one
+//! read transaction for all reads, as the engine layer does.
 
 use std::hint::black_box;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! Cost of the log, compared with the minimum that the disk requires:
-//! `cargo bench -p kv --bench wal`.
+//! `cargo bench --profile dist -p kv --bench wal`.
 //!
 //! The first table compares all cases in one run, in many short rounds, so that a temporarily slow
 //! disk affects all of them. The numbers in `docs/measurements.md` are from it. Criterion's later

@@ -1,9 +1,9 @@
 //! Time and memory of `splitbrain check`, reading included.
-//! `cargo bench -p splitbrain --bench check`.
+//! `cargo bench --profile dist -p splitbrain --bench check`.
 //!
 //! With arguments, it measures the program on those histories, in turns with another checker:
-//! `cargo bench -p splitbrain --bench check -- PEER HISTORY...`. `PEER` is a program that
-//! takes the histories as its arguments. Paths are relative to the crate.
+//! `cargo bench --profile dist -p splitbrain --bench check -- PEER HISTORY...`. `PEER` is a program
+//! that takes the histories as its arguments. Paths are relative to the crate.
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 
 #[path = "../../checker/tests/it/database.rs"]

@@ -1,4 +1,5 @@
-//! Time that the router adds to a packet: `cargo bench -p splitbrain --bench router`.
+//! Time that the router adds to a packet:
+//! `cargo bench --profile dist -p splitbrain --bench router`.
 //!
 //! It measures round trips of one byte over TCP, in turns: between two namespaces, and on the
 //! loopback device of one.

@@ -9,8 +9,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
+use grader::files::{copy_tree, tracked};
 
-use crate::files::{copy_tree, tracked};
 use crate::links;
 use crate::steps::step;
 
@@ -21,16 +21,18 @@ use crate::steps::step;
 pub(crate) fn build(root: &Path, source_url: Option<&str>) -> anyhow::Result<()> {
     let has_mdbook = Command::new("mdbook").arg("--version").output().is_ok();
     ensure!(has_mdbook, "mdbook is not installed; run `cargo install --locked mdbook`");
+
     let source_url = source_url.map_or(format!("file://{}", root.display()), str::to_owned);
-    let copy = tempfile::tempdir()?;
     let mut pages = BTreeMap::new();
-    for file in tracked(root)?.into_iter().filter(|it| it.ends_with(".md")) {
+    for file in tracked(root)?.into_iter().filter(|file| file.ends_with(".md")) {
         if let Some(page) = file.strip_prefix("docs/") {
             let text = with_urls(page, &fs::read_to_string(root.join(&file))?, &source_url);
             pages.insert(page.to_owned(), text);
         }
     }
+    let copy = tempfile::tempdir()?;
     copy_tree(&root.join("docs"), copy.path(), &pages, &|_| false)?;
+
     let site = root.join("target/book");
     let mut mdbook = Command::new("mdbook");
     mdbook.arg("build").arg(copy.path()).arg("--dest-dir").arg(&site);
@@ -44,7 +46,8 @@ fn with_urls(page: &str, text: &str, source_url: &str) -> String {
     let to_root = "../".repeat(page.split('/').count());
     let replace = |link: &regex::Captures<'_>| match link[1].strip_prefix(&to_root) {
         Some(path) => {
-            let anchor = link.get(2).map_or(String::new(), |it| format!("#{}", it.as_str()));
+            let anchor =
+                link.get(2).map_or(String::new(), |anchor| format!("#{}", anchor.as_str()));
             format!("]({}/{path}{anchor})", source_url.trim_end_matches('/'))
         }
         None => link[0].to_owned(),

@@ -1,89 +1,195 @@
-//! The catalogue of planted bugs: mistakes in the product, which prove that the checks can fail.
-//!
-//! `sim/bugs/README.md` describes the files.
+//! The commands for planted bugs: list them, run a program with one, and search for them.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use serde::Deserialize;
+use anyhow::{Context, bail, ensure};
+use grader::bugs::{self, Bug};
+use grader::planted::{self, Variants};
+use grader::programs::{BuildError, Programs, Target};
+use grader::simulator::search;
+use serde_json::Value;
 
-use crate::cutter::Change;
-use crate::files::{entries, is_toml, read_toml};
+/// Maximum time in which the models find their bugs.
+const MODELS_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Directory of the catalogue, with one file for each area.
-pub(crate) const BUGS: &str = "sim/bugs";
-
-/// A planted bug.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Bug {
-    /// The rule of `docs/protocol.md` that it breaks, or the part of the store.
-    pub(crate) rule: String,
-    /// The mistake.
-    pub(crate) title: String,
-    /// The changed pieces.
-    pub(crate) place: Vec<Change>,
-    /// Whether the test command plants it.
-    #[serde(default)]
-    pub(crate) ci: bool,
-    /// Whether its author knew neither the checks nor the scenarios.
-    #[serde(default)]
-    pub(crate) blind: bool,
-    /// The scenario that finds it.
-    scenario: Option<String>,
-    /// The number of seeds within which that scenario fails.
-    seeds: Option<u64>,
-    /// The reason why no scenario finds it.
-    pub(crate) missed: Option<String>,
-    /// The search that finds it in the model of a shard; read by `sim/model/tests/planted/`.
-    model: Option<toml::Table>,
-    /// The same for the model of resharding.
-    resharding: Option<toml::Table>,
+/// Prints the name, the rule and the mistake of each bug.
+pub(crate) fn list(root: &Path) -> anyhow::Result<()> {
+    for (name, bug) in bugs::all(root)? {
+        println!("{name:<28} {:<8} {}", bug.rule, bug.title);
+    }
+    Ok(())
 }
 
-impl Bug {
-    /// The scenario that finds it, and its budget of seeds.
-    pub(crate) fn budget(&self) -> Option<(&str, u64)> {
-        self.scenario.as_deref().zip(self.seeds)
+/// Runs a program with a bug, and returns its exit code.
+pub(crate) fn run_with(
+    root: &Path,
+    name: &str,
+    target: Target<'_>,
+    arguments: &[String],
+) -> anyhow::Result<ExitCode> {
+    if !bugs::all(root)?.contains_key(name) {
+        bail!("there is no bug `{name}`; `cargo xtask bug` lists them");
+    }
+    let (programs, stale) = plant_all(root)?;
+    if let Some(why) = stale.get(name) {
+        bail!("the patch of `{name}` no longer applies: {why}; repair it in {}", bugs::BUGS);
     }
 
-    /// Whether it changes the store. Some bugs change only a model.
-    pub(crate) fn is_in_store(&self) -> bool {
-        self.place.iter().any(|place| place.file.starts_with("kv/"))
-    }
+    let mut program = Command::new(programs.build(target)?);
+    let status =
+        program.args(arguments).env("BUG", name).status().context("cannot start the program")?;
+    Ok(status.code().map_or(ExitCode::FAILURE, |code| ExitCode::from(code as u8)))
 }
 
-/// All bugs, by name.
+/// Checks that each bug with `ci = true` fails its scenario within its budget of seeds.
 ///
 /// # Errors
-/// Names the file that cannot be read, and the bug whose fields do not fit together.
-pub(crate) fn all(root: &Path) -> anyhow::Result<BTreeMap<String, Bug>> {
-    let mut bugs = BTreeMap::new();
-    for path in entries(&root.join(BUGS))?.iter().filter(|path| is_toml(path)) {
-        let file = path.display();
-        let of_file: BTreeMap<String, Bug> = read_toml(path).with_context(|| file.to_string())?;
-        for (name, bug) in of_file {
-            ensure!(
-                bug.scenario.is_some() == bug.seeds.is_some_and(|seeds| seeds > 0),
-                "{file}: `{name}` needs both `scenario` and `seeds` of at least 1, or neither"
-            );
-            ensure!(
-                !bug.ci
-                    || bug.scenario.is_some()
-                    || bug.model.is_some()
-                    || bug.resharding.is_some(),
-                "{file}: `{name}` has `ci = true`, but no `scenario` or model that finds it"
-            );
-            ensure!(!bugs.contains_key(&name), "{file}: another file has a bug `{name}`, too");
-            bugs.insert(name, bug);
+/// Names the bugs that are not found.
+pub(crate) fn check(root: &Path, programs: &Programs) -> anyhow::Result<()> {
+    let mut missed = Vec::new();
+    for (name, bug) in bugs::all(root)? {
+        let Some((scenario, seeds)) = bug.budget().filter(|_| bug.ci) else { continue };
+        if search(&programs.with_variant(&name), &[scenario], seeds)?.is_none() {
+            missed.push(format!("`{name}` passes {seeds} seeds of {scenario}"));
         }
     }
-    Ok(bugs)
+
+    ensure!(missed.is_empty(), "planted bugs are not found:\n  {}", missed.join("\n  "));
+    Ok(())
 }
 
-/// The names of the bugs that the model of a shard finds.
-pub(crate) fn of_model(root: &Path) -> anyhow::Result<Vec<String>> {
-    let bugs = all(root)?.into_iter().filter(|(_, bug)| bug.model.is_some());
-    Ok(bugs.map(|(name, _)| name).collect())
+/// Builds a copy with all bugs whose patches apply. Also returns the reason for each other bug.
+fn plant_all(root: &Path) -> anyhow::Result<(Programs, BTreeMap<String, String>)> {
+    let mut variants: Variants =
+        bugs::all(root)?.into_iter().map(|(name, bug)| (name, bug.place)).collect();
+    let mut stale = planted::remove_stale(root, &mut variants);
+
+    // A patch may apply and yet not compile. Each round removes those that the compiler rejects.
+    loop {
+        let copy = planted::plant(root, "bugs", &variants)?;
+        let programs = Programs::planted(root, &copy);
+        let Err(error) = programs.build(Target::SIMULATOR) else { return Ok((programs, stale)) };
+
+        let mut broken = BTreeMap::new();
+        for (file, byte) in error.downcast_ref().map(BuildError::places).unwrap_or_default() {
+            if let Ok(source) = fs::read_to_string(copy.join(file))
+                && let Some(name) = planted::variant_at(&variants, &source, byte)
+            {
+                broken.insert(name.clone(), format!("{file}: its replacement does not compile"));
+            }
+        }
+        if broken.is_empty() {
+            return Err(error);
+        }
+
+        // If the product itself does not compile, no bug is to blame.
+        Programs::simulated(root).cargo(&["check"], &["sim", "model"])?;
+        variants.retain(|name, _| !broken.contains_key(name));
+        stale.extend(broken);
+    }
+}
+
+/// Searches for the named bugs, or for all, and prints a table. A bug that its scenario does not
+/// find is searched with `seeds` seeds of the whole suite.
+///
+/// # Errors
+/// Names the bugs that have a scenario and are not found. A patch that no longer applies is only
+/// reported.
+pub(crate) fn score(root: &Path, names: &[String], seeds: u64) -> anyhow::Result<()> {
+    let mut bugs = bugs::all(root)?;
+    for name in names {
+        ensure!(bugs.contains_key(name), "there is no bug `{name}`; `cargo xtask bug` lists them");
+    }
+    bugs.retain(|name, _| names.is_empty() || names.contains(name));
+
+    let (programs, mut stale) = plant_all(root)?;
+    stale.retain(|name, _| bugs.remove(name).is_some());
+
+    // A failure shows a bug only if the same run passes without it.
+    let suite = suite(&programs)?;
+    if let Some(finding) = search(&programs, &suite, seeds)? {
+        bail!("a run fails without any planted bug: {finding}");
+    }
+
+    println!("| bug | mistake | result |\n|---|---|---|");
+    bugs.retain(|_, bug| bug.is_in_store());
+    let mut found = Vec::new();
+    let mut lost = Vec::new();
+    for (name, bug) in &bugs {
+        let result = if let Some(finding) = find(&programs.with_variant(name), bug, &suite, seeds)?
+        {
+            found.push(bug);
+            finding
+        } else {
+            if bug.budget().is_some() {
+                lost.push(name.as_str());
+            }
+            format!("missed: {}", bug.missed.as_deref().unwrap_or("its file gives no reason"))
+        };
+        println!("| `{name}` | {} | {result} |", bug.title);
+    }
+
+    for (name, why) in &stale {
+        println!("| `{name}` | | the patch no longer applies: {} |", why.replace('\n', " "));
+    }
+    println!(
+        "\nFound: {} of {} bugs that were written blind, {} of {} in all. \
+         Patches that no longer apply: {}.",
+        found.iter().filter(|bug| bug.blind).count(),
+        bugs.values().filter(|bug| bug.blind).count(),
+        found.len(),
+        bugs.len(),
+        stale.len()
+    );
+
+    if names.is_empty() {
+        score_models(&programs)?;
+    }
+    ensure!(lost.is_empty(), "these bugs are no longer found: {}", lost.join(", "));
+    Ok(())
+}
+
+/// Searches for the bugs of the models, and prints the rows that their tests write.
+fn score_models(programs: &Programs) -> anyhow::Result<()> {
+    let arguments = ["--show-output", "found::every"];
+    let models = programs.run(Target::MODEL_BUGS, &arguments, &[], MODELS_TIMEOUT)?;
+
+    println!("\n| bug | rule | result |\n|---|---|---|");
+    for line in models.text.lines() {
+        if let Some(start) = line.find("| `") {
+            println!("{}", &line[start..]);
+        }
+    }
+
+    ensure!(models.code == Some(0), "a model no longer finds a bug:\n{}", models.text);
+    Ok(())
+}
+
+/// Searches for a bug in its scenario, then in the suite. Describes the run that finds it.
+fn find(
+    programs: &Programs,
+    bug: &Bug,
+    suite: &[String],
+    seeds: u64,
+) -> anyhow::Result<Option<String>> {
+    if let Some((scenario, budget)) = bug.budget()
+        && let Some(finding) = search(programs, &[scenario], budget)?
+    {
+        return Ok(Some(finding));
+    }
+
+    let advice = "found by the suite: give the bug this `scenario`, and more `seeds`";
+    Ok(search(programs, suite, seeds)?.map(|finding| format!("{finding} ({advice})")))
+}
+
+/// The names of the scenarios of the suite.
+fn suite(programs: &Programs) -> anyhow::Result<Vec<String>> {
+    let listed =
+        programs.run(Target::SIMULATOR, &["list", "--json"], &[], Duration::from_secs(60))?;
+    let listed: Vec<Value> = serde_json::from_str(&listed.text).context("cargo sim list --json")?;
+    Ok(listed.iter().filter_map(|scenario| Some(scenario["name"].as_str()?.to_owned())).collect())
 }

@@ -20,40 +20,63 @@ pub(crate) static LINK: LazyLock<Regex> =
 /// # Errors
 /// If a document cannot be read.
 pub(crate) fn problems(root: &Path, files: &BTreeSet<String>) -> anyhow::Result<Vec<String>> {
-    let documents = files.iter().filter(|file| file.ends_with(".md") && root.join(file).is_file());
+    let documents: Vec<&String> =
+        files.iter().filter(|file| file.ends_with(".md") && root.join(file).is_file()).collect();
+
     let mut problems = Vec::new();
-    for file in documents.clone() {
-        let document = root.join(file);
-        let text = fs::read_to_string(&document).with_context(|| file.clone())?;
-        for (target, anchor) in targets(&text) {
-            let path =
-                if target.is_empty() { document.clone() } else { document.with_file_name(target) };
-            if !path.exists() {
-                problems.push(format!("{file}: the link to {target} is broken"));
-            } else if let Some(anchor) = anchor
-                && path.extension().is_some_and(|extension| extension == "md")
-                && !anchors(&fs::read_to_string(&path)?).any(|known| known == anchor)
-            {
-                problems.push(format!("{file}: no heading matches the link to {target}#{anchor}"));
-            }
-        }
+    for file in &documents {
+        problems.extend(broken_links(root, file)?);
     }
+
     if root.join(CONTENTS).is_file() {
         let contents = fs::read_to_string(root.join(CONTENTS))?;
-        let listed: BTreeSet<&str> = targets(&contents).into_iter().map(|it| it.0).collect();
-        let pages = documents.filter_map(|file| file.strip_prefix("docs/"));
-        let missing = pages.filter(|page| *page != "SUMMARY.md" && !listed.contains(page));
-        problems.extend(missing.map(|page| format!("{CONTENTS} lacks {page}")));
+        let listed = links(&contents);
+        for page in documents.iter().filter_map(|file| file.strip_prefix("docs/")) {
+            if page != "SUMMARY.md" && !listed.iter().any(|link| link.target == page) {
+                problems.push(format!("{CONTENTS} lacks {page}"));
+            }
+        }
     }
     Ok(problems)
 }
 
-/// The paths and anchors to which a text links, without URLs.
-fn targets(text: &str) -> BTreeSet<(&str, Option<&str>)> {
-    let links = LINK.captures_iter(text);
-    let links = links.filter_map(|link| Some((link.get(1)?.as_str(), link.get(2))));
-    let links = links.map(|(path, anchor)| (path, anchor.map(|it| it.as_str())));
-    links.filter(|(path, _)| !path.contains(':')).collect()
+fn broken_links(root: &Path, file: &str) -> anyhow::Result<Vec<String>> {
+    let document = root.join(file);
+    let text = fs::read_to_string(&document).with_context(|| file.to_owned())?;
+
+    let mut problems = Vec::new();
+    for Link { target, anchor } in links(&text) {
+        let path =
+            if target.is_empty() { document.clone() } else { document.with_file_name(target) };
+        if !path.exists() {
+            problems.push(format!("{file}: the link to {target} is broken"));
+        } else if let Some(anchor) = anchor
+            && path.extension().is_some_and(|extension| extension == "md")
+            && !anchors(&fs::read_to_string(&path)?).any(|known| known == anchor)
+        {
+            problems.push(format!("{file}: no heading matches the link to {target}#{anchor}"));
+        }
+    }
+    Ok(problems)
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Link<'a> {
+    /// A relative path. It is empty in a link within a document.
+    target: &'a str,
+    anchor: Option<&'a str>,
+}
+
+/// The links of a text, without URLs.
+fn links(text: &str) -> BTreeSet<Link<'_>> {
+    let mut links = BTreeSet::new();
+    for link in LINK.captures_iter(text) {
+        let target = link.get(1).map_or("", |target| target.as_str());
+        if !target.contains(':') {
+            links.insert(Link { target, anchor: link.get(2).map(|anchor| anchor.as_str()) });
+        }
+    }
+    links
 }
 
 /// The anchors of a text's headings, as mdBook and GitHub derive them.

@@ -5,20 +5,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use anyhow::{Context, bail};
-
-use crate::programs::SIMULATED;
-
-/// Root directory of the repository.
-pub(crate) fn root() -> PathBuf {
-    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    package.parent().unwrap_or(package).to_path_buf()
-}
+use anyhow::{Context, bail, ensure};
+use grader::files::root;
+use grader::programs::{Executable, SIMULATED, executables};
+use serde_json::Value;
 
 /// A cargo command in the repository.
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO"));
     command.args(arguments).current_dir(root());
+
     // `cargo run` sets these for this program. Some build scripts depend on them, and would run
     // again whenever a build by hand alternates with one from here.
     for (name, _) in std::env::vars_os() {
@@ -39,10 +35,36 @@ pub(crate) fn simulated(directory: &Path, verb: &str, arguments: &[&str]) -> Com
     command
 }
 
+/// Runs a cargo command that compiles, and returns the programs that it has built.
+pub(crate) fn build(mut command: Command) -> anyhow::Result<Vec<Executable>> {
+    command.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
+    let output = command.output().context("cannot start cargo")?;
+    ensure!(output.status.success(), "cargo failed: see its messages above");
+
+    let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    Ok(executables(&messages.collect::<Result<Vec<Value>, _>>()?))
+}
+
+/// Builds programs in one cargo command, and returns their paths in the order of their names.
+pub(crate) fn build_programs<const N: usize>(
+    names: [&str; N],
+    arguments: &[&str],
+) -> anyhow::Result<[PathBuf; N]> {
+    let mut command = cargo(&["build", "--locked"]);
+    command.args(arguments).args(names.iter().flat_map(|name| ["--bin", name]));
+    let built = timed(&format!("build {}", names.join(" and ")), || build(command))?;
+
+    Ok(names.map(|name| {
+        let program = built.iter().find(|program| program.path.ends_with(name));
+        program.expect("a successful build reports each of its programs").path.clone()
+    }))
+}
+
 /// The same command with the lowest priority.
 pub(crate) fn with_low_priority(command: &Command) -> Command {
     let mut nice = Command::new("nice");
     nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+
     for (name, value) in command.get_envs() {
         match value {
             Some(value) => nice.env(name, value),
@@ -60,6 +82,7 @@ pub(crate) fn timed<T>(name: &str, work: impl FnOnce() -> anyhow::Result<T>) -> 
     eprintln!("── {name}");
     let start = Instant::now();
     let result = work();
+
     let failed = if result.is_ok() { "" } else { "FAILED after " };
     eprintln!("── {name}: {failed}{} s", start.elapsed().as_secs());
     result.with_context(|| name.to_owned())
@@ -68,9 +91,10 @@ pub(crate) fn timed<T>(name: &str, work: impl FnOnce() -> anyhow::Result<T>) -> 
 /// Runs a command that prints to the terminal.
 pub(crate) fn step(name: &str, mut command: Command) -> anyhow::Result<()> {
     let shown = shown(&command);
-    timed(name, || match command.status().with_context(|| format!("cannot start {shown}"))? {
-        status if status.success() => Ok(()),
-        _ => bail!("{shown} failed"),
+    timed(name, || {
+        let status = command.status().with_context(|| format!("cannot start {shown}"))?;
+        ensure!(status.success(), "{shown} failed");
+        Ok(())
     })
 }
 
@@ -79,8 +103,10 @@ pub(crate) fn step(name: &str, mut command: Command) -> anyhow::Result<()> {
 /// # Errors
 /// Contains the whole output, so that steps that run beside this one do not hide it.
 pub(crate) fn captured(command: &mut Command) -> anyhow::Result<String> {
-    let (shown, output) = (shown(command), command.stdin(Stdio::null()).output());
-    let output = output.with_context(|| format!("cannot start {shown}"))?;
+    let shown = shown(command);
+    let output =
+        command.stdin(Stdio::null()).output().with_context(|| format!("cannot start {shown}"))?;
+
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
         bail!("{shown} failed\n{}{stdout}", String::from_utf8_lossy(&output.stderr));

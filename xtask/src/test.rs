@@ -3,7 +3,7 @@
 //! Two builds run side by side. The normal one has the tests with real clocks, processes and
 //! servers, which often wait. The simulated one is optimized, and uses the processors meanwhile. In
 //! the short size it is that of `cargo sim`, in the others a copy with planted bugs
-//! (`planted.rs`).
+//! (`grader::planted`).
 //!
 //! A test that `cargo test` ignores gives its reason: `#[ignore = "long"]` runs from the long size
 //! on, `#[ignore = "nightly"]` only in the nightly size, and `#[ignore = "needs TOOL"]` where the
@@ -15,15 +15,15 @@ pub(crate) mod tools;
 
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, bail, ensure};
-use serde_json::Value;
+use grader::files::root;
+use grader::programs::{Executable, PACKAGES, Programs, Target};
+use parking_lot::Mutex;
 
 use self::tally::{Tally, results};
-use crate::programs::{Executable, PACKAGES, Programs, executables};
-use crate::steps::{captured, cargo, in_parallel, root, simulated, timed, with_low_priority};
-use crate::{lab, score, tidy};
+use crate::steps::{build, captured, cargo, in_parallel, simulated, timed, with_low_priority};
+use crate::{bugs, tidy};
 
 /// Packages whose integration tests run in the simulated build only.
 const SIMULATED_ONLY: [&str; 2] = ["model", "sim"];
@@ -38,20 +38,64 @@ pub(crate) enum Size {
     Nightly,
 }
 
+/// A share of CI that can run on a machine of its own.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Part {
+    /// Format, lints, API documentation and `cargo xtask tidy`.
+    Lint,
+    /// The store, with real processes, ZooKeeper and RocksDB.
+    Store,
+    /// The program `splitbrain`, with nodes, real servers and containers.
+    Servers,
+    /// All other crates, among them the checker, the tracer and the grader.
+    Crates,
+    /// The simulator, the models, the planted bugs and the labs.
+    Simulated,
+    /// The examples of the API documentation, the README and the tutorials.
+    Examples,
+}
+
+impl Part {
+    /// The part that runs a package's tests in the normal build.
+    fn of(package: &str) -> Self {
+        if package == "splitbrain" {
+            Self::Servers
+        } else if package.starts_with("kv") {
+            Self::Store
+        } else {
+            Self::Crates
+        }
+    }
+}
+
+/// Which tests run.
+pub(crate) struct Selection<'a> {
+    pub(crate) size: Size,
+    pub(crate) parts: &'a [Part],
+    /// Whether the run passes although a test lacks its tool.
+    pub(crate) may_skip: bool,
+}
+
 /// Runs the tests, and prints their numbers in the last line. A failure does not stop the others.
-pub(crate) fn run(size: Size) -> ExitCode {
-    let run = Run { size, tally: Mutex::default() };
-    run.step("tidy", || tidy::check(&root()));
+pub(crate) fn run(Selection { size, parts, may_skip }: Selection<'_>) -> ExitCode {
+    let run = Run { size, parts, tally: Mutex::default() };
+    if run.includes(Part::Lint) {
+        run.step("tidy", || tidy::check(&root()));
+    }
     let ended = if size >= Size::Long {
         run.long()
     } else {
         in_parallel(|| run.normal(), || run.simulated())
     };
-    let mut tally = run.tally();
+
+    let mut tally = run.tally.into_inner();
     if let Err(error) = ended {
-        tally.failed.push("build".to_owned());
-        tally.errors.push(format!("{error:#}"));
+        tally.fail("build", &error);
     }
+    if !may_skip {
+        tally.refuse_skipped();
+    }
+
     for error in &tally.errors {
         eprintln!("error: {error}");
     }
@@ -59,15 +103,39 @@ pub(crate) fn run(size: Size) -> ExitCode {
     if tally.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// The build that a test program belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Build {
+    Normal,
+    Simulated,
+}
+
+/// What a test program has printed.
+struct Executed {
+    output: String,
+    /// The description of its failures, if it has failed.
+    failure: Option<String>,
+}
+
 /// One run of the test command.
-struct Run {
+struct Run<'a> {
     size: Size,
+    parts: &'a [Part],
     tally: Mutex<Tally>,
 }
 
-impl Run {
+impl Run<'_> {
+    fn includes(&self, part: Part) -> bool {
+        self.parts.contains(&part)
+    }
+
+    /// Runs the long or the nightly size.
     fn long(&self) -> anyhow::Result<()> {
-        let copy = lab::plant(&root())?;
+        if !self.includes(Part::Simulated) && !self.includes(Part::Examples) {
+            return self.normal();
+        }
+
+        let copy = grader::lab::plant(&root())?;
         let programs = Programs::planted(&root(), &copy);
         in_parallel(
             || self.normal().and_then(|()| self.pages(&programs)),
@@ -77,14 +145,21 @@ impl Run {
 
     /// Runs the commands of the README and the tutorials. No planted bug is enabled.
     fn pages(&self, simulated: &Programs) -> anyhow::Result<()> {
+        if !self.includes(Part::Examples) {
+            return Ok(());
+        }
+
+        // The normal build has put its programs beside this one.
         let xtask = std::env::current_exe()?;
         let programs = [
             ("splitbrain", xtask.with_file_name("splitbrain")),
             ("kv", xtask.with_file_name("kv")),
+            ("lab", xtask.with_file_name("lab")),
             ("xtask", xtask.with_file_name("xtask")),
-            ("sim", simulated.build("sim", "bin")?),
-            ("model", simulated.build("model", "bin")?),
+            ("sim", simulated.build(Target::SIMULATOR)?),
+            ("model", simulated.build(Target::MODEL)?),
         ];
+
         'pages: for (page, tools) in pages::PAGES {
             for tool in tools {
                 if !self.has(tool, page)? {
@@ -96,26 +171,33 @@ impl Run {
         Ok(())
     }
 
+    /// Runs the tests of the normal build.
     fn normal(&self) -> anyhow::Result<()> {
+        if self.parts.iter().all(|part| matches!(part, Part::Lint | Part::Simulated)) {
+            return Ok(());
+        }
+
+        // Each part builds the whole workspace, since tests start the programs of other packages.
         let with_rocksdb = self.size >= Size::Long && self.has("RocksDB", "tests of the engine")?;
         let test = |arguments: &[&str]| {
             let mut command = cargo(&[&["test", "--workspace"], arguments].concat());
             if with_rocksdb {
                 enable_rocksdb(&mut command);
             } else if self.size == Size::Short {
-                // The allocator takes two minutes to build.
-                command.args(["--no-default-features"]);
-                command
-                    .args(["bench", "model", "sim"].into_iter().flat_map(|it| ["--exclude", it]));
+                command.args(["--exclude", "bench", "--exclude", "model", "--exclude", "sim"]);
             }
             command
         };
-        for program in timed("build", || build(test(&["--tests", "--no-run"])))? {
-            if program.target == "unit" || !SIMULATED_ONLY.contains(&&*program.package) {
-                self.test(&program, false);
+
+        for program in timed("build", || build_tests(test(&["--tests", "--no-run"])))? {
+            let is_normal =
+                program.target == "unit" || !SIMULATED_ONLY.contains(&&*program.package);
+            if is_normal && self.includes(Part::of(&program.package)) {
+                self.test(&program, Build::Normal);
             }
         }
-        if self.size >= Size::Long {
+
+        if self.size >= Size::Long && self.includes(Part::Examples) {
             self.step("examples in the documentation", || {
                 captured(&mut test(&["--doc"])).map(drop)
             });
@@ -123,65 +205,79 @@ impl Run {
         Ok(())
     }
 
+    /// Runs the tests of the simulator in the build of `cargo sim`.
     fn simulated(&self) -> anyhow::Result<()> {
         let test = simulated(&root(), "test", &["--no-run", "-p", "sim", "--test", "it"]);
-        for program in timed("build, simulated", || build(with_low_priority(&test)))? {
-            self.test(&program, true);
+        for program in timed("build, simulated", || build_tests(with_low_priority(&test)))? {
+            self.test(&program, Build::Simulated);
         }
         Ok(())
     }
 
+    /// Runs the tests of the simulator and the models in a copy with planted bugs.
     fn planted(&self, copy: &Path, programs: &Programs) -> anyhow::Result<()> {
+        if !self.includes(Part::Simulated) {
+            return Ok(());
+        }
+
         let mut test = simulated(copy, "test", &["--no-run", "--features", "model/planted"]);
         test.args(["--test", "it", "--test", "planted"]);
         test.args(PACKAGES.iter().flat_map(|package| ["-p", package]));
-        let mut tests = timed("build, simulated", || build(with_low_priority(&test)))?;
+        let mut tests = timed("build, simulated", || build_tests(with_low_priority(&test)))?;
+
         // The normal build runs those of the other packages. Only the labs need them here.
-        tests.retain(|it| SIMULATED_ONLY.contains(&&*it.package));
+        tests.retain(|program| SIMULATED_ONLY.contains(&&*program.package));
         let run_tests = || {
-            tests.iter().for_each(|program| self.test(program, true));
+            for program in &tests {
+                self.test(program, Build::Simulated);
+            }
             Ok(())
         };
+
         // Many of the tests use one core. These steps use what they leave.
         in_parallel(run_tests, || {
-            self.step("labs", lab::check_sample);
-            self.step("planted bugs", || score::check(&root(), programs));
+            self.step("labs", || grader::check::sample(&root()));
+            self.step("planted bugs", || bugs::check(&root(), programs));
             // It succeeds if it visits every state, every property holds, and every milestone is
             // reached.
             self.step("the model within the quick bounds", || {
-                let mut quick = Command::new(programs.build("model", "bin")?);
-                captured(&mut with_low_priority(quick.args(["check", "--preset", "quick"])))
-                    .map(drop)
+                let mut quick = Command::new(programs.build(Target::MODEL)?);
+                quick.args(["check", "--preset", "quick"]);
+                captured(&mut with_low_priority(&quick)).map(drop)
             });
             Ok(())
         })
     }
 
     /// Runs the tests of a program, then those of its ignored tests that belong to this run.
-    fn test(&self, program: &Executable, is_simulated: bool) {
+    fn test(&self, program: &Executable, build: Build) {
         let Executable { package, target, .. } = program;
-        let name = format!("{package}, {target}{}", if is_simulated { ", simulated" } else { "" });
-        let failed_before = self.tally().failed.len();
+        let suffix = if build == Build::Simulated { ", simulated" } else { "" };
+        let name = format!("{package}, {target}{suffix}");
+        let failed_before = self.tally.lock().failed.len();
+
         let tested = timed(&name, || {
-            let (output, passed) = self.execute(program, is_simulated, &[])?;
+            let Executed { output, failure } = self.execute(program, build, &[])?;
+            let mut failures = Vec::from_iter(failure);
+
+            // The first run has printed why each test is ignored.
             let mut chosen = Vec::new();
             for (test, result) in results(&output) {
                 if result.starts_with("ignored") && self.wants(package, test, result)? {
                     chosen.push(test);
                 }
             }
-            if chosen.is_empty() {
-                return passed;
+            if !chosen.is_empty() {
+                chosen.extend(["--ignored", "--exact"]);
+                failures.extend(self.execute(program, build, &chosen)?.failure);
             }
-            chosen.extend(["--ignored", "--exact"]);
-            let (_, also_passed) = self.execute(program, is_simulated, &chosen)?;
-            if let (Err(first), Err(second)) = (&passed, &also_passed) {
-                bail!("{first}\n{second}");
-            }
-            passed.and(also_passed)
+
+            ensure!(failures.is_empty(), failures.join("\n"));
+            Ok(())
         });
+
         if let Err(error) = tested {
-            let mut tally = self.tally();
+            let mut tally = self.tally.lock();
             if tally.failed.len() == failed_before {
                 tally.failed.push(name); // The program itself has failed.
             }
@@ -189,35 +285,32 @@ impl Run {
         }
     }
 
-    /// Runs a test program, and counts its tests. Returns its output, and the failures in it.
+    /// Runs a test program, and counts its tests.
     fn execute(
         &self,
         program: &Executable,
-        is_simulated: bool,
+        build: Build,
         arguments: &[&str],
-    ) -> anyhow::Result<(String, anyhow::Result<()>)> {
+    ) -> anyhow::Result<Executed> {
         let mut command = Command::new(&program.path);
         command.args(arguments).current_dir(&program.directory).env_remove("BUG");
-        if is_simulated {
+        // Load cannot disturb a simulated test, but it can fail one with a real clock.
+        if build == Build::Simulated {
             command = with_low_priority(&command);
         }
+
         let ended = command.stdin(Stdio::null()).output();
         let ended = ended.with_context(|| format!("cannot start {command:?}"))?;
         let output = String::from_utf8_lossy(&ended.stdout).into_owned();
-        self.tally().add(&output);
-        let failures =
-            output.split_once("\nfailures:\n").map_or(&*output, |(_, failures)| failures);
-        let passed = if ended.status.success() {
-            Ok(())
-        } else {
-            let stderr = String::from_utf8_lossy(&ended.stderr);
-            Err(anyhow::anyhow!(
-                "{} ({})\n{stderr}{failures}",
-                program.path.display(),
-                ended.status
-            ))
-        };
-        Ok((output, passed))
+        self.tally.lock().add(&output);
+        if ended.status.success() {
+            return Ok(Executed { output, failure: None });
+        }
+
+        let details = output.split_once("\nfailures:\n").map_or(&*output, |(_, details)| details);
+        let stderr = String::from_utf8_lossy(&ended.stderr);
+        let failure = format!("{} ({})\n{stderr}{details}", program.path.display(), ended.status);
+        Ok(Executed { output, failure: Some(failure) })
     }
 
     /// Whether an ignored test belongs to this run. `result` has its reasons.
@@ -228,6 +321,7 @@ impl Run {
             ["nightly", rest @ ..] => (Size::Nightly, rest),
             rest => (Size::Short, rest),
         };
+
         match rest {
             [] if size > Size::Short => Ok(self.size >= size),
             [reason] if let Some(tool) = reason.strip_prefix("needs ") => {
@@ -241,7 +335,7 @@ impl Run {
     fn has(&self, tool: &str, test: &str) -> anyhow::Result<bool> {
         let is_there = tools::is_there(tool)?;
         if !is_there {
-            self.tally().skipped.entry(tool.to_owned()).or_default().push(test.to_owned());
+            self.tally.lock().skipped.entry(tool.to_owned()).or_default().push(test.to_owned());
         }
         Ok(is_there)
     }
@@ -249,18 +343,11 @@ impl Run {
     /// Runs a step that counts as one test.
     fn step(&self, name: &str, work: impl FnOnce() -> anyhow::Result<()>) {
         let ended = timed(name, work);
-        let mut tally = self.tally();
+        let mut tally = self.tally.lock();
         match ended {
             Ok(()) => tally.passed += 1,
-            Err(error) => {
-                tally.failed.push(name.to_owned());
-                tally.errors.push(format!("{error:#}"));
-            }
+            Err(error) => tally.fail(name, &error),
         }
-    }
-
-    fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -272,13 +359,9 @@ pub(crate) fn enable_rocksdb(command: &mut Command) {
     command.env("ROCKSDB_INCLUDE_DIR", "/usr/include");
 }
 
-/// Runs a cargo command that builds tests. Returns the test programs.
-fn build(mut command: Command) -> anyhow::Result<Vec<Executable>> {
-    command.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
-    let output = command.output().context("cannot start cargo")?;
-    ensure!(output.status.success(), "the tests do not compile: see the messages above");
-    let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
-    let mut programs = executables(&messages.collect::<Result<Vec<Value>, _>>()?);
+/// Runs a cargo command that builds tests. Returns the test programs, those of unit tests first.
+fn build_tests(command: Command) -> anyhow::Result<Vec<Executable>> {
+    let mut programs = build(command)?;
     programs.retain(|program| program.target != "bin");
     programs.sort_by(|a, b| (&b.target, &a.package).cmp(&(&a.target, &b.package)));
     Ok(programs)

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use grader::files::tracked;
 
-use crate::files::tracked;
+use crate::cycles::Imports;
 use crate::links;
 
 /// Maximum number of lines of a source file. A longer one covers more than one topic.
@@ -21,20 +22,26 @@ const WIDTH: usize = 100;
 pub(crate) fn check(root: &Path) -> anyhow::Result<()> {
     let files = tracked(root)?;
     let mut problems = links::problems(root, &files)?;
+    let mut imports = Imports::default();
+
     for file in files {
         let path = root.join(&file);
         let is_rust = file.ends_with(".rs");
         if !(is_rust || file.ends_with(".md")) || !path.is_file() {
             continue;
         }
+
         let text = fs::read_to_string(&path).with_context(|| file.clone())?;
         if is_rust {
             problems.extend(problems_about(Path::new(&file), &text));
+            imports.add(&file, &text).with_context(|| file.clone())?;
         }
-        let wide = wide_lines(&text, if is_rust { "//" } else { "" });
-        problems
-            .extend(wide.map(|line| format!("{file}:{line}: wrap the text at {WIDTH} columns")));
+        for line in wide_lines(&text, if is_rust { "//" } else { "" }) {
+            problems.push(format!("{file}:{line}: wrap the text at {WIDTH} columns"));
+        }
     }
+    problems.extend(imports.problems());
+
     let list = problems.join("\n  ");
     ensure!(list.is_empty(), "tidy found these problems:\n  {list}");
     Ok(())
@@ -47,6 +54,7 @@ fn wide_lines<'t>(text: &'t str, marker: &'t str) -> impl Iterator<Item = usize>
     (1..).zip(text.lines()).filter_map(move |(number, line)| {
         let prose = line.trim_start().strip_prefix(marker)?.trim_start_matches(['/', '!', ' ']);
         is_code ^= prose.starts_with("```");
+
         let is_indented_code = marker.is_empty() && line.starts_with("    ");
         let is_fixed = is_code
             || is_indented_code
@@ -56,11 +64,13 @@ fn wide_lines<'t>(text: &'t str, marker: &'t str) -> impl Iterator<Item = usize>
     })
 }
 
+/// Checks the rules for one Rust file.
 fn problems_about(name: &Path, text: &str) -> Vec<String> {
     let mut problems = Vec::new();
     let mut report = |line: usize, what: &str| {
         problems.push(format!("{}:{line}: {what}", name.display()));
     };
+
     if !text.trim_start().starts_with("//!") && !text.starts_with("#!") {
         report(1, "begin the file with `//!` and its purpose");
     }
@@ -71,6 +81,7 @@ fn problems_about(name: &Path, text: &str) -> Vec<String> {
     if name.ends_with("mod.rs") || name.ends_with("util.rs") || name.ends_with("common.rs") {
         report(1, "name the file after its content");
     }
+
     let in_core = name.starts_with("kv/core/src");
     let in_kv = name.starts_with("kv/src");
     for (index, line) in text.lines().enumerate() {

@@ -2,7 +2,7 @@
 //! 200 MB, independent of the number of keys.
 //!
 //! ```text
-//! cargo run --release -p bench --example big_store -- redb 10000000
+//! cargo run --profile dist -p bench --features jemalloc --example big_store -- redb 10000000
 //! ```
 //!
 //! The keys are written through a log and a store as a driver uses them, then some are read at
@@ -20,6 +20,7 @@ use load::{Plan, overwrite};
 
 /// The same allocator as in the server. glibc's does not reuse memory that another thread freed,
 /// which adds up to several hundred MB.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -25,6 +25,7 @@ const NODES: u64 = 3;
 const CLIENTS: usize = 64;
 
 /// The same allocator as in Splitbrain's own program.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -32,9 +33,12 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// three servers of Redis.
 #[derive(Parser)]
 struct Compare {
-    /// Run this `kv` program; build it in release mode.
+    /// Run this `kv` program, built with the profile `dist`.
     #[arg(long, value_name = "FILE")]
     kv: PathBuf,
+    /// Also run this `kv` program, built with the profile `release`.
+    #[arg(long, value_name = "FILE")]
+    kv_release: PathBuf,
     /// Create the stores' directories in this one, which determines the measured disk.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
@@ -80,29 +84,48 @@ impl Compare {
         use Operation::{Read, Write, WriteIf};
         std::fs::create_dir_all(&self.dir)?;
         let kv = SplitbrainCluster::start(&self.kv, &self.dir, 1)?;
-        let (etcd, redis) = (Etcd::start(&self.dir).await?, redis::start(&self.dir)?);
+        let release = SplitbrainCluster::start(&self.kv_release, &self.dir, 1)?;
+        let etcd = Etcd::start(&self.dir).await?;
+        let redis = redis::start(&self.dir)?;
         println!("{}", machine::describe(&etcd.members.data(1))?);
         println!(
             "three processes each: kv serve (N = 3, Q = 2), etcd {}, Redis (appendfsync always, WAIT 1); {} bytes per value, {} rounds of {} s in turn, {} connection(s)\n",
             etcd.version, self.value_bytes, self.rounds, self.seconds, self.connections
         );
+
         load::fill(kv.clients(CLIENTS, 1, false).await?, self.value_bytes).await?;
+        load::fill(release.clients(CLIENTS, 1, false).await?, self.value_bytes).await?;
         load::fill(etcd.clients(CLIENTS, 1).await?, self.value_bytes).await?;
+
         println!("clients{:<32}    per second    p50 ms    p99 ms   cpu us", "");
         let rows = [
             ("kv write", Subject::Streams(&kv), Write),
+            ("kv write, release", Subject::Streams(&release), Write),
             ("kv write, calls", Subject::Calls(&kv), Write),
             ("kv write if", Subject::Streams(&kv), WriteIf),
             ("etcd write", Subject::Etcd(&etcd), Write),
             ("Redis write", Subject::Redis(&redis), Write),
             ("kv read", Subject::Streams(&kv), Read),
+            ("kv read, release", Subject::Streams(&release), Read),
             ("kv read, calls", Subject::Calls(&kv), Read),
             ("etcd read", Subject::Etcd(&etcd), Read),
         ];
+        let ratios = [
+            ("kv write", "Redis write"),
+            ("kv write, release", "Redis write"),
+            ("kv write, release", "kv write"),
+            ("kv write", "etcd write"),
+            ("kv write, calls", "etcd write"),
+            ("kv write if", "kv write"),
+            ("kv read, release", "kv read"),
+            ("kv read", "etcd read"),
+            ("kv read, calls", "etcd read"),
+        ];
         for &clients in &self.clients {
-            self.table(clients, &rows, &[(0, 4), (0, 3), (1, 3), (2, 0), (5, 7), (6, 7)]).await?;
+            self.table(clients, &rows, &ratios).await?;
         }
-        drop((etcd, redis));
+
+        drop((release, etcd, redis));
         if self.shards > 1 {
             let sharded = SplitbrainCluster::start(&self.kv, &self.dir, self.shards)?;
             let name = format!("{} shards", self.shards);
@@ -110,17 +133,17 @@ impl Compare {
                 ("1 shard", Subject::Streams(&kv), Write),
                 (&name, Subject::Streams(&sharded), Write),
             ];
-            self.table(CLIENTS, &rows, &[(1, 0)]).await?;
+            self.table(CLIENTS, &rows, &[(&name, "1 shard")]).await?;
         }
         Ok(())
     }
 
-    /// Measures rows in turn, and prints them with the ratios between the rows of these numbers.
+    /// Measures rows in turn, and prints them with the ratios between the rows of these names.
     async fn table(
         &self,
         clients: usize,
         rows: &[Row<'_>],
-        ratios: &[(usize, usize)],
+        ratios: &[(&str, &str)],
     ) -> anyhow::Result<()> {
         let mut all = rows.iter().map(|_| Rounds::new()).collect::<Result<Vec<_>, _>>()?;
         for _ in 0..self.rounds {
@@ -128,12 +151,18 @@ impl Compare {
                 rounds.add(self.round(subject, operation, clients).await?)?;
             }
         }
+
         for (rounds, (name, ..)) in all.iter().zip(rows) {
             println!("{clients:>7}  {name:<32}{}", rounds.row());
         }
+
+        let rounds_of = |wanted: &str| {
+            let index = rows.iter().position(|(name, ..)| *name == wanted);
+            &all[index.expect("a ratio names two rows")]
+        };
         for &(mine, other) in ratios {
-            let name = format!("{} / {}", rows[mine].0, rows[other].0);
-            println!("{clients:>7}  {name:<32}{}", all[mine].over(&all[other]));
+            let name = format!("{mine} / {other}");
+            println!("{clients:>7}  {name:<32}{}", rounds_of(mine).over(rounds_of(other)));
         }
         println!();
         Ok(())

@@ -1,9 +1,9 @@
 //! Latencies of clients while a caller attacks the node, compared with those without the attack in
 //! the same run.
 //!
-//! `cargo bench -p kv-server --bench attacks`, or `-- --seconds 10 flood`. The node runs in its own
-//! process and requires a token. Clients send 200 requests a second over open connections. New
-//! connections pass through a proxy that adds 25 ms in each direction.
+//! `cargo bench --profile dist -p kv-server --bench attacks`, or `-- --seconds 10 flood`. The node
+//! runs in its own process and requires a token. Clients send 200 requests a second over open
+//! connections. New connections pass through a proxy that adds 25 ms in each direction.
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 

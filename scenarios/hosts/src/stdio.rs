@@ -10,7 +10,7 @@
 //!
 //! A run has one thread. The scheduler is a state machine with a queue of events, and knows the
 //! time only as an argument. In virtual time the clock of the runtime is paused, so it jumps to the
-//! next timer whenever all tasks wait. Nothing else differs.
+//! next timer whenever all tasks wait.
 //!
 //! | file | content |
 //! |---|---|

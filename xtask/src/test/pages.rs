@@ -4,9 +4,9 @@
 //! command must succeed, unless it ends with the comment `# exits with 1`. A command whose exit
 //! code depends on timing belongs in a `console` block, which does not run.
 //!
-//! The programs are those of the test builds, so `cargo sim` and `cargo model` compile nothing, and
-//! `cargo install` only checks its path. `cargo lab` and `cargo xtask` only look up their command:
-//! other steps of the test command run the labs.
+//! The programs are those of the test builds, so `cargo sim` and `cargo model` compile nothing.
+//! `cargo lab` and `cargo xtask` only look up their command: other steps of the test command run
+//! the labs.
 //!
 //! `docs/your-node.md` has a test of its own in `scenarios/tests/it/nodes.rs`, because its reader
 //! edits a program between the commands.
@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use grader::files::copy_tree;
 
-use crate::files::copy_tree;
 use crate::steps::captured;
 
 /// The pages, each with the tools that it needs (`tools.rs`).
@@ -37,9 +37,8 @@ trap 'kill $(jobs -p) 2> /dev/null' EXIT
 cargo() {
     case $1 in
         sim | model) "$@" ;;
-        install) test -f "${!#}/Cargo.toml" ;;
-        xtask) xtask help "$2" ;;
-        *) xtask help "$1" "$2" ;;
+        lab | xtask) "$1" help "$2" ;;
+        *) echo "a page cannot run cargo $1" >&2; return 2 ;;
     esac
 }
 # The tour commits a solution, which this copy does not have.
@@ -57,14 +56,19 @@ expect() {
 pub(super) fn run(root: &Path, page: &str, programs: &[(&str, PathBuf)]) -> anyhow::Result<()> {
     let script = script(&fs::read_to_string(root.join(page))?);
     ensure!(!script.is_empty(), "{page} has no `sh` block");
+
     let home = tempfile::tempdir()?;
-    let (clone, bin) = (home.path().join("splitbrain"), home.path().join("bin"));
+    let clone = home.path().join("splitbrain");
     copy_tree(root, &clone, &BTreeMap::new(), &|_| false)?;
+
+    let bin = home.path().join("bin");
     fs::create_dir(&bin)?;
-    programs.iter().try_for_each(|(name, path)| symlink(path, bin.join(name)))?;
-    let path = std::env::var("PATH").context("PATH is not set")?;
-    captured(shell(&script).current_dir(clone).env("PATH", format!("{}:{path}", bin.display())))
-        .map(drop)
+    for (name, program) in programs {
+        symlink(program, bin.join(name))?;
+    }
+    let path = format!("{}:{}", bin.display(), std::env::var("PATH").context("PATH is not set")?);
+
+    captured(shell(&script).current_dir(clone).env("PATH", path)).map(drop)
 }
 
 fn shell(script: &str) -> Command {
@@ -75,13 +79,18 @@ fn shell(script: &str) -> Command {
 
 /// The commands of a page, each followed by the check of its exit code.
 fn script(page: &str) -> String {
-    let (mut script, mut in_block, mut in_here_document) = (String::new(), false, false);
+    let mut script = String::new();
+    let mut in_block = false;
+    let mut in_here_document = false;
+
     for (number, line) in (1..).zip(page.lines()) {
         if line.starts_with("```") {
             in_block = line == "```sh";
         } else if in_block {
             script += line;
             script.push('\n');
+
+            // The check must follow the last line of a command.
             in_here_document = line.ends_with("<<'EOF'") || (in_here_document && line != "EOF");
             let is_command = !line.is_empty() && !line.starts_with('#');
             if is_command && !in_here_document && !line.ends_with('\\') {

@@ -16,6 +16,23 @@ pub(super) struct Tally {
 }
 
 impl Tally {
+    /// Counts a step that has failed.
+    pub(super) fn fail(&mut self, name: &str, error: &anyhow::Error) {
+        self.failed.push(name.to_owned());
+        self.errors.push(format!("{error:#}"));
+    }
+
+    /// Counts the skipped tests as failed.
+    pub(super) fn refuse_skipped(&mut self) {
+        for (tool, tests) in std::mem::take(&mut self.skipped) {
+            self.failed.extend(tests);
+            self.errors.push(format!(
+                "some tests need {tool}; run `.ci/install`, or see what xtask/src/test/tools.rs \
+                 checks"
+            ));
+        }
+    }
+
     /// Counts the tests in the output of a test program.
     pub(super) fn add(&mut self, output: &str) {
         for (name, result) in results(output) {
@@ -38,6 +55,7 @@ impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let skipped: usize = self.skipped.values().map(Vec::len).sum();
         write!(f, "{} passed, {} failed, {skipped} skipped", self.passed, self.failed.len())?;
+
         if !self.failed.is_empty() {
             write!(f, "; failed: {}", self.failed.join(", "))?;
         }
@@ -63,5 +81,8 @@ mod tests {
         tally.skipped.insert("X".to_owned(), vec!["a::c".to_owned(), "e".to_owned()]);
         let line = "1 passed, 1 failed, 2 skipped; failed: d; skipped without X: a::c, e";
         assert_eq!(tally.to_string(), line);
+
+        tally.refuse_skipped();
+        assert_eq!(tally.to_string(), "1 passed, 3 failed, 0 skipped; failed: d, a::c, e");
     }
 }

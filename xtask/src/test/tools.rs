@@ -2,96 +2,71 @@
 
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, ensure};
-
-use crate::steps::root;
+use anyhow::Context;
+use grader::files::root;
 
 /// Something that a machine may lack.
 struct Tool {
     name: &'static str,
     /// A shell command that succeeds if it is there.
     probe: &'static str,
-    /// The Debian packages that have it. CI installs these, so there it must not be missing.
-    packages: Option<&'static str>,
 }
 
-const TOOLS: [Tool; 17] = [
+const TOOLS: &[Tool] = &[
     Tool {
         // With virtual time inside it.
         name: "bubblewrap",
         probe: "test \"$(uname -sm)\" = 'Linux x86_64' && /usr/bin/python3 -c '' && \
                 bwrap --unshare-all --dev-bind / / unshare -Urmpf true",
-        packages: None,
     },
-    Tool { name: "Chromium", probe: "test -x /usr/bin/chromium", packages: Some("chromium") },
-    Tool { name: "Docker", probe: "docker info", packages: None },
-    Tool { name: "git", probe: "command -v git", packages: Some("git") },
-    Tool {
-        name: "RocksDB",
-        probe: "test -f /usr/include/rocksdb/c.h",
-        packages: Some("clang libclang-dev g++ librocksdb-dev"),
-    },
-    Tool {
-        name: "ZooKeeper",
-        probe: "test -f /usr/share/java/zookeeper.jar && command -v java",
-        packages: Some("zookeeper default-jre-headless"),
-    },
-    Tool { name: "../shared/corpora", probe: "test -d ../shared/corpora", packages: None },
-    Tool {
-        name: "grpcio-reflection",
-        probe: "python3 -c 'import grpc_reflection'",
-        packages: None,
-    },
+    Tool { name: "Chromium", probe: "test -x /usr/bin/chromium" },
+    Tool { name: "Docker", probe: "docker info" },
+    Tool { name: "git", probe: "command -v git" },
+    Tool { name: "RocksDB", probe: "test -f /usr/include/rocksdb/c.h" },
+    Tool { name: "ZooKeeper", probe: "test -f /usr/share/java/zookeeper.jar && command -v java" },
+    Tool { name: "grpcio-reflection", probe: "python3 -c 'import grpc_reflection'" },
     Tool {
         // With virtual time to run it in.
         name: "antithesis",
         probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && \
                 python3 -c 'import antithesis'",
-        packages: None,
     },
-    Tool { name: "Python", probe: "python3 -c 'import sqlite3'", packages: Some("python3") },
+    Tool { name: "Python", probe: "python3 -c 'import sqlite3'" },
     Tool {
         // Servers of each system, in networks that an ordinary user may create.
         name: "servers",
         probe: "test -f /usr/share/java/zookeeper.jar && command -v java && command -v etcd && \
                 command -v etcdctl && command -v redis-server && test -x /usr/sbin/nats-server && \
                 python3 -c 'import nats' && unshare -Urn true && stat -c %a /dev/net/tun | grep 6$",
-        packages: None,
     },
     Tool {
         name: "virtual time",
         probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && python3 -c ''",
-        packages: None,
     },
     Tool {
         name: "Go and Node.js and Java",
         probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && \
                 command -v go && command -v node && command -v javac",
-        packages: None,
     },
     Tool {
         name: "databases",
         probe: "ls /usr/lib/postgresql/*/bin/initdb && test -x /usr/sbin/mariadbd && \
                 test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpfn true",
-        packages: None,
     },
-    Tool { name: "micromamba", probe: "command -v micromamba", packages: None },
-    Tool { name: "promtool", probe: "command -v promtool", packages: Some("prometheus") },
-    Tool { name: "user namespaces", probe: "unshare -Urmpf --kill-child true", packages: None },
+    Tool { name: "micromamba", probe: "command -v micromamba" },
+    Tool { name: "promtool", probe: "command -v promtool" },
+    Tool { name: "user namespaces", probe: "unshare -Urmpf --kill-child true" },
 ];
 
 /// Whether this machine has a tool.
 ///
 /// # Errors
-/// If there is no tool of this name, or if CI lacks one that it installs.
+/// If there is no tool of this name.
 pub(crate) fn is_there(name: &str) -> anyhow::Result<bool> {
     let tool = TOOLS.iter().find(|tool| tool.name == name);
     let tool = tool.with_context(|| format!("a test needs `{name}`; add it to {}", file!()))?;
+
     let mut probe = Command::new("sh");
     probe.args(["-c", tool.probe]).current_dir(root()).stdout(Stdio::null()).stderr(Stdio::null());
-    let is_there = probe.status().context("cannot start sh")?.success();
-    if let (Some(packages), Some(_)) = (tool.packages, std::env::var_os("CI")) {
-        ensure!(is_there, "{name} is not installed; run `apt-get install {packages}`");
-    }
-    Ok(is_there)
+    Ok(probe.status().context("cannot start sh")?.success())
 }

@@ -1,5 +1,4 @@
-//! Tests of the grader, and of generated files.
+//! Tests of generated files.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod descriptors;
-mod grade;

@@ -1,4 +1,4 @@
-//! All differences between the fenced and the unfenced protocol.
+//! The rules in which a replica of the fenced and of the unfenced protocol differ.
 //!
 //! | | `epoch` | `none` |
 //! |---|---|---|

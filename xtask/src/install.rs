@@ -1,0 +1,98 @@
+//! Installs `splitbrain` and `kv`.
+//!
+//! `cargo install` builds one package at a time, each with its own features of the dependencies.
+//! One `cargo build` of both programs compiles these once, and shares them with the aliases
+//! `cargo splitbrain`, `cargo kv` and `cargo model`.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use anyhow::Context;
+
+use crate::steps::build_programs;
+
+/// The programs that work without the repository.
+pub(crate) const PROGRAMS: [&str; 2] = ["splitbrain", "kv"];
+
+#[derive(clap::Args)]
+pub(crate) struct Flags {
+    /// Install into DIR/bin [default: $CARGO_INSTALL_ROOT, $CARGO_HOME or ~/.cargo]
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// Enable these features of `kv`, separated by commas.
+    #[arg(long, value_delimiter = ',', value_parser = ["jemalloc", "rocksdb"])]
+    features: Vec<String>,
+}
+
+/// Builds and installs both programs, and prints their paths.
+///
+/// # Errors
+/// If the directory is not writable, or the build fails.
+pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
+    let root = flags.root.clone().or_else(default_root);
+    let bin =
+        std::path::absolute(root.context("there is no home directory; pass --root")?.join("bin"))?;
+    // This comes before the build, so that a wrong directory does not cost minutes.
+    fs::create_dir_all(&bin).and_then(|()| tempfile::tempfile_in(&bin)).with_context(|| {
+        format!("cannot write to {}; choose another directory with --root", bin.display())
+    })?;
+
+    let mut arguments = vec!["--release"];
+    for feature in &flags.features {
+        arguments.extend(["--features", feature]);
+    }
+    let built = build_programs(PROGRAMS, &arguments)?;
+
+    for (name, program) in PROGRAMS.into_iter().zip(built) {
+        place(&program, &bin, name)
+            .with_context(|| format!("cannot install {name} in {}", bin.display()))?;
+        println!("installed {}", bin.join(name).display());
+    }
+
+    let search_path = env::var_os("PATH").unwrap_or_default();
+    if !env::split_paths(&search_path).any(|dir| dir == bin) {
+        eprintln!("note: add {} to your PATH", bin.display());
+    }
+    Ok(())
+}
+
+fn default_root() -> Option<PathBuf> {
+    for variable in ["CARGO_INSTALL_ROOT", "CARGO_HOME"] {
+        if let Some(root) = env::var_os(variable)
+            && !root.is_empty()
+        {
+            return Some(root.into());
+        }
+    }
+    Some(env::home_dir()?.join(".cargo"))
+}
+
+/// Copies a program into a directory.
+fn place(program: &Path, bin: &Path, name: &str) -> anyhow::Result<()> {
+    // A running program cannot be overwritten. A rename leaves it its old file, and is atomic.
+    let copy = tempfile::NamedTempFile::new_in(bin)?.into_temp_path();
+    fs::copy(program, &copy)?;
+    Ok(copy.persist(bin.join(name))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn installed_program_is_executable_and_leaves_the_old_file_intact() {
+        let bin = tempfile::tempdir().unwrap();
+        let installed = bin.path().join("kv");
+        fs::write(&installed, "old").unwrap();
+        let in_use = fs::File::open(&installed).unwrap();
+
+        place("/bin/sh".as_ref(), bin.path(), "kv").unwrap();
+
+        assert_eq!(std::io::read_to_string(in_use).unwrap(), "old");
+        assert!(fs::read(&installed).unwrap() == fs::read("/bin/sh").unwrap());
+        assert_eq!(fs::metadata(&installed).unwrap().permissions().mode() & 0o111, 0o111);
+        assert_eq!(fs::read_dir(&bin).unwrap().count(), 1);
+    }
+}
