@@ -23,8 +23,10 @@ use super::{Config, Connection, Unsupported, swapped};
 /// The part of its deadline for which a client waits in line for a lock.
 const LOCK_WAIT_SHARE: f64 = 0.15;
 
+/// A connection to one member.
 pub(super) struct Etcd {
     sender: SendRequest<String>,
+    /// The watch of the last request `watch`, on a connection of its own.
     stream: Option<Stream>,
 }
 
@@ -42,6 +44,7 @@ fn number(field: &Value) -> Option<i64> {
 
 /// The range of all keys of a purpose.
 fn all_within(purpose: &str) -> Value {
+    // `0` follows `/` in ASCII, so the range has exactly the keys with the prefix.
     let bound = |last: char| encoded(&format!("{PREFIX}/{purpose}{last}"));
     json!({ "key": bound('/'), "range_end": bound('0') })
 }
@@ -75,13 +78,13 @@ impl Etcd {
         if status.is_success() {
             return Ok(reply.into_body());
         }
-        let error = whole(reply.into_body()).await.with_context(|| format!("HTTP {status}"))?;
+        let error = read_json(reply.into_body()).await.with_context(|| format!("HTTP {status}"))?;
         let message = error["message"].as_str().unwrap_or(status.as_str()).to_owned();
         bail!(ServerError { status, message })
     }
 
     async fn call(&mut self, config: &Config, method: &str, body: Value) -> anyhow::Result<Value> {
-        whole(self.post(config, method, body).await?).await
+        read_json(self.post(config, method, body).await?).await
     }
 
     /// The values of a range of keys.
@@ -109,8 +112,8 @@ impl Etcd {
         self.call(config, "lease/grant", lease).await?;
 
         let request = json!({ "name": encoded(&key.within("locks")), "lease": lease_of(owner) });
-        let patience = config.deadline.mul_f64(LOCK_WAIT_SHARE);
-        let Ok(reply) = timeout(patience, self.call(config, "lock/lock", request)).await else {
+        let wait_max = config.deadline.mul_f64(LOCK_WAIT_SHARE);
+        let Ok(reply) = timeout(wait_max, self.call(config, "lock/lock", request)).await else {
             // Only the end of its connection withdraws a request.
             *self = Self::connect(config).await?;
             self.unlock(config, owner).await?;
@@ -121,10 +124,13 @@ impl Etcd {
         if config.options.unfenced {
             return Ok(true.into());
         }
+
+        // If the key is gone, the lease has expired already, and the lock with it.
         let found = self.call(config, "kv/range", own_key).await?;
         Ok(number(&found["kvs"][0]["create_revision"]).map_or(false.into(), Into::into))
     }
 
+    /// Revokes an owner's lease, which deletes its key and so releases the lock.
     async fn unlock(&mut self, config: &Config, owner: i64) -> anyhow::Result<()> {
         let has_expired = |error: &ServerError| error.status == hyper::StatusCode::NOT_FOUND;
         match self.call(config, "lease/revoke", json!({ "ID": lease_of(owner) })).await {
@@ -134,6 +140,7 @@ impl Etcd {
     }
 }
 
+/// A reply with an error status.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 struct ServerError {
@@ -141,7 +148,7 @@ struct ServerError {
     message: String,
 }
 
-async fn whole(body: Incoming) -> anyhow::Result<Value> {
+async fn read_json(body: Incoming) -> anyhow::Result<Value> {
     Ok(serde_json::from_slice(&body.collect().await?.to_bytes())?)
 }
 
@@ -149,7 +156,10 @@ async fn whole(body: Incoming) -> anyhow::Result<Value> {
 impl Connection for Etcd {
     async fn perform(&mut self, config: &Config, request: &Request) -> anyhow::Result<Completion> {
         let name = |key: &Key| encoded(&key.within("keys"));
-        let pair = |key: &Key, value: &i64| json!({ "key": name(key), "value": encoded(&config.text(*value)) });
+        let pair = |key: &Key, value: &i64| {
+            let value = encoded(&config.text(*value));
+            json!({ "key": name(key), "value": value })
+        };
 
         Ok(match request {
             Request::Read { key } => {
@@ -165,6 +175,7 @@ impl Connection for Etcd {
             }
             Request::Cas { key, from, to } => {
                 let (mut compare, target) = match from {
+                    // A key that does not exist has version 0.
                     None => (json!({ "key": name(key), "version": 0 }), "VERSION"),
                     Some(from) => (pair(key, from), "VALUE"),
                 };
@@ -182,9 +193,10 @@ impl Connection for Etcd {
                 self.call(config, "kv/put", pair).await?;
                 Completion::ok(())
             }
-            Request::ReadSet => Completion::ok(checker::Value::from_iter(
-                self.range(config, all_within("set")).await?,
-            )),
+            Request::ReadSet => {
+                let elements = self.range(config, all_within("set")).await?;
+                Completion::ok(checker::Value::from_iter(elements))
+            }
 
             Request::Lock { key, owner, lease_ms } => {
                 Completion::ok(self.lock(config, key, *owner, *lease_ms).await?)
@@ -195,6 +207,7 @@ impl Connection for Etcd {
             }
 
             Request::Watch { after } => {
+                // The open watch serves only a request that continues where it stands.
                 let stream = match self.stream.take().filter(|stream| stream.revision == *after) {
                     Some(stream) => stream,
                     None => Stream::open(config, *after).await?,

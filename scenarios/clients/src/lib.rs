@@ -140,8 +140,8 @@ async fn connect(builtin: Builtin, config: &Config) -> anyhow::Result<Box<dyn Co
 
 /// Error of a request that has certainly not happened.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Refused(String);
+#[error(transparent)]
+struct Refused(anyhow::Error);
 
 /// Error of a request that this kind of server does not have.
 #[derive(Debug, thiserror::Error)]
@@ -160,6 +160,7 @@ impl Reconnecting {
         Self { builtin, config, connection: None }
     }
 
+    /// Performs a request within the deadline.
     async fn perform(&mut self, request: &Request) -> Result<Completion, Unsupported> {
         let deadline = self.config.deadline;
         let completion = timeout(deadline, self.attempt(request)).await;
@@ -168,6 +169,7 @@ impl Reconnecting {
     }
 
     async fn attempt(&mut self, request: &Request) -> Result<Completion, Unsupported> {
+        // The connection is put back only after a success, so an error or a timeout closes it.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => match connect(self.builtin, &self.config).await {

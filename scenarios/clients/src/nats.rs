@@ -28,12 +28,16 @@ const ACK_WAIT: Duration = Duration::from_secs(3);
 /// Maximum number of messages of one log in a poll. Each takes a round trip.
 const POLLED_MAX: usize = 4;
 
+/// Maximum number of replicas of a stream in JetStream.
+const REPLICAS_MAX: usize = 5;
+
 /// Error codes of JetStream.
 const NO_CONSUMER: u32 = 10014;
 const NO_MESSAGE: u32 = 10037;
 const NO_STREAM: u32 = 10059;
 const WRONG_SEQUENCE: u32 = 10071;
 
+/// An error in a reply of JetStream.
 #[derive(Debug, Deserialize, thiserror::Error)]
 #[error("{description}")]
 struct ApiError {
@@ -42,6 +46,7 @@ struct ApiError {
     description: String,
 }
 
+/// Whether a result is the error of JetStream with this code.
 fn has_code<T>(result: &anyhow::Result<T>, code: u32) -> bool {
     let error = result.as_ref().err().and_then(|error| error.downcast_ref::<ApiError>());
     error.is_some_and(|error| error.err_code == code)
@@ -53,14 +58,22 @@ struct Stored {
     value: Value,
 }
 
+/// A connection to one server.
 pub(super) struct Nats {
     client: async_nats::Client,
-    /// The last element that was dequeued, and the subject for its ack.
-    lent: Option<(Value, Subject)>,
+    /// The last element that was dequeued, until its ack.
+    unacked: Option<Delivery>,
+    /// Whether this connection has checked that the consumer exists.
     has_pulled: bool,
 }
 
-/// A subject cannot have spaces, and dots divide it.
+/// An element that the consumer has delivered.
+struct Delivery {
+    element: Value,
+    ack_subject: Subject,
+}
+
+/// The subject of a key. The key is encoded: a subject cannot have spaces, and dots divide it.
 fn subject(purpose: &str, Key(key): &Key) -> String {
     format!("{PREFIX}.{purpose}.{}", BASE64_URL_SAFE_NO_PAD.encode(key))
 }
@@ -70,7 +83,7 @@ impl Nats {
         // The client stays with its own server, to show what that one does in a partition.
         let options = ConnectOptions::new().ignore_discovered_servers().max_reconnects(1);
         let client = options.request_timeout(None).connect(&config.address).await?;
-        Ok(Self { client, lent: None, has_pulled: false })
+        Ok(Self { client, unacked: None, has_pulled: false })
     }
 
     async fn request(
@@ -79,13 +92,15 @@ impl Nats {
         request: async_nats::Request,
     ) -> anyhow::Result<Message> {
         match self.client.send_request(subject, request).await {
+            // Nobody has received the request, so it has had no effect.
             Err(error) if error.kind() == RequestErrorKind::NoResponders => {
-                bail!(Refused(error.to_string()))
+                bail!(Refused(error.into()))
             }
             reply => Ok(reply?),
         }
     }
 
+    /// Calls a method of JetStream's API.
     async fn call(&self, method: &str, body: &serde_json::Value) -> anyhow::Result<Message> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         self.request(format!("$JS.API.{method}"), with_body(body)).await
@@ -111,7 +126,7 @@ impl Nats {
             let stream = json!({
                 "name": PREFIX,
                 "subjects": [format!("{PREFIX}.>")],
-                "num_replicas": config.nodes.min(5),
+                "num_replicas": config.nodes.min(REPLICAS_MAX),
                 "allow_direct": config.options.direct,
             });
             self.call_for_json(&format!("STREAM.CREATE.{PREFIX}"), &stream).await?;
@@ -147,6 +162,7 @@ impl Nats {
         reply["seq"].as_u64().context("the reply has no sequence number")
     }
 
+    /// Reads one message: with `direct` from any replica, and else from the leader of the stream.
     async fn get(
         &self,
         config: &Config,
@@ -166,6 +182,7 @@ impl Nats {
         if has_code(&reply, NO_MESSAGE) {
             return Ok(None);
         }
+
         let message = &reply?["message"];
         Ok(Some(Stored {
             sequence: message["seq"].as_u64().context("the reply has no sequence number")?,
@@ -177,6 +194,7 @@ impl Nats {
         self.get(config, &json!({ "last_by_subj": subject })).await
     }
 
+    /// Reads a key, and writes it on the condition that no other write has come between.
     async fn cas(
         &self,
         config: &Config,
@@ -199,6 +217,7 @@ impl Nats {
         written.map(|_| swapped(true))
     }
 
+    /// Reads the next messages of a log. Their offsets are the sequence numbers of the stream.
     async fn poll(&self, config: &Config, key: &Key, mut offset: u64) -> anyhow::Result<Value> {
         let mut messages = Vec::new();
         while messages.len() < POLLED_MAX {
@@ -210,60 +229,65 @@ impl Nats {
         Ok(Value::from_iter(messages))
     }
 
-    async fn dequeue(&mut self) -> anyhow::Result<Value> {
-        let pull = json!({ "batch": 1, "no_wait": true });
+    /// Pulls the next element of the queue. Returns null if there is none.
+    async fn dequeue(&mut self, config: &Config) -> anyhow::Result<Value> {
+        // A pull from a missing consumer gets no reply at all.
+        if !self.has_pulled {
+            self.has_pulled = true;
+            self.create_missing(config, &Request::Dequeue).await?;
+        }
 
         // The reply has the subject of the queue, so only a subscription of its own can match it.
+        let pull = json!({ "batch": 1, "no_wait": true });
         let pull = with_body(pull.to_string()).inbox(self.client.new_inbox());
         let reply = self.request(format!("$JS.API.CONSUMER.MSG.NEXT.{CONSUMER}"), pull).await?;
         let Some(message) = with_content(reply)? else { return Ok(Value::Null) };
 
         let element = value(message.payload);
-        self.lent = Some((element.clone(), message.reply.context("the message takes no ack")?));
+        let ack_subject = message.reply.context("the message takes no ack")?;
+        self.unacked = Some(Delivery { element: element.clone(), ack_subject });
         Ok(element)
     }
 
+    async fn ack(&mut self, element: i64) -> anyhow::Result<Completion> {
+        let Some(delivery) = self.unacked.take_if(|delivery| delivery.element == element.into())
+        else {
+            return Ok(Completion::fail("this connection has not got the element"));
+        };
+
+        self.request(delivery.ack_subject.into_string(), with_body("+ACK".to_owned())).await?;
+        Ok(Completion::ok(()))
+    }
+
+    /// Performs a request. It fails if the stream does not exist yet.
     async fn attempt(&mut self, config: &Config, request: &Request) -> anyhow::Result<Completion> {
-        match request {
+        Ok(match request {
             Request::Read { key } => {
                 let found = self.last(config, subject("keys", key)).await?;
-                return Ok(Completion::ok(found.map(|found| found.value)));
+                Completion::ok(found.map(|found| found.value))
             }
             Request::Write { key, value } => {
                 self.publish(subject("keys", key), config.text(*value), None).await?;
+                Completion::ok(())
             }
-            Request::Cas { key, from, to } => return self.cas(config, key, *from, *to).await,
+            Request::Cas { key, from, to } => self.cas(config, key, *from, *to).await?,
 
             Request::Enqueue { element } => {
                 self.publish(QUEUE.to_owned(), config.text(*element), None).await?;
+                Completion::ok(())
             }
-            Request::Dequeue => {
-                // A pull from a missing consumer gets no reply at all.
-                if !std::mem::replace(&mut self.has_pulled, true) {
-                    self.create_missing(config, request).await?;
-                }
-                return self.dequeue().await.map(Completion::ok);
-            }
-            Request::Ack { element } => {
-                let Some((_, subject)) = self.lent.take_if(|(lent, _)| *lent == (*element).into())
-                else {
-                    return Ok(Completion::fail("this connection has not got the element"));
-                };
-                self.request(subject.into_string(), with_body("+ACK".to_owned())).await?;
-            }
+            Request::Dequeue => Completion::ok(self.dequeue(config).await?),
+            Request::Ack { element } => self.ack(*element).await?,
 
             Request::Send { key, msg } => {
-                return self
-                    .publish(subject("logs", key), config.text(*msg), None)
-                    .await
-                    .map(Completion::ok);
+                Completion::ok(self.publish(subject("logs", key), config.text(*msg), None).await?)
             }
             Request::Poll { offsets } => {
                 let mut logs = Vec::new();
                 for (key, offset) in offsets {
                     logs.push((key.0.as_str().into(), self.poll(config, key, *offset).await?));
                 }
-                return Ok(Completion::ok(Value::map(logs)));
+                Completion::ok(Value::map(logs))
             }
             Request::CommitOffsets { offsets } => {
                 for (key, offset) in offsets {
@@ -274,6 +298,7 @@ impl Nats {
                         return Ok(Completion::info(error));
                     }
                 }
+                Completion::ok(())
             }
             Request::ListCommittedOffsets { keys } => {
                 let mut offsets = Vec::new();
@@ -281,11 +306,10 @@ impl Nats {
                     let found = self.last(config, subject("offsets", key)).await?;
                     offsets.extend(found.map(|found| (key.0.as_str().into(), found.value)));
                 }
-                return Ok(Completion::ok(Value::map(offsets)));
+                Completion::ok(Value::map(offsets))
             }
             _ => bail!(Unsupported),
-        }
-        Ok(Completion::ok(()))
+        })
     }
 }
 
@@ -293,6 +317,7 @@ fn with_body(text: String) -> async_nats::Request {
     async_nats::Request::new().payload(text.into())
 }
 
+/// The body of a reply, or the [`ApiError`] in it.
 fn parsed(reply: &Message) -> anyhow::Result<serde_json::Value> {
     let body: serde_json::Value = serde_json::from_slice(&reply.payload)?;
     match body.get("error") {
@@ -317,9 +342,11 @@ impl Connection for Nats {
         let lacks_stream = has_code(&result, NO_STREAM);
 
         match result {
-            Err(error) if lacks_stream || error.is::<Refused>() => Ok(Completion::fail(
-                self.create_missing(config, request).await.err().unwrap_or(error),
-            )),
+            Err(error) if lacks_stream || error.is::<Refused>() => {
+                // This request has not happened. The next one should find the stream.
+                let created = self.create_missing(config, request).await;
+                Ok(Completion::fail(created.err().unwrap_or(error)))
+            }
             result => result,
         }
     }

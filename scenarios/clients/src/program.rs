@@ -15,17 +15,15 @@ use serde::Deserialize;
 use serde_json::json;
 use testbed::spec::system::Builtin;
 use testbed::workload::Completion;
-use testbed::workload::protocol::field;
+use testbed::workload::protocol::{MALFORMED, MISMATCH, field};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe::Receiver;
 
 use super::{Config, Options, Reconnecting, Request};
 
-/// Error codes of the protocol.
+/// Error codes of the protocol: the operation may have happened, or has certainly not.
 const INDEFINITE: u32 = 0;
 const UNAVAILABLE: u32 = 11;
-const MALFORMED: u32 = 12;
-const MISMATCH: u32 = 22;
 
 /// Arguments of the command `client`.
 #[derive(Debug, clap::Args)]
@@ -78,13 +76,21 @@ pub fn command(builtin: Builtin, config: &Config) -> io::Result<String> {
         name_of(&builtin),
         config.address.clone(),
     ];
-    words.extend(switches.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| format!("--{name}")));
-    words.extend(
-        values.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))),
-    );
+    for (name, is_on) in switches {
+        if is_on {
+            words.push(format!("--{name}"));
+        }
+    }
+    for (name, value) in values {
+        if let Some(value) = value {
+            words.push(format!("--{name}={value}"));
+        }
+    }
+
     Ok(Vec::from_iter(words.iter().map(|word| quoted(word))).join(" "))
 }
 
+/// The name of a value on the command line.
 pub(super) fn name_of(value: &impl ValueEnum) -> String {
     value.to_possible_value().expect("no value is hidden").get_name().to_owned()
 }
@@ -119,6 +125,7 @@ pub fn serve(flags: &Flags) -> io::Result<()> {
     })
 }
 
+/// The reply to a line. `init` creates the client. An error means that the request is malformed.
 async fn answer(
     flags: &Flags,
     client: &mut Option<Reconnecting>,
@@ -153,6 +160,7 @@ async fn answer(
     Ok(reply)
 }
 
+/// The error code for a completion that is not `ok`. [`failure`] is the inverse.
 fn code_of(failure: &Completion) -> u32 {
     match failure.kind {
         EventKind::Fail if failure.refusal.is_some() => MISMATCH,

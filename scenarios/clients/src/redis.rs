@@ -18,6 +18,7 @@ const SET: &str = "splitbrain/set";
 const QUEUE: &str = "splitbrain/queue";
 const OFFSETS: &str = "splitbrain/offsets";
 
+// Lua scripts, which the server runs atomically.
 const CAS: &str = "if (redis.call('GET', KEYS[1]) or 'none') ~= ARGV[1] then return 0 end \
                    redis.call('SET', KEYS[1], ARGV[2]) return 1";
 const LOCK: &str = "return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) \
@@ -32,20 +33,22 @@ const POLLED_MAX: usize = 100;
 /// Errors with which a server refuses a command before it runs it.
 const REFUSALS: [&str; 6] = ["READONLY", "NOREPLICAS", "LOADING", "MASTERDOWN", "MISCONF", "OOM"];
 
+/// A connection to one server.
 pub(super) struct Redis(MultiplexedConnection);
 
 impl Redis {
     pub(super) async fn connect(config: &Config) -> anyhow::Result<Self> {
         let mut server = Self::open(&config.address).await?;
-        if let Some(name) = &config.options.sentinel {
-            let primary =
-                server.query(cmd("SENTINEL").arg("get-master-addr-by-name").arg(name)).await?;
-            let (host, port): (String, u16) =
-                Option::context(primary, "Sentinel reports no primary")?;
-            server = Self::open(&format!("{host}:{port}")).await?;
-            let info: String = server.query(cmd("INFO").arg("replication")).await?;
-            ensure!(info.contains("role:master"), "{host} is a replica");
-        }
+        let Some(name) = &config.options.sentinel else { return Ok(server) };
+
+        let primary: Option<(String, u16)> =
+            server.query(cmd("SENTINEL").arg("get-master-addr-by-name").arg(name)).await?;
+        let (host, port) = primary.context("Sentinel reports no primary")?;
+        server = Self::open(&format!("{host}:{port}")).await?;
+
+        // The Sentinel may not know of a failover yet.
+        let info: String = server.query(cmd("INFO").arg("replication")).await?;
+        ensure!(info.contains("role:master"), "{host} is a replica");
         Ok(server)
     }
 
@@ -54,9 +57,10 @@ impl Redis {
         Ok(Self(client.get_multiplexed_async_connection().await?))
     }
 
+    /// Runs a command. An error is [`Refused`] if the server has not run it.
     async fn query<T: FromRedisValue>(&mut self, command: &Cmd) -> anyhow::Result<T> {
         command.query_async(&mut self.0).await.map_err(|error| match error.code() {
-            Some(code) if REFUSALS.contains(&code) => Refused(error.to_string()).into(),
+            Some(code) if REFUSALS.contains(&code) => Refused(error.into()).into(),
             _ => error.into(),
         })
     }
@@ -71,6 +75,7 @@ impl Redis {
         Ok(self.query::<Option<Vec<u8>>>(command).await?.map(value).into())
     }
 
+    /// Reads a log from an offset on. The id of an entry is `1-OFFSET`.
     async fn poll(&mut self, key: &Key, offset: u64) -> anyhow::Result<Value> {
         let range = (key.within("logs"), format!("1-{offset}"), "+", "COUNT", POLLED_MAX);
         let entries: Vec<redis::Value> = self.query(cmd("XRANGE").arg(range)).await?;
@@ -95,6 +100,7 @@ impl Redis {
         }
 
         if config.options.wait_aof {
+            // The local file, no replicas, and no timeout.
             let (is_synced, _): (bool, u32) =
                 cmd("WAITAOF").arg((1, 0, 0)).query_async(&mut self.0).await?;
             ensure!(is_synced, "the write is not synced");
@@ -159,6 +165,7 @@ impl Connection for Redis {
                 Value::map(logs)
             }
             Request::CommitOffsets { offsets } => {
+                // With `GT`, a committed offset never goes back.
                 let scores = Vec::from_iter(offsets.iter().map(|(Key(key), offset)| (offset, key)));
                 self.run(cmd("ZADD").arg((OFFSETS, "GT", scores))).await?
             }

@@ -41,10 +41,24 @@ pub(super) enum Request {
     ListCommittedOffsets { keys: Vec<Key> },
 }
 
-/// A step of a transaction: its function, its key, and the value unless it reads.
-pub(super) type Step = (String, i64, Option<i64>);
+/// A step of a transaction. In JSON it is an array of its fields.
+#[derive(Debug, Hash, Deserialize)]
+#[serde(from = "(String, i64, Option<i64>)")]
+pub(super) struct Step {
+    /// `r`, `w` or `append`.
+    pub(super) function: String,
+    pub(super) key: i64,
+    /// `None` if it reads.
+    pub(super) argument: Option<i64>,
+}
 
-/// The servers have only texts as keys.
+impl From<(String, i64, Option<i64>)> for Step {
+    fn from((function, key, argument): (String, i64, Option<i64>)) -> Self {
+        Self { function, key, argument }
+    }
+}
+
+/// A key as a text. The servers have no other keys.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(pub(super) String);
 
@@ -88,9 +102,10 @@ impl Request {
         })
     }
 
+    /// Whether it is known to change nothing.
     pub(super) fn is_read(&self) -> bool {
         match self {
-            Self::Txn { txn } => txn.iter().all(|(.., value)| value.is_none()),
+            Self::Txn { txn } => txn.iter().all(|step| step.argument.is_none()),
             Self::Read { .. }
             | Self::ReadSet
             | Self::ReadAccounts { .. }
@@ -103,7 +118,7 @@ impl Request {
 }
 
 impl crate::Config {
-    /// The text that stores a number.
+    /// The text that stores a number, padded with spaces to `value_bytes`.
     pub(super) fn text(&self, value: i64) -> String {
         if value == EMPTY_VALUE {
             return String::new();

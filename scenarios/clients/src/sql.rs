@@ -9,7 +9,7 @@ mod postgres;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use async_trait::async_trait;
 use checker::Value;
 use futures::future::select_ok;
@@ -28,6 +28,7 @@ const VALUES: &str = "splitbrain_values";
 const ELEMENTS: &str = "splitbrain_elements";
 const ACCOUNTS: &str = "splitbrain_accounts";
 
+/// A transaction waits after one in this many of its steps, for this time.
 const THINKS_ONE_IN: u64 = 4;
 const THINK_TIME: Duration = Duration::from_millis(2);
 
@@ -47,11 +48,14 @@ pub(super) trait Driver: Sized + Send {
     /// Returns 0 on a server that takes writes.
     const IS_READ_ONLY: &str;
 
+    /// Connects and logs in.
     async fn open(host: &str, port: u16, options: &Options) -> Result<Self, SqlError>;
 
+    /// Runs one statement, without preparing it.
     async fn query(&mut self, statement: &str) -> Result<Rows, SqlError>;
 }
 
+/// Error of a statement, or of the connection.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct SqlError {
@@ -67,12 +71,20 @@ impl SqlError {
         matches!(&*self.state, "40001" | "40P01") || self.state.starts_with("23")
     }
 
+    /// Class 28: invalid authorization.
+    fn is_login_refused(&self) -> bool {
+        self.state.starts_with("28")
+    }
+
+    /// An undefined table, in PostgreSQL and in MySQL.
     fn misses_table(&self) -> bool {
         matches!(&*self.state, "42P01" | "42S02")
     }
 }
 
+/// The connections of one client.
 pub(super) struct Sql<D> {
+    /// The session with the client's own node.
     own: Session<D>,
     /// With `primaries`: the server of the writes, once one was needed.
     primary: Option<Session<D>>,
@@ -83,6 +95,7 @@ impl<D: Driver> Sql<D> {
         Ok(Self { own: Session::open(&config.address, &config.options).await?, primary: None })
     }
 
+    /// The session that takes writes. With `primaries`, the first server that is not read-only.
     async fn for_writes(&mut self, options: &Options) -> anyhow::Result<&mut Session<D>> {
         let Some(addresses) = &options.primaries else { return Ok(&mut self.own) };
         if let Some(primary) = self.primary.take() {
@@ -92,9 +105,9 @@ impl<D: Driver> Sql<D> {
         let attempts = addresses
             .split(',')
             .map(|address| Box::pin(Session::open_primary(address.trim(), options)));
-        let found =
-            select_ok(attempts).await.map_err(|error| Refused(format!("no primary: {error}")))?;
-        Ok(self.primary.insert(found.0))
+        let (primary, _other_attempts) =
+            select_ok(attempts).await.map_err(|error| Refused(anyhow!("no primary: {error}")))?;
+        Ok(self.primary.insert(primary))
     }
 }
 
@@ -111,22 +124,29 @@ impl<D: Driver> Connection for Sql<D> {
             Ok(completion) => return session.commit(completion).await,
             Err(error) => error.downcast()?,
         };
-        if session.0.query("rollback").await.is_err() {
-            bail!(Refused(error.message));
+
+        // If the rollback fails, the error closes the connection, which also ends the transaction.
+        if session.driver.query("rollback").await.is_err() {
+            bail!(Refused(error.into()));
         }
 
+        // The statements of a workload file have tables of their own.
         if error.misses_table() && !matches!(request, Request::Sql { .. }) {
             let created = self.for_writes(&config.options).await?.create_tables().await;
-            created.map_err(|error| Refused(format!("cannot create the tables: {error}")))?;
+            created.map_err(|error| Refused(anyhow!("cannot create the tables: {error}")))?;
         }
         Ok(Completion::fail(error))
     }
 }
 
-struct Session<D>(D);
+/// A connection whose isolation level is set.
+struct Session<D> {
+    driver: D,
+}
 
-fn literal(text: &(impl ToString + ?Sized)) -> String {
-    format!("'{}'", text.to_string().replace('\'', "''"))
+/// A text as a string literal of SQL.
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
 }
 
 /// Sometimes waits between two statements, as an application does. Many anomalies need a
@@ -143,7 +163,7 @@ impl<D: Driver> Session<D> {
     async fn open(address: &str, options: &Options) -> anyhow::Result<Self> {
         let (host, port) = address.rsplit_once(':').context("write the address as HOST:PORT")?;
         let mut driver = match D::open(host, port.parse()?, options).await {
-            Err(error) if error.state.starts_with("28") => {
+            Err(error) if error.is_login_refused() => {
                 bail!("{error}; correct `user` and `password` in [client]")
             }
             opened => opened?,
@@ -151,7 +171,7 @@ impl<D: Driver> Session<D> {
 
         let level = name_of(&options.isolation).replace('-', " ");
         driver.query(&format!("{} {level}", D::SET_ISOLATION)).await?;
-        Ok(Self(driver))
+        Ok(Self { driver })
     }
 
     async fn open_primary(address: &str, options: &Options) -> anyhow::Result<Self> {
@@ -163,13 +183,13 @@ impl<D: Driver> Session<D> {
     async fn create_tables(&mut self) -> Result<(), SqlError> {
         for (table, content) in [(VALUES, D::TEXT), (ELEMENTS, D::TEXT), (ACCOUNTS, "bigint")] {
             let columns = format!("name {} primary key, content {content} not null", D::KEY);
-            self.0.query(&format!("create table if not exists {table} ({columns})")).await?;
+            self.driver.query(&format!("create table if not exists {table} ({columns})")).await?;
         }
         Ok(())
     }
 
     async fn commit(&mut self, completion: Completion) -> anyhow::Result<Completion> {
-        match self.0.query("commit").await {
+        match self.driver.query("commit").await {
             Ok(_) => Ok(completion),
             Err(error) if error.has_rolled_back() => Ok(Completion::fail(error)),
             Err(error) => bail!("at commit: {error}"),
@@ -182,19 +202,14 @@ impl<D: Driver> Session<D> {
         config: &Config,
         request: &Request,
     ) -> anyhow::Result<Completion> {
-        self.0.query("begin").await?;
+        self.driver.query("begin").await?;
 
         let result = match request {
             Request::Read { key: Key(key) } => self.get(VALUES, key).await?.map(value).into(),
             Request::Write { key: Key(key), value } => {
                 self.put(key, &config.text(*value)).await?.into()
             }
-            Request::Delete { key: Key(key) } => {
-                self.0
-                    .query(&format!("delete from {VALUES} where name = {}", literal(key)))
-                    .await?;
-                Value::Null
-            }
+            Request::Delete { key: Key(key) } => self.delete(key).await?.into(),
             Request::Cas { key: Key(key), from, to } => {
                 return Ok(swapped(self.cas(key, *from, &config.text(*to)).await?));
             }
@@ -202,12 +217,10 @@ impl<D: Driver> Session<D> {
             Request::Add { element } => {
                 self.insert(ELEMENTS, &element.to_string(), &config.text(*element)).await?.into()
             }
-            Request::ReadSet => self
-                .column(&format!("select name from {ELEMENTS}"))
-                .await?
-                .iter()
-                .map(value)
-                .collect(),
+            Request::ReadSet => {
+                let names = self.column(&format!("select name from {ELEMENTS}")).await?;
+                names.iter().map(value).collect()
+            }
 
             Request::Txn { txn } => {
                 let mut steps = Vec::new();
@@ -233,7 +246,7 @@ impl<D: Driver> Session<D> {
             Request::Sql { statements } => {
                 let mut results = Vec::new();
                 for statement in statements {
-                    let rows = self.0.query(statement).await?;
+                    let rows = self.driver.query(statement).await?;
                     results.push(Value::from_iter(rows.into_iter().map(Value::from_iter)));
                 }
                 Value::from_iter(results)
@@ -243,20 +256,19 @@ impl<D: Driver> Session<D> {
         Ok(Completion::ok(result))
     }
 
+    /// Runs a query of one column. Returns its values, without NULLs.
     async fn column(&mut self, statement: &str) -> Result<Vec<String>, SqlError> {
-        Ok(self.0.query(statement).await?.into_iter().flatten().flatten().collect())
+        Ok(self.driver.query(statement).await?.into_iter().flatten().flatten().collect())
     }
 
     async fn get(&mut self, table: &str, key: &str) -> Result<Option<String>, SqlError> {
-        Ok(self
-            .column(&format!("select content from {table} where name = {}", literal(key)))
-            .await?
-            .pop())
+        let select = format!("select content from {table} where name = {}", literal(key));
+        Ok(self.column(&select).await?.pop())
     }
 
     async fn insert(&mut self, table: &str, key: &str, text: &str) -> Result<(), SqlError> {
         let row = format!("({}, {})", literal(key), literal(text));
-        self.0.query(&format!("insert into {table} values {row}")).await.map(drop)
+        self.driver.query(&format!("insert into {table} values {row}")).await.map(drop)
     }
 
     /// Sets the content of a new row to one expression, and that of an existing row to the other.
@@ -268,11 +280,17 @@ impl<D: Driver> Session<D> {
         changed: &str,
     ) -> Result<(), SqlError> {
         let insert = format!("insert into {table} values ({}, {new})", literal(key));
-        self.0.query(&format!("{insert} {} content = {changed}", D::ON_CONFLICT)).await.map(drop)
+        let upsert = format!("{insert} {} content = {changed}", D::ON_CONFLICT);
+        self.driver.query(&upsert).await.map(drop)
     }
 
     async fn put(&mut self, key: &str, text: &str) -> Result<(), SqlError> {
         self.upsert(VALUES, key, &literal(text), &literal(text)).await
+    }
+
+    async fn delete(&mut self, key: &str) -> Result<(), SqlError> {
+        let delete = format!("delete from {VALUES} where name = {}", literal(key));
+        self.driver.query(&delete).await.map(drop)
     }
 
     async fn cas(&mut self, key: &str, from: Option<i64>, to: &str) -> Result<bool, SqlError> {
@@ -290,11 +308,9 @@ impl<D: Driver> Session<D> {
         Ok(true)
     }
 
-    async fn step(
-        &mut self,
-        config: &Config,
-        (function, key, argument): &Step,
-    ) -> anyhow::Result<Value> {
+    /// Performs a step of a transaction. Returns it as an array, with the value that it has read.
+    async fn step(&mut self, config: &Config, step: &Step) -> anyhow::Result<Value> {
+        let Step { function, key, argument } = step;
         let name = key.to_string();
         let mut result = Value::from(*argument);
 
@@ -309,19 +325,15 @@ impl<D: Driver> Session<D> {
             ("w", Some(text)) => self.put(&name, &text).await?,
             ("append", Some(text)) => {
                 let element = literal(&format!(",{text}"));
-                self.upsert(
-                    VALUES,
-                    &name,
-                    &element,
-                    &format!("concat({VALUES}.content, {element})"),
-                )
-                .await?;
+                let appended = format!("concat({VALUES}.content, {element})");
+                self.upsert(VALUES, &name, &element, &appended).await?;
             }
             _ => bail!(Unsupported),
         }
         Ok([function.as_str().into(), (*key).into(), result].into())
     }
 
+    /// The balance of an account. It has no row before its first transfer.
     async fn balance(&mut self, account: i64) -> Result<Value, SqlError> {
         Ok(self.get(ACCOUNTS, &account.to_string()).await?.map_or(OPENING_BALANCE.into(), value))
     }

@@ -13,6 +13,7 @@ use super::{Config, Etcd, Key, all_within, decoded, number, value};
 /// Time for which a request collects changes.
 const COLLECTS_FOR: Duration = Duration::from_millis(20);
 
+/// An open watch.
 pub(super) struct Stream {
     /// The highest revision that it has returned, or after which it began.
     pub(super) revision: i64,
@@ -22,6 +23,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
+    /// Watches for the changes after a revision.
     pub(super) async fn open(config: &Config, after: i64) -> anyhow::Result<Self> {
         let mut range = all_within("keys");
         range["start_revision"] = after.saturating_add(1).into();
@@ -35,10 +37,11 @@ impl Stream {
     pub(super) async fn changes(&mut self) -> anyhow::Result<checker::Value> {
         let until = Instant::now() + COLLECTS_FOR;
         while let Ok(frame) = timeout_at(until, self.body.frame()).await {
-            self.received
-                .extend(frame.context("the watch has ended")??.into_data().unwrap_or_default());
+            let frame = frame.context("the watch has ended")??;
+            self.received.extend(frame.into_data().unwrap_or_default());
         }
 
+        // An incomplete response stays for the next call.
         let end = self.received.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
         let lines = Vec::from_iter(self.received.drain(..end));
 
@@ -58,6 +61,7 @@ impl Stream {
         Ok(changes.into_iter().collect())
     }
 
+    /// Converts the key-value pair of an event, and advances the revision.
     fn change(&mut self, pair: &Value) -> anyhow::Result<checker::Value> {
         let revision = number(&pair["mod_revision"]).context("a change has no revision")?;
         self.revision = self.revision.max(revision);

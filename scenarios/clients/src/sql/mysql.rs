@@ -6,6 +6,7 @@ use mysql_async::{Conn, Error, OptsBuilder, Row, Value};
 
 use super::{Driver, Options, Rows, SqlError};
 
+/// A connection to MySQL or MariaDB.
 pub(crate) struct Mysql(Conn);
 
 #[async_trait]
@@ -24,11 +25,13 @@ impl Driver for Mysql {
             .user(options.user.as_deref().or(Some("root")))
             .pass(options.password.as_deref())
             .db_name(options.database.as_deref().or(Some("test")))
+            // Our literals escape only quotes.
             .init(vec!["set sql_mode = concat(@@sql_mode, ',NO_BACKSLASH_ESCAPES')"]);
         Ok(Self(Conn::new(config).await?))
     }
 
     async fn query(&mut self, statement: &str) -> Result<Rows, SqlError> {
+        // The text protocol has only bytes and NULL.
         let text = |column: Value| match column {
             Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
             _ => None,

@@ -6,8 +6,10 @@ use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 
 use super::{Driver, Options, Rows, SqlError};
 
+/// A connection to PostgreSQL.
 pub(crate) struct Postgres {
     client: Client,
+    /// The task that owns the socket.
     socket: JoinHandle<Result<(), tokio_postgres::Error>>,
 }
 
