@@ -5,7 +5,7 @@ mod process;
 
 use std::sync::{Arc, OnceLock};
 
-use clients::{Config, Options, timed_out};
+use clients::{Config, Options};
 use testbed::cluster::Endpoint;
 use testbed::workload::Client;
 
@@ -17,8 +17,9 @@ use crate::host::Hosts;
 pub(crate) struct Alarm(Arc<OnceLock<String>>);
 
 impl Alarm {
-    pub(crate) fn raise(&self, why: String) {
-        self.0.get_or_init(|| why);
+    /// Records a reason, unless there is an earlier one.
+    pub(crate) fn raise(&self, why: impl ToString) {
+        self.0.get_or_init(|| why.to_string());
     }
 
     pub(crate) fn reason(&self) -> Option<String> {
@@ -71,7 +72,8 @@ pub(crate) fn new(
         value_bytes: workload.value_bytes as usize,
     };
 
-    // The requests of a workload file may be anything, and only a process can refuse them.
+    // In virtual time, only a traced process can reach the servers. The requests of a workload file
+    // may be anything, and only a process can refuse them.
     if hosts.is_virtual() || workload.kind.file().is_some() {
         as_process(Source::Builtin(builtin, Box::new(config)))
     } else {

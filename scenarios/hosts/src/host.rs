@@ -19,7 +19,7 @@ pub(crate) mod data;
 pub(crate) mod disks;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 pub(crate) mod environment;
-mod excerpt;
+pub(crate) mod excerpt;
 pub mod layout;
 pub(crate) mod points;
 pub(crate) mod printed;
@@ -34,13 +34,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
+use testbed::spec::scenario::{LinkConditions, Point};
+use tokio::sync::oneshot;
+
 use self::disks::Disks;
 use self::layout::Layout;
 use self::process::Signal;
 use self::program::{Launch, Native, Program};
-use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
-use testbed::spec::scenario::{LinkConditions, Point};
-use tokio::sync::oneshot;
+use crate::error::Error;
 
 /// The hosts of a cluster. In real time, all calls may block. Dropping the value removes the hosts.
 pub(crate) trait Hosts: Send + Sync {
@@ -48,13 +50,13 @@ pub(crate) trait Hosts: Send + Sync {
     fn layout(&self) -> &Arc<Layout>;
 
     /// Starts a host that is down: at first, or after [`kill`](Self::kill).
-    fn start(&self, host: Endpoint) -> Result<(), String>;
+    fn start(&self, host: Endpoint) -> Result<(), Error>;
 
     /// Kills all processes of a host, and waits for their end.
-    fn kill(&self, host: Endpoint) -> Result<(), String>;
+    fn kill(&self, host: Endpoint) -> Result<(), Error>;
 
     /// Sends `SIGTERM`, `SIGSTOP` or `SIGCONT` to all processes of a host.
-    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String>;
+    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error>;
 
     /// Sends signals to several hosts at the same moment, `SIGKILL` included. Returns those that
     /// were sent.
@@ -63,6 +65,8 @@ pub(crate) trait Hosts: Send + Sync {
             let send = |(host, signal)| {
                 scope.spawn(move || self.signal(host, signal).is_ok().then_some((host, signal)))
             };
+
+            // All threads must have started before the first one is joined.
             let threads: Vec<_> = signals.into_iter().map(send).collect();
             threads.into_iter().filter_map(|thread| thread.join().ok()?).collect()
         })
@@ -72,7 +76,7 @@ pub(crate) trait Hosts: Send + Sync {
     fn states(&self) -> BTreeMap<Endpoint, State>;
 
     /// Changes one direction of a link.
-    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String>;
+    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), Error>;
 
     /// Starts a command as close to a host as possible, so that no cut lies between them.
     /// Client programs, observers, probes, roles and actions all start here.
@@ -120,7 +124,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// The state of a host with these programs, which are those of [`Launch::servers`].
+    /// The state of a host with these programs, which come from [`Launch::start_servers`].
     pub(crate) fn of(layout: &Layout, host: Endpoint, programs: &mut [impl Program]) -> Self {
         let mut servers = layout.servers(host).into_iter().zip(programs.iter_mut());
         let ended = servers.find_map(|(server, program)| {
@@ -129,6 +133,7 @@ impl State {
             let name = server.name.map_or(String::new(), |name| format!("{name}: "));
             Some(format!("{name}{hint}{}", program.exit_summary()?))
         });
+
         Self { ended, is_alive: programs.iter_mut().any(Program::is_alive) }
     }
 }
@@ -142,4 +147,19 @@ pub enum LinkChange {
     Heal,
     /// Packets pass under these conditions.
     Conditions(LinkConditions),
+}
+
+impl LinkChange {
+    /// Applies the change to a simulated link.
+    pub(crate) fn apply_to(self, link: &mut world::Link) {
+        match self {
+            Self::Cut => link.is_cut = true,
+            Self::Heal => link.is_cut = false,
+            Self::Conditions(conditions) => {
+                let LinkConditions { loss, duplicate, reorder, reorder_delay, delay } = conditions;
+                link.conditions =
+                    world::Conditions { loss, duplicate, reorder, reorder_delay, delay };
+            }
+        }
+    }
 }

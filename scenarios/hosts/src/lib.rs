@@ -1,7 +1,9 @@
 //! Where programs run: the backends of the test bed for real servers, and for nodes on pipes.
 
 mod client;
+pub mod error;
 mod host;
+mod interrupt;
 pub mod real;
 pub mod servers;
 pub mod stdio;

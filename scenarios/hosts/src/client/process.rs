@@ -10,20 +10,22 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use checker::Value;
-use clients::Config;
+use checker::text::printable;
+use clients::{Config, timed_out};
 use rand::Rng as _;
 use serde_json::json;
 use testbed::cluster::Endpoint;
 use testbed::seed::stream;
 use testbed::spec::system::{Builtin, Template};
-use testbed::workload::protocol::{self, MALFORMED, NOT_SUPPORTED, field};
+use testbed::workload::protocol::{self, MALFORMED, NOT_SUPPORTED, ReplyError, field};
 use testbed::workload::{Client, Completion, Invocation};
 use tokio::time::{sleep, timeout};
 
-use super::{Alarm, timed_out};
+use super::Alarm;
 use crate::host::Hosts;
+use crate::host::excerpt::last_lines;
 use crate::host::layout::Layout;
-use crate::host::process::{last_lines, open_log};
+use crate::host::process::open_log;
 use crate::host::program::{Launch, Program, Purpose};
 
 /// Time within which a new process must answer `init`.
@@ -43,6 +45,41 @@ pub(super) enum Source {
     Builtin(Builtin, Box<Config>),
 }
 
+/// Why a client does not work. Each message continues a sentence that begins with its name, and
+/// `excerpt` is the end of its log.
+#[derive(Debug, thiserror::Error)]
+enum ClientError {
+    #[error("cannot be started: {0}")]
+    Start(io::Error),
+    #[error(
+        "does not answer `init` within {}s; answer it before connecting, and flush stdout{excerpt}",
+        INIT_TIMEOUT.as_secs()
+    )]
+    InitTimeout { excerpt: String },
+    #[error("has ended instead of answering {request}: {how}")]
+    Ended { request: String, how: String },
+    #[error("answers {request} with `{reply}`: {error}{excerpt}")]
+    BadReply { request: String, reply: String, error: Box<BadReply>, excerpt: String },
+}
+
+/// What is wrong with the line that a client has printed.
+#[derive(Debug, thiserror::Error)]
+enum BadReply {
+    #[error("the line has no end; print a newline, and flush stdout")]
+    Unterminated,
+    #[error("{0}; print only replies on stdout, and all else on stderr")]
+    NotJson(serde_json::Error),
+    #[error("in_reply_to is not the msg_id of the request; print one reply for each")]
+    OtherRequest,
+    #[error("its type must be init_ok, or error")]
+    NotInitOk,
+    #[error("implement the request, or remove it from `operations`")]
+    NotImplemented,
+    #[error(transparent)]
+    Protocol(ReplyError),
+}
+
+/// The client of one session.
 pub(super) struct ClientProcess {
     source: Source,
     hosts: Arc<dyn Hosts>,
@@ -50,6 +87,7 @@ pub(super) struct ClientProcess {
     session: u64,
     node: Endpoint,
     alarm: Alarm,
+    /// `None` before the first operation, and after the process has hung or failed.
     running: Option<Box<dyn Program>>,
     /// Id of the last request.
     msg_id: u64,
@@ -84,81 +122,96 @@ impl ClientProcess {
         self.hosts.spawn(Endpoint::Clients, Launch { script, purpose, log })
     }
 
-    /// Sends a request, and converts its reply. `None` if there is none in time. An error
-    /// continues a sentence that begins with the name of the client.
+    /// Sends a request, and converts its reply. Returns `None` if there is none in time.
     async fn call<T>(
         &mut self,
         mut request: serde_json::Value,
-        within: Duration,
-        convert: impl FnOnce(&Value) -> Result<T, String>,
-    ) -> Result<Option<T>, String> {
+        time_limit: Duration,
+        convert: impl FnOnce(&Value) -> Result<T, BadReply>,
+    ) -> Result<Option<T>, ClientError> {
         let process = self.running.as_mut().expect("it was started");
         self.msg_id += 1;
         request["msg_id"] = self.msg_id.into();
-        let mut line = Vec::new();
-        let is_late =
-            timeout(within, process.exchange(&format!("{request}\n"), &mut line)).await.is_err();
-        let text = String::from_utf8_lossy(&line);
-        let shown: String = text.trim_end().chars().take(SHOWN_CHARS_MAX).collect();
-        let why = match serde_json::from_slice::<Value>(&line) {
-            _ if line.is_empty() && is_late => return Ok(None),
-            _ if line.is_empty() => {
-                sleep(EXIT_TAKES).await;
-                let closed = format!("it has closed its stdout{}", last_lines(&process.log()));
+        let request = request.to_string();
 
-                return Err(format!(
-                    "has ended instead of answering {request}: {}",
-                    process.exit_summary().unwrap_or(closed)
-                ));
+        let mut line = Vec::new();
+        let is_late = timeout(time_limit, process.exchange(&format!("{request}\n"), &mut line))
+            .await
+            .is_err();
+        if line.is_empty() {
+            if is_late {
+                return Ok(None);
             }
-            _ if is_late => "the line has no end; print a newline, and flush stdout".to_owned(),
-            Err(error) => format!("{error}; print only replies on stdout, and all else on stderr"),
-            Ok(reply) if !answers(&reply, self.msg_id) => {
-                "in_reply_to is not the msg_id of the request; print one reply for each".to_owned()
-            }
-            Ok(reply) => match convert(&reply) {
-                Ok(converted) => return Ok(Some(converted)),
-                Err(why) => why,
-            },
+
+            sleep(EXIT_TAKES).await;
+            let closed = format!("it has closed its stdout{}", last_lines(&process.log()));
+            let how = process.exit_summary().unwrap_or(closed);
+            return Err(ClientError::Ended { request, how });
+        }
+
+        let converted = if is_late {
+            Err(BadReply::Unterminated)
+        } else {
+            parse_reply(&line, self.msg_id).and_then(|reply| convert(&reply))
         };
-        let shown = checker::text::printable(&shown);
-        Err(format!("answers {request} with `{shown}`: {why}{}", last_lines(&process.log())))
+        converted.map(Some).map_err(|error| ClientError::BadReply {
+            request,
+            reply: shown(&line),
+            error: Box::new(error),
+            excerpt: last_lines(&process.log()),
+        })
     }
 
-    async fn init(&mut self) -> Result<(), String> {
-        self.running = Some(self.start().map_err(|error| format!("cannot be started: {error}"))?);
+    /// Starts the process, and waits for its reply to `init`.
+    async fn init(&mut self) -> Result<(), ClientError> {
+        self.running = Some(self.start().map_err(ClientError::Start)?);
+
         let workload = &self.layout.scenario().workload;
         let request = json!({
             "type": "init",
             "node_id": self.node.to_string(),
-            "node_ids": self.layout.nodes().map(|it| it.to_string()).collect::<Vec<_>>(),
+            "node_ids": self.layout.nodes().map(|node| node.to_string()).collect::<Vec<_>>(),
             "timeout_ms": workload.deadline.as_millis(),
             "value_bytes": workload.value_bytes,
         });
+
         // Any answer shows that the process runs. A fault may keep it from its node for now.
-        self.call(request, INIT_TIMEOUT, answers_init).await?.ok_or_else(|| {
+        self.call(request, INIT_TIMEOUT, check_init_reply).await?.ok_or_else(|| {
             let log = self.running.as_ref().map(|process| process.log()).unwrap_or_default();
-            let seconds = INIT_TIMEOUT.as_secs();
-            format!("does not answer `init` within {seconds}s; answer it before connecting, and flush stdout{}", last_lines(&log))
+            ClientError::InitTimeout { excerpt: last_lines(&log) }
         })
     }
 
-    fn abort(&mut self, why: &str) -> Completion {
+    /// Kills the process, and raises the alarm that ends the run.
+    fn abort(&mut self, why: &ClientError) -> Completion {
         self.running = None;
         self.alarm.raise(format!("the client of {} {why}", self.node));
         Completion::info("the client does not work")
     }
 }
 
-/// A client has one request open, so it may leave out `in_reply_to`.
-fn answers(reply: &Value, msg_id: u64) -> bool {
-    field(reply, "in_reply_to").is_none_or(|id| id.is_null() || id.as_u64() == Some(msg_id))
+/// Parses the reply to the request with this `msg_id`.
+fn parse_reply(line: &[u8], msg_id: u64) -> Result<Value, BadReply> {
+    let reply = serde_json::from_slice(line).map_err(BadReply::NotJson)?;
+
+    // A client has one request open, so it may leave out `in_reply_to`.
+    match field(&reply, "in_reply_to") {
+        Some(id) if !id.is_null() && id.as_u64() != Some(msg_id) => Err(BadReply::OtherRequest),
+        _ => Ok(reply),
+    }
 }
 
-fn answers_init(reply: &Value) -> Result<(), String> {
+/// The beginning of a line, for a message.
+fn shown(line: &[u8]) -> String {
+    let text = String::from_utf8_lossy(line);
+    let beginning: String = text.trim_end().chars().take(SHOWN_CHARS_MAX).collect();
+    printable(&beginning).into_owned()
+}
+
+fn check_init_reply(reply: &Value) -> Result<(), BadReply> {
     match field(reply, "type").and_then(Value::as_str) {
         Some("init_ok" | "error") => Ok(()),
-        _ => Err("its type must be init_ok, or error".to_owned()),
+        _ => Err(BadReply::NotInitOk),
     }
 }
 
@@ -177,21 +230,22 @@ impl Client for ClientProcess {
         if self.running.is_none() {
             return Completion::info("the client does not work");
         }
+
         let workload = &self.layout.scenario().workload;
-        let (kind, deadline) = (workload.kind, workload.deadline);
+        let kind = workload.kind;
+        let deadline = workload.deadline;
         let is_builtin = matches!(self.source, Source::Builtin(..));
         let convert = |reply: &Value| match protocol::error_code(reply) {
-            Some(NOT_SUPPORTED | MALFORMED) => {
-                Err("implement the request, or remove it from `operations`".to_owned())
-            }
+            Some(NOT_SUPPORTED | MALFORMED) => Err(BadReply::NotImplemented),
             Some(code) if is_builtin => Ok(clients::program::failure(code, reply)),
-            _ => protocol::completion(kind, invocation, reply).map_err(|error| error.to_string()),
+            _ => protocol::completion(kind, invocation, reply).map_err(BadReply::Protocol),
         };
 
         let request = protocol::request(kind, invocation);
         let mut completion = match self.call(request, deadline + GRACE, convert).await {
             Ok(Some(completion)) => completion,
             Ok(None) => {
+                // Its late reply would be taken for the next one. `prepare` starts a new process.
                 self.running = None;
                 timed_out(deadline)
             }

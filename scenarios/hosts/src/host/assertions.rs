@@ -11,8 +11,6 @@ use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
 
 use super::layout::Layout;
-use super::program::Purpose;
-use crate::real::lock;
 
 /// The end of the name of such a file.
 pub(crate) const SUFFIX: &str = ".assertions";
@@ -25,22 +23,12 @@ pub(crate) fn take(assertions: &mut Assertions, program: &str, path: &Path) {
     }
 }
 
-/// The name of the file of a server or a client, in the directory of its host.
-pub(crate) fn file_name(purpose: &Purpose) -> Option<String> {
-    let program = match purpose {
-        Purpose::Server { name } => name.as_deref().unwrap_or("server").replace('/', "_"),
-        Purpose::Client { session } => format!("client-{session}"),
-        Purpose::Setup { .. } | Purpose::Helper { .. } => return None,
-    };
-    Some(program + SUFFIX)
-}
-
-/// Prepares the start of a program. Returns the path of its file, as the program sees it.
-pub(crate) fn renew(layout: &Layout, host: Endpoint, purpose: &Purpose) -> Option<PathBuf> {
-    let name = file_name(purpose)?;
+/// Prepares the start of a program whose file has this name. Returns the path of the file, as the
+/// program sees it.
+pub(crate) fn renew(layout: &Layout, host: Endpoint, name: &str) -> PathBuf {
     search_logs(layout, host);
-    take(&mut lock(&layout.assertions), &host.to_string(), &layout.dir(host).join(&name));
-    Some(layout.seen_dir(host).join(name))
+    take(&mut layout.assertions.lock(), &host.to_string(), &layout.dir(host).join(name));
+    layout.seen_dir(host).join(name)
 }
 
 /// All assertions of a cluster whose run is over, with those about its logs.
@@ -48,10 +36,11 @@ pub(crate) fn collect(layout: &Layout) -> Assertions {
     for host in layout.hosts().chain([Endpoint::Clients]) {
         search_logs(layout, host);
         for path in files(layout, host, SUFFIX) {
-            take(&mut lock(&layout.assertions), &host.to_string(), &path);
+            take(&mut layout.assertions.lock(), &host.to_string(), &path);
         }
     }
-    std::mem::take(&mut *lock(&layout.assertions))
+
+    std::mem::take(&mut *layout.assertions.lock())
 }
 
 /// Looks for `log_failures`. That must precede each start, which may empty a log, and each power
@@ -60,9 +49,10 @@ pub(crate) fn search_logs(layout: &Layout, host: Endpoint) {
     if host == Endpoint::Clients {
         return;
     }
+
     for pattern in &layout.system().log_failures {
         for log in files(layout, host, ".log").iter().flat_map(File::open) {
-            lock(&layout.assertions).search_log(&host.to_string(), pattern, BufReader::new(log));
+            layout.assertions.lock().search_log(&host.to_string(), pattern, BufReader::new(log));
         }
     }
 }

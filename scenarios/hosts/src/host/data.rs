@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use testbed::spec::scenario::DiskFault;
 
-use super::sandbox::unusable;
+use crate::error::{Error, unusable};
 
 /// The directories of a node.
 pub(crate) struct NodeDirs {
@@ -25,30 +25,61 @@ pub(crate) fn unsupported_in_virtual_time(fault: DiskFault) -> Option<String> {
         DiskFault::BitFlip(_) => "a pattern such as files = \"*.wal\" in place of `where`",
         _ => return None,
     };
+
     let name = fault.name();
     Some(format!("only the simulator knows enough of a store for this `{name}`; use {instead}"))
 }
 
 /// Replaces the content of a directory by that of another one, or by nothing.
-pub(crate) fn replace(dir: &Path, by: Option<&Path>) -> Result<(), String> {
-    let replaced = || {
-        fs::create_dir_all(dir)?;
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            let remove =
-                if entry.file_type()?.is_dir() { fs::remove_dir_all } else { fs::remove_file };
-            remove(entry.path())?;
-        }
-        by.map_or(Ok(()), |by| copy(by, dir))
-    };
-    replaced().map_err(unusable(dir))
+pub(crate) fn replace(dir: &Path, by: Option<&Path>) -> Result<(), Error> {
+    clear(dir).map_err(unusable(dir))?;
+    if let Some(source) = by {
+        copy(source, dir).map_err(unusable(dir))?;
+    }
+    Ok(())
 }
 
+/// Keeps the data of the nodes after a run, in a new directory in `parent` that `fill` writes.
+/// Returns its path. An error is only a warning, since the verdict does not depend on the copy.
+pub(crate) fn keep(
+    parent: &Path,
+    fill: impl FnOnce(&Path) -> Result<(), Error>,
+) -> Option<PathBuf> {
+    let created = tempfile::Builder::new().prefix(".data-").tempdir_in(parent);
+    let kept = created.map_err(unusable(parent)).and_then(|dir| {
+        fill(dir.path())?;
+        Ok(dir.keep())
+    });
+
+    if let Err(error) = &kept {
+        eprintln!("warning: the data of the nodes is not kept: {error}");
+    }
+    kept.ok()
+}
+
+/// Empties a directory, or creates it. The directory itself stays: it may be a mount point.
+fn clear(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Copies the content of a directory, except special files such as sockets.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (kind, to) = (entry.file_type()?, to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let to = to.join(entry.file_name());
+
         if kind.is_dir() {
+            // The permissions come last, since they may forbid writing.
             fs::create_dir(&to)?;
             copy(&entry.path(), &to)?;
             fs::set_permissions(&to, entry.metadata()?.permissions())?;
@@ -68,15 +99,18 @@ mod tests {
     #[test]
     fn replaced_dir_holds_the_copy_or_nothing() {
         let sandbox = tempfile::tempdir().unwrap();
-        let (data, backup) = (sandbox.path().join("data"), sandbox.path().join("copy"));
+        let data = sandbox.path().join("data");
+        let backup = sandbox.path().join("copy");
         fs::create_dir_all(data.join("engine")).unwrap();
         fs::write(data.join("engine/rows"), "old").unwrap();
         replace(&backup, Some(&data)).unwrap();
+
         fs::write(data.join("engine/rows"), "new").unwrap();
         fs::write(data.join("wal-2"), "new").unwrap();
         replace(&data, Some(&backup)).unwrap();
         assert_eq!(fs::read(data.join("engine/rows")).unwrap(), b"old");
         assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
+
         replace(&data, None).unwrap();
         assert_eq!(fs::read_dir(&data).unwrap().count(), 0);
     }

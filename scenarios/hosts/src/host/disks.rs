@@ -4,15 +4,16 @@
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::Mutex;
 use std::task::Poll;
 use std::time::Duration;
 
 use checker::NodeEvent;
 use futures::future::select;
+use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -27,11 +28,11 @@ use tracer::{BitFlip, Disk, DiskConfig, DiskFailure, Losses};
 
 use self::report::Report;
 use super::data::{NodeDirs, replace};
-use super::sandbox::unusable;
-use crate::real::lock;
+use crate::error::unusable;
 
-/// Poll interval for a disk that is about to fail, and for a file in which a bit can flip.
+/// Poll interval for a disk that is about to fail.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Poll interval for a file in which a bit can flip.
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The disks of all nodes of a cluster.
@@ -72,6 +73,7 @@ impl Disks {
             });
             (node, NodeDisk { disk, dirs })
         });
+
         Self {
             nodes: nodes.collect(),
             damaged: Mutex::default(),
@@ -79,16 +81,20 @@ impl Disks {
         }
     }
 
+    /// The disk of a node.
     pub(crate) fn of(&self, node: u64) -> &Disk {
         &self.nodes[&node].disk
     }
 
     /// Notes that the workload begins. All that the nodes have written so far is durable.
     pub(crate) fn begin(&self, now: Duration) {
-        lock(&self.report).origin = now;
-        self.nodes.values().for_each(|node| node.disk.track());
+        self.report.lock().origin = now;
+        for node in self.nodes.values() {
+            node.disk.track();
+        }
     }
 
+    /// Sets the delay of a slow disk. Zero ends the fault.
     pub(crate) fn set_delay(&self, node: u64, delay: Duration) {
         self.of(node).set_delay(delay);
     }
@@ -102,7 +108,7 @@ impl Disks {
     pub(crate) fn excuses_exit(&self, node: u64) -> bool {
         self.of(node).is_armed(DiskFailure::Full)
             || self.of(node).has_failed(DiskFailure::FailedSync)
-            || lock(&self.damaged).contains(&node)
+            || self.damaged.lock().contains(&node)
     }
 
     /// Undoes what is not durable on the disk of a node whose programs are dead.
@@ -112,13 +118,18 @@ impl Disks {
 
     fn note_losses(&self, cluster: &dyn Cluster, node: u64, losses: std::io::Result<Losses>) {
         if let Some(losses) = self.check(losses.map_err(unusable(&self.nodes[&node].dirs.root))) {
-            lock(&self.report).add(cluster, node, &losses);
+            self.report.lock().add(cluster, node, &losses);
         }
     }
 
-    /// An error of the real files fails the run at its end.
-    fn check<T>(&self, result: Result<T, String>) -> Option<T> {
-        result.map_err(|why| lock(&self.report).errors.push(why)).ok()
+    /// Records the error of a result, if it has one.
+    fn check<T>(&self, result: Result<T, impl Display>) -> Option<T> {
+        result.inspect_err(|error| self.note_error(error)).ok()
+    }
+
+    /// Records why a fault has not worked. That fails the run at its end.
+    fn note_error(&self, why: impl Display) {
+        self.report.lock().errors.push(why.to_string());
     }
 
     /// Implements [`Cluster::break_disk`].
@@ -141,7 +152,10 @@ impl Disks {
                 cluster.inject(&ResolvedFault::PowerLoss(node)).await?;
                 format!("n{node} loses power during a write")
             }
-            DiskFault::BitFlipIn(files) => self.flip_bit(cluster, node, files, rng).await?,
+            DiskFault::BitFlipIn(files) => {
+                let flipped = self.flip_bit(cluster, node, files, rng).await?;
+                flipped.unwrap_or_else(|| "no bit flips".to_owned())
+            }
             DiskFault::Replaced => {
                 self.replace_data(cluster, node, None).await?;
                 format!("the data of n{node} is replaced by an empty directory")
@@ -158,6 +172,7 @@ impl Disks {
         })
     }
 
+    /// Arms a failure, and waits until the node has run into it.
     async fn wait_for(&self, cluster: &dyn Cluster, node: u64, failure: DiskFailure) {
         self.of(node).arm(failure, cluster.now());
 
@@ -167,6 +182,7 @@ impl Disks {
                 sleep(POLL_INTERVAL).await;
             }
         };
+
         // This looks at every poll, also at the last one before a timeout. A failure that the
         // nemesis missed would leave its node down.
         let has_failed = poll_fn(|_| {
@@ -175,13 +191,15 @@ impl Disks {
         select(pin!(has_exited), has_failed).await;
     }
 
+    /// Waits for a file that matches, kills the node, and flips a random bit of such a file.
+    /// Returns a sentence about the bit, or `None` after an error.
     async fn flip_bit(
         &self,
         cluster: &dyn Cluster,
         node: u64,
         pattern: FilePattern,
         mut rng: StdRng,
-    ) -> Result<String, Unsupported> {
+    ) -> Result<Option<String>, Unsupported> {
         let disk = self.of(node);
         let matching =
             || Vec::from_iter(disk.files().into_iter().filter(|file| pattern.matches(file)));
@@ -191,16 +209,16 @@ impl Disks {
 
         // Nothing else is lost, so whatever follows is due to the bit.
         self.reboot(cluster, node).await?;
-        lock(&self.damaged).insert(node);
+        self.damaged.lock().insert(node);
 
-        let file = matching().choose(&mut rng).cloned();
-        let flipped =
-            file.ok_or_else(|| format!("n{node} has just removed {pattern}")).and_then(|file| {
-                let BitFlip { offset, bit } =
-                    disk.flip_bit(&file, rng.random()).map_err(unusable(&file))?;
-                Ok(format!("bit {bit} of byte {offset} of {} flips", file.display()))
-            });
-        Ok(self.check(flipped).unwrap_or_else(|| "no bit flips".to_owned()))
+        let Some(file) = matching().choose(&mut rng).cloned() else {
+            self.note_error(format!("n{node} has just removed {pattern}"));
+            return Ok(None);
+        };
+        let flipped = self.check(disk.flip_bit(&file, rng.random()).map_err(unusable(&file)));
+        Ok(flipped.map(|BitFlip { offset, bit }| {
+            format!("bit {bit} of byte {offset} of {} flips", file.display())
+        }))
     }
 
     /// Kills a node, and lets its machine write back and drop its cache.
@@ -211,6 +229,7 @@ impl Disks {
         Ok(())
     }
 
+    /// Copies the data of a node now, and puts the copy back when it has this age.
     async fn restore_copy(
         &self,
         cluster: &dyn Cluster,
@@ -226,6 +245,7 @@ impl Disks {
         self.replace_data(cluster, node, Some(&copy)).await
     }
 
+    /// Kills a node, and replaces its data by a copy, or by nothing.
     async fn replace_data(
         &self,
         cluster: &dyn Cluster,
@@ -233,6 +253,7 @@ impl Disks {
         by: Option<&Path>,
     ) -> Result<(), Unsupported> {
         cluster.inject(&ResolvedFault::Kill(Endpoint::Node(node))).await?;
+
         let NodeDisk { disk, dirs } = &self.nodes[&node];
         disk.release(&dirs.data);
         self.check(replace(&dirs.data, by));
@@ -245,18 +266,18 @@ impl Disks {
 
         // The cache hides the loss until it is dropped. The nemesis then starts the node.
         if failure == DiskFailure::FailedSync && self.of(node).has_failed(failure) {
-            self.check(self.reboot(cluster, node).await.map_err(|error| error.to_string()));
+            self.check(self.reboot(cluster, node).await);
         }
         self.of(node).repair(failure);
     }
 
     /// The events of the losses since the last call.
     pub(crate) fn drain(&self) -> Vec<NodeEvent> {
-        std::mem::take(&mut lock(&self.report).events)
+        std::mem::take(&mut self.report.lock().events)
     }
 
     /// Adds the losses and the errors to the result of the run.
     pub(crate) fn complete(&self, result: &mut RunResult) {
-        std::mem::take(&mut *lock(&self.report)).complete(result);
+        std::mem::take(&mut *self.report.lock()).complete(result);
     }
 }

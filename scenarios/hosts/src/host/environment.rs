@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 /// Beginnings of the variables that runtimes and version managers need.
-const NEEDED: &str = "PATH HOME LANG LC_ TZ LD_ PYTHON PYENV VIRTUAL_ENV CONDA UV_ RUBY RBENV GEM_ BUNDLE_ \
-                      NODE NVM_ VOLTA DENO BUN_ JAVA JDK_ CLASSPATH GO RUST CARGO DOTNET ERL_ ASDF MISE NIX";
+const NEEDED: &str = "PATH HOME LANG LC_ TZ LD_ PYTHON PYENV VIRTUAL_ENV CONDA UV_ RUBY RBENV \
+                      GEM_ BUNDLE_ NODE NVM_ VOLTA DENO BUN_ JAVA JDK_ CLASSPATH GO RUST CARGO \
+                      DOTNET ERL_ ASDF MISE NIX";
 
 /// Beginnings of the variables that differ from shell to shell. Many programs have their names.
-const VOLATILE: &str = "_ PWD OLDPWD SHLVL SHELL TERM COLOR LS_COLORS LINES COLUMNS TMUX STY SSH_ XDG_ \
-                        DBUS_ DISPLAY WAYLAND WINDOW HOSTNAME";
+const VOLATILE: &str = "_ PWD OLDPWD SHLVL SHELL TERM COLOR LS_COLORS LINES COLUMNS TMUX STY \
+                        SSH_ XDG_ DBUS_ DISPLAY WAYLAND WINDOW HOSTNAME";
 
 /// Variables that keep a runtime from using files that an earlier run has left.
 const FIXED: [(&str, &str); 2] =

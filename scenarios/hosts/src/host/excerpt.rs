@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use checker::text::printable;
 
-/// Number of lines at the end of a log that are shown, and the maximum length of a line.
+/// Number of lines at the end of a log that are shown.
 const LINES_SHOWN: usize = 5;
+/// Maximum number of characters that are shown of a line.
 const LINE_CHARS_MAX: usize = 300;
 /// Number of crashes that are shown. The last one often only follows from the one before it.
 const CRASHES_SHOWN: usize = 2;
@@ -46,9 +47,19 @@ fn is_backtrace(line: &str) -> bool {
 
 /// The last lines of a log, after the message of a crash if it has one, as the end of a message.
 pub(crate) fn last_lines(log: &str) -> String {
+    format!("; its log {}", describe_end(log))
+}
+
+/// The same for a stream such as `stdout`, on a new line.
+pub(crate) fn last_lines_of(stream: &str, text: &str) -> String {
+    format!("\nits {stream} {}", describe_end(text))
+}
+
+/// Continues a sentence about a log.
+fn describe_end(log: &str) -> String {
     let lines: Vec<&str> = log.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
     if lines.is_empty() {
-        return "; its log is empty".to_owned();
+        return "is empty".to_owned();
     }
 
     let mut shown: BTreeSet<usize> =
@@ -60,7 +71,7 @@ pub(crate) fn last_lines(log: &str) -> String {
         shown.extend(further.take(FURTHER_LINES_MAX));
     }
 
-    let mut text = "; its log ends with:".to_owned();
+    let mut text = "ends with:".to_owned();
     for &index in &shown {
         let line: String = lines[index].chars().take(LINE_CHARS_MAX).collect();
         text += &format!("\n| {}", printable(&line));

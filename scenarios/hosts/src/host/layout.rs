@@ -13,16 +13,18 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use nix::unistd::{getgid, getuid};
-
-use super::sandbox::{Sandbox, unusable};
-use super::user::User;
+use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
 use testbed::spec::scenario::{Scenario, search_path};
 use testbed::spec::system::{Template, Variant, text};
+
+use super::sandbox::Sandbox;
+use super::user::User;
+use crate::error::{Error, unusable};
 
 /// Maximum number of nodes: each needs an address.
 pub(crate) const NODES_MAX: u16 = 200;
@@ -67,7 +69,7 @@ impl Layout {
         sandbox: Sandbox,
         subnet: [u8; 3],
         seed: u64,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Error> {
         let seen_at = sandbox.dir().to_owned();
         let mut layout = Self::mounted(scenario, sandbox, seen_at, subnet, seed)?;
 
@@ -85,7 +87,7 @@ impl Layout {
         seen_at: PathBuf,
         subnet: [u8; 3],
         seed: u64,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Error> {
         let layout = Self {
             scenario,
             subnet,
@@ -100,7 +102,7 @@ impl Layout {
     }
 
     /// Creates the directories that are missing.
-    pub(crate) fn create_dirs(&self) -> Result<(), String> {
+    pub(crate) fn create_dirs(&self) -> Result<(), Error> {
         let data = self.hosts().map(|host| self.data(host));
         for dir in data.chain([self.dir(Endpoint::Clients)]) {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unusable(&dir))?;
@@ -120,6 +122,7 @@ impl Layout {
         self.seed
     }
 
+    /// The sandbox that has the directories of all hosts.
     pub fn sandbox(&self) -> &Sandbox {
         &self.sandbox
     }
@@ -143,20 +146,26 @@ impl Layout {
         self.system().services.names().map(Endpoint::Service)
     }
 
+    /// All hosts, in the order in which they start: the services, and then the nodes.
     pub fn hosts(&self) -> impl Iterator<Item = Endpoint> + use<> {
         self.services().chain(self.nodes())
     }
 
+    /// The address of a host.
     pub fn ip(&self, host: Endpoint) -> Ipv4Addr {
         let last = match host {
             Endpoint::Node(id) => id as usize,
-            Endpoint::Service(_) => 201 + self.services().take_while(|it| *it != host).count(),
+            Endpoint::Service(_) => {
+                201 + self.services().take_while(|other| *other != host).count()
+            }
             Endpoint::Clients => 254,
         };
+
         let [a, b, c] = self.subnet;
         Ipv4Addr::new(a, b, c, u8::try_from(last).unwrap_or(u8::MAX))
     }
 
+    /// The directory of a host, with its files, its logs and its data.
     pub fn dir(&self, host: Endpoint) -> PathBuf {
         self.sandbox.dir().join(host.to_string())
     }
@@ -166,6 +175,7 @@ impl Layout {
         self.seen_at.join(host.to_string())
     }
 
+    /// The data directory of a host.
     pub(crate) fn data(&self, host: Endpoint) -> PathBuf {
         self.dir(host).join(DATA)
     }
@@ -183,16 +193,19 @@ impl Layout {
         host: Endpoint,
         more: &[(&str, String)],
     ) -> String {
-        template.render(|name| match more.iter().find(|(it, _)| *it == name) {
+        template.render(|name| match more.iter().find(|(placeholder, _)| *placeholder == name) {
             Some((_, value)) => Some(value.clone()),
             None => self.value(name, host),
         })
     }
 
+    /// The value of a placeholder for a host, if it has one.
     fn value(&self, name: &str, host: Endpoint) -> Option<String> {
-        let service =
-            || self.services().find(|it| name.strip_suffix("_ip") == Some(&it.to_string()));
+        let service = || {
+            self.services().find(|service| name.strip_suffix("_ip") == Some(&service.to_string()))
+        };
         let has_groups = self.system().groups.is_some();
+
         Some(match name {
             "id" => host.node().unwrap_or(0).to_string(),
             "name" => host.to_string(),
@@ -270,19 +283,26 @@ impl Layout {
         command
     }
 
+    /// Writes the missing files of all hosts.
+    pub(crate) fn write_all_files(&self) -> Result<(), Error> {
+        self.hosts().try_for_each(|host| self.write_files(host))
+    }
+
     /// Writes those files of a host that it lacks.
-    pub(crate) fn write_files(&self, host: Endpoint) -> Result<(), String> {
+    pub(crate) fn write_files(&self, host: Endpoint) -> Result<(), Error> {
         let files = match host {
             Endpoint::Service(name) => &self.system().services.get(name).expect("it exists").files,
             _ => &self.system().files,
         };
+
         for (name, template) in files.entries() {
             let path = self.dir(host).join(name);
-            if !path.exists() {
-                let dir = fs::create_dir_all(path.parent().unwrap_or(&path));
-                let written = dir.and_then(|()| fs::write(&path, self.render(template, host, &[])));
-                written.map_err(unusable(&path))?;
+            if path.exists() {
+                continue;
             }
+
+            fs::create_dir_all(path.parent().unwrap_or(&path)).map_err(unusable(&path))?;
+            fs::write(&path, self.render(template, host, &[])).map_err(unusable(&path))?;
         }
         Ok(())
     }

@@ -5,10 +5,11 @@
 //! point, all nodes are halted until the nemesis has had its turn.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::calls::Calls;
@@ -16,8 +17,6 @@ use testbed::seed::stream;
 use testbed::spec::scenario::{Call, Holds, Point, Side};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-
-use crate::real::lock;
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod hook;
@@ -57,6 +56,7 @@ struct Watch {
     release: oneshot::Sender<()>,
 }
 
+/// The fault `slow_threads` of one node.
 #[derive(Debug)]
 struct SlowThreads {
     /// `None` between two faults.
@@ -71,7 +71,7 @@ impl Points {
 
     /// Notes that the workload begins. Earlier calls do not count.
     pub(crate) fn begin(&self, now: Duration) {
-        lock(&self.state).origin = now;
+        self.state.lock().origin = now;
         self.has_begun.store(true, Ordering::Relaxed);
     }
 
@@ -86,7 +86,7 @@ impl Points {
         let (caller, reached) = oneshot::channel();
         let (release, halted) = oneshot::channel();
         let watch = Watch { point: point.clone(), nodes, count: 0, caller, release };
-        lock(&self.state).watches.push(watch);
+        self.state.lock().watches.push(watch);
 
         // This is a task of its own, since the fault may give up at the very moment of its point.
         let points = self.clone();
@@ -103,32 +103,36 @@ impl Points {
     /// Begins or ends the fault `slow_threads`.
     pub(crate) fn set_holds(&self, node: u64, holds: Option<Holds>) {
         let new = || SlowThreads { holds: None, rng: stream(self.seed, "holds", node) };
-        lock(&self.state).slow_threads.entry(node).or_insert_with(new).holds = holds;
+        self.state.lock().slow_threads.entry(node).or_insert_with(new).holds = holds;
     }
 
     pub(crate) fn has_slow_threads(&self, node: u64) -> bool {
-        lock(&self.state).slow_threads.get(&node).is_some_and(|slow| slow.holds.is_some())
+        self.state.lock().slow_threads.get(&node).is_some_and(|slow| slow.holds.is_some())
     }
 
+    /// Takes the record of all calls since the workload began.
     pub(crate) fn take_calls(&self) -> Calls {
-        std::mem::take(&mut lock(&self.state).calls)
+        std::mem::take(&mut self.state.lock().calls)
     }
 
     /// Counts one side of a call, and halts the nodes if a fault has waited for it.
     fn pass(&self, node: u64, side: Side, call: Call, subject: &str, now: Duration) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if side == Side::After {
             state.calls.push(now.saturating_sub(state.origin), node, call, subject);
         }
 
+        // A fault that has given up must not halt the nodes.
         state.watches.retain(|watch| !watch.caller.is_closed());
         let reached = state.watches.extract_if(.., |Watch { point, nodes, count, .. }| {
-            let counts = (point.side, point.call) == (side, call)
+            let counts = point.side == side
+                && point.call == call
                 && nodes.contains(&node)
                 && point.matching.as_ref().is_none_or(|pattern| pattern.matches(subject));
             *count += u32::from(counts);
             *count == point.nth
         });
+
         for watch in reached {
             if watch.caller.send(node).is_ok() && watch.release.send(()).is_ok() {
                 self.halts.fetch_add(1, Ordering::Relaxed);
@@ -136,8 +140,9 @@ impl Points {
         }
     }
 
+    /// Draws whether a thread of a node is held back now, and for how long.
     fn draw_hold(&self, node: u64) -> Option<Duration> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let SlowThreads { holds, rng } = state.slow_threads.get_mut(&node)?;
         let Holds { one_in, delay } = (*holds)?;
         rng.random_ratio(1, one_in).then(|| delay.mul_f64(rng.random()))

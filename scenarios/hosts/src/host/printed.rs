@@ -22,12 +22,14 @@ struct Share {
     bytes: usize,
 }
 
+/// A line with its position among those of all hosts.
 struct Numbered {
     number: u64,
     line: Printed,
 }
 
 impl Lines {
+    /// Adds a line, and drops the oldest ones of its host that exceed its share.
     pub(crate) fn push(&mut self, host: Endpoint, line: Printed) {
         let bytes_max = BYTES_MAX / self.shares.len().max(1);
         let share = self.shares.entry(host).or_default();

@@ -12,7 +12,7 @@ pub use nix::sys::signal::Signal;
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
-pub(crate) use super::excerpt::last_lines;
+use super::strays;
 
 /// Time within which killed processes are gone.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,9 +30,17 @@ pub(crate) struct Guard(Child);
 
 impl Guard {
     pub(crate) fn new(script: &str) -> io::Result<Self> {
-        let mut shell = Command::new("sh");
-        shell.arg("-c").arg(format!("read _; {script}")).process_group(0);
-        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
+        // `read` returns when the kernel closes our end of the pipe. In a group of its own, the
+        // shell survives Ctrl-C.
+        let shell = Command::new("sh")
+            .arg("-c")
+            .arg(format!("read _; {script}"))
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        Ok(Self(shell))
     }
 }
 
@@ -48,9 +56,10 @@ pub(crate) fn open_log(path: &Path) -> io::Result<File> {
     File::options().read(true).append(true).create(true).open(path)
 }
 
-/// The end of a file, from an offset on.
+/// The end of a file: at most `bytes_max` bytes, and none before the offset `from`. Empty if the
+/// file cannot be read.
 pub(crate) fn tail(file: &File, from: u64, bytes_max: u64) -> Vec<u8> {
-    let length = file.metadata().map_or(0, |it| it.len());
+    let length = file.metadata().map_or(0, |metadata| metadata.len());
     let from = from.max(length.saturating_sub(bytes_max));
     let mut bytes = vec![0; length.saturating_sub(from) as usize];
     file.read_exact_at(&mut bytes, from).map_or(Vec::new(), |()| bytes)
@@ -65,7 +74,8 @@ pub(crate) fn ending(status: ExitStatus) -> String {
         (Some(126), _) => "exit code 126: a program cannot be run, so check its permissions".into(),
         (Some(code), _) => format!("exit code {code}"),
         (None, number) => {
-            let name = Signal::try_from(number).map_or(String::new(), |it| format!(" ({it})"));
+            let name =
+                Signal::try_from(number).map_or(String::new(), |signal| format!(" ({signal})"));
             format!("signal {number}{name}")
         }
     }
@@ -78,9 +88,14 @@ impl Process {
     /// If the program cannot be started.
     pub fn spawn(command: &mut Command) -> io::Result<Self> {
         let mut child = command.process_group(0).spawn()?;
-        let guard = Guard::new(&format!("kill -KILL -{}", child.id()));
-        let guard = guard.inspect_err(|_| drop(child.kill().and_then(|()| child.wait())))?;
-        Ok(Self { child, _guard: guard })
+        match Guard::new(&format!("kill -KILL -{}", child.id())) {
+            Ok(guard) => Ok(Self { child, _guard: guard }),
+            Err(error) => {
+                // Without a guard, the process could outlive this program.
+                let _ = child.kill().and_then(|()| child.wait());
+                Err(error)
+            }
+        }
     }
 
     /// The process itself, for its id and its pipes.
@@ -94,7 +109,8 @@ impl Process {
         self.child.id()
     }
 
-    fn group(&self) -> Pid {
+    /// Id of its process group.
+    pub(crate) fn group(&self) -> Pid {
         Pid::from_raw(self.child.id().cast_signed())
     }
 
@@ -111,7 +127,7 @@ impl Process {
     /// Whether the process or one of its descendants is still running.
     pub fn is_alive(&mut self) -> bool {
         self.ended().is_none()
-            || (killpg(self.group(), None).is_ok() && !super::strays::has_ended(self.group()))
+            || (killpg(self.group(), None).is_ok() && !strays::has_ended(self.group()))
     }
 }
 

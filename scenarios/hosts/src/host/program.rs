@@ -12,9 +12,11 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::sleep;
 
+use super::excerpt::last_lines;
 use super::layout::Layout;
-use super::process::{Process, ending, last_lines, open_log, tail};
+use super::process::{Process, ending, open_log, tail};
 use super::{assertions, strays};
+use crate::error::{Error, cannot_start};
 
 /// Maximum length of a client's reply in bytes.
 pub(crate) const REPLY_BYTES_MAX: usize = 16 << 20;
@@ -45,17 +47,36 @@ pub(crate) enum Purpose {
     Helper { stdout: File },
 }
 
+impl Purpose {
+    /// The name of the file with the assertions of a server or a client, in its host's directory.
+    pub(crate) fn assertions_file(&self) -> Option<String> {
+        let program = match self {
+            Self::Server { name } => name.as_deref().unwrap_or("server").replace('/', "_"),
+            Self::Client { session } => format!("client-{session}"),
+            Self::Setup { .. } | Self::Helper { .. } => return None,
+        };
+        Some(program + assertions::SUFFIX)
+    }
+}
+
 impl Launch {
-    /// The processes of a node or a service.
-    pub(crate) fn servers(layout: &Layout, host: Endpoint) -> io::Result<Vec<Self>> {
-        let launches = layout.servers(host).into_iter().map(|server| {
-            Ok(Self {
+    /// Starts the processes of a node or a service, each by a call of `start`.
+    pub(crate) fn start_servers<P>(
+        layout: &Layout,
+        host: Endpoint,
+        start: impl Fn(Self) -> io::Result<P>,
+    ) -> Result<Vec<P>, Error> {
+        let mut launches = Vec::new();
+        for server in layout.servers(host) {
+            let log = layout.log(host, server.name.as_deref());
+            launches.push(Self {
                 script: layout.render(server.run, host, &[]),
-                log: open_log(&layout.log(host, server.name.as_deref()))?,
+                log: open_log(&log).map_err(cannot_start(host))?,
                 purpose: Purpose::Server { name: server.name },
-            })
-        });
-        launches.collect()
+            });
+        }
+
+        launches.into_iter().map(|launch| start(launch).map_err(cannot_start(host))).collect()
     }
 }
 
@@ -87,6 +108,7 @@ pub(crate) trait Program: Send {
 /// The part of a log that one program writes.
 pub(crate) struct Log {
     file: File,
+    /// The offset in bytes at which the part begins.
     start: u64,
 }
 
@@ -123,7 +145,10 @@ impl Native {
             Purpose::Client { .. } | Purpose::Helper { .. } => layout.shell(&script),
         };
 
-        command.envs(assertions::renew(layout, host, &purpose).map(|path| (VARIABLE, path)));
+        if let Some(name) = purpose.assertions_file() {
+            command.env(VARIABLE, assertions::renew(layout, host, &name));
+        }
+
         command.stdin(Stdio::null()).stderr(log.try_clone()?);
         match purpose {
             Purpose::Server { .. } => {

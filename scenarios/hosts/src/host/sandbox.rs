@@ -8,7 +8,10 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use checker::text::quoted;
 use nix::unistd::getuid;
+
+use crate::error::{Error, unusable};
 
 /// Highest number of a sandbox.
 const NUMBER_MAX: u8 = 250;
@@ -29,74 +32,90 @@ pub enum Found {
     Removed(PathBuf),
 }
 
-/// Describes an error of a file.
-pub fn unusable(path: &Path) -> impl Fn(io::Error) -> String {
-    move |error| {
-        format!("cannot use {}: {error}; check the free space and the permissions", path.display())
-    }
-}
-
 /// Directory of the locks. It does not depend on `TMPDIR`, since the numbers stand for addresses.
-fn locks() -> Result<PathBuf, String> {
+fn locks() -> Result<PathBuf, Error> {
     let dir = PathBuf::from(format!("/tmp/splitbrain-{}", getuid()));
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unusable(&dir))?;
+
+    // These files name directories that we remove, so no other user may control them.
     if fs::symlink_metadata(&dir).map_err(unusable(&dir))?.uid() != getuid().as_raw() {
-        return Err(format!("{} belongs to another user; remove it", dir.display()));
+        return Err(Error::ForeignDir(dir));
     }
     Ok(dir)
 }
 
+/// Result of an attempt to lock a number.
+struct Attempt {
+    /// The lock, if the number was free.
+    lock: Option<File>,
+    /// The directory of its present owner, or the one that its last owner had left.
+    dir: Option<PathBuf>,
+}
+
 /// Takes the lock of a number, if it is free, and removes the directory of its last owner.
-fn take(path: &Path) -> Result<(Option<File>, Option<PathBuf>), String> {
+fn try_take(path: &Path) -> Result<Attempt, Error> {
     let lock = File::options().append(true).create(true).open(path).map_err(unusable(path))?;
     let is_free = lock.try_lock().is_ok();
     let dir = fs::read_to_string(path).ok().filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    if is_free {
-        dir.iter().for_each(|dir| drop(fs::remove_dir_all(dir)));
-        lock.set_len(0).map_err(unusable(path))?;
+    if !is_free {
+        return Ok(Attempt { lock: None, dir });
     }
-    Ok((is_free.then_some(lock), dir))
+
+    if let Some(dir) = &dir {
+        let _ = fs::remove_dir_all(dir);
+    }
+    lock.set_len(0).map_err(unusable(path))?;
+    Ok(Attempt { lock: Some(lock), dir })
 }
 
 impl Sandbox {
     /// Claims the first free number, with a directory in `parent`. The default is `TMPDIR`.
-    pub(crate) fn claim(parent: Option<&Path>) -> Result<Self, String> {
+    pub(crate) fn claim(parent: Option<&Path>) -> Result<Self, Error> {
         // Commands contain the path without quotes.
-        let is_plain =
-            |dir: &PathBuf| dir.to_str().is_some_and(|it| checker::text::quoted(it) == it);
+        let is_plain = |dir: &PathBuf| dir.to_str().is_some_and(|path| quoted(path) == path);
         let parent = std::path::absolute(parent.map_or_else(std::env::temp_dir, Path::to_owned));
         let parent = parent.ok().filter(is_plain).unwrap_or_else(|| "/tmp".into());
-        let (locks, mut taken) = (locks()?, String::new());
+
+        let locks = locks()?;
+        let mut leftover = None;
         for number in 1..=NUMBER_MAX {
             let path = locks.join(number.to_string());
-            let (Some(mut lock), _) = take(&path)? else { continue };
+            let Some(mut lock) = try_take(&path)?.lock else { continue };
+
             let dir = parent.join(format!("splitbrain-{}-{number}", getuid()));
             match DirBuilder::new().mode(0o700).create(&dir) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                    taken = format!(", and remove {}", dir.display());
+                    leftover = Some(dir);
                     continue;
                 }
                 created => created.map_err(unusable(&dir))?,
             }
+
             lock.write_all(dir.as_os_str().as_encoded_bytes()).map_err(unusable(&path))?;
             return Ok(Self { dir, number, lock });
         }
-        Err(format!("{NUMBER_MAX} clusters exist already; run `splitbrain down`{taken}"))
+        Err(Error::TooManyClusters { limit: NUMBER_MAX, leftover })
     }
 
     /// Finds the sandboxes of this user, and removes those without an owner.
-    pub fn all() -> Result<Vec<(u8, Found)>, String> {
-        let (locks, mut all) = (locks()?, Vec::new());
-        for number in (1..=NUMBER_MAX).filter(|it| locks.join(it.to_string()).exists()) {
-            match take(&locks.join(number.to_string()))? {
-                (Some(_), Some(dir)) => all.push((number, Found::Removed(dir))),
-                (None, Some(dir)) => all.push((number, Found::Owned(dir))),
-                (_, None) => {}
+    pub fn all() -> Result<Vec<(u8, Found)>, Error> {
+        let locks = locks()?;
+        let mut all = Vec::new();
+        for number in 1..=NUMBER_MAX {
+            let path = locks.join(number.to_string());
+            if !path.exists() {
+                continue;
+            }
+
+            if let Attempt { lock, dir: Some(dir) } = try_take(&path)? {
+                let found = if lock.is_some() { Found::Removed(dir) } else { Found::Owned(dir) };
+                all.push((number, found));
             }
         }
         Ok(all)
     }
 
+    /// Its directory, as an absolute path.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -108,6 +127,7 @@ impl Sandbox {
 
     /// The first three bytes of loopback addresses that no other sandbox has.
     pub(crate) fn loopback(&self) -> [u8; 3] {
+        // Each user has their own numbers, so the second byte depends on the user.
         [127, 77 + (getuid().as_raw() % 173) as u8, self.number]
     }
 }
@@ -132,8 +152,10 @@ mod tests {
             let claims: Vec<_> = (0..8).map(|_| scope.spawn(claim)).collect();
             claims.into_iter().map(|claim| claim.join().unwrap()).collect()
         });
+
         let numbers: std::collections::BTreeSet<u8> = claimed.iter().map(Sandbox::number).collect();
         assert_eq!(numbers.len(), 8, "{numbers:?}");
+
         drop(claimed);
         assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
     }

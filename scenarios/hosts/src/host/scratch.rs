@@ -41,6 +41,7 @@ fn clean_up(dir: &Path) -> String {
     let mark = quoted(&format!("{MARK}={}/", dir.display()));
     let dir = quoted(&dir.to_string_lossy());
     format!(
-        "kill -KILL $(grep -lsF {mark} /proc/[0-9]*/environ | cut -d/ -f3); sleep 1; chmod -R u+rwx {dir}; rm -rf {dir}"
+        "kill -KILL $(grep -lsF {mark} /proc/[0-9]*/environ | cut -d/ -f3); sleep 1; \
+         chmod -R u+rwx {dir}; rm -rf {dir}"
     )
 }

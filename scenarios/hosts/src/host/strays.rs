@@ -10,49 +10,79 @@ use nix::unistd::Pid;
 /// Environment variable with the directory of the host to which a process belongs.
 pub(crate) const MARK: &str = "SPLITBRAIN_HOST";
 
-/// Parent and group of a process that runs.
-fn family(process: i32) -> Option<(i32, i32)> {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let [state, parent, group, ..] = fields[..] else { return None };
-    // The first thread may be a zombie while others still hold the files.
-    let has_ended = state == "Z" && fields.get(17).is_none_or(|threads| *threads == "1");
-    Some((parent.parse().ok()?, group.parse().ok()?)).filter(|_| !has_ended)
+/// Index of `num_threads` among the fields of proc_pid_stat(5) that follow the name.
+const THREADS_FIELD: usize = 17;
+
+/// Parent and group of a process.
+struct Family {
+    parent: Pid,
+    group: Pid,
 }
 
-/// Parent and group of each process that runs, if this machine shows them.
-fn all() -> Option<BTreeMap<i32, (i32, i32)>> {
+fn parse_id(digits: &str) -> Option<Pid> {
+    digits.parse().ok().map(Pid::from_raw)
+}
+
+/// The family of a process, unless the process has ended.
+fn family(process: Pid) -> Option<Family> {
+    // The name is in parentheses, and may itself contain spaces and parentheses.
+    let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let fields: Vec<&str> = after_name.split_whitespace().collect();
+    let [state, parent, group, ..] = fields[..] else { return None };
+
+    // The first thread may be a zombie while others still hold the files.
+    if state == "Z" && fields.get(THREADS_FIELD).is_none_or(|threads| *threads == "1") {
+        return None;
+    }
+    Some(Family { parent: parse_id(parent)?, group: parse_id(group)? })
+}
+
+/// The family of each process that runs, if this machine shows them.
+fn all() -> Option<BTreeMap<Pid, Family>> {
     // The numbers in the /proc of another PID namespace are those of other processes.
-    fs::read_link("/proc/self").ok().filter(|it| it == Path::new(&Pid::this().to_string()))?;
-    let entries = fs::read_dir("/proc").ok()?.flatten();
-    let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    Some(ids.filter_map(|id| Some((id, family(id)?))).collect())
+    if fs::read_link("/proc/self").ok()? != Path::new(&Pid::this().to_string()) {
+        return None;
+    }
+
+    let mut all = BTreeMap::new();
+    for entry in fs::read_dir("/proc").ok()?.flatten() {
+        if let Some(id) = entry.file_name().to_str().and_then(parse_id)
+            && let Some(family) = family(id)
+        {
+            all.insert(id, family);
+        }
+    }
+    Some(all)
 }
 
 /// Whether a group has only zombies. The first process of a container may never collect them.
 pub(crate) fn has_ended(group: Pid) -> bool {
-    all().is_some_and(|all| all.values().all(|(_, it)| *it != group.as_raw()))
+    all().is_some_and(|all| all.values().all(|family| family.group != group))
 }
 
 /// Whether a process has not ended.
 pub(crate) fn runs(process: Pid) -> bool {
-    family(process.as_raw()).is_some()
+    family(process).is_some()
 }
 
 /// Finds the processes outside of `groups` that descend from one inside, or that have the mark of
 /// the host. A daemon has lost its ancestors, and some servers overwrite their environment.
-pub(crate) fn find(host: &Path, groups: &[i32]) -> Vec<Pid> {
+pub(crate) fn find(host: &Path, groups: &[Pid]) -> Vec<Pid> {
     let all = all().unwrap_or_default();
+
     let mark = format!("{MARK}={}", host.display());
-    let is_marked = |id: &i32| {
+    let is_marked = |id: &Pid| {
         let variables = fs::read(format!("/proc/{id}/environ")).unwrap_or_default();
-        variables.split(|byte| *byte == 0).any(|it| it == mark.as_bytes())
+        variables.split(|byte| *byte == 0).any(|variable| variable == mark.as_bytes())
     };
-    let is_inside = |id: &i32| all.get(id).is_some_and(|(_, group)| groups.contains(group));
-    let own: Vec<i32> = all.keys().copied().filter(|id| is_inside(id) || is_marked(id)).collect();
-    let descends = |id: &i32| {
-        let ancestors = std::iter::successors(Some(*id), |id| Some(all.get(id)?.0));
+    let is_inside = |id: &Pid| all.get(id).is_some_and(|family| groups.contains(&family.group));
+    let own: Vec<Pid> = all.keys().copied().filter(|id| is_inside(id) || is_marked(id)).collect();
+
+    // The walk is bounded: /proc was not read at one moment, so a reused id could form a cycle.
+    let descends = |id: &Pid| {
+        let ancestors = std::iter::successors(Some(*id), |id| Some(all.get(id)?.parent));
         ancestors.take(all.len()).any(|id| own.contains(&id))
     };
-    all.keys().filter(|id| !is_inside(id) && descends(id)).map(|id| Pid::from_raw(*id)).collect()
+    all.keys().copied().filter(|id| !is_inside(id) && descends(id)).collect()
 }

@@ -13,7 +13,7 @@ use std::process::Command;
 
 use checker::text::quoted;
 
-use super::sandbox::unusable;
+use crate::error::{Error, unusable};
 
 /// A user as whom root runs servers.
 pub(super) struct User {
@@ -23,17 +23,19 @@ pub(super) struct User {
 }
 
 /// Finds a user of this machine.
-pub(crate) fn account(name: &str) -> Result<nix::unistd::User, String> {
-    nix::unistd::User::from_name(name).ok().flatten().ok_or_else(|| {
-        format!("this machine has no user \"{name}\"; create it, or set `user` to \"nobody\"")
-    })
+pub(crate) fn account(name: &str) -> Result<nix::unistd::User, Error> {
+    match nix::unistd::User::from_name(name) {
+        Ok(Some(account)) => Ok(account),
+        _ => Err(Error::NoSuchUser { name: name.to_owned() }),
+    }
 }
 
 impl User {
     /// Finds a user, lets them pass through the sandbox, and gives them the shared directory.
-    pub(super) fn admit(name: &str, sandbox: &Path, shared: &Path) -> Result<Self, String> {
+    pub(super) fn admit(name: &str, sandbox: &Path, shared: &Path) -> Result<Self, Error> {
         let account = account(name)?;
 
+        // This fails in a user namespace that does not map the user's id.
         let can_switch = lchown(shared, Some(account.uid.as_raw()), None).is_ok();
         if can_switch {
             let passable = Permissions::from_mode(0o711);
@@ -79,6 +81,9 @@ fn give(path: &Path, uid: u32, gid: u32) -> io::Result<()> {
         }
         io::Result::Ok(())
     };
-    given()
-        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+
+    match given() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }

@@ -20,15 +20,19 @@ const ARTIFACT: &str = "disk-losses.txt";
 /// Maximum number of losses in the summary.
 const NOTES_MAX: usize = 3;
 
+/// The losses of all disks so far.
 #[derive(Default)]
 pub(super) struct Report {
     /// The time at which the workload began.
     pub(super) origin: Duration,
     pub(super) events: Vec<NodeEvent>,
+    /// Why faults have not worked.
     pub(super) errors: Vec<String>,
     /// A sentence for each loss.
     lines: Vec<String>,
+    /// Files that were written through a shared mapping. A power loss cannot undo that.
     mapped: BTreeSet<String>,
+    /// Files that were written outside a node's directory. The same holds for them.
     outside: BTreeSet<String>,
     /// For each node, whether all that it had written before its first power loss was out of sight.
     was_unseen: BTreeMap<u64, bool>,
@@ -54,6 +58,7 @@ impl Report {
         Self { power_loss, ..Self::default() }
     }
 
+    /// Records what a disk has lost at one power loss or reboot.
     pub(super) fn add(&mut self, cluster: &dyn Cluster, node: u64, losses: &Losses) {
         let now = seconds(self.time(cluster.now()));
         for (number, loss) in losses.lost.iter().enumerate() {
@@ -128,6 +133,7 @@ impl Report {
         });
     }
 
+    /// Adds the failures, the notes and the file [`ARTIFACT`] to the result of the run.
     pub(super) fn complete(self, result: &mut RunResult) {
         result.failures.extend(self.errors.into_iter().map(|why| Failure::FaultFailed { why }));
 
@@ -149,6 +155,7 @@ impl Report {
             let more = counted(self.lines.len() - NOTES_MAX, "more change");
             result.notes.push(format!("the disks lose {more}; a kept run has all in {ARTIFACT}"));
         }
+
         if !self.mapped.is_empty() {
             result.notes.push(format!(
                 "writes through a shared mapping (mmap) cannot be seen, so these files count as \

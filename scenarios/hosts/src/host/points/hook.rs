@@ -1,14 +1,14 @@
 //! Connects one traced program to the [`Points`] of its cluster.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use testbed::spec::scenario::{Call, Side};
 use tracer::{Effect, Hook};
 
 use super::Points;
-use crate::real::lock;
 
 /// Bytes after which a line of a log counts as complete.
 const LINE_MAX: usize = 4096;
@@ -42,8 +42,9 @@ impl NodeHook {
         self.points.pass(self.node, side, call, &subject, now);
     }
 
+    /// Counts each line that a write to the log completes as one call.
     fn pass_lines(&self, side: Side, text: &str, now: Duration) {
-        let mut unfinished = lock(&self.unfinished);
+        let mut unfinished = self.unfinished.lock();
         let mut text = unfinished.clone() + text;
         if text.len() >= LINE_MAX {
             text.push('\n');
@@ -53,6 +54,8 @@ impl NodeHook {
         for line in lines.lines() {
             self.points.pass(self.node, side, Call::Log, line, now);
         }
+
+        // Both sides of a call get the same text, so only the second one may consume it.
         if side == Side::After {
             rest.clone_into(&mut unfinished);
         }

@@ -1,0 +1,135 @@
+//! Errors of the machine on which a cluster runs, and of the start of that cluster.
+//!
+//! Each message is complete: it includes its cause, and a remedy if there is one.
+
+mod docker;
+mod not_yet;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub use self::docker::DockerError;
+pub use self::not_yet::NotYet;
+pub(crate) use self::not_yet::of_host;
+use testbed::cluster::Endpoint;
+use testbed::run::result::Failure;
+use testbed::spec::scenario::ScenarioError;
+use testbed::spec::system::SystemError;
+use testbed::units::HumanDuration;
+
+/// Why a cluster cannot be created, started or changed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    System(#[from] SystemError),
+    #[error(transparent)]
+    Scenario(#[from] ScenarioError),
+
+    // Files and users.
+    #[error("cannot use {path}: {error}; check the free space and the permissions")]
+    File { path: PathBuf, error: io::Error },
+    #[error("cannot prepare its directory: {0}; set TMPDIR")]
+    Scratch(io::Error),
+    #[error("{error}, or remove the cache {cache}")]
+    Cache { cache: PathBuf, error: Box<Self> },
+    #[error("{0} belongs to another user; remove it")]
+    ForeignDir(PathBuf),
+    #[error("{limit} clusters exist already; run `splitbrain down`{}", and_remove(.leftover))]
+    TooManyClusters {
+        limit: u8,
+        /// A directory that blocks a free number.
+        leftover: Option<PathBuf>,
+    },
+    #[error("this machine has no user \"{name}\"; create it, or set `user` to \"nobody\"")]
+    NoSuchUser { name: String },
+
+    // Namespaces and containers.
+    #[error("the backend local needs Linux; use a virtual machine with Linux")]
+    NeedsLinux,
+    #[error(
+        "the backend local needs {feature}: {error}; {remedy}, or use `--backend plain`, which \
+         has no network faults"
+    )]
+    MissingFeature { feature: &'static str, error: io::Error, remedy: String },
+    #[error("cannot tie the run to this program: {0}")]
+    ParentDeathSignal(nix::Error),
+    #[error("cannot re-execute this program: {0}")]
+    ReExecute(io::Error),
+    #[error("cannot create the network: {0}")]
+    Network(io::Error),
+    #[error(transparent)]
+    Docker(#[from] DockerError),
+
+    // The start of a cluster. `how` is the exit status of a program, with the end of its log.
+    #[error(transparent)]
+    Runtime(io::Error),
+    #[error("cannot start {name}: {error}")]
+    Start { name: String, error: io::Error },
+    #[error("`setup` of {node} fails: {how}")]
+    Setup { node: Endpoint, how: String },
+    #[error("{host} has exited: {how}")]
+    Exited { host: Endpoint, how: String },
+    /// The cluster is not ready, and waiting would not help.
+    #[error(transparent)]
+    NeverReady(NotYet),
+    #[error("after {timeout} (start_timeout), {reason}{excerpt}")]
+    StartTimeout {
+        timeout: HumanDuration,
+        reason: Box<NotYet>,
+        /// The end of the first node's log. Empty if it has none.
+        excerpt: String,
+    },
+}
+
+fn and_remove(dir: &Option<PathBuf>) -> String {
+    dir.as_ref().map_or(String::new(), |dir| format!(", and remove {}", dir.display()))
+}
+
+/// Adds its path to the error of a file, as an argument of `map_err`.
+pub fn unusable(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |error| Error::File { path: path.to_owned(), error }
+}
+
+/// The same for a host or a program that cannot be started.
+pub(crate) fn cannot_start(name: impl ToString) -> impl Fn(io::Error) -> Error {
+    move |error| Error::Start { name: name.to_string(), error }
+}
+
+/// For errors before the workload begins.
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::NotReady { why: error.to_string() }
+    }
+}
+
+impl From<Error> for testbed::error::Error {
+    fn from(error: Error) -> Self {
+        Self::Backend(error.to_string())
+    }
+}
+
+/// Why this machine cannot run programs in virtual time.
+#[derive(Debug, thiserror::Error)]
+pub enum NoVirtualTime {
+    #[error("virtual time needs Linux on x86-64")]
+    Platform,
+    /// No program can be traced.
+    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+    #[error(
+        "a program {0} (virtual time needs Linux 5.9 and ptrace; in Docker, --cap-add SYS_PTRACE)"
+    )]
+    Programs(tracer::Error),
+    /// No programs can be traced in a network of their own.
+    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+    #[error(
+        "servers {0} (virtual time needs Linux 5.9, ptrace and user namespaces; on Ubuntu, \
+         sysctl kernel.apparmor_restrict_unprivileged_userns=0; in Docker, --privileged)"
+    )]
+    Servers(tracer::Error),
+}
+
+impl From<NoVirtualTime> for testbed::error::Error {
+    fn from(error: NoVirtualTime) -> Self {
+        Self::NeedsRealTime(error.to_string())
+    }
+}

@@ -1,0 +1,64 @@
+//! The result of one failed attempt to find a cluster ready, or a node with a role.
+
+use testbed::cluster::Endpoint;
+use testbed::problem::listed;
+
+/// Why a cluster is not ready, or a role is vacant.
+///
+/// `how` is the exit status of a command, with the end of its output. `lacks_program` says that
+/// the shell could not run it. `group` is `None` in a system without groups.
+#[derive(Debug, thiserror::Error)]
+pub enum NotYet {
+    #[error("`bootstrap`{} fails: {how}", of_host(*.host))]
+    Bootstrap { host: Endpoint, how: String, lacks_program: bool },
+    #[error("the probe `ready`{} fails: {how}", of_host(*.host))]
+    Probe { host: Endpoint, how: String, lacks_program: bool },
+    #[error("no operation through {node} succeeds: {why}")]
+    Operation { node: Endpoint, why: String },
+    /// A client or an observer has raised the alarm.
+    #[error("{why}")]
+    Broken { why: String },
+
+    #[error("no node{} has the role {role}", of_group(*.group))]
+    Vacant { role: String, group: Option<u16> },
+    #[error(
+        "no node{} has the role {role}; its command{} gives: {how}",
+        of_group(*.group),
+        of_host(*.host)
+    )]
+    RoleCommand {
+        role: String,
+        group: Option<u16>,
+        host: Endpoint,
+        how: String,
+        lacks_program: bool,
+    },
+    #[error(
+        "several nodes{} claim to be the leader: {}; the `leader` command must succeed on only one",
+        of_group(*.group),
+        listed(.leaders)
+    )]
+    SeveralLeaders { group: Option<u16>, leaders: Vec<Endpoint> },
+}
+
+impl NotYet {
+    /// Whether another attempt is useless.
+    pub(crate) fn is_hopeless(&self) -> bool {
+        match self {
+            Self::Bootstrap { lacks_program, .. }
+            | Self::Probe { lacks_program, .. }
+            | Self::RoleCommand { lacks_program, .. } => *lacks_program,
+            Self::Broken { .. } => true,
+            Self::Operation { .. } | Self::Vacant { .. } | Self::SeveralLeaders { .. } => false,
+        }
+    }
+}
+
+/// Names the host of a probe in a message, unless the probe is about the whole cluster.
+pub(crate) fn of_host(host: Endpoint) -> String {
+    if host == Endpoint::Clients { String::new() } else { format!(" of {host}") }
+}
+
+fn of_group(group: Option<u16>) -> String {
+    group.map_or(String::new(), |group| format!(" of group {group}"))
+}
