@@ -14,7 +14,7 @@
 //! | `processes.rs`, `disk.rs` | hosts as processes; their data |
 //! | `namespaces.rs`, `router.rs` | a network for these, without root |
 //! | `docker.rs` | hosts as containers |
-//! | `cluster.rs`, `phases.rs` | faults and roles; start, actions and end of a run |
+//! | `cluster.rs`, `phases.rs` | faults, roles and logs; start, actions and end of a run |
 //! | `probe.rs`, `events.rs`, `clock.rs`, `fault_log.rs` | what is observed, and in which order |
 
 pub(crate) mod clock;
@@ -31,17 +31,14 @@ pub(crate) mod processes;
 #[cfg(target_os = "linux")]
 pub mod router;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::sync::Arc;
 
 use clap::ValueEnum;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use strum::IntoStaticStr;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario};
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::sleep;
 
 use self::clock::MachineClock;
 use self::cluster::RealCluster;
@@ -50,12 +47,14 @@ use self::layout::{Layout, NODES_MAX, OWN_SUBNET};
 use self::probe::Setup;
 use self::processes::Processes;
 use self::sandbox::Sandbox;
+use crate::error::{Error, cannot_start};
 use crate::host::Hosts;
 pub use crate::host::{layout, sandbox};
-pub(crate) use crate::host::{process, strays};
+use crate::interrupt;
 
 /// Where the processes of a system run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum RealBackend {
     /// Processes, each node in its own network namespace
     Local,
@@ -67,32 +66,10 @@ pub enum RealBackend {
 
 /// Number of threads that the clients and the nemesis of one run share.
 const THREADS: usize = 2;
-/// Poll interval for Ctrl-C.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Set by Ctrl-C, SIGTERM and the end of the terminal, from its first use on.
-pub(super) static INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| {
-    let flag = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM, SIGHUP] {
-        // Without a handler, the signal ends the program, and its processes end with it.
-        let _ = signal_hook::flag::register(signal, flag.clone());
-    }
-    flag
-});
-
-async fn interrupted() {
-    while !INTERRUPTED.load(Ordering::Relaxed) {
-        sleep(POLL_INTERVAL).await;
-    }
-}
 
 impl Backend for RealBackend {
     fn name(&self) -> &'static str {
-        match self {
-            Self::Local => "local",
-            Self::Plain => "plain",
-            Self::Docker => "docker",
-        }
+        self.into()
     }
 
     fn is_real(&self) -> bool {
@@ -163,20 +140,27 @@ impl Backend for RealBackend {
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
+        if scenario.cluster.nodes > NODES_MAX {
+            return Some(format!("it has more than {NODES_MAX} nodes"));
+        }
+
         let system = scenario.description();
-        let lacks_run = system.services.entries().any(|(_, it)| it.run.is_none());
-        Some(if scenario.cluster.nodes > NODES_MAX {
-            format!("it has more than {NODES_MAX} nodes")
-        } else if *self == Self::Docker && system.docker.is_none() {
-            "the system file has no [docker]; add it, or use the backend local".to_owned()
-        } else if *self != Self::Docker && (system.process.is_empty() || lacks_run) {
-            "the system file starts only containers; use the backend docker".to_owned()
-        } else {
-            return None;
-        })
+        let lacks_commands = system.process.is_empty()
+            || system.services.entries().any(|(_, service)| service.run.is_none());
+        let why = match self {
+            Self::Docker if system.docker.is_none() => {
+                "the system file has no [docker]; add it, or use the backend local"
+            }
+            Self::Local | Self::Plain if lacks_commands => {
+                "the system file starts only containers; use the backend docker"
+            }
+            _ => return None,
+        };
+        Some(why.to_owned())
     }
 
     fn memory(&self, scenario: &Scenario) -> u64 {
+        // A disk that can be filled is a file system in memory.
         let may_fill = scenario.random.is_some() && scenario.description().tolerates("disk-full");
         let disks = if may_fill || disk::is_filled(scenario) { disk::size(scenario) } else { 0 };
         disks.saturating_mul(scenario.cluster.nodes.into())
@@ -185,15 +169,17 @@ impl Backend for RealBackend {
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
         let (cluster, runtime) = match self.create(scenario, seed) {
             Ok(created) => created,
-            Err(why) => return RunResult::failed(Failure::NotReady { why }),
+            Err(error) => return RunResult::failed(error.into()),
         };
+
         let mut result = runtime.block_on(async {
             tokio::select! {
                 biased;
-                () = interrupted() => RunResult::failed(Failure::Interrupted),
+                () = interrupt::wait() => RunResult::failed(Failure::Interrupted),
                 result = cluster.run(Setup::Due, std::future::pending()) => result,
             }
         });
+
         drop(runtime); // This drops the last tasks, so that the cluster can be removed.
         cluster.complete(&mut result);
         result
@@ -203,49 +189,55 @@ impl Backend for RealBackend {
 impl RealBackend {
     /// Creates a cluster whose processes do not run yet. With `local`, the calling thread and the
     /// threads of the runtime are in the network of the clients afterwards.
-    fn create(self, scenario: &Scenario, seed: u64) -> Result<(Arc<RealCluster>, Runtime), String> {
-        LazyLock::force(&INTERRUPTED);
-        let (sandbox, scenario) = (Sandbox::claim(None)?, Arc::new(scenario.clone()));
+    fn create(self, scenario: &Scenario, seed: u64) -> Result<(Arc<RealCluster>, Runtime), Error> {
+        interrupt::listen();
+
+        let sandbox = Sandbox::claim(None)?;
         let subnet = match self {
             Self::Local => OWN_SUBNET,
             Self::Plain => sandbox.loopback(),
             Self::Docker => [10, 77, sandbox.number()],
         };
-        let layout = Arc::new(Layout::create(scenario, sandbox, subnet, seed)?);
+        let layout = Arc::new(Layout::create(Arc::new(scenario.clone()), sandbox, subnet, seed)?);
+
         let hosts: Arc<dyn Hosts> = match self {
             Self::Local => Arc::new(Processes::in_namespaces(layout.clone(), seed)?),
             Self::Plain => Arc::new(Processes::on_loopback(layout.clone())?),
             Self::Docker => Arc::new(docker::Containers::create(layout.clone())?),
         };
-        let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
-        let runtime = runtime.map_err(|error| format!("cannot start threads: {error}"))?;
+
+        // New threads inherit the network namespace, so the runtime comes after the hosts.
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(THREADS)
+            .enable_all()
+            .build()
+            .map_err(cannot_start("threads"))?;
         Ok((Arc::new(RealCluster::new(hosts, Arc::new(MachineClock::start()))), runtime))
     }
 
     /// Starts the scenario's cluster, calls `is_up` once it is ready, and keeps it running until
     /// Ctrl-C or SIGTERM.
+    ///
+    /// # Errors
+    /// If the cluster does not become ready, or `is_up` fails.
     pub fn keep(
         self,
         scenario: &Scenario,
-        is_up: impl FnOnce(&Layout) -> Result<(), String>,
-    ) -> Result<(), String> {
+        is_up: impl FnOnce(&Layout) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let (cluster, runtime) = self.create(scenario, 0)?;
         let keep = async {
             cluster.start(Setup::Due).await?;
             is_up(cluster.layout())?;
             std::future::pending().await
         };
+
         runtime.block_on(async {
             tokio::select! {
                 biased;
-                () = interrupted() => Ok(()),
+                () = interrupt::wait() => Ok(()),
                 ended = keep => ended,
             }
         })
     }
-}
-
-/// Locks a mutex. Poisoning is ignored: the panic that poisoned it has failed the run already.
-pub(super) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -9,7 +9,7 @@
 //!
 //! let etcd = Servers::start("etcd", &[("nodes", "1")], None)?;
 //! println!("etcd serves at {}:2379", etcd.ip(1));
-//! # Ok::<(), String>(())
+//! # Ok::<(), hosts::error::Error>(())
 //! ```
 
 use std::net::Ipv4Addr;
@@ -17,21 +17,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-
-use crate::host::Hosts;
-use crate::host::data;
-use crate::real::layout::Layout;
-use crate::real::phases;
-use crate::real::probe::{Prober, Setup};
-pub use crate::real::process::{Process, Signal};
-use crate::real::processes::Processes;
-use crate::real::sandbox::Sandbox;
 use testbed::cluster::Endpoint::Node;
 use testbed::spec::scenario::Subject;
 use testbed::spec::system::System;
 
-/// A running cluster. Its nodes are numbered from 1. All calls block, and all errors are messages
-/// for the user.
+use crate::error::Error;
+use crate::host::layout::Layout;
+pub use crate::host::process::{Process, Signal};
+use crate::host::sandbox::Sandbox;
+use crate::host::{Hosts, data};
+use crate::real::phases;
+use crate::real::probe::{Prober, Setup};
+use crate::real::processes::Processes;
+
+/// A running cluster. Its nodes are numbered from 1. All calls block.
 pub struct Servers {
     processes: Arc<Processes>,
     layout: Arc<Layout>,
@@ -47,17 +46,18 @@ impl Servers {
         system: &str,
         settings: &[(&str, &str)],
         parent: Option<&Path>,
-    ) -> Result<Self, String> {
-        let mut system = System::find(system).map_err(|it| it.to_string())?;
+    ) -> Result<Self, Error> {
+        let mut system = System::find(system)?;
         for (name, value) in settings {
-            system.set(name, value).map_err(|it| it.to_string())?;
+            system.set(name, value)?;
         }
-        let scenario =
-            Subject::new(system.leak()).find("no-faults").map_err(|it| it.to_string())?;
+        let scenario = Subject::new(system.leak()).find("no-faults")?;
+
         let sandbox = Sandbox::claim(parent)?;
         let subnet = sandbox.loopback();
         let layout = Arc::new(Layout::create(Arc::new(scenario), sandbox, subnet, 0)?);
         let servers = Self { processes: Arc::new(Processes::on_loopback(layout.clone())?), layout };
+
         servers.block_on(|prober| Box::pin(prober.start_hosts(Setup::Due)))?;
         servers.wait()?;
         Ok(servers)
@@ -67,20 +67,20 @@ impl Servers {
     ///
     /// # Errors
     /// If a process exits, or the system's `start_timeout` expires.
-    pub fn wait(&self) -> Result<(), String> {
+    pub fn wait(&self) -> Result<(), Error> {
         self.block_on(|prober| Box::pin(phases::wait_until_ready(prober, Default::default())))
     }
 
     /// Runs some work on a thread of its own, since the caller may be inside a runtime.
     fn block_on(
         &self,
-        work: impl for<'a> FnOnce(Prober<'a>) -> LocalBoxFuture<'a, Result<(), String>> + Send,
-    ) -> Result<(), String> {
+        work: impl for<'a> FnOnce(Prober<'a>) -> LocalBoxFuture<'a, Result<(), Error>> + Send,
+    ) -> Result<(), Error> {
         let run = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let hosts: Arc<dyn Hosts> = self.processes.clone();
             let prober = Prober { layout: &self.layout, hosts: &hosts };
-            runtime.map_err(|it| it.to_string())?.block_on(work(prober))
+            runtime.map_err(Error::Runtime)?.block_on(work(prober))
         };
         std::thread::scope(|scope| scope.spawn(run).join().expect("a probe does not panic"))
     }
@@ -124,7 +124,7 @@ impl Servers {
     ///
     /// # Errors
     /// If no process can be started.
-    pub fn restart(&self, node: u64) -> Result<(), String> {
+    pub fn restart(&self, node: u64) -> Result<(), Error> {
         self.processes.start(Node(node))
     }
 
@@ -132,7 +132,7 @@ impl Servers {
     ///
     /// # Errors
     /// If a file cannot be copied.
-    pub fn back_up(&self, node: u64, to: &Path) -> Result<(), String> {
+    pub fn back_up(&self, node: u64, to: &Path) -> Result<(), Error> {
         data::replace(to, Some(&self.data(node)))
     }
 
@@ -140,7 +140,7 @@ impl Servers {
     ///
     /// # Errors
     /// If a file cannot be removed or copied.
-    pub fn replace_data(&self, node: u64, backup: Option<&Path>) -> Result<(), String> {
+    pub fn replace_data(&self, node: u64, backup: Option<&Path>) -> Result<(), Error> {
         self.kill(node);
         data::replace(&self.data(node), backup)?;
         self.layout.write_files(Node(node))

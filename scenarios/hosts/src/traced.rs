@@ -39,16 +39,14 @@ mod view;
 mod run {
     use testbed::run::result::Failure;
 
-    use super::{RunResult, Scenario, Virtual};
+    use super::{NoVirtualTime, RunResult, Scenario, Virtual};
 
-    const UNAVAILABLE: &str = "virtual time needs Linux on x86-64";
-
-    pub(super) fn probe() -> Result<(), String> {
-        Err(UNAVAILABLE.to_owned())
+    pub(super) fn probe() -> Result<(), NoVirtualTime> {
+        Err(NoVirtualTime::Platform)
     }
 
     pub(super) fn run(_: &Virtual, _: &Scenario, _seed: u64) -> Result<RunResult, Failure> {
-        Err(Failure::NeedsRealTime { what: UNAVAILABLE.to_owned() })
+        Err(Failure::NeedsRealTime { what: NoVirtualTime::Platform.to_string() })
     }
 }
 
@@ -59,6 +57,7 @@ use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{Fault, FaultKind, Scenario};
 
+use crate::error::NoVirtualTime;
 use crate::host::data::unsupported_in_virtual_time;
 use crate::real::RealBackend;
 
@@ -78,7 +77,7 @@ impl Virtual {
     ///
     /// # Errors
     /// The reason why they cannot.
-    pub fn probe() -> Result<(), String> {
+    pub fn probe() -> Result<(), NoVirtualTime> {
         run::probe()
     }
 }

@@ -1,13 +1,13 @@
 //! Total order of all events of a run: the nanoseconds of one monotonic clock.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
-
+use parking_lot::Mutex;
 use testbed::run::result::RunResult;
 use testbed::units::nanoseconds;
 
+/// The reading of `CLOCK_MONOTONIC` in nanoseconds.
 fn monotonic() -> u64 {
     nanoseconds(clock_gettime(ClockId::CLOCK_MONOTONIC).expect("every Unix has this clock").into())
 }
@@ -52,7 +52,7 @@ impl RunClock for MachineClock {
     }
 
     fn stamp(&self) -> u64 {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         *last = monotonic().max(*last + 1);
         *last
     }
@@ -68,11 +68,14 @@ pub(super) fn number_from_one(result: &mut RunResult) {
     let operations = result.history.iter_mut().filter_map(|event| Some((0, event.index.as_mut()?)));
     let events =
         result.events.iter_mut().map(|event| (event.node.unwrap_or_default(), &mut event.index));
-    let mut places: Vec<(u64, &mut u64)> = operations.chain(events).collect();
-    places.sort_by_key(|(node, index)| (**index, *node));
-    for (place, (_, index)) in (1..).zip(places) {
-        *index = place;
+
+    // Several processes may read the same nanosecond. The clients then come first, as node 0.
+    let mut indexes: Vec<(u64, &mut u64)> = operations.chain(events).collect();
+    indexes.sort_by_key(|(node, index)| (**index, *node));
+    for (number, (_, index)) in (1..).zip(indexes) {
+        *index = number;
     }
+
     result.events.sort_by_key(|event| event.index);
 }
 

@@ -7,10 +7,11 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::sandbox::unusable;
-use crate::host::process::tail;
 use testbed::nemesis::effect::tells_of_full_disk;
 use testbed::spec::scenario::{DiskFault, Fault, Scenario};
+
+use crate::error::{Error, unusable};
+use crate::host::process::tail;
 
 /// Default size of a small disk: much more than a run writes.
 const DISK_BYTES: u64 = 256 << 20;
@@ -22,7 +23,10 @@ const LOG_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether the nodes of a scenario need small disks.
 pub(super) fn is_filled(scenario: &Scenario) -> bool {
-    scenario.faults.iter().any(|it| matches!(it.fault, Fault::Disk { fault: DiskFault::Full, .. }))
+    scenario
+        .faults
+        .iter()
+        .any(|scheduled| matches!(scheduled.fault, Fault::Disk { fault: DiskFault::Full, .. }))
 }
 
 /// Size of each of them in bytes.
@@ -37,11 +41,12 @@ pub(super) struct SmallDisk(PathBuf);
 
 #[cfg(target_os = "linux")]
 impl SmallDisk {
-    pub(super) fn mount(dir: PathBuf, bytes: u64) -> Result<Self, String> {
-        let (options, flags) = (format!("size={bytes},mode=700"), nix::mount::MsFlags::empty());
-        let mounted =
-            nix::mount::mount(Some("splitbrain"), &dir, Some("tmpfs"), flags, Some(&*options));
-        mounted.map_err(io::Error::from).map_err(unusable(&dir))?;
+    pub(super) fn mount(dir: PathBuf, bytes: u64) -> Result<Self, Error> {
+        let options = format!("size={bytes},mode=700");
+        let flags = nix::mount::MsFlags::empty();
+        nix::mount::mount(Some("splitbrain"), &dir, Some("tmpfs"), flags, Some(&*options))
+            .map_err(io::Error::from)
+            .map_err(unusable(&dir))?;
         Ok(Self(dir))
     }
 }
@@ -57,10 +62,11 @@ impl Drop for SmallDisk {
 pub(super) struct Ballast(File);
 
 impl Ballast {
-    pub(super) fn new(dir: &Path) -> Result<Self, String> {
+    pub(super) fn new(dir: &Path) -> Result<Self, Error> {
         let path = dir.join(".ballast");
-        let file = File::create(&path).and_then(|file| fs::remove_file(&path).map(|()| file));
-        file.map(Self).map_err(unusable(&path))
+        let file = File::create(&path).map_err(unusable(&path))?;
+        fs::remove_file(&path).map_err(unusable(&path))?;
+        Ok(Self(file))
     }
 
     /// Takes the space that is free now.
@@ -91,6 +97,7 @@ impl Witness {
         witness
     }
 
+    /// The files beside the logs, and all files below the data directory.
     fn look(&self) -> BTreeMap<PathBuf, Metadata> {
         let mut files = BTreeMap::new();
         let mut dirs = BTreeSet::from([self.logs.clone(), self.data.clone()]);
@@ -120,6 +127,7 @@ impl Witness {
             if path.starts_with(&self.data) {
                 return now.len() == before.len().next_multiple_of(now.blksize());
             }
+
             let is_log = path.extension().is_some_and(|extension| extension == "log");
             let added = File::open(path).map(|log| tail(&log, before.len(), LOG_BYTES_MAX));
             is_log && tells_of_full_disk(&String::from_utf8_lossy(&added.unwrap_or_default()))

@@ -11,18 +11,21 @@ mod firewall;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::sync::{Arc, Mutex};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use testbed::cluster::Endpoint;
 
 pub use self::engine::Docker;
 use self::engine::docker;
-use self::firewall::Firewall;
 pub(super) use self::firewall::cannot_cut;
-use super::layout::Layout;
-use super::lock;
-use super::process::{Guard, Signal, last_lines};
-use super::sandbox::unusable;
+use self::firewall::{Firewall, Link};
+use crate::error::{DockerError, Error, cannot_start, unusable};
+use crate::host::excerpt::last_lines;
+use crate::host::layout::Layout;
+use crate::host::process::{Guard, Signal};
 use crate::host::{Hosts, LinkChange, State};
-use testbed::cluster::Endpoint;
 
 /// The containers of a cluster.
 pub(super) struct Containers {
@@ -31,66 +34,93 @@ pub(super) struct Containers {
     firewall: Mutex<Firewall>,
     /// Hosts that were started and not killed.
     started: Mutex<BTreeSet<Endpoint>>,
+    /// Removes the containers if this program is killed.
     _guard: Guard,
     layout: Arc<Layout>,
 }
 
 impl Containers {
     /// Creates the containers, and starts those that are not hosts.
-    pub(super) fn create(layout: Arc<Layout>) -> Result<Self, String> {
-        let (engine, number) = (Docker::find()?, layout.sandbox().number());
-        let (section, project) =
-            (layout.system().docker.as_ref().expect("it was checked"), engine::project(number));
-        let (ours, mut theirs) = (
-            layout.sandbox().dir().join("compose.json"),
-            layout.working_dir().join(&section.compose),
-        );
-        let dir = theirs.parent().unwrap_or(layout.working_dir()).to_owned();
-        if let Some(text) = layout.scenario().system().shipped_file(&section.compose) {
-            theirs = layout.sandbox().dir().join(&section.compose);
-            fs::write(&theirs, text).map_err(unusable(&theirs))?;
-        }
-        let config = engine.compose(&dir, &theirs, &["config"])?;
-        let config = serde_norway::from_str(&config)
-            .map_err(|it| format!("cannot read {}: {it}", theirs.display()))?;
-        let (file, others) = compose::file(config, (&layout, section), &project)?;
-        fs::write(&ours, format!("{file:#}\n")).map_err(unusable(&ours))?;
-        for host in layout.hosts() {
-            layout.write_files(host)?;
-            // The user of a container may be any. The sandbox keeps the users of this machine out.
-            for dir in [layout.dir(host), layout.data(host)] {
-                fs::set_permissions(&dir, fs::Permissions::from_mode(0o777))
-                    .map_err(unusable(&dir))?;
-            }
-        }
+    pub(super) fn create(layout: Arc<Layout>) -> Result<Self, Error> {
+        let engine = Docker::find()?;
+        let section = layout.system().docker.as_ref().expect("it was checked");
+        let project = engine::project(layout.sandbox().number());
 
+        // Paths in the compose file stay relative to the directory of the original.
+        let stated = layout.working_dir().join(&section.compose);
+        let dir = stated.parent().unwrap_or(layout.working_dir()).to_owned();
+        let original = unpack_shipped(&layout, &section.compose)?.unwrap_or(stated);
+        let converted =
+            compose::convert(engine.read_config(&dir, &original)?, &layout, section, &project)?;
+
+        let file = layout.sandbox().dir().join("compose.json");
+        fs::write(&file, format!("{:#}\n", converted.file)).map_err(unusable(&file))?;
+        prepare_dirs(&layout)?;
+
+        // `containers` comes before their creation, so that its drop cleans up after an error.
         engine.clear(&project)?;
-        let guard = Guard::new(&Docker::removal(&project))
-            .map_err(|it| format!("cannot start sh: {it}"))?;
-        let (firewall, started) = Default::default();
-        let containers = Self { docker: engine, project, firewall, started, _guard: guard, layout };
-        let created = engine.compose(&dir, &ours, &["-p", &containers.project, "up", "--no-start"]);
-        created.map_err(|why| format!("{why}; build or pull the images of {}", section.compose))?;
-        for name in others {
+        let guard = Guard::new(&Docker::removal(&project)).map_err(cannot_start("sh"))?;
+        let containers = Self {
+            docker: engine,
+            project,
+            firewall: Mutex::default(),
+            started: Mutex::default(),
+            _guard: guard,
+            layout,
+        };
+
+        if let Err(error) =
+            engine.compose(&dir, &file, &["-p", &containers.project, "up", "--no-start"])
+        {
+            let file = section.compose.clone();
+            return Err(DockerError::Create { file, error: Box::new(error) }.into());
+        }
+        for name in converted.other_services {
             docker(&["start", &format!("{}-{name}", containers.project)])?;
         }
         Ok(containers)
     }
 
+    /// The name of a host's container.
     fn container(&self, host: Endpoint) -> String {
         format!("{}-{host}", self.project)
     }
 
     /// Sends a signal. It is not an error if the container has ended by itself.
-    fn send(&self, host: Endpoint, signal: &str) -> Result<(), String> {
+    fn send(&self, host: Endpoint, signal: &str) -> Result<(), DockerError> {
         let container = self.container(host);
-        let sent = docker(&["kill", "--signal", signal, &container]);
-        let is_up = || {
-            docker(&["inspect", "--format", "{{.State.Running}}", &container])
-                .is_ok_and(|it| it.trim() == "true")
-        };
-        sent.map(drop).or_else(|why| if is_up() { Err(why) } else { Ok(()) })
+        match docker(&["kill", "--signal", signal, &container]) {
+            Err(error) if is_running(&container) => Err(error),
+            _ => Ok(()),
+        }
     }
+}
+
+fn is_running(container: &str) -> bool {
+    docker(&["inspect", "--format", "{{.State.Running}}", container])
+        .is_ok_and(|running| running.trim() == "true")
+}
+
+/// Writes a file of a shipped system into the sandbox, and returns its path. `None` if no such file
+/// is shipped.
+fn unpack_shipped(layout: &Layout, name: &str) -> Result<Option<PathBuf>, Error> {
+    let Some(text) = layout.scenario().system().shipped_file(name) else { return Ok(None) };
+    let path = layout.sandbox().dir().join(name);
+    fs::write(&path, text).map_err(unusable(&path))?;
+    Ok(Some(path))
+}
+
+/// Writes the files of all hosts, and opens their directories to the containers.
+fn prepare_dirs(layout: &Layout) -> Result<(), Error> {
+    for host in layout.hosts() {
+        layout.write_files(host)?;
+
+        // The user of a container may be any. The sandbox keeps the users of this machine out.
+        for dir in [layout.dir(host), layout.data(host)] {
+            fs::set_permissions(&dir, fs::Permissions::from_mode(0o777)).map_err(unusable(&dir))?;
+        }
+    }
+    Ok(())
 }
 
 impl Hosts for Containers {
@@ -98,53 +128,64 @@ impl Hosts for Containers {
         &self.layout
     }
 
-    fn start(&self, host: Endpoint) -> Result<(), String> {
-        if lock(&self.started).contains(&host) {
+    fn start(&self, host: Endpoint) -> Result<(), Error> {
+        if self.started.lock().contains(&host) {
             return Ok(());
         }
+
         docker(&["start", &self.container(host)])?;
-        lock(&self.started).insert(host);
+        self.started.lock().insert(host);
+
+        // The container has a new network namespace, without the rules of the active cuts.
         let pid = docker(&["inspect", "--format", "{{.State.Pid}}", &self.container(host)])?;
-        lock(&self.firewall).renew(self.layout.ip(host), pid.trim().to_owned())
+        Ok(self.firewall.lock().renew(self.layout.ip(host), pid.trim().to_owned())?)
     }
 
-    fn kill(&self, host: Endpoint) -> Result<(), String> {
-        lock(&self.firewall).forget(self.layout.ip(host));
-        if lock(&self.started).remove(&host) { self.send(host, "KILL") } else { Ok(()) }
-    }
-
-    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String> {
-        match signal {
-            Signal::SIGSTOP => self.docker.pause(&self.container(host)).map(drop),
-            Signal::SIGCONT => docker(&["unpause", &self.container(host)]).map(drop),
-            _ => self.send(host, signal.as_str()),
+    fn kill(&self, host: Endpoint) -> Result<(), Error> {
+        self.firewall.lock().forget(self.layout.ip(host));
+        if self.started.lock().remove(&host) {
+            self.send(host, "KILL")?;
         }
+        Ok(())
+    }
+
+    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {
+        match signal {
+            Signal::SIGSTOP => self.docker.pause(&self.container(host))?,
+            Signal::SIGCONT => self.docker.resume(&self.container(host))?,
+            _ => self.send(host, signal.as_str())?,
+        }
+        Ok(())
     }
 
     fn states(&self) -> BTreeMap<Endpoint, State> {
-        let started = lock(&self.started).clone();
+        let started = self.started.lock().clone();
         let filter = format!("label={}={}", engine::LABEL, self.project);
         let running = docker(&["ps", "--filter", &filter, "--format", "{{.Names}}"]);
-        let state = |host| {
+
+        let mut states = BTreeMap::new();
+        for host in started {
+            // If `docker ps` fails, no container is known to have exited.
             let container = self.container(host);
-            let is_alive =
-                running.as_ref().map_or(true, |all| all.lines().any(|it| it == container));
-            let log = || last_lines(&String::from_utf8_lossy(&self.docker.log(&container)));
-            (
-                host,
-                State {
-                    is_alive,
-                    ended: (!is_alive).then(|| format!("its container exited{}", log())),
-                },
-            )
-        };
-        started.into_iter().map(state).collect()
+            let has_exited =
+                running.as_ref().is_ok_and(|names| names.lines().all(|name| name != container));
+            let ended = has_exited.then(|| {
+                let log = self.docker.log(&container);
+                format!("its container exited{}", last_lines(&String::from_utf8_lossy(&log)))
+            });
+            states.insert(host, State { is_alive: !has_exited, ended });
+        }
+        states
     }
 
-    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String> {
-        assert!(!matches!(change, LinkChange::Conditions(_)), "refused before the start");
-        let is_cut = matches!(change, LinkChange::Cut);
-        lock(&self.firewall).set(self.layout.ip(from), self.layout.ip(to), is_cut)
+    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), Error> {
+        let link = Link { from: self.layout.ip(from), to: self.layout.ip(to) };
+        match change {
+            LinkChange::Cut => self.firewall.lock().cut(link)?,
+            LinkChange::Heal => self.firewall.lock().heal(link)?,
+            LinkChange::Conditions(_) => unreachable!("refused before the start"),
+        }
+        Ok(())
     }
 
     fn write_logs(&self) {

@@ -1,11 +1,12 @@
 //! Actual start and end of each fault of a run: `faults.jsonl`.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::json;
-
 use testbed::units::nanoseconds;
+
+use crate::error::Error;
 
 /// Faults of a run, in the order in which they ended.
 #[derive(Debug, Default)]
@@ -25,17 +26,18 @@ impl FaultLog {
         action: String,
         began: Duration,
         ended: Duration,
-        error: Option<String>,
+        error: Option<&Error>,
     ) {
         let mut line = json!({
             "began": nanoseconds(began),
             "ended": nanoseconds(ended),
             "action": action,
         });
-        let mut noted = self.noted();
+
+        let mut noted = self.0.lock();
         if let Some(error) = error {
             noted.failed.push(format!("{action}: {error}"));
-            line["error"] = error.into();
+            line["error"] = error.to_string().into();
         }
         noted.lines.push_str(&line.to_string());
         noted.lines.push('\n');
@@ -43,16 +45,12 @@ impl FaultLog {
 
     /// Failed actions, with their errors.
     pub(super) fn failed(&self) -> Vec<String> {
-        self.noted().failed.clone()
+        self.0.lock().failed.clone()
     }
 
     /// Takes all records, as one JSON object a line.
     pub(super) fn take(&self) -> String {
-        std::mem::take(&mut self.noted().lines)
-    }
-
-    fn noted(&self) -> MutexGuard<'_, Noted> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut self.0.lock().lines)
     }
 }
 
@@ -64,9 +62,10 @@ mod tests {
     fn error_of_a_fault_is_kept() {
         let log = FaultLog::default();
         let second = Duration::from_secs(1);
-        let failed = Some("unable to freeze".to_owned());
+        let error = Error::Runtime(std::io::Error::other("unable to freeze"));
         log.note("kill n1".to_owned(), second, second, None);
-        log.note("pause n2".to_owned(), second, second, failed);
+        log.note("pause n2".to_owned(), second, second, Some(&error));
+
         assert_eq!(log.failed(), ["pause n2: unable to freeze"]);
         assert_eq!(log.take().lines().count(), 2);
     }

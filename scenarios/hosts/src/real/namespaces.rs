@@ -26,11 +26,27 @@ use rustix::thread::{
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use super::layout::STAGE;
+use crate::error::Error;
+use crate::host::layout::STAGE;
 
 const TUN: &str = "/dev/net/tun";
 /// Exit code of a program that a signal has ended, minus the number of the signal.
 const KILLED: i32 = 128;
+
+/// A setting of the kernel that can forbid user namespaces.
+struct Sysctl {
+    name: &'static str,
+    /// The value that forbids them.
+    forbids: &'static str,
+    /// A value that allows them.
+    allows: &'static str,
+}
+
+const SYSCTLS: [Sysctl; 3] = [
+    Sysctl { name: "kernel.apparmor_restrict_unprivileged_userns", forbids: "1", allows: "0" },
+    Sysctl { name: "kernel.unprivileged_userns_clone", forbids: "0", allows: "1" },
+    Sysctl { name: "user.max_user_namespaces", forbids: "0", allows: "15000" },
+];
 
 /// Id of the runner outside of its PID namespace.
 static OUTER_ID: OnceLock<u32> = OnceLock::new();
@@ -41,29 +57,31 @@ static OUTER_ID: OnceLock<u32> = OnceLock::new();
 /// its exit code.
 ///
 /// # Errors
-/// A message with a remedy, if this machine does not allow user namespaces or TUN devices.
-pub fn enter() -> Result<Option<ExitCode>, String> {
+/// If this machine does not allow user namespaces or TUN devices.
+pub fn enter() -> Result<Option<ExitCode>, Error> {
     let next = match std::env::var(STAGE).as_deref() {
         Ok("runner") => {
-            let id = fs::read_link("/proc/self").ok().and_then(|it| it.to_str()?.parse().ok());
+            // Until the mount below, /proc is that of the outer PID namespace.
+            let id = fs::read_link("/proc/self").ok().and_then(|link| link.to_str()?.parse().ok());
             OUTER_ID.get_or_init(|| id.unwrap_or_default());
+
             // Inside a container this may be forbidden. Few programs notice the old one.
             let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
             let _ = mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>);
             return Ok(None);
         }
         Ok("init") => {
-            let set = nix::sys::prctl::set_pdeathsig(Signal::SIGKILL);
-            set.map_err(|error| format!("cannot tie the run to this program: {error}"))?;
+            nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).map_err(Error::ParentDeathSignal)?;
             "runner"
         }
         _ => {
             check_tun()?;
-            create().map_err(|error| no_namespaces(&error))?;
+            create().map_err(no_namespaces)?;
             "init"
         }
     };
-    supervise(next).map(Some).map_err(|error| format!("cannot re-execute this program: {error}"))
+
+    supervise(next).map(Some).map_err(Error::ReExecute)
 }
 
 /// Id of this process as programs outside of its namespaces know it.
@@ -71,54 +89,63 @@ pub fn outer_id() -> u32 {
     OUTER_ID.get().copied().unwrap_or_else(std::process::id)
 }
 
-fn check_tun() -> Result<(), String> {
+fn check_tun() -> Result<(), Error> {
     let Err(error) = File::options().read(true).write(true).open(TUN) else { return Ok(()) };
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => "run `sudo chmod 666 /dev/net/tun`",
         _ => "run `sudo modprobe tun`, or start the container with `--device /dev/net/tun`",
     };
-    Err(format!(
-        "the backend local needs {TUN}: {error}; {remedy}, or use `--backend plain`, which has no network faults"
-    ))
+    Err(Error::MissingFeature { feature: TUN, error, remedy: remedy.to_owned() })
 }
 
-fn no_namespaces(error: &io::Error) -> String {
-    let is = |setting: &str, value: &str| {
-        let path = format!("/proc/sys/{}", setting.replace('.', "/"));
-        fs::read_to_string(path).is_ok_and(|it| it.trim() == value)
-    };
-    let settings = [
-        ("kernel.apparmor_restrict_unprivileged_userns", "1", "0"),
-        ("kernel.unprivileged_userns_clone", "0", "1"),
-        ("user.max_user_namespaces", "0", "15000"),
-    ];
-    let remedy = match settings.iter().find(|(setting, bad, _)| is(setting, bad)) {
-        Some((setting, _, good)) => format!("run `sudo sysctl {setting}={good}`"),
+/// Adds a remedy to the error of creating the namespaces.
+fn no_namespaces(error: io::Error) -> Error {
+    let forbidding = SYSCTLS.iter().find(|sysctl| {
+        let path = format!("/proc/sys/{}", sysctl.name.replace('.', "/"));
+        fs::read_to_string(path).is_ok_and(|value| value.trim() == sysctl.forbids)
+    });
+
+    let remedy = match forbidding {
+        Some(Sysctl { name, allows, .. }) => format!("run `sudo sysctl {name}={allows}`"),
         None => "in a container, allow them with `--privileged`".to_owned(),
     };
-    format!(
-        "the backend local needs user namespaces: {error}; {remedy}, or use `--backend plain`, which has no network faults"
-    )
+    Error::MissingFeature { feature: "user namespaces", error, remedy }
 }
 
+/// Enters new namespaces. The next child becomes process 1 of the PID namespace.
 fn create() -> io::Result<()> {
     let others = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWNET;
-    let (user, group) = (getuid(), getgid());
+    let user = getuid();
+    let group = getgid();
+
     // Root needs no user namespace, and would lose its access to the files of other users in one.
     if !user.is_root() || unshare(others).is_err() {
         unshare(CloneFlags::CLONE_NEWUSER | others)?;
         fs::write("/proc/self/setgroups", "deny")?;
         fs::write("/proc/self/uid_map", format!("{user} {user} 1"))?;
         fs::write("/proc/self/gid_map", format!("{group} {group} 1"))?;
-        let needed =
-            [CapabilitySet::SYS_ADMIN, CapabilitySet::NET_ADMIN, CapabilitySet::NET_BIND_SERVICE];
-        let mut sets = capabilities(None)?;
-        sets.inheritable = needed.into_iter().collect();
-        set_capabilities(None, sets)?;
-        needed.into_iter().try_for_each(|it| configure_capability_in_ambient_set(it, true))?;
+        keep_capabilities()?;
     }
+
+    // The mounts of a run must not propagate to the rest of the machine.
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     Ok(mount(None::<&str>, "/", None::<&str>, private, None::<&str>)?)
+}
+
+/// Makes the capabilities that a run needs ambient, so that they survive `execve`.
+fn keep_capabilities() -> io::Result<()> {
+    let needed =
+        [CapabilitySet::SYS_ADMIN, CapabilitySet::NET_ADMIN, CapabilitySet::NET_BIND_SERVICE];
+
+    // Only an inheritable capability can become ambient.
+    let mut sets = capabilities(None)?;
+    sets.inheritable = needed.into_iter().collect();
+    set_capabilities(None, sets)?;
+
+    for capability in needed {
+        configure_capability_in_ambient_set(capability, true)?;
+    }
+    Ok(())
 }
 
 /// Starts the program as the next stage, passes signals on, and collects all children that end.
@@ -127,6 +154,7 @@ fn supervise(stage: &str) -> io::Result<ExitCode> {
     let mut command = Command::new(std::env::current_exe()?);
     let child = command.args(std::env::args_os().skip(1)).env(STAGE, stage).spawn()?.id();
     let child = Pid::from_raw(child.cast_signed());
+
     loop {
         let code = match waitpid(None, Some(WaitPidFlag::WNOHANG))? {
             WaitStatus::Exited(pid, code) if pid == child => code,
@@ -137,16 +165,22 @@ fn supervise(stage: &str) -> io::Result<ExitCode> {
                 }
                 continue;
             }
-            _ => continue,
+            _ => continue, // An orphan, which process 1 has inherited.
         };
         return Ok(ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)));
     }
 }
 
 /// Enters the network of another process of this user. Must be called before any thread is started.
+///
+/// # Errors
+/// If the process has ended, or its namespaces may not be entered.
 pub fn join(process: u32) -> io::Result<()> {
     let open = |kind| File::open(format!("/proc/{process}/ns/{kind}"));
-    let (user, network) = (open("user")?, open("net")?);
+    let user = open("user")?;
+    let network = open("net")?;
+
+    // A cluster of root may be in our own user namespace, which `setns` refuses to enter again.
     if user.metadata()?.ino() != fs::metadata("/proc/self/ns/user")?.ino() {
         setns(user, CloneFlags::CLONE_NEWUSER)?;
     }

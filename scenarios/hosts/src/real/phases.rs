@@ -1,44 +1,38 @@
 //! The commands of a system file in the course of a run: its start, its actions, and its end.
 
+mod actions;
+
+use std::io::{self, Write as _};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::text::quoted;
 use checker::{EventKind, NodeEvent, NodeEventKind};
 use futures::future::join_all;
-use rand::Rng as _;
 use testbed::cluster::record::RunRecorder;
-use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
-use testbed::nemesis::{Actions, FaultResult, Nemesis};
+use testbed::cluster::{Cluster as _, Endpoint};
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
-use testbed::seed::stream;
-use testbed::spec::scenario::{Action, End};
-use testbed::spec::system::{Template, text};
+use testbed::spec::system::Template;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::clock::number_from_one;
 use super::cluster::RealCluster;
-use super::events::{self, EventTail};
-use super::probe::{NotYet, Output, Prober, RETRY_AFTER, Setup, of_host};
-use super::process::open_log;
+use super::events::{self, EventTail, InvalidEvent};
+use super::probe::{Output, Prober, RETRY_AFTER, Setup};
 use crate::client::{self, Alarm};
-use crate::host::program::{Launch, Purpose};
-use crate::host::{Hosts, assertions};
+use crate::error::{Error, NotYet, cannot_start, of_host};
+use crate::host::process::open_log;
+use crate::host::program::{Launch, Program, Purpose};
+use crate::host::{Hosts, assertions, data};
 
 /// Time that the commands at the end of a run have beyond `recovery_timeout`.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
-/// Time that the command of an action has beyond the timeout that it is given.
-const GRACE: Duration = Duration::from_secs(10);
-/// Exit code of an action that is not possible now (`EX_TEMPFAIL`). It is tried again.
-const TRY_AGAIN: i32 = 75;
-/// Exit code of an action that has begun, and is not done within its timeout.
-const NOT_DONE: i32 = 3;
 
 /// Waits until the probe `ready` succeeds, or else an operation through each node.
-pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result<(), String> {
+pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result<(), Error> {
     match &prober.layout.system().probe.ready {
         Some(ready) => prober.wait(|| prober.is_ready(ready, prober.layout.hosts_of(ready))).await,
         None => {
@@ -68,17 +62,13 @@ async fn serves(
     failed.retain(|(_, completion)| completion.kind != EventKind::Ok);
     *waiting = failed.iter().map(|(node, _)| *node).collect();
 
-    match (alarm.reason(), failed.into_iter().next()) {
-        (Some(why), _) => Err(NotYet { why, is_hopeless: true }),
-        (None, Some((node, completion))) => {
-            let why = completion.error.unwrap_or_default();
-            Err(NotYet {
-                why: format!("no operation through {node} succeeds: {why}"),
-                is_hopeless: false,
-            })
-        }
-        (None, None) => Ok(()),
+    if let Some(why) = alarm.reason() {
+        return Err(NotYet::Broken { why });
     }
+    if let Some((node, completion)) = failed.into_iter().next() {
+        return Err(NotYet::Operation { node, why: completion.error.unwrap_or_default() });
+    }
+    Ok(())
 }
 
 impl RealCluster {
@@ -89,11 +79,8 @@ impl RealCluster {
         setup: Setup,
         stop: impl Future<Output = ()>,
     ) -> RunResult {
-        if let Err(why) = self.start(setup).await {
-            return RunResult {
-                events: self.drain(),
-                ..RunResult::failed(Failure::NotReady { why })
-            };
+        if let Err(error) = self.start(setup).await {
+            return RunResult { events: self.drain(), ..RunResult::failed(error.into()) };
         }
 
         let scenario = self.layout().scenario().clone();
@@ -125,46 +112,55 @@ impl RealCluster {
     pub(crate) fn complete(&self, result: &mut RunResult) {
         result.artifacts = self.artifacts();
         result.assertions = assertions::collect(self.layout());
+
+        let is_aborted = result
+            .failures
+            .iter()
+            .any(|failure| matches!(failure, Failure::Interrupted | Failure::NeedsRealTime { .. }));
         if let Some(parent) = &self.layout().scenario().system().keep_data_in
-            && !result.failures.iter().any(|failure| {
-                matches!(failure, Failure::Interrupted | Failure::NeedsRealTime { .. })
-            })
+            && !is_aborted
         {
-            match self.copy_data(parent) {
-                Ok(copy) => result.data = Some(copy),
-                Err(why) => eprintln!("warning: the data of the nodes is not kept: {why}"),
-            }
+            result.data = data::keep(parent, |dir| self.copy_data(dir));
         }
+
         number_from_one(result);
     }
 
     /// Starts all processes, and waits until the cluster is ready.
-    pub(super) async fn start(&self, setup: Setup) -> Result<(), String> {
-        let (layout, prober) = (self.layout(), self.prober());
+    pub(super) async fn start(&self, setup: Setup) -> Result<(), Error> {
+        let layout = self.layout();
+        let prober = self.prober();
         prober.start_hosts(setup).await?;
+
         for (number, observer) in (1..).zip(&layout.system().observer) {
             let name = observer.name.clone().unwrap_or_else(|| format!("observer-{number}"));
-            let (log, printed) = (
-                layout.log(Endpoint::Clients, Some(&name)),
-                layout.dir(Endpoint::Clients).join(format!("{number}.jsonl")),
-            );
-            let start = || {
-                let launch = Launch {
-                    script: layout.render(&observer.run, Endpoint::Clients, &[]),
-                    purpose: Purpose::Helper { stdout: open_log(&printed)? },
-                    log: open_log(&log)?,
-                };
-                prober.hosts.spawn(Endpoint::Clients, launch)
-            };
-            let process = start().map_err(|error| format!("cannot start {name}: {error}"))?;
+            let printed = layout.dir(Endpoint::Clients).join(format!("{number}.jsonl"));
+            let process =
+                self.spawn_observer(&name, &observer.run, &printed).map_err(cannot_start(&name))?;
             self.state().observers.push(process);
             self.state().tails.push(EventTail::new(printed, None));
         }
+
         wait_until_ready(prober, self.alarm.clone()).await?;
         if layout.system().roles.get("leader").is_some() {
             prober.wait(|| self.all_groups_have_leaders()).await?;
         }
         Ok(())
+    }
+
+    fn spawn_observer(
+        &self,
+        name: &str,
+        command: &Template,
+        stdout: &Path,
+    ) -> io::Result<Box<dyn Program>> {
+        let layout = self.layout();
+        let launch = Launch {
+            script: layout.render(command, Endpoint::Clients, &[]),
+            purpose: Purpose::Helper { stdout: open_log(stdout)? },
+            log: open_log(&layout.log(Endpoint::Clients, Some(name)))?,
+        };
+        self.prober().hosts.spawn(Endpoint::Clients, launch)
     }
 
     async fn all_groups_have_leaders(&self) -> Result<(), NotYet> {
@@ -180,7 +176,7 @@ impl RealCluster {
             match self.holders("leader", group).await {
                 Ok(leaders) => return Ok(leaders.first().copied()),
                 Err(_) if Instant::now() < deadline => sleep(RETRY_AFTER).await,
-                Err(NotYet { why, .. }) => {
+                Err(why) => {
                     let what = format!("until recovery_timeout after the last fault, {why}");
                     return Err(Failure::Unfinished { what });
                 }
@@ -194,39 +190,43 @@ impl RealCluster {
         name: &str,
         host: Endpoint,
         output: &Output,
-    ) -> Result<Vec<NodeEvent>, String> {
+    ) -> Result<Vec<NodeEvent>, InvalidEvent> {
         if let Ok(mut log) = open_log(&self.layout().log(Endpoint::Clients, Some(name))) {
-            let _ = std::io::Write::write_all(&mut log, output.stderr.as_bytes());
+            let _ = log.write_all(output.stderr.as_bytes());
         }
-        let objects = events::objects(&output.stdout).filter(|it| it.contains_key("event"));
-        let events = objects.map(|fields| events::parse(fields, host.node(), &*self.clock));
-        events
+
+        events::objects(&output.stdout)
+            .filter(|fields| fields.contains_key("event"))
+            .map(|fields| events::parse(fields, host.node(), &*self.clock))
             .collect::<Result<_, _>>()
-            .map_err(|why| format!("`{name}` prints an invalid event: {why}"))
+            .map_err(|error| InvalidEvent::Printed { command: name.to_owned(), error })
     }
 
-    /// Runs a probe at the end of a run. Returns its events, and its failure.
-    async fn ending(
+    /// Runs a probe at the end of a run. Returns its events, and its first failure.
+    async fn run_final_probe(
         &self,
         name: &str,
         probe: Option<&Template>,
     ) -> (Vec<NodeEvent>, Option<Failure>) {
-        let (mut events, mut failure) = (Vec::new(), None);
-        let Some(probe) = probe else { return (events, failure) };
+        let Some(probe) = probe else { return (Vec::new(), None) };
         let timeout = self.layout().scenario().workload.recovery_timeout;
-        let (more, hosts) =
-            ([("timeout_ms", timeout.as_millis().to_string())], self.layout().hosts_of(probe));
-        for (host, output) in
-            self.prober().each((probe, &more), hosts, timeout + ENDING_TIMEOUT).await
-        {
-            events.extend(
-                self.events_of(name, host, &output)
-                    .map_err(|why| self.alarm.raise(why))
-                    .unwrap_or_default(),
-            );
+        let more = [("timeout_ms", timeout.as_millis().to_string())];
+        let hosts = self.layout().hosts_of(probe);
+        let outputs =
+            self.prober().run_at_each(probe, &more, hosts, timeout + ENDING_TIMEOUT).await;
+
+        let mut events = Vec::new();
+        let mut failure = None;
+        for (host, output) in outputs {
+            match self.events_of(name, host, &output) {
+                Ok(printed) => events.extend(printed),
+                Err(error) => self.alarm.raise(error),
+            }
+
+            // A probe that hangs or cannot run has not found a defect of the system.
             let what = format!("the probe `{name}`{} fails: {}", of_host(host), output.how);
-            if output.is_late || output.is_hopeless() {
-                self.alarm.raise(what.clone());
+            if output.is_late || output.lacks_program() {
+                self.alarm.raise(&what);
                 failure.get_or_insert(Failure::Broken { what });
             } else if !output.is_ok() {
                 failure.get_or_insert(Failure::Operator { what });
@@ -234,131 +234,54 @@ impl RealCluster {
         }
         (events, failure)
     }
-
-    /// Runs the command of an action until it is possible, or may no longer start.
-    async fn run_action(
-        &self,
-        nemesis: &Nemesis,
-        index: usize,
-        action: &Action<Endpoint>,
-        is_heal: bool,
-    ) -> FaultResult {
-        let (layout, scheduled) = (self.layout(), &self.layout().scenario().faults[index]);
-        let rule = layout.system().actions.get(action.name).expect("all variants have its entry");
-        let Some(command) = (if is_heal { &rule.heal } else { &rule.run }) else {
-            return FaultResult::Fired;
-        };
-        let (now, recovery) = (Instant::now(), layout.scenario().workload.recovery_timeout);
-        let (start_by, done_by) = match (is_heal, rule.is_command()) {
-            (true, _) => (now + recovery, now + recovery),
-            (false, true) => {
-                (now + nemesis.start_timeout(index), now + nemesis.time_until(scheduled.end))
-            }
-            (false, false) => (now + nemesis.start_timeout(index), now + recovery),
-        };
-        let host = action.target.unwrap_or(Endpoint::Clients);
-        let mut rng =
-            stream(layout.seed(), action.name, (index as u64) << 32 | host.node().unwrap_or(0));
-        loop {
-            let (began, timeout) = (self.now(), done_by.saturating_duration_since(Instant::now()));
-            let more = [
-                ("argument", quoted(&action.argument.as_ref().map(text).unwrap_or_default())),
-                ("timeout_ms", timeout.as_millis().max(1).to_string()),
-                ("seed", rng.random::<u32>().to_string()),
-            ];
-            let output = self
-                .prober()
-                .run((command, &more), (host, Endpoint::Clients), timeout + GRACE)
-                .await;
-            self.fault_log.note(format!("run: {action}"), began, self.now(), None);
-            match self.events_of(action.name, Endpoint::Clients, &output) {
-                Ok(events) => {
-                    events.into_iter().for_each(|it| nemesis.record().note(it.node, it.kind))
-                }
-                Err(why) => return FaultResult::Failed(why),
-            }
-            return match output.code {
-                Some(0) => FaultResult::Fired,
-                Some(NOT_DONE) if rule.is_command() && scheduled.end == End::WithTheWorkload => {
-                    FaultResult::Fired
-                }
-                Some(TRY_AGAIN) if Instant::now() + RETRY_AFTER < start_by => {
-                    sleep(RETRY_AFTER).await;
-                    continue;
-                }
-                Some(TRY_AGAIN) if scheduled.start_by.is_some() && !is_heal => FaultResult::Skipped,
-                _ => FaultResult::Failed(output.how),
-            };
-        }
-    }
-
-    async fn perform_one(
-        &self,
-        nemesis: &Nemesis,
-        index: usize,
-        action: &Action<Endpoint>,
-    ) -> FaultResult {
-        let service = action.rule.isolates.as_ref().map(|it| Endpoint::Service(it.get_ref()));
-        let links = action.target.zip(service).into_iter().flat_map(|(a, b)| [(a, b), (b, a)]);
-        let cuts: Vec<_> = links.map(|(from, to)| ResolvedFault::Cut { from, to }).collect();
-        nemesis.set_active(index, action, true).await;
-        nemesis.inject_all(index, &cuts).await;
-        let mut result = self.run_action(nemesis, index, action, false).await;
-        if action.rule.has_end() && result == FaultResult::Fired {
-            sleep(nemesis.time_until(self.layout().scenario().faults[index].end)).await;
-            result = self.run_action(nemesis, index, action, true).await;
-        }
-        nemesis.heal_all(index, &cuts).await;
-        nemesis.set_active(index, action, false).await;
-        result
-    }
-}
-
-#[async_trait]
-impl Actions for RealCluster {
-    async fn perform(
-        &self,
-        nemesis: &Nemesis,
-        index: usize,
-        actions: Vec<Action<Endpoint>>,
-    ) -> FaultResult {
-        let results = join_all(actions.iter().map(|it| self.perform_one(nemesis, index, it))).await;
-        results.into_iter().find(|it| *it != FaultResult::Fired).unwrap_or(FaultResult::Fired)
-    }
 }
 
 #[async_trait]
 impl Ending for RealCluster {
     async fn settle(&self, _record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure> {
-        let (system, scenario) = (self.layout().system(), self.layout().scenario());
+        let system = self.layout().system();
+        let scenario = self.layout().scenario();
         if !scenario.faults.is_empty() {
             sleep(system.settle.0).await;
         }
-        let (events, failure) = self.ending("settled", system.probe.settled.as_ref()).await;
-        failure.map_or(Ok(()), Err)?;
-        // An old leader may still answer with data that is about to be dropped.
-        let deadline = Instant::now() + scenario.workload.recovery_timeout;
-        let groups = if system.roles.get("leader").is_some() { system.group_count() } else { 0 };
-        for group in 0..groups {
-            let leader = self.wait_for_leader(group, deadline).await?;
-            self.state().last_leaders.push(leader);
+
+        let (events, failure) =
+            self.run_final_probe("settled", system.probe.settled.as_ref()).await;
+        if let Some(failure) = failure {
+            return Err(failure);
         }
 
-        let probes = events.into_iter().filter_map(|event| match event.kind {
-            NodeEventKind::Other { kind, fields } if kind == "key" => Some((
-                fields.get("shard")?.as_u64()?.try_into().ok()?,
-                fields.get("key")?.as_str()?.to_owned(),
-            )),
-            _ => None,
-        });
-        let probes: Vec<_> = probes.collect();
+        // An old leader may still answer with data that is about to be dropped.
+        if system.roles.get("leader").is_some() {
+            let deadline = Instant::now() + scenario.workload.recovery_timeout;
+            for group in 0..system.group_count() {
+                let leader = self.wait_for_leader(group, deadline).await?;
+                self.state().last_leaders.push(leader);
+            }
+        }
+
+        let probes: Vec<_> = events.iter().filter_map(probe_key).collect();
         Ok(if probes.is_empty() { vec![(0, "probe".to_owned())] } else { probes })
     }
 
     async fn inspect(&self, record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {
         let (events, failure) =
-            self.ending("final", self.layout().system().probe.last.as_ref()).await;
-        events.into_iter().for_each(|event| record.note(event.node, event.kind));
+            self.run_final_probe("final", self.layout().system().probe.last.as_ref()).await;
+        for event in events {
+            record.note(event.node, event.kind);
+        }
         failure.into_iter().collect()
     }
+}
+
+/// The shard and the key of an event `key`, by which the probe `settled` names a key of a shard.
+fn probe_key(event: &NodeEvent) -> Option<(u32, String)> {
+    let NodeEventKind::Other { kind, fields } = &event.kind else { return None };
+    if kind != "key" {
+        return None;
+    }
+
+    let shard = fields.get("shard")?.as_u64()?.try_into().ok()?;
+    let key = fields.get("key")?.as_str()?;
+    Some((shard, key.to_owned()))
 }

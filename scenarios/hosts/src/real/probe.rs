@@ -9,27 +9,34 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-
-use super::layout::Layout;
-use super::process::{last_lines, open_log, tail};
-use crate::host::Hosts;
-use crate::host::program::{Launch, Purpose};
 use testbed::cluster::Endpoint;
 use testbed::spec::system::Template;
 use testbed::units::HumanDuration;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use crate::error::{Error, NotYet};
+use crate::host::Hosts;
+use crate::host::excerpt::{last_lines, last_lines_of};
+use crate::host::layout::Layout;
+use crate::host::process::{open_log, tail};
+use crate::host::program::{Launch, Program, Purpose};
 
 /// Pause before a probe is tried again.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// In virtual time, waiting is free and probing is not. There the pause triples, up to this.
 const VIRTUAL_RETRY_MAX: Duration = Duration::from_millis(2700);
-/// Time within which `ready` must end, and a cluster must be ready by default.
+/// Time within which `ready` must end.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time within which a cluster must be ready, by default.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Least time by which the command of a role must lag behind the others to count as hanging.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(400);
 /// Maximum size of the output that is read.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
+
+/// Exit codes of a shell that cannot run a program, and that cannot find it.
+const NOT_EXECUTABLE: i32 = 126;
+const NOT_FOUND: i32 = 127;
 
 /// Result of a command.
 pub(crate) struct Output {
@@ -44,13 +51,44 @@ pub(crate) struct Output {
 }
 
 impl Output {
+    fn not_started(error: &io::Error) -> Self {
+        Self {
+            code: Some(NOT_EXECUTABLE),
+            is_late: false,
+            stdout: Vec::new(),
+            stderr: String::new(),
+            how: format!("cannot start it: {error}"),
+        }
+    }
+
+    /// Collects the result of a program that has ended, or has used up this timeout.
+    fn of(program: &mut dyn Program, stdout: &File, timeout: Duration) -> Self {
+        let status = program.ended();
+        let stderr = program.log();
+        let stdout = tail(stdout, 0, OUTPUT_BYTES_MAX);
+
+        let how = if let Some(line) = missing_program(&stderr) {
+            format!("a program is missing, so install it or correct its name{}", last_lines(line))
+        } else if status.is_some()
+            && let Some(summary) = program.exit_summary()
+        {
+            summary
+        } else {
+            format!("it did not finish within {}{}", HumanDuration(timeout), last_lines(&stderr))
+        };
+
+        let code = status.and_then(|status| status.code());
+        Self { code, is_late: status.is_none(), stdout, stderr, how }
+    }
+
     pub(super) fn is_ok(&self) -> bool {
         self.code == Some(0)
     }
 
     /// Whether the shell lacks a program, so that another attempt is useless.
-    pub(super) fn is_hopeless(&self) -> bool {
-        matches!(self.code, Some(126 | 127)) || missing_program(&self.stderr).is_some()
+    pub(super) fn lacks_program(&self) -> bool {
+        matches!(self.code, Some(NOT_EXECUTABLE | NOT_FOUND))
+            || missing_program(&self.stderr).is_some()
     }
 }
 
@@ -59,13 +97,6 @@ impl Output {
 fn missing_program(stderr: &str) -> Option<&str> {
     let lacks = |line: &str| line.ends_with("not found") || line.ends_with("Permission denied");
     stderr.lines().find(|line| line.starts_with("sh: ") && lacks(line))
-}
-
-/// Why a cluster is not ready.
-pub(crate) struct NotYet {
-    pub(super) why: String,
-    /// Whether waiting is useless.
-    pub(super) is_hopeless: bool,
 }
 
 /// Whether `setup` has still to run when a cluster starts.
@@ -78,24 +109,18 @@ pub(crate) enum Setup {
 /// Runs the commands of one cluster.
 #[derive(Clone, Copy)]
 pub(crate) struct Prober<'a> {
-    pub layout: &'a Arc<Layout>,
+    pub(crate) layout: &'a Arc<Layout>,
     pub(crate) hosts: &'a Arc<dyn Hosts>,
 }
 
 impl Prober<'_> {
-    /// Runs a command with the placeholders of a host, on the machine `at`.
-    pub(super) async fn run(
-        self,
-        (command, more): (&Template, &[(&str, String)]),
-        (host, at): (Endpoint, Endpoint),
-        timeout: Duration,
-    ) -> Output {
-        let script = self.layout.render(command, host, more);
-        self.finish(script, |stdout| Purpose::Helper { stdout }, at, timeout).await
+    /// Runs a script on the machine `at`, until it ends or the timeout kills it.
+    pub(super) async fn run(self, script: String, at: Endpoint, timeout: Duration) -> Output {
+        self.run_as(script, |stdout| Purpose::Helper { stdout }, at, timeout).await
     }
 
-    /// Starts a command on the machine `at`, and waits for its end.
-    async fn finish(
+    /// The same for any purpose. `purpose` gets the file for stdout.
+    async fn run_as(
         self,
         script: String,
         purpose: fn(File) -> Purpose,
@@ -113,41 +138,25 @@ impl Prober<'_> {
         };
         let (mut process, stdout) = match start() {
             Ok(started) => started,
-            Err(error) => {
-                let (stdout, stderr, how) =
-                    (Vec::new(), String::new(), format!("cannot start it: {error}"));
-                return Output { code: Some(126), is_late: false, stdout, stderr, how };
-            }
+            Err(error) => return Output::not_started(&error),
         };
 
         let _ = timeout_at(Instant::now() + timeout, process.wait()).await;
-        let (status, stderr) = (process.ended(), process.log());
-        let hangs = || {
-            format!("it did not finish within {}{}", HumanDuration(timeout), last_lines(&stderr))
-        };
-        Output {
-            code: status.and_then(|status| status.code()),
-            is_late: status.is_none(),
-            stdout: tail(&stdout, 0, OUTPUT_BYTES_MAX),
-            how: match missing_program(&stderr) {
-                Some(line) => format!(
-                    "a program is missing, so install it or correct its name{}",
-                    last_lines(line)
-                ),
-                None => process.exit_summary().filter(|_| status.is_some()).unwrap_or_else(hangs),
-            },
-            stderr,
-        }
+        Output::of(&mut *process, &stdout, timeout)
     }
 
-    /// Runs a probe at each of these hosts at the same time.
-    pub(super) async fn each(
+    /// Runs a probe at each of these hosts at the same time. `more` has further placeholders.
+    pub(super) async fn run_at_each(
         self,
-        probe: (&Template, &[(&str, String)]),
+        probe: &Template,
+        more: &[(&str, String)],
         hosts: Vec<Endpoint>,
         timeout: Duration,
     ) -> Vec<(Endpoint, Output)> {
-        let run = |host| async move { (host, self.run(probe, (host, host), timeout).await) };
+        let run = |host| async move {
+            let script = self.layout.render(probe, host, more);
+            (host, self.run(script, host, timeout).await)
+        };
         join_all(hosts.into_iter().map(run)).await
     }
 
@@ -165,7 +174,7 @@ impl Prober<'_> {
         let ask = |host, pause| async move {
             sleep(pause).await;
             let began = Instant::now();
-            let output = self.run((command, &[]), (host, host), timeout).await;
+            let output = self.run(self.layout.render(command, host, &[]), host, timeout).await;
             (host, output, began.elapsed())
         };
         let mut asked: FuturesUnordered<_> =
@@ -179,6 +188,7 @@ impl Prober<'_> {
                 None => asked.next().await,
             };
             let Some((host, output, took)) = answer else { break };
+
             if output.is_ok() {
                 clear_at.get_or_insert(Instant::now() + took.max(STRAGGLER_TIMEOUT));
             } else if clear_at.is_none() {
@@ -194,7 +204,10 @@ impl Prober<'_> {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let name = format!(".output-{}", NUMBER.fetch_add(1, Ordering::Relaxed));
         let path = self.layout.sandbox().dir().join(name);
-        open_log(&path).and_then(|file| std::fs::remove_file(&path).map(|()| file))
+
+        let file = open_log(&path)?;
+        std::fs::remove_file(&path)?;
+        Ok(file)
     }
 
     /// Runs a `ready` probe once for some hosts.
@@ -203,47 +216,30 @@ impl Prober<'_> {
         probe: &Template,
         hosts: Vec<Endpoint>,
     ) -> Result<(), NotYet> {
-        let outputs = self.each((probe, &[]), hosts, READY_TIMEOUT.min(self.start_timeout())).await;
-        let Some((host, output)) = outputs.into_iter().find(|(_, it)| !it.is_ok()) else {
-            return Ok(());
-        };
-        let why = format!("the probe `ready`{} fails: {}", of_host(host), output.how);
-        Err(NotYet { why, is_hopeless: output.is_hopeless() })
+        let timeout = READY_TIMEOUT.min(self.start_timeout());
+        for (host, output) in self.run_at_each(probe, &[], hosts, timeout).await {
+            if !output.is_ok() {
+                let lacks_program = output.lacks_program();
+                return Err(NotYet::Probe { host, how: output.how, lacks_program });
+            }
+        }
+        Ok(())
     }
 
     fn start_timeout(self) -> Duration {
-        self.layout.system().start_timeout.map_or(START_TIMEOUT, |it| it.0)
+        self.layout.system().start_timeout.map_or(START_TIMEOUT, |timeout| timeout.0)
     }
 
     /// Repeats an attempt until it succeeds, a process exits, or the system's start timeout ends.
-    pub(crate) async fn wait<F>(self, attempt: impl Fn() -> F) -> Result<(), String>
+    pub(crate) async fn wait<F>(self, attempt: impl Fn() -> F) -> Result<(), Error>
     where
         F: Future<Output = Result<(), NotYet>>,
     {
         let deadline = Instant::now() + self.start_timeout();
         let mut pause = RETRY_AFTER;
         loop {
-            let Err(NotYet { why, is_hopeless }) = attempt().await else { return Ok(()) };
-            let mut states = self.hosts.states().into_iter();
-            if let Some((host, how)) = states.find_map(|(host, state)| Some((host, state.ended?))) {
-                return Err(format!("{host} has exited: {how}"));
-            }
-            if is_hopeless {
-                return Err(why);
-            }
-            if Instant::now() >= deadline {
-                self.hosts.write_logs();
-                let first = self.layout.system().process.iter().find_map(|it| it.name.as_deref());
-                let log = [None, first, Some("1")].map(|it| self.layout.log(Endpoint::Node(1), it));
-                let log = log.iter().find_map(|it| std::fs::read(it).ok());
-                let log =
-                    log.map(|it| format!("\nn1 runs{}", last_lines(&String::from_utf8_lossy(&it))));
-                let after = HumanDuration(self.start_timeout());
-                return Err(format!(
-                    "after {after} (start_timeout), {why}{}",
-                    log.unwrap_or_default()
-                ));
-            }
+            let Err(reason) = attempt().await else { return Ok(()) };
+            self.give_up_if_due(reason, deadline)?;
 
             sleep_until(deadline.min(Instant::now() + pause)).await;
             if self.hosts.is_virtual() {
@@ -252,36 +248,76 @@ impl Prober<'_> {
         }
     }
 
+    /// Returns an error if no further attempt should follow one that has failed for this reason.
+    fn give_up_if_due(self, reason: NotYet, deadline: Instant) -> Result<(), Error> {
+        // This comes first: the exit of a server is the likely cause of the failed attempt.
+        for (host, state) in self.hosts.states() {
+            if let Some(how) = state.ended {
+                return Err(Error::Exited { host, how });
+            }
+        }
+
+        if reason.is_hopeless() {
+            return Err(Error::NeverReady(reason));
+        }
+        if Instant::now() >= deadline {
+            return Err(Error::StartTimeout {
+                timeout: HumanDuration(self.start_timeout()),
+                reason: Box::new(reason),
+                excerpt: self.first_node_excerpt().unwrap_or_default(),
+            });
+        }
+        Ok(())
+    }
+
+    /// The last lines of the first node's log, as the end of a message.
+    fn first_node_excerpt(self) -> Option<String> {
+        self.hosts.write_logs();
+
+        // If a node has several processes, each log has the name or the number of one.
+        let named = self.layout.system().process.iter().find_map(|process| process.name.as_deref());
+        let log = [None, named, Some("1")]
+            .into_iter()
+            .find_map(|process| std::fs::read(self.layout.log(Endpoint::Node(1), process)).ok())?;
+        Some(format!("\nn1 runs{}", last_lines(&String::from_utf8_lossy(&log))))
+    }
+
     /// Waits until a service answers.
-    pub(super) async fn wait_for_service(self, name: &'static str) -> Result<(), String> {
-        match self.layout.system().services.get(name).and_then(|it| it.ready.as_ref()) {
+    pub(super) async fn wait_for_service(self, name: &'static str) -> Result<(), Error> {
+        match self.layout.system().services.get(name).and_then(|service| service.ready.as_ref()) {
             Some(ready) => self.wait(|| self.is_ready(ready, vec![Endpoint::Service(name)])).await,
             None => Ok(()),
         }
     }
 
     /// Starts the services, waits for them, starts the nodes, and runs `bootstrap`.
-    pub(crate) async fn start_hosts(self, setup: Setup) -> Result<(), String> {
-        self.layout.services().try_for_each(|service| self.hosts.start(service))?;
+    pub(crate) async fn start_hosts(self, setup: Setup) -> Result<(), Error> {
+        for service in self.layout.services() {
+            self.hosts.start(service)?;
+        }
         for name in self.layout.system().services.names() {
             self.wait_for_service(name).await?;
         }
+
         if setup == Setup::Due {
             self.set_up_nodes().await?;
         }
-        self.layout.nodes().try_for_each(|node| self.hosts.start(node))?;
+
+        for node in self.layout.nodes() {
+            self.hosts.start(node)?;
+        }
         self.bootstrap().await
     }
 
     /// Runs `setup` for one node after the other.
-    pub(crate) async fn set_up_nodes(self) -> Result<(), String> {
+    pub(crate) async fn set_up_nodes(self) -> Result<(), Error> {
         let Some(setup) = &self.layout.system().setup else { return Ok(()) };
         for node in self.layout.nodes() {
             let script = self.layout.render(setup, node, &[]);
             let purpose = |stdout| Purpose::Setup { stdout };
-            let output = self.finish(script, purpose, node, self.start_timeout()).await;
+            let output = self.run_as(script, purpose, node, self.start_timeout()).await;
             if !output.is_ok() {
-                return Err(format!("`setup` of {node} fails: {}", output.how));
+                return Err(Error::Setup { node, how: output.how });
             }
         }
         Ok(())
@@ -289,7 +325,7 @@ impl Prober<'_> {
 
     /// Runs `bootstrap` until it succeeds: for the cluster, or for the first node of each group if
     /// it has a placeholder of a node.
-    async fn bootstrap(self) -> Result<(), String> {
+    async fn bootstrap(self) -> Result<(), Error> {
         let system = self.layout.system();
         let Some(command) = &system.bootstrap else { return Ok(()) };
 
@@ -297,26 +333,21 @@ impl Prober<'_> {
         let group_size = (hosts.len() / usize::from(system.group_count())).max(1);
         for host in hosts.into_iter().step_by(group_size) {
             let attempt = || async move {
-                let output = self.run((command, &[]), (host, host), self.start_timeout()).await;
+                let script = self.layout.render(command, host, &[]);
+                let output = self.run(script, host, self.start_timeout()).await;
                 if output.is_ok() {
                     return Ok(());
                 }
 
                 // Tools such as `redis-cli` print their errors on stdout.
-                let mut why = format!("`bootstrap`{} fails: {}", of_host(host), output.how);
+                let mut how = output.how.clone();
                 if !output.stdout.trim_ascii().is_empty() {
-                    let printed = last_lines(&String::from_utf8_lossy(&output.stdout));
-                    why += &printed.replacen("; its log", "\nits stdout", 1);
+                    how += &last_lines_of("stdout", &String::from_utf8_lossy(&output.stdout));
                 }
-                Err(NotYet { why, is_hopeless: output.is_hopeless() })
+                Err(NotYet::Bootstrap { host, how, lacks_program: output.lacks_program() })
             };
             self.wait(attempt).await?;
         }
         Ok(())
     }
-}
-
-/// Names the host of a probe in a message, unless the probe is about the whole cluster.
-pub(super) fn of_host(host: Endpoint) -> String {
-    if host == Endpoint::Clients { String::new() } else { format!(" of {host}") }
 }

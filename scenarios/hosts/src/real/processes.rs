@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
+use parking_lot::Mutex;
+use testbed::cluster::Endpoint;
 
-use super::layout::Layout;
-
-use super::process::{Signal, wait_for_killed};
 #[cfg(target_os = "linux")]
 use super::{disk, router::Router};
-use super::{lock, strays};
+use crate::error::Error;
+use crate::host::layout::Layout;
+use crate::host::process::{Signal, wait_for_killed};
 use crate::host::program::{Launch, Native, Program};
-use crate::host::{Hosts, LinkChange, State};
-use testbed::cluster::Endpoint;
+use crate::host::{Hosts, LinkChange, State, strays};
 
 /// The processes of a cluster. The fields are dropped in this order.
 pub(crate) struct Processes {
@@ -29,8 +29,8 @@ pub(crate) struct Processes {
 
 impl Processes {
     /// Prepares hosts that share the network of this machine.
-    pub(crate) fn on_loopback(layout: Arc<Layout>) -> Result<Self, String> {
-        layout.hosts().try_for_each(|host| layout.write_files(host))?;
+    pub(crate) fn on_loopback(layout: Arc<Layout>) -> Result<Self, Error> {
+        layout.write_all_files()?;
         Ok(Self {
             running: Mutex::default(),
             #[cfg(target_os = "linux")]
@@ -44,23 +44,29 @@ impl Processes {
     /// Prepares hosts with a network of their own, which the calling thread enters as the machine
     /// of the clients.
     #[cfg(target_os = "linux")]
-    pub(super) fn in_namespaces(layout: Arc<Layout>, seed: u64) -> Result<Self, String> {
+    pub(super) fn in_namespaces(layout: Arc<Layout>, seed: u64) -> Result<Self, Error> {
         let scenario = layout.scenario();
-        let nodes = layout.nodes().filter(|_| disk::is_filled(scenario));
-        let disks =
-            nodes.map(|node| disk::SmallDisk::mount(layout.data(node), disk::size(scenario)));
-        let disks = disks.collect::<Result<_, _>>()?;
+        let mut disks = Vec::new();
+        if disk::is_filled(scenario) {
+            for node in layout.nodes() {
+                disks.push(disk::SmallDisk::mount(layout.data(node), disk::size(scenario))?);
+            }
+        }
+
         let hosts: Vec<_> = layout.hosts().map(|host| layout.ip(host)).collect();
-        let router = Router::start(layout.ip(Endpoint::Clients), &hosts, seed);
-        let router = router.map_err(|error| format!("cannot create the network: {error}"))?;
+        let router =
+            Router::start(layout.ip(Endpoint::Clients), &hosts, seed).map_err(Error::Network)?;
+
+        // This writes the files of the hosts. A disk that is mounted later would hide some.
         let mut processes = Self::on_loopback(layout)?;
-        (processes.router, processes.disks) = (Some(router), disks);
+        processes.router = Some(router);
+        processes.disks = disks;
         Ok(processes)
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub(super) fn in_namespaces(_layout: Arc<Layout>, _seed: u64) -> Result<Self, String> {
-        Err("the backend local needs Linux; use a virtual machine with Linux".to_owned())
+    pub(super) fn in_namespaces(_layout: Arc<Layout>, _seed: u64) -> Result<Self, Error> {
+        Err(Error::NeedsLinux)
     }
 
     /// Starts a command in the network of a host.
@@ -75,16 +81,23 @@ impl Processes {
 
     /// Id of the first process of a host.
     pub(crate) fn id(&self, host: Endpoint) -> Option<u32> {
-        Some(lock(&self.running).get(&host)?.first()?.process.id())
+        Some(self.running.lock().get(&host)?.first()?.process.id())
+    }
+
+    /// The processes of a host that have left the groups of its servers.
+    fn find_strays(&self, host: Endpoint, servers: &[Native]) -> Vec<Pid> {
+        let groups: Vec<_> = servers.iter().map(|server| server.process.group()).collect();
+        strays::find(&self.layout.dir(host), &groups)
     }
 
     /// Sends a signal to all processes of a host. Returns those outside of its groups.
-    fn signal_all(&self, host: Endpoint, processes: &[Native], signal: Signal) -> Vec<Pid> {
-        let groups: Vec<_> =
-            processes.iter().map(|server| server.process.id().cast_signed()).collect();
-        let strays = strays::find(&self.layout.dir(host), &groups);
-        processes.iter().for_each(|server| server.process.signal(signal));
-        strays.into_iter().filter(|it| kill(*it, signal).is_ok()).collect()
+    fn signal_all(&self, host: Endpoint, servers: &[Native], signal: Signal) -> Vec<Pid> {
+        // The search comes first, while the strays still have their ancestors.
+        let strays = self.find_strays(host, servers);
+        for server in servers {
+            server.process.signal(signal);
+        }
+        strays.into_iter().filter(|stray| kill(*stray, signal).is_ok()).collect()
     }
 }
 
@@ -99,64 +112,69 @@ impl Hosts for Processes {
         &self.layout
     }
 
-    fn start(&self, host: Endpoint) -> Result<(), String> {
-        if lock(&self.running).contains_key(&host) {
+    fn start(&self, host: Endpoint) -> Result<(), Error> {
+        if self.running.lock().contains_key(&host) {
             return Ok(());
         }
-        let started = Launch::servers(&self.layout, host).and_then(|launches| {
-            launches.into_iter().map(|launch| self.launch(host, launch)).collect()
-        });
-        let started = started.map_err(|error| format!("cannot start {host}: {error}"))?;
-        lock(&self.running).insert(host, started);
+
+        let started =
+            Launch::start_servers(&self.layout, host, |launch| self.launch(host, launch))?;
+        self.running.lock().insert(host, started);
         Ok(())
     }
 
-    fn kill(&self, host: Endpoint) -> Result<(), String> {
-        let processes = lock(&self.running).remove(&host);
+    fn kill(&self, host: Endpoint) -> Result<(), Error> {
+        let processes = self.running.lock().remove(&host);
         let strays =
             self.signal_all(host, processes.as_deref().unwrap_or_default(), Signal::SIGKILL);
-        wait_for_killed(|| strays.iter().any(|it| strays::runs(*it)));
+
+        // Dropping the servers waits for their groups, but not for these.
+        wait_for_killed(|| strays.iter().any(|stray| strays::runs(*stray)));
         Ok(())
     }
 
-    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String> {
-        self.signal_all(host, lock(&self.running).get(&host).map_or(&[], Vec::as_slice), signal);
+    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {
+        self.signal_all(host, self.running.lock().get(&host).map_or(&[], Vec::as_slice), signal);
         Ok(())
     }
 
     fn signal_together(&self, signals: Vec<(Endpoint, Signal)>) -> Vec<(Endpoint, Signal)> {
-        let running = lock(&self.running);
-        let processes =
-            |host| running.get(&host).into_iter().flatten().map(|server| &server.process);
+        let running = self.running.lock();
+        let servers = |host| running.get(&host).map_or(&[][..], Vec::as_slice);
 
         // The search for strays takes long, so all of it comes before the first signal.
         let mut all_strays = Vec::new();
         for &(host, signal) in &signals {
-            let groups: Vec<_> =
-                processes(host).map(|process| process.id().cast_signed()).collect();
-            let found = strays::find(&self.layout.dir(host), &groups);
+            let found = self.find_strays(host, servers(host));
             all_strays.extend(found.into_iter().map(|stray| (stray, signal)));
         }
 
         for &(host, signal) in &signals {
-            processes(host).for_each(|process| process.signal(signal));
+            for server in servers(host) {
+                server.process.signal(signal);
+            }
         }
-        all_strays
-            .retain(|&(stray, signal)| kill(stray, signal).is_ok() && signal == Signal::SIGKILL);
+        let mut killed = Vec::new();
+        for (stray, signal) in all_strays {
+            if kill(stray, signal).is_ok() && signal == Signal::SIGKILL {
+                killed.push(stray);
+            }
+        }
         drop(running);
 
-        wait_for_killed(|| all_strays.iter().any(|(stray, _)| strays::runs(*stray)));
+        wait_for_killed(|| killed.iter().any(|stray| strays::runs(*stray)));
         signals
     }
 
     fn states(&self) -> BTreeMap<Endpoint, State> {
-        lock(&self.running)
+        self.running
+            .lock()
             .iter_mut()
             .map(|(host, servers)| (*host, State::of(&self.layout, *host, servers)))
             .collect()
     }
 
-    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String> {
+    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), Error> {
         #[cfg(target_os = "linux")]
         if let Some(router) = &self.router {
             router.change(self.layout.ip(from), self.layout.ip(to), change);

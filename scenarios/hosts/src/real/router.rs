@@ -11,7 +11,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd as _;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Poll;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -19,17 +19,17 @@ use std::time::Duration;
 use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, send, socket};
+use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use testbed::seed::stream;
+use testbed::spec::scenario::LinkConditions;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 use tun::Device;
 
-use super::lock;
 pub use crate::host::LinkChange;
-use testbed::seed::stream;
-use testbed::spec::scenario::LinkConditions;
 
 /// Maximum size of a packet in bytes: a jumbo frame.
 const MTU: u16 = 9000;
@@ -38,6 +38,7 @@ const REORDER_MAX: Duration = Duration::from_millis(50);
 /// Maximum number of packets that wait. Further ones are lost, as in a full queue of a router.
 const WAITING_MAX: usize = 10_000;
 
+/// The links that a fault has changed, by their senders and their receivers.
 type Links = Arc<Mutex<BTreeMap<(Ipv4Addr, Ipv4Addr), Link>>>;
 
 /// State of one direction of a link.
@@ -53,7 +54,14 @@ struct Link {
 pub struct Router {
     namespaces: BTreeMap<Ipv4Addr, File>,
     links: Links,
-    thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+    forwarding: Option<Forwarding>,
+}
+
+/// The thread that forwards the packets.
+struct Forwarding {
+    /// Dropping it ends the thread.
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
 }
 
 impl Router {
@@ -63,8 +71,11 @@ impl Router {
     /// # Errors
     /// If a namespace or a device cannot be created.
     pub fn start(own: Ipv4Addr, hosts: &[Ipv4Addr], seed: u64) -> io::Result<Self> {
-        let (mut namespaces, mut devices) = (BTreeMap::new(), Vec::new());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+
+        // `own` comes last, so that the calling thread stays in that namespace.
+        let mut namespaces = BTreeMap::new();
+        let mut devices = Vec::new();
         for &address in hosts.iter().chain([&own]) {
             let (namespace, device) = enter_new_namespace(address)?;
             namespaces.insert(address, namespace);
@@ -72,7 +83,8 @@ impl Router {
             #[allow(deprecated, reason = "it is sound for a device, which owns its descriptor")]
             devices.push((address, AsyncFd::new(device)?));
         }
-        let (links, (stop, stopped)) = (Links::default(), oneshot::channel());
+
+        let links = Links::default();
         let forwarder = Forwarder {
             devices,
             links: links.clone(),
@@ -80,9 +92,11 @@ impl Router {
             waiting: BTreeMap::new(),
             packets: 0,
         };
+
+        let (stop, stopped) = oneshot::channel();
         let forward = move || runtime.block_on(forwarder.run(stopped));
         let thread = thread::Builder::new().name("router".to_owned()).spawn(forward)?;
-        Ok(Self { namespaces, links, thread: Some((stop, thread)) })
+        Ok(Self { namespaces, links, forwarding: Some(Forwarding { stop, thread }) })
     }
 
     /// Calls a function in the namespace of a host. Its sockets and processes stay there.
@@ -90,13 +104,14 @@ impl Router {
     /// # Errors
     /// If the namespace cannot be entered.
     pub fn at<T: Send>(&self, host: Ipv4Addr, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+        // A network namespace belongs to a thread, and the caller must stay in its own.
         let work = || setns(&self.namespaces[&host], CloneFlags::CLONE_NEWNET).map(|()| work());
         Ok(thread::scope(|scope| scope.spawn(work).join().expect("the work does not panic"))?)
     }
 
     /// Changes one direction of a link.
     pub fn change(&self, from: Ipv4Addr, to: Ipv4Addr, change: LinkChange) {
-        let mut links = lock(&self.links);
+        let mut links = self.links.lock();
         let link = links.entry((from, to)).or_default();
         match change {
             LinkChange::Cut => link.is_cut = true,
@@ -108,7 +123,7 @@ impl Router {
 
 impl Drop for Router {
     fn drop(&mut self) {
-        if let Some((stop, thread)) = self.thread.take() {
+        if let Some(Forwarding { stop, thread }) = self.forwarding.take() {
             drop(stop);
             let _ = thread.join();
         }
@@ -119,6 +134,7 @@ impl Drop for Router {
 fn enter_new_namespace(address: Ipv4Addr) -> io::Result<(File, Device)> {
     unshare(CloneFlags::CLONE_NEWNET)?;
     start_loopback()?;
+
     let mut config = tun::Configuration::default();
     config.tun_name("eth0").address(address).netmask((255, 255, 255, 0)).mtu(MTU).up();
     let device = tun::create(&config)?;
@@ -128,29 +144,45 @@ fn enter_new_namespace(address: Ipv4Addr) -> io::Result<(File, Device)> {
 
 /// Brings up `lo`, which is device 1, by one message of rtnetlink(7).
 fn start_loopback() -> io::Result<()> {
-    let (up, request) = (libc::IFF_UP.to_ne_bytes(), (libc::NLM_F_REQUEST as u16).to_ne_bytes());
+    // struct nlmsghdr: length, type, flags, and zeros for the sequence number and the port.
+    let request = (libc::NLM_F_REQUEST as u16).to_ne_bytes();
     let header = [&32_u32.to_ne_bytes()[..], &libc::RTM_NEWLINK.to_ne_bytes(), &request, &[0; 8]];
+
+    // struct ifinfomsg: zeros for the family and the type, index, flags, mask of changed flags.
+    let up = libc::IFF_UP.to_ne_bytes();
     let link = [&[0; 4][..], &1_i32.to_ne_bytes(), &up, &up];
-    let (family, protocol) = (AddressFamily::Netlink, SockProtocol::NetlinkRoute);
-    let socket = socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
+
+    let socket = socket(
+        AddressFamily::Netlink,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::NetlinkRoute,
+    )?;
     send(socket.as_raw_fd(), &[header.concat(), link.concat()].concat(), MsgFlags::empty())?;
     Ok(())
 }
 
+/// The state of the thread that forwards the packets.
 struct Forwarder {
     devices: Vec<(Ipv4Addr, AsyncFd<Device>)>,
     links: Links,
     rng: StdRng,
-    /// Delayed packets with their senders, by time of arrival and number.
-    waiting: BTreeMap<(Instant, u64), (Ipv4Addr, Vec<u8>)>,
+    /// Delayed packets, by time of arrival and number.
+    waiting: BTreeMap<(Instant, u64), Delayed>,
     /// Number of packets so far.
     packets: u64,
+}
+
+struct Delayed {
+    from: Ipv4Addr,
+    packet: Vec<u8>,
 }
 
 /// The destination of an IPv4 packet.
 fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     let address: [u8; 4] = packet.get(16..20)?.try_into().ok()?;
-    (packet[0] >> 4 == 4).then_some(address.into())
+    let version = packet[0] >> 4;
+    (version == 4).then_some(address.into())
 }
 
 impl Forwarder {
@@ -162,8 +194,8 @@ impl Forwarder {
                 biased;
                 _ = &mut stopped => return,
                 () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
-                    let (_, (from, packet)) = self.waiting.pop_first().expect("a packet waits");
-                    self.deliver(from, &packet);
+                    let (_, delayed) = self.waiting.pop_first().expect("a packet waits");
+                    self.deliver(delayed.from, &delayed.packet);
                 }
                 (from, length) = self.receive(&mut buffer) => self.route(from, &buffer[..length]),
             }
@@ -179,7 +211,7 @@ impl Forwarder {
                     match ready.try_io(|device| device.get_ref().recv(buffer)) {
                         Ok(Ok(length)) => return Poll::Ready((*address, length)),
                         Ok(Err(_)) => ready.clear_ready(),
-                        Err(_) => {}
+                        Err(_would_block) => {}
                     }
                 }
             }
@@ -188,42 +220,52 @@ impl Forwarder {
         .await
     }
 
+    /// Drops, delays, duplicates or delivers a packet, as the conditions of its link say.
     fn route(&mut self, from: Ipv4Addr, packet: &[u8]) {
         self.packets += 1;
         let Some(to) = destination(packet) else { return };
-        let mut links = lock(&self.links);
+        let mut links = self.links.lock();
         let Some(link) = links.get_mut(&(from, to)) else {
             drop(links);
             return self.deliver(from, packet);
         };
+
         let LinkConditions { loss, duplicate, reorder, reorder_delay, delay } = link.conditions;
         if link.is_cut || self.rng.random_bool(loss) {
             return;
         }
-        let (now, mut at_once) = (Instant::now(), 0);
-        for _ in 0..1 + usize::from(self.rng.random_bool(duplicate)) {
+
+        let now = Instant::now();
+        let copies = if self.rng.random_bool(duplicate) { 2 } else { 1 };
+        let mut at_once = 0;
+        for _ in 0..copies {
+            // Only `reorder` lets packets overtake: its delay does not count for `busy_until`.
             let mut at =
                 (now + delay.mul_f64(self.rng.random())).max(link.busy_until.unwrap_or(now));
             link.busy_until = Some(at);
             if self.rng.random_bool(reorder) {
                 at += reorder_delay.unwrap_or(REORDER_MAX).mul_f64(self.rng.random());
             }
+
             if at == now {
                 at_once += 1;
             } else if self.waiting.len() < WAITING_MAX {
                 self.packets += 1;
-                self.waiting.insert((at, self.packets), (from, packet.to_vec()));
+                self.waiting.insert((at, self.packets), Delayed { from, packet: packet.to_vec() });
             }
         }
-        drop(links);
-        (0..at_once).for_each(|_| self.deliver(from, packet));
+
+        drop(links); // `deliver` takes the lock again.
+        for _ in 0..at_once {
+            self.deliver(from, packet);
+        }
     }
 
     /// Passes a packet to its destination, unless the link is cut by now.
     fn deliver(&self, from: Ipv4Addr, packet: &[u8]) {
         let to = destination(packet);
         if let Some((to, device)) = self.devices.iter().find(|(address, _)| Some(*address) == to)
-            && !lock(&self.links).get(&(from, *to)).is_some_and(|link| link.is_cut)
+            && !self.links.lock().get(&(from, *to)).is_some_and(|link| link.is_cut)
         {
             let _ = device.get_ref().send(packet); // A full device loses it.
         }

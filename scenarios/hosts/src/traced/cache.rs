@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use testbed::run::repeat::hash;
 use tracer::{Footprint, Look};
 
+use crate::error::Error;
 use crate::host::data;
 
 /// Number of entries that are kept, the newest.
@@ -34,6 +35,7 @@ pub(super) struct Entry<'a> {
     before: Metadata,
 }
 
+/// What a setup has depended on, and what it has returned besides its files.
 #[derive(Serialize, Deserialize)]
 struct Manifest<T> {
     inputs: BTreeMap<PathBuf, Input>,
@@ -80,17 +82,20 @@ impl<'a> Entry<'a> {
     }
 
     /// Fills the sandbox from the entry, if that exists and is valid.
-    pub(super) fn restore<T: DeserializeOwned>(&self) -> Result<Option<T>, String> {
-        let lock = File::open(&self.cache).and_then(|cache| cache.lock_shared().map(|()| cache));
-        let Some(result) = lock.as_ref().ok().and_then(|_| self.valid_result()) else {
+    pub(super) fn restore<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
+        // Another run may be storing an entry, and removing others to make room.
+        let Ok(lock) = File::open(&self.cache) else { return Ok(None) };
+        if lock.lock_shared().is_err() {
             return Ok(None);
-        };
+        }
+        let Some(result) = self.valid_result() else { return Ok(None) };
 
         data::replace(self.sandbox, Some(&self.dir.join(FILES)))
-            .map_err(|why| format!("{why}, or remove the cache {}", self.cache.display()))?;
+            .map_err(|error| Error::Cache { cache: self.cache.clone(), error: Box::new(error) })?;
         Ok(Some(result))
     }
 
+    /// The result in the manifest, if none of its inputs has changed.
     fn valid_result<T: DeserializeOwned>(&self) -> Option<T> {
         let Manifest { inputs, result } =
             serde_json::from_slice(&fs::read(self.dir.join(MANIFEST)).ok()?).ok()?;
@@ -104,11 +109,13 @@ impl<'a> Entry<'a> {
             let is_listed = *look == Look::Listed;
             inputs.insert(path.clone(), Input::of(path, is_listed));
 
+            // The recorded state must be the one that the setup has seen.
             let content = path.metadata().ok().filter(|file| is_listed || file.is_file());
             if content.is_some_and(|file| changed_at(&file) >= changed_at(&self.before)) {
                 return Err(io::Error::other("an input has changed during the setup"));
             }
         }
+
         if size_of_copy(self.sandbox)? > ENTRY_BYTES_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
         }

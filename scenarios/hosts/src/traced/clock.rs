@@ -27,6 +27,8 @@ impl ClockHistory {
         let time = earlier
             .last()
             .map_or(reading, |change| change.clock.when(reading).unwrap_or(change.time));
+
+        // A reading that a jump has skipped belongs to the moment of that jump.
         later.first().map_or(time, |change| time.min(change.time))
     }
 }

@@ -6,12 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Mutex;
-use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use checker::text::{seconds, shortened};
+use parking_lot::Mutex;
 use testbed::cluster::messages::Printed;
 use testbed::run::result::Failure;
 use testbed::units::nanoseconds;
@@ -19,7 +18,7 @@ use tracer::{Command, Error, ProgramId, Stopped, Tracer};
 
 use super::job::Job;
 use crate::host::printed::Lines;
-use crate::real::{INTERRUPTED, lock};
+use crate::interrupt;
 
 /// Time after which the programs notice a change. The runner's stamps, one nanosecond apart, fit in
 /// between.
@@ -86,6 +85,7 @@ impl Driver {
         }
     }
 
+    /// Runs the programs at the present time until all are idle, and collects their output.
     fn step(&mut self) {
         let next = self.tracer.run(self.now);
         for (&program, job) in &mut self.jobs {
@@ -93,7 +93,7 @@ impl Driver {
         }
 
         match next {
-            _ if INTERRUPTED.load(Ordering::Relaxed) => self.fail(Failure::Interrupted),
+            _ if interrupt::is_requested() => self.fail(Failure::Interrupted),
             Ok(next) => self.next = next,
             Err(stopped) => self.fail(self.explain(&stopped)),
         }
@@ -116,6 +116,7 @@ impl Driver {
         &mut self.tracer
     }
 
+    /// Starts a program on the machine with this index.
     pub(super) fn spawn(
         &mut self,
         machine: usize,
@@ -158,7 +159,9 @@ impl Driver {
 
     /// Takes the lines of all logs, with their times since the start of the workload.
     pub(super) fn take_printed(&mut self) -> Vec<Printed> {
-        self.jobs.values_mut().for_each(|job| job.end_line(self.now, &mut self.printed));
+        for job in self.jobs.values_mut() {
+            job.end_line(self.now, &mut self.printed);
+        }
 
         let origin = nanoseconds(self.origin.unwrap_or(self.now));
         let mut lines = std::mem::take(&mut self.printed).merged();
@@ -179,6 +182,7 @@ impl Driver {
         }
     }
 
+    /// The failure of a run in which the tracer has stopped a program.
     fn explain(&self, Stopped { program, error, .. }: &Stopped) -> Failure {
         let job = &self.jobs[program];
         let words: Vec<_> = job.script.split_whitespace().collect();
@@ -201,7 +205,7 @@ impl Driver {
             return;
         }
 
-        let mut last = lock(&LAST_PROGRESS);
+        let mut last = LAST_PROGRESS.lock();
         if last.is_none_or(|last| last.elapsed() >= PROGRESS_INTERVAL) {
             *last = Some(Instant::now());
             eprintln!(

@@ -16,6 +16,7 @@ use crate::host::program::{Launch, Purpose};
 /// Bytes of a line that the page of a run gets. The log file has all of them.
 const LINE_BYTES_MAX: usize = 4096;
 
+/// A program that the tracer runs.
 pub(super) struct Job {
     pub(super) host: Endpoint,
     pub(super) script: String,
@@ -85,6 +86,7 @@ impl Job {
         }
     }
 
+    /// Continues the present line, and records each line that ends in this text.
     fn split_lines(&mut self, text: &[u8], now: Duration, printed: &mut Lines) {
         for piece in text.split_inclusive(|byte| *byte == b'\n') {
             let room = LINE_BYTES_MAX - self.line.len();
@@ -107,8 +109,8 @@ impl Job {
         };
         if !text.is_empty() {
             let node = self.host.node().unwrap_or(0);
-            printed
-                .push(self.host, Printed { time: nanoseconds(now), before: 0, node, source, text });
+            let line = Printed { time: nanoseconds(now), before: 0, node, source, text };
+            printed.push(self.host, line);
         }
     }
 }

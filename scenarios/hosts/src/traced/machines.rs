@@ -2,25 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
 use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
 use testbed::run::assertions::VARIABLE;
 use testbed::run::result::Failure;
 use testbed::seed::stream;
-use testbed::spec::scenario::{LinkConditions, Point};
+use testbed::spec::scenario::Point;
 use testbed::units::nanoseconds;
 use tokio::sync::oneshot;
 use tracer::{Config, Machine, Tracer, UPTIME};
-use world::{Clock, Conditions, Network};
+use world::{Clock, Network};
 
 use super::clock::ClockHistory;
 use super::driver::Driver;
 use super::job::Job;
 use super::shared::{SharedDriver, Traced};
 use super::view::View;
+use crate::error::Error;
 use crate::host::data::NodeDirs;
 use crate::host::disks::Disks;
 use crate::host::layout::Layout;
@@ -29,7 +31,6 @@ use crate::host::process::Signal;
 use crate::host::program::{Launch, Log, Program, Purpose};
 use crate::host::{Hardware, Hosts, LinkChange, State, assertions};
 use crate::real::clock::RunClock;
-use crate::real::lock;
 
 /// The machines of a cluster and of its clients. The fields are dropped in this order.
 pub(super) struct Machines {
@@ -43,6 +44,7 @@ pub(super) struct Machines {
     layout: Arc<Layout>,
 }
 
+/// The state of one machine.
 #[derive(Default)]
 struct Host {
     /// The index of its machine in the tracer.
@@ -60,13 +62,14 @@ struct Host {
 /// numbers with the time. With equal clocks, two members of etcd split every vote for ever.
 const CLOCK_SKEW: Duration = Duration::from_millis(1);
 
+/// The directories of a node. Its logs, its assertions and its events are exempt from faults.
 fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     let root = layout.dir(node);
 
     let mut exempt = Vec::new();
     for server in layout.servers(node) {
         exempt.push(layout.log(node, server.name.as_deref()));
-        let asserted = assertions::file_name(&Purpose::Server { name: server.name });
+        let asserted = Purpose::Server { name: server.name }.assertions_file();
         exempt.extend(asserted.map(|name| root.join(name)));
     }
     if let Some(events) = &layout.system().events {
@@ -117,10 +120,11 @@ impl Machines {
         }))
     }
 
-    fn host(&self, host: Endpoint) -> std::sync::MutexGuard<'_, Host> {
-        lock(&self.hosts[&host])
+    fn host(&self, host: Endpoint) -> MutexGuard<'_, Host> {
+        self.hosts[&host].lock()
     }
 
+    /// Starts a program on a host. On a suspended host, it begins paused.
     fn launch(&self, at: Endpoint, launch: Launch) -> io::Result<Traced> {
         let log = Log::rest_of(&launch.log)?;
         let job = Job::new(at, launch);
@@ -134,7 +138,8 @@ impl Machines {
             stream(self.seed, &format!("program {at} {}", command.name), *starts).random();
 
         command.hook = at.node().filter(|_| job.is_server()).map(|node| self.points.hook(node));
-        if let Some(path) = assertions::renew(&self.layout, at, &job.purpose) {
+        if let Some(name) = job.purpose.assertions_file() {
+            let path = assertions::renew(&self.layout, at, &name);
             command.environment.retain(|(name, _)| name != VARIABLE);
             command.environment.push((VARIABLE.into(), path.into()));
         }
@@ -166,6 +171,7 @@ impl Machines {
         host.clock.push(now, *clock);
     }
 
+    /// Stops or resumes a whole machine: its programs, its clock and its network.
     fn set_suspended(&self, at: Endpoint, is_suspended: bool) {
         self.host(at).is_suspended = is_suspended;
         self.hold_programs(at);
@@ -174,6 +180,7 @@ impl Machines {
     }
 
     fn cut_power(&self, at: Endpoint) {
+        // The logs that a server writes itself may lose their end.
         assertions::search_logs(&self.layout, at);
         let mut driver = self.driver.get();
 
@@ -190,27 +197,25 @@ impl Hosts for Machines {
         &self.layout
     }
 
-    fn start(&self, host: Endpoint) -> Result<(), String> {
+    fn start(&self, host: Endpoint) -> Result<(), Error> {
         if !self.host(host).servers.is_empty() {
             return Ok(());
         }
         self.driver.get().change().network().power_on(self.layout.ip(host));
 
-        let servers = Launch::servers(&self.layout, host).and_then(|launches| {
-            launches.into_iter().map(|launch| self.launch(host, launch)).collect()
-        });
-        self.host(host).servers =
-            servers.map_err(|error| format!("cannot start {host}: {error}"))?;
+        let servers =
+            Launch::start_servers(&self.layout, host, |launch| self.launch(host, launch))?;
+        self.host(host).servers = servers;
         self.host(host).is_paused = false;
         Ok(())
     }
 
-    fn kill(&self, host: Endpoint) -> Result<(), String> {
-        self.host(host).servers.clear();
+    fn kill(&self, host: Endpoint) -> Result<(), Error> {
+        self.host(host).servers.clear(); // Dropping a program kills it.
         Ok(())
     }
 
-    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String> {
+    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {
         if signal == Signal::SIGTERM {
             for server in &self.host(host).servers {
                 self.driver.get().change().terminate(server.id);
@@ -232,29 +237,20 @@ impl Hosts for Machines {
     }
 
     fn states(&self) -> BTreeMap<Endpoint, State> {
-        let states = self.layout.hosts().filter_map(|host| {
+        let mut states = BTreeMap::new();
+        for host in self.layout.hosts() {
             let servers = &mut self.host(host).servers;
-            (!servers.is_empty()).then(|| (host, State::of(&self.layout, host, servers)))
-        });
-        states.collect()
-    }
-
-    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String> {
-        let mut driver = self.driver.get();
-        let link = driver.change().network().link(self.layout.ip(from), self.layout.ip(to));
-        match change {
-            LinkChange::Cut => link.is_cut = true,
-            LinkChange::Heal => link.is_cut = false,
-            LinkChange::Conditions(LinkConditions {
-                loss,
-                duplicate,
-                reorder,
-                reorder_delay,
-                delay,
-            }) => {
-                link.conditions = Conditions { loss, duplicate, reorder, reorder_delay, delay };
+            if !servers.is_empty() {
+                states.insert(host, State::of(&self.layout, host, servers));
             }
         }
+        states
+    }
+
+    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), Error> {
+        let mut driver = self.driver.get();
+        let link = driver.change().network().link(self.layout.ip(from), self.layout.ip(to));
+        change.apply_to(link);
         Ok(())
     }
 
@@ -299,6 +295,7 @@ impl Hardware for Machines {
     fn reach(&self, point: &Point, nodes: BTreeSet<u64>) -> oneshot::Receiver<u64> {
         let driver = self.driver.clone();
         self.points.reach(point, nodes, move || {
+            // This plans a step, in which the halted programs continue.
             driver.get().change();
         })
     }
@@ -314,7 +311,7 @@ impl RunClock for Machines {
     }
 
     fn stamp(&self) -> u64 {
-        let mut last = lock(&self.last_stamp);
+        let mut last = self.last_stamp.lock();
         *last = nanoseconds(self.now()).max(*last) + 1;
         *last
     }

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use testbed::run::repeat::Inputs;
@@ -16,67 +16,55 @@ use tracer::Config;
 use super::machines::Machines;
 use super::view::{View, seen_sandbox};
 use super::{Virtual, setup};
+use crate::error::{Error, NoVirtualTime, unusable};
 use crate::host::layout::{Layout, OWN_SUBNET};
-use crate::host::sandbox::{Sandbox, unusable};
+use crate::host::sandbox::Sandbox;
 use crate::host::scratch::Scratch;
-use crate::real::INTERRUPTED;
+use crate::interrupt;
 use crate::real::clock::RunClock as _;
 use crate::real::cluster::RealCluster;
 use crate::real::probe::Setup;
 
-pub(super) fn probe() -> Result<(), String> {
-    tracer::probe_network().map_err(|error| {
-        format!(
-            "servers {error} (virtual time needs Linux 5.9, ptrace and user namespaces; on Ubuntu, \
-             sysctl kernel.apparmor_restrict_unprivileged_userns=0; in Docker, --privileged)"
-        )
-    })
+pub(super) fn probe() -> Result<(), NoVirtualTime> {
+    tracer::probe_network().map_err(NoVirtualTime::Servers)
 }
 
-fn not_ready(why: String) -> Failure {
-    Failure::NotReady { why }
-}
-
+/// Runs a scenario on the calling thread. An error means that its cluster was not created.
 pub(super) fn run(backend: &Virtual, scenario: &Scenario, seed: u64) -> Result<RunResult, Failure> {
-    LazyLock::force(&INTERRUPTED);
+    interrupt::listen();
     tracer::dedicate_thread();
 
-    let scratch = Scratch::create()
-        .map_err(|error| not_ready(format!("cannot prepare its directory: {error}; set TMPDIR")))?;
-    let layout = lay_out(scenario, seed, scratch.path()).map_err(not_ready)?;
+    let scratch = Scratch::create().map_err(Error::Scratch)?;
+    let layout = lay_out(scenario, seed, scratch.path())?;
 
     // The paused clock jumps to the next timer whenever all tasks wait.
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("timers need no resources").block_on(run_cluster(backend, Arc::new(layout)))
 }
 
-fn lay_out(scenario: &Scenario, seed: u64, parent: &Path) -> Result<Layout, String> {
+/// Creates the directories and the files of all hosts, in a sandbox in `parent`.
+fn lay_out(scenario: &Scenario, seed: u64, parent: &Path) -> Result<Layout, Error> {
     let sandbox = Sandbox::claim(Some(parent))?;
     let layout =
         Layout::mounted(Arc::new(scenario.clone()), sandbox, seen_sandbox(), OWN_SUBNET, seed)?;
-    layout.hosts().try_for_each(|host| layout.write_files(host))?;
+    layout.write_all_files()?;
     Ok(layout)
 }
 
 async fn run_cluster(backend: &Virtual, layout: Arc<Layout>) -> Result<RunResult, Failure> {
-    let view = View::of(&layout).map_err(not_ready)?;
+    let view = View::of(&layout)?;
     let call_log = backend.call_log.as_deref().map(create).transpose()?;
     let done = setup::ahead(&layout, &view).await?;
 
     let recording = Config { call_log, ..Config::default() };
     let machines = Machines::create(&layout, &view, layout.seed(), recording)?;
     if let Some(path) = &backend.pcap {
-        machines
-            .driver
-            .get()
-            .tracer
-            .capture(create(path)?)
-            .map_err(unusable(path))
-            .map_err(not_ready)?;
+        machines.driver.get().tracer.capture(create(path)?).map_err(unusable(path))?;
     }
 
     let cluster = Arc::new(RealCluster::new(machines.clone(), machines.clone()));
     let phases = async {
+        // The clocks must not be behind the files of a setup that has run ahead.
         sleep(done.as_ref().map_or(Duration::ZERO, |done| done.took)).await;
         let setup = if done.is_some() { Setup::Done } else { Setup::Due };
         cluster.run(setup, time_workload(&machines, backend.until)).await
@@ -91,8 +79,9 @@ async fn run_cluster(backend: &Virtual, layout: Arc<Layout>) -> Result<RunResult
     Ok(result)
 }
 
-fn create(path: &Path) -> Result<Box<dyn Write + Send>, Failure> {
-    let file = File::create(path).map_err(unusable(path)).map_err(not_ready)?;
+/// Creates a file for a record of the tracer.
+fn create(path: &Path) -> Result<Box<dyn Write + Send>, Error> {
+    let file = File::create(path).map_err(unusable(path))?;
     Ok(Box::new(BufWriter::new(file)))
 }
 
@@ -120,9 +109,9 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.printed = driver.take_printed();
 
     if let (Some(path), Err(error)) = (&backend.call_log, driver.tracer.flush_log()) {
-        result.failures.push(Failure::Broken { what: unusable(path)(error) });
+        result.failures.push(Failure::Broken { what: unusable(path)(error).to_string() });
     }
     if let (Some(path), Err(error)) = (&backend.pcap, driver.tracer.finish_capture()) {
-        result.failures.push(Failure::Broken { what: unusable(path)(error) });
+        result.failures.push(Failure::Broken { what: unusable(path)(error).to_string() });
     }
 }

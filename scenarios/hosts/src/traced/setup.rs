@@ -16,9 +16,9 @@ use tracer::Config;
 use super::cache::Entry;
 use super::machines::Machines;
 use super::view::View;
-use crate::host::Hosts;
-use crate::host::data;
+use crate::error::Error;
 use crate::host::layout::Layout;
+use crate::host::{Hosts, data};
 use crate::real::probe::Prober;
 
 /// A setup with fewer system calls is cheaper to run than to look up.
@@ -35,35 +35,35 @@ pub(super) struct Done {
 
 /// Sets the nodes up, unless that is possible only within the run.
 pub(super) async fn ahead(layout: &Arc<Layout>, view: &View) -> Result<Option<Done>, Failure> {
-    let not_ready = |why| Failure::NotReady { why };
     let Some(key) = key(layout, view) else { return Ok(None) };
     let sandbox = layout.sandbox().dir();
 
     let entry = Entry::open(&key, sandbox);
-    if let Some(done) = entry.as_ref().map_or(Ok(None), Entry::restore).map_err(not_ready)? {
+    if let Some(entry) = &entry
+        && let Some(done) = entry.restore()?
+    {
         return Ok(Some(done));
     }
 
     let recording = Config { records_footprint: true, ..Config::default() };
     let machines = Machines::create(layout, view, 0, recording)?;
     let hosts: Arc<dyn Hosts> = machines.clone();
-    machines
-        .driver
-        .drive(Prober { layout, hosts: &hosts }.set_up_nodes())
-        .await?
-        .map_err(not_ready)?;
+    let prober = Prober { layout, hosts: &hosts };
+    machines.driver.drive(prober.set_up_nodes()).await??;
 
     let driver = machines.driver.get();
     let footprint = driver.tracer.footprint();
     if footprint.leaves_private_files {
         // They end with these machines, so the run has to make them again.
-        start_afresh(layout).map_err(not_ready)?;
+        start_afresh(layout)?;
         return Ok(None);
     }
 
     let done = Done { took: driver.now, opened: driver.tracer.opened().clone() };
+
+    // The cache restores only the sandbox, and would miss a change outside of it.
     let is_cached = footprint.changed.is_empty() && driver.tracer.calls() >= CACHED_CALLS_MIN;
-    if let Some(entry) = entry.filter(|_| is_cached) {
+    if is_cached && let Some(entry) = entry {
         let _ = entry.store(&footprint, &done); // Without a cache, runs are only slower.
     }
     Ok(Some(done))
@@ -87,10 +87,10 @@ fn key(layout: &Layout, view: &View) -> Option<String> {
 }
 
 /// Removes what a setup has made in the directories of the hosts.
-fn start_afresh(layout: &Layout) -> Result<(), String> {
+fn start_afresh(layout: &Layout) -> Result<(), Error> {
     for host in layout.hosts().chain([Endpoint::Clients]) {
         data::replace(&layout.dir(host), None)?;
     }
     layout.create_dirs()?;
-    layout.hosts().try_for_each(|host| layout.write_files(host))
+    layout.write_all_files()
 }

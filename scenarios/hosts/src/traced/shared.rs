@@ -3,17 +3,17 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::process::ExitStatus;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::Poll;
 
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use testbed::run::result::Failure;
 use tokio::time::{Instant, sleep_until};
 use tracer::ProgramId;
 
 use super::driver::Driver;
 use crate::host::program::{Log, Program, REPLY_BYTES_MAX};
-use crate::real::lock;
 
 /// A driver on the clock of the runtime.
 #[derive(Clone)]
@@ -29,7 +29,9 @@ impl SharedDriver {
 
     /// Returns the driver at the present time.
     pub(super) fn get(&self) -> MutexGuard<'_, Driver> {
-        let mut driver = lock(&self.driver);
+        let mut driver = self.driver.lock();
+
+        // Dropping a program also comes here, and a second panic would abort the process.
         if !std::thread::panicking() {
             driver.advance(self.began.elapsed());
         }
@@ -50,6 +52,7 @@ impl SharedDriver {
         driver.failure.clone().map_or(done, Err)
     }
 
+    /// Handles the events of the tracer at their times, until one ends the run.
     async fn handle_events(&self) -> Failure {
         let mut timer = pin!(sleep_until(self.began));
         poll_fn(|task| {
@@ -88,6 +91,7 @@ impl Traced {
             {
                 return Poll::Ready(());
             }
+
             driver.job(self.id).waiter = Some(task.waker().clone());
             Poll::Pending
         })

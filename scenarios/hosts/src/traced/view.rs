@@ -10,9 +10,9 @@ use testbed::spec::system::text;
 use tracer::{Command, Config, MOUNT_POINT, User};
 
 use super::job::Job;
+use crate::error::{Error, unusable};
 use crate::host::layout::{Layout, PROXIES, STAGE};
 use crate::host::program::Purpose;
-use crate::host::sandbox::unusable;
 use crate::host::{environment, user};
 
 /// The last part of the path at which programs see the sandbox.
@@ -29,6 +29,7 @@ pub(super) fn seen_sandbox() -> PathBuf {
     Path::new(MOUNT_POINT).join(SANDBOX_NAME)
 }
 
+/// The environment, the directories and the user of all programs of a run.
 #[derive(Clone, Hash)]
 pub(super) struct View {
     pub(super) environment: BTreeMap<String, String>,
@@ -47,7 +48,7 @@ struct Account {
 }
 
 impl View {
-    pub(super) fn of(layout: &Layout) -> Result<Self, String> {
+    pub(super) fn of(layout: &Layout) -> Result<Self, Error> {
         let working_dir = layout.working_dir();
         let working_dir = fs::canonicalize(working_dir).map_err(unusable(working_dir))?;
         let sources = sources(layout, &working_dir);
@@ -141,7 +142,9 @@ fn words(text: &[u8]) -> impl Iterator<Item = &str> {
 fn named_in_tmp(words: &BTreeSet<&str>, working_dir: &Path) -> BTreeSet<PathBuf> {
     let mut paths = BTreeSet::new();
     for word in words {
-        paths.extend(word.starts_with(TMP).then(|| PathBuf::from(word)));
+        if word.starts_with(TMP) {
+            paths.insert(PathBuf::from(word));
+        }
         paths.extend(fs::canonicalize(working_dir.join(word)));
     }
 
@@ -155,5 +158,6 @@ fn named_in_tmp(words: &BTreeSet<&str>, working_dir: &Path) -> BTreeSet<PathBuf>
     }
 
     // The tracer shows a whole entry of /tmp, such as a virtual environment around its `bin`.
+    // Its three components are `/`, `tmp` and its name.
     paths.iter().map(|path| path.components().take(3).collect()).collect()
 }

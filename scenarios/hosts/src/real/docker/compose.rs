@@ -6,82 +6,130 @@
 //! services of the file run as they are, in the same network.
 
 use serde_json::{Map, Value, json};
-
-use super::engine::LABEL;
-use crate::real::layout::Layout;
 use testbed::cluster::Endpoint;
-use testbed::problem::listed;
 use testbed::spec::system::{Container, Docker};
 
-/// Converts a compose file, as `compose config` prints it. Also returns the services that are not
-/// hosts.
-pub(super) fn file(
+use super::engine::LABEL;
+use crate::error::DockerError;
+use crate::host::layout::Layout;
+
+/// The compose file of a cluster.
+pub(super) struct Converted {
+    pub(super) file: Value,
+    /// The names of its services that are not hosts.
+    pub(super) other_services: Vec<String>,
+}
+
+/// Converts a compose file, as `compose config` prints it.
+pub(super) fn convert(
     mut file: Value,
-    (layout, docker): (&Layout, &Docker),
+    layout: &Layout,
+    docker: &Docker,
     project: &str,
-) -> Result<(Value, Vec<String>), String> {
+) -> Result<Converted, DockerError> {
     let originals = file["services"].as_object().cloned().unwrap_or_default();
-    let (mut others, mut services, mut volumes) = (originals.clone(), Map::new(), Map::new());
-    let mut adopt = |name: &str, mut service: Value, network: Value| {
+    let mut others = originals.clone();
+    let mut builder = Builder {
+        project,
+        named_volumes: &file["volumes"],
+        services: Map::new(),
+        volumes: Map::new(),
+    };
+
+    for host in layout.hosts() {
+        let container = match host {
+            Endpoint::Service(service) => {
+                docker.services.get(service).ok_or(DockerError::NoContainer { service })?
+            }
+            _ => &docker.node,
+        };
+        let name = layout.render(&container.service, host, &[]);
+        let Some(service) = originals.get(&name) else {
+            return Err(DockerError::NoService {
+                file: docker.compose.clone(),
+                service: name,
+                host,
+                known: originals.keys().cloned().collect(),
+            });
+        };
+
+        others.remove(&name);
+        let network = json!({ "ipv4_address": layout.ip(host), "aliases": [name] });
+        builder.add(&host.to_string(), for_host(service.clone(), container, layout, host), network);
+    }
+    for (name, service) in &others {
+        builder.add(name, service.clone(), json!({}));
+    }
+
+    let Builder { services, volumes, .. } = builder;
+    file["networks"] = json!({ "cluster": cluster_network(layout, project) });
+    file["services"] = services.into();
+    file["volumes"] = volumes.into();
+    if let Some(fields) = file.as_object_mut() {
+        fields.retain(|field, _| field != "name" && field != "version");
+    }
+    Ok(Converted { file, other_services: others.keys().cloned().collect() })
+}
+
+/// Collects the services and the volumes of the new file.
+struct Builder<'a> {
+    project: &'a str,
+    /// The section `volumes` of the original.
+    named_volumes: &'a Value,
+    services: Map<String, Value>,
+    volumes: Map<String, Value>,
+}
+
+impl Builder<'_> {
+    /// Adds a service, with these settings for the network of the cluster.
+    fn add(&mut self, name: &str, mut service: Value, network: Value) {
+        let project = self.project;
         if let Some(fields) = service.as_object_mut() {
             for field in ["ports", "depends_on", "restart", "links", "profiles", "network_mode"] {
                 fields.remove(field);
             }
         }
+
         // Each container has its own copy of a named volume.
         for volume in service["volumes"].as_array_mut().into_iter().flatten() {
             let source = if volume.is_object() { &mut volume["source"] } else { volume };
             let Some(text) = source.as_str() else { continue };
             let named = text.split(':').next().unwrap_or_default();
-            if file["volumes"].get(named).is_some() {
-                volumes.insert(format!("{name}-{named}"), json!({ "labels": { LABEL: project } }));
+            if self.named_volumes.get(named).is_some() {
+                let labelled = json!({ "labels": { LABEL: project } });
+                self.volumes.insert(format!("{name}-{named}"), labelled);
                 *source = format!("{name}-{text}").into();
             }
         }
-        service.as_object_mut().into_iter().for_each(|it| it.retain(|_, value| !value.is_null()));
+
+        // If the service has no volumes, indexing has just added them as `null`.
+        if let Some(fields) = service.as_object_mut() {
+            fields.retain(|_, value| !value.is_null());
+        }
+
         service["container_name"] = format!("{project}-{name}").into();
         service["labels"] = json!({ LABEL: project });
         service["networks"] = json!({ "cluster": network });
-        services.insert(name.to_owned(), service);
-    };
-
-    for host in layout.hosts() {
-        let container = match host {
-            Endpoint::Service(name) => docker.services.get(name).ok_or_else(|| {
-                format!("the service {name} has no container; add [docker.services.{name}]")
-            })?,
-            _ => &docker.node,
-        };
-        let name = layout.render(&container.service, host, &[]);
-        let service = originals.get(&name).ok_or_else(|| {
-            format!(
-                "{} has no service {name} for {host}; it has: {}",
-                docker.compose,
-                listed(originals.keys())
-            )
-        })?;
-        others.remove(&name);
-        let network = json!({ "ipv4_address": layout.ip(host), "aliases": [name] });
-        adopt(&host.to_string(), changed(service.clone(), container, layout, host), network);
+        self.services.insert(name.to_owned(), service);
     }
-    for (name, service) in &others {
-        adopt(name, service.clone(), json!({}));
-    }
-
-    let gateway = layout.ip(Endpoint::Clients);
-    let [a, b, c, _] = gateway.octets();
-    // Docker gives the other services addresses from the range, which no host has.
-    let config = json!({ "subnet": format!("{a}.{b}.{c}.0/24"), "ip_range": format!("{a}.{b}.{c}.224/27"), "gateway": gateway });
-    file["networks"] =
-        json!({ "cluster": { "labels": { LABEL: project }, "ipam": { "config": [config] } } });
-    (file["services"], file["volumes"]) = (services.into(), volumes.into());
-    file.as_object_mut()
-        .into_iter()
-        .for_each(|it| it.retain(|field, _| field != "name" && field != "version"));
-    Ok((file, others.into_iter().map(|(name, _)| name).collect()))
 }
 
-fn changed(mut service: Value, container: &Container, layout: &Layout, host: Endpoint) -> Value {
+/// The network of all containers. This machine is its gateway.
+fn cluster_network(layout: &Layout, project: &str) -> Value {
+    let gateway = layout.ip(Endpoint::Clients);
+    let [a, b, c, _] = gateway.octets();
+
+    // Docker gives the other services addresses from the range, which no host has.
+    let config = json!({
+        "subnet": format!("{a}.{b}.{c}.0/24"),
+        "ip_range": format!("{a}.{b}.{c}.224/27"),
+        "gateway": gateway,
+    });
+    json!({ "labels": { LABEL: project }, "ipam": { "config": [config] } })
+}
+
+/// Gives a service the command, the user and the volumes of a host.
+fn for_host(mut service: Value, container: &Container, layout: &Layout, host: Endpoint) -> Value {
     // To the compose tool, a single `$` begins a variable.
     let render = |template| Value::from(layout.render(template, host, &[]).replace('$', "$$"));
     if let Some(command) = &container.command {
@@ -90,6 +138,7 @@ fn changed(mut service: Value, container: &Container, layout: &Layout, host: End
     if let Some(user) = &container.user {
         service["user"] = render(user);
     }
+
     let own = format!("{0}:{0}", layout.dir(host).display()).into();
     let stated = service["volumes"].as_array().cloned().unwrap_or_default();
     service["volumes"] =

@@ -4,6 +4,8 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use crate::error::{DockerError, Error};
+
 /// Label of all containers, networks and volumes of test clusters. Its value is the project.
 pub(super) const LABEL: &str = "splitbrain.cluster";
 
@@ -29,36 +31,32 @@ impl Docker {
     ///
     /// # Errors
     /// If there is none, it does not answer, or the user may not use it.
-    pub fn find() -> Result<Self, String> {
-        let asked =
-            Command::new("docker").args(["version", "--format", "{{.Server.Version}}"]).output();
-        let docker = |what: &str, remedy: &str| format!("{what}; {remedy}");
-        let output = asked.map_err(|_| {
-            let remedy = "run `apt-get install docker.io docker-compose`, or see docs.docker.com/engine/install";
-            docker("Docker is not installed", remedy)
-        })?;
+    pub fn find() -> Result<Self, DockerError> {
+        let output = Command::new("docker")
+            .args(["version", "--format", "{{.Server.Version}}"])
+            .output()
+            .map_err(|_| DockerError::NotInstalled)?;
         if !output.status.success() {
-            let stderr_line = stderr_line(&output);
-            return Err(if stderr_line.contains("permission denied") {
-                docker(
-                    "you do not have permission to use the Docker engine",
-                    "join the group `docker` and log in again, or run as root",
-                )
-            } else {
-                docker(
-                    &format!("the Docker engine does not respond ({stderr_line})"),
-                    "start it with `systemctl start docker`",
-                )
-            });
+            let stderr = stderr_line(&output);
+            if stderr.contains("permission denied") {
+                return Err(DockerError::PermissionDenied);
+            }
+            return Err(DockerError::Unresponsive { stderr });
         }
-        let works = |program: &&&[&str]| run(program, &["version"]).is_ok();
-        match COMPOSE.iter().find(works) {
-            Some(compose) => Ok(Self { compose }),
-            None => Err(docker(
-                "Docker Compose is not installed",
-                "run `apt-get install docker-compose`, or install Compose v2",
-            )),
-        }
+
+        let compose = COMPOSE.into_iter().find(|program| run(program, &["version"]).is_ok());
+        Ok(Self { compose: compose.ok_or(DockerError::NoCompose)? })
+    }
+
+    /// Reads a compose file through the compose tool, which fills in its variables.
+    pub(super) fn read_config(
+        self,
+        dir: &Path,
+        file: &Path,
+    ) -> Result<serde_json::Value, DockerError> {
+        let config = self.compose(dir, file, &["config"])?;
+        serde_norway::from_str(&config)
+            .map_err(|error| DockerError::InvalidFile { file: file.to_owned(), error })
     }
 
     /// Runs the compose tool on a file. Variables come from the environment and from `dir/.env`.
@@ -67,8 +65,9 @@ impl Docker {
         dir: &Path,
         file: &Path,
         arguments: &[&str],
-    ) -> Result<String, String> {
-        let (dir, file) = (dir.to_string_lossy(), file.to_string_lossy());
+    ) -> Result<String, DockerError> {
+        let dir = dir.to_string_lossy();
+        let file = file.to_string_lossy();
         run(self.compose, &[&["--project-directory", &dir, "-f", &file], arguments].concat())
     }
 
@@ -91,24 +90,33 @@ impl Docker {
 
     /// Removes the containers and volumes that an earlier cluster has left. Its network can be used
     /// again, because the addresses depend only on the project.
-    pub(super) fn clear(self, project: &str) -> Result<(), String> {
+    pub(super) fn clear(self, project: &str) -> Result<(), DockerError> {
         run(&["sh", "-c"], &[&Self::clearing(project)]).map(drop)
     }
 
     /// Removes the containers, networks and volumes of a sandbox.
-    pub fn remove(self, sandbox: u8) -> Result<(), String> {
-        run(&["sh", "-c"], &[&Self::removal(&project(sandbox))]).map(drop)
+    ///
+    /// # Errors
+    /// If Docker cannot remove one of them.
+    pub fn remove(self, sandbox: u8) -> Result<(), Error> {
+        run(&["sh", "-c"], &[&Self::removal(&project(sandbox))])?;
+        Ok(())
     }
 
     /// Freezes a container. The kernel may need several attempts when its processes are busy.
-    pub(super) fn pause(self, container: &str) -> Result<String, String> {
+    pub(super) fn pause(self, container: &str) -> Result<(), DockerError> {
         for _ in 1..PAUSE_ATTEMPTS {
             match docker(&["pause", container]) {
-                Err(error) if error.contains("unable to freeze") => {}
-                done => return done,
+                Err(DockerError::Failed { stderr, .. }) if stderr.contains("unable to freeze") => {}
+                done => return done.map(drop),
             }
         }
-        docker(&["pause", container])
+        docker(&["pause", container]).map(drop)
+    }
+
+    /// Ends the pause of a container.
+    pub(super) fn resume(self, container: &str) -> Result<(), DockerError> {
+        docker(&["unpause", container]).map(drop)
     }
 
     /// Complete log of a container.
@@ -118,24 +126,30 @@ impl Docker {
     }
 }
 
-pub(super) fn docker(arguments: &[&str]) -> Result<String, String> {
+/// Runs `docker` to its end. Returns its output on stdout.
+pub(super) fn docker(arguments: &[&str]) -> Result<String, DockerError> {
     run(&["docker"], arguments)
 }
 
 /// Runs a command to its end. Returns its output on stdout.
-pub(super) fn run(program: &[&str], arguments: &[&str]) -> Result<String, String> {
-    let (name, first) = program.split_first().expect("a program has a name");
-    let output = Command::new(name).args(first).args(arguments).output();
-    let output = output.map_err(|error| format!("cannot start {name}: {error}"))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+pub(super) fn run(program: &[&str], arguments: &[&str]) -> Result<String, DockerError> {
+    let (&name, first) = program.split_first().expect("a program has a name");
+    let output = Command::new(name)
+        .args(first)
+        .args(arguments)
+        .output()
+        .map_err(|error| DockerError::Spawn { program: name.to_owned(), error })?;
+
+    if !output.status.success() {
+        let command = format!("{} {}", program.join(" "), arguments.join(" "));
+        return Err(DockerError::Failed { command, stderr: stderr_line(&output) });
     }
-    Err(format!("`{} {}` failed: {}", program.join(" "), arguments.join(" "), stderr_line(&output)))
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Output of a failed command on stderr, in one line.
 fn stderr_line(output: &Output) -> String {
-    let stderr_line = String::from_utf8_lossy(&output.stderr);
-    let lines: Vec<&str> = stderr_line.lines().map(str::trim).collect();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let lines: Vec<&str> = stderr.lines().map(str::trim).collect();
     lines.join("; ")
 }

@@ -7,14 +7,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::process::Command;
 
 use super::engine::run;
+use crate::error::DockerError;
+
+/// The commands of iptables that add and remove a rule.
+const APPEND: &str = "-A";
+const DELETE: &str = "-D";
+
+/// One direction of a link.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Link {
+    pub(super) from: Ipv4Addr,
+    pub(super) to: Ipv4Addr,
+}
 
 /// Packet filter for all links of a cluster. Hosts are known by their addresses.
 #[derive(Default)]
 pub(super) struct Firewall {
-    cut: BTreeSet<(Ipv4Addr, Ipv4Addr)>,
+    cut: BTreeSet<Link>,
     /// Process id of each container that is up. It identifies the container's network namespace.
     pids: BTreeMap<Ipv4Addr, String>,
 }
@@ -25,6 +38,7 @@ pub(crate) fn cannot_cut() -> Option<String> {
         let why = "only root can partition containers; run as root, or use the backend local";
         return Some(why.to_owned());
     }
+
     let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
     let missing = ["iptables", "nsenter"].into_iter().find(|program| !is_there(program))?;
     Some(format!(
@@ -34,15 +48,22 @@ pub(crate) fn cannot_cut() -> Option<String> {
 }
 
 impl Firewall {
-    /// Cuts one direction of a link, or heals it.
-    pub(super) fn set(&mut self, from: Ipv4Addr, to: Ipv4Addr, is_cut: bool) -> Result<(), String> {
-        let is_change =
-            if is_cut { self.cut.insert((from, to)) } else { self.cut.remove(&(from, to)) };
-        let change = if is_cut { "-A" } else { "-D" };
-        [from, to]
-            .into_iter()
-            .filter(|_| is_change)
-            .try_for_each(|at| self.rule(change, at, (from, to)))
+    /// Cuts a link, unless it is cut already.
+    pub(super) fn cut(&mut self, link: Link) -> Result<(), DockerError> {
+        if self.cut.insert(link) {
+            self.change_rule(APPEND, link.from, link)?;
+            self.change_rule(APPEND, link.to, link)?;
+        }
+        Ok(())
+    }
+
+    /// Heals a link, if it is cut.
+    pub(super) fn heal(&mut self, link: Link) -> Result<(), DockerError> {
+        if self.cut.remove(&link) {
+            self.change_rule(DELETE, link.from, link)?;
+            self.change_rule(DELETE, link.to, link)?;
+        }
+        Ok(())
     }
 
     /// Handles the end of a container: it has no rules until it starts again.
@@ -51,25 +72,25 @@ impl Firewall {
     }
 
     /// Handles the start of a container as that process: sets its rules.
-    pub(super) fn renew(&mut self, host: Ipv4Addr, pid: String) -> Result<(), String> {
+    pub(super) fn renew(&mut self, host: Ipv4Addr, pid: String) -> Result<(), DockerError> {
         self.pids.insert(host, pid);
-        let mut links = self.cut.iter().filter(|(from, to)| [*from, *to].contains(&host));
-        links.try_for_each(|link| self.rule("-A", host, *link))
+        for link in self.cut.iter().filter(|link| link.from == host || link.to == host) {
+            self.change_rule(APPEND, host, *link)?;
+        }
+        Ok(())
     }
 
     /// Adds or removes the rule of a link at one of its ends. Does nothing for the machine of the
     /// clients, which has no rules, and for a container that is down.
-    fn rule(
-        &self,
-        change: &str,
-        at: Ipv4Addr,
-        (from, to): (Ipv4Addr, Ipv4Addr),
-    ) -> Result<(), String> {
-        let is_up = |pid: &&String| std::path::Path::new(&format!("/proc/{pid}")).exists();
+    fn change_rule(&self, command: &str, at: Ipv4Addr, link: Link) -> Result<(), DockerError> {
+        let is_up = |pid: &&String| Path::new(&format!("/proc/{pid}")).exists();
         let Some(pid) = self.pids.get(&at).filter(is_up) else { return Ok(()) };
-        let (chain, side, other) =
-            if at == from { ("OUTPUT", "-d", to) } else { ("INPUT", "-s", from) };
-        let rule = [change, chain, side, &other.to_string(), "--jump", "DROP"];
+
+        let rule = if at == link.from {
+            [command, "OUTPUT", "-d", &link.to.to_string(), "--jump", "DROP"]
+        } else {
+            [command, "INPUT", "-s", &link.from.to_string(), "--jump", "DROP"]
+        };
         run(&["nsenter", "--target", pid, "--net", "iptables", "--wait"], &rule).map(drop)
     }
 }

@@ -1,0 +1,187 @@
+//! Injects and heals the faults of a cluster, by calls of its [`Hosts`].
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault, Unsupported, wait_for_stop};
+use testbed::spec::scenario::{DiskFault, LinkConditions};
+use testbed::units::HumanDuration;
+use tokio::task::block_in_place;
+use tokio::time::sleep;
+
+use super::{POLL_INTERVAL, RealCluster};
+use crate::error::Error;
+use crate::host::process::Signal;
+use crate::host::{Hosts, LinkChange, data};
+use crate::real::disk::{Ballast, Witness};
+
+/// Time after `SIGSTOP` until no thread is inside a write any more.
+const PAUSE_TAKES: Duration = Duration::from_millis(100);
+
+impl RealCluster {
+    /// Injects or heals a fault. An error of the hosts goes to the log, which fails the run.
+    pub(super) async fn change(
+        &self,
+        fault: &ResolvedFault,
+        is_active: bool,
+    ) -> Result<(), Unsupported> {
+        let began = self.now();
+        let change_hardware = || self.hosts.hardware().ok_or(Unsupported)?.change(fault, is_active);
+
+        let done = match *fault {
+            ResolvedFault::Cut { from, to } => {
+                let change = if is_active { LinkChange::Cut } else { LinkChange::Heal };
+                self.change_link(from, to, change).await
+            }
+            ResolvedFault::Network { from, to, conditions } => {
+                let conditions = if is_active { conditions } else { LinkConditions::default() };
+                let change = LinkChange::Conditions(conditions);
+                self.change_link(Endpoint::Node(from), Endpoint::Node(to), change).await
+            }
+            ResolvedFault::Kill(host) if is_active => self.kill(host).await,
+            ResolvedFault::Kill(host) => self.start_again(host).await,
+            ResolvedFault::Stop(node) if is_active => self.stop(Endpoint::Node(node)).await,
+            ResolvedFault::PowerLoss(node) if is_active => {
+                change_hardware()?;
+                self.disks().ok_or(Unsupported)?.lose_power(self, node);
+                self.kill(Endpoint::Node(node)).await
+            }
+            ResolvedFault::Stop(node) | ResolvedFault::PowerLoss(node) => {
+                self.start_again(Endpoint::Node(node)).await
+            }
+            ResolvedFault::Pause(host) if is_active => {
+                self.state().paused.insert(host);
+                self.signal(host, Signal::SIGSTOP).await
+            }
+            ResolvedFault::Pause(host) => {
+                self.state().paused.remove(&host);
+                self.state().signalled.remove(&(host, Signal::SIGSTOP));
+                self.signal(host, Signal::SIGCONT).await
+            }
+            ResolvedFault::Suspend(node) if is_active => {
+                self.state().suspended.insert(Endpoint::Node(node));
+                Ok(change_hardware()?)
+            }
+            ResolvedFault::Suspend(node) => {
+                self.state().suspended.remove(&Endpoint::Node(node));
+                Ok(change_hardware()?)
+            }
+            ResolvedFault::Clock { .. }
+            | ResolvedFault::SlowDisk { .. }
+            | ResolvedFault::SlowThreads { .. } => Ok(change_hardware()?),
+            ResolvedFault::Clone(_) | ResolvedFault::Action(_) => return Err(Unsupported),
+        };
+
+        let verb = if is_active { "inject" } else { "heal" };
+        self.fault_log.note(format!("{verb}: {fault}"), began, self.now(), done.as_ref().err());
+        Ok(())
+    }
+
+    async fn change_link(
+        &self,
+        from: Endpoint,
+        to: Endpoint,
+        change: LinkChange,
+    ) -> Result<(), Error> {
+        self.call(move |hosts| hosts.change_link(from, to, change)).await
+    }
+
+    /// Sends a signal, unless it has gone ahead of its fault.
+    async fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {
+        if self.state().signalled.remove(&(host, signal)) {
+            return Ok(());
+        }
+        self.call(move |hosts| hosts.signal(host, signal)).await
+    }
+
+    async fn kill(&self, host: Endpoint) -> Result<(), Error> {
+        self.state().faulty.insert(host);
+        self.state().paused.remove(&host);
+        self.state().signalled.retain(|(other, _)| *other != host);
+        self.call(move |hosts| hosts.kill(host)).await
+    }
+
+    /// Asks a host to stop, and waits for its end.
+    async fn stop(&self, host: Endpoint) -> Result<(), Error> {
+        self.state().faulty.insert(host);
+        self.signal(host, Signal::SIGTERM).await?;
+
+        let is_alive =
+            move |hosts: &dyn Hosts| hosts.states().get(&host).is_some_and(|state| state.is_alive);
+        // At the end of the fault, another process takes its place.
+        let is_stopping = || self.state().faulty.contains(&host);
+        wait_for_stop(|| async { self.call(is_alive).await && is_stopping() }).await;
+        Ok(())
+    }
+
+    /// Starts a host that is down, and waits until a service answers.
+    async fn start_again(&self, host: Endpoint) -> Result<(), Error> {
+        self.call(move |hosts| hosts.start(host)).await?;
+        self.state().faulty.remove(&host);
+
+        match host {
+            Endpoint::Service(name) => self.prober().wait_for_service(name).await,
+            Endpoint::Node(_) | Endpoint::Clients => Ok(()),
+        }
+    }
+
+    /// Fills a disk or replaces its data, in real time. Returns a sentence about the effect.
+    pub(super) async fn break_real_disk(&self, id: u64, fault: DiskFault) -> Result<String, Error> {
+        let node = Endpoint::Node(id);
+        let (copy, what) = match fault {
+            DiskFault::Full => return self.fill_disk(id).await,
+            DiskFault::OldCopy(age) => {
+                let copy = self.snapshot(node).await?;
+                sleep(age).await;
+                (Some(copy), format!("a copy that is {} old", HumanDuration(age)))
+            }
+            _ => (None, "an empty directory".to_owned()),
+        };
+
+        self.kill(node).await?;
+        block_in_place(|| data::replace(&self.layout.data(node), copy.as_deref()))?;
+        Ok(format!("the data of {node} is replaced by {what}"))
+    }
+
+    /// Copies the data of a node, and returns the path of the copy.
+    async fn snapshot(&self, node: Endpoint) -> Result<PathBuf, Error> {
+        let copy = self.layout.sandbox().dir().join(format!("copy-{}", self.clock.stamp()));
+
+        // The node is paused meanwhile, so that the copy has the data of one moment.
+        self.signal(node, Signal::SIGSTOP).await?;
+        sleep(PAUSE_TAKES).await;
+        let copied = block_in_place(|| data::replace(&copy, Some(&self.layout.data(node))));
+
+        // It resumes even if the copy has failed, unless another fault keeps it paused.
+        if !self.state().paused.contains(&node) {
+            self.signal(node, Signal::SIGCONT).await?;
+        }
+        copied.map(|()| copy)
+    }
+
+    /// Fills a disk, and waits until a write has found no space.
+    async fn fill_disk(&self, id: u64) -> Result<String, Error> {
+        let node = Endpoint::Node(id);
+        let began = self.now();
+        let ballast = Arc::new(Ballast::new(&self.layout.data(node))?);
+        let ballast = self.state().ballast.entry(id).or_insert(ballast).clone();
+        let mut witness = Witness::new(self.layout.dir(node), self.layout.data(node));
+
+        self.state().faulty.insert(node);
+        block_in_place(|| ballast.grow());
+        self.fault_log.note(format!("fill: the disk of {node}"), began, self.now(), None);
+
+        loop {
+            let has_ended = self.exited().await.contains_key(&id);
+            if has_ended || block_in_place(|| witness.has_seen_a_failed_write()) {
+                return Ok(format!("the disk of {node} is full, and a write found no space"));
+            }
+            sleep(POLL_INTERVAL / 2).await;
+
+            // Meanwhile the node may have been restarted, or have freed some space.
+            self.state().faulty.insert(node);
+            block_in_place(|| ballast.grow());
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The actions of a system file: faults that are commands. They run on the machine of the clients.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use checker::text::quoted;
+use futures::future::join_all;
+use rand::Rng as _;
+use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
+use testbed::nemesis::{Actions, FaultResult, Nemesis};
+use testbed::seed::stream;
+use testbed::spec::scenario::{Action, End};
+use testbed::spec::system::text;
+use tokio::time::{Instant, sleep};
+
+use crate::real::cluster::RealCluster;
+use crate::real::probe::RETRY_AFTER;
+
+/// Time that the command of an action has beyond the timeout that it is given.
+const GRACE: Duration = Duration::from_secs(10);
+/// Exit code of an action that is not possible now (`EX_TEMPFAIL`). It is tried again.
+const TRY_AGAIN: i32 = 75;
+/// Exit code of an action that has begun, and is not done within its timeout.
+const NOT_DONE: i32 = 3;
+
+/// One of the two commands of an action.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Run,
+    Heal,
+}
+
+#[async_trait]
+impl Actions for RealCluster {
+    async fn perform(
+        &self,
+        nemesis: &Nemesis,
+        index: usize,
+        actions: Vec<Action<Endpoint>>,
+    ) -> FaultResult {
+        let results =
+            join_all(actions.iter().map(|action| self.perform_one(nemesis, index, action))).await;
+        results
+            .into_iter()
+            .find(|result| *result != FaultResult::Fired)
+            .unwrap_or(FaultResult::Fired)
+    }
+}
+
+impl RealCluster {
+    /// Performs an action on one target, which is cut off meanwhile from the service that the
+    /// action `isolates`.
+    async fn perform_one(
+        &self,
+        nemesis: &Nemesis,
+        index: usize,
+        action: &Action<Endpoint>,
+    ) -> FaultResult {
+        let mut cuts = Vec::new();
+        if let Some(service) = &action.rule.isolates
+            && let Some(target) = action.target
+        {
+            let service = Endpoint::Service(service.get_ref());
+            cuts.push(ResolvedFault::Cut { from: target, to: service });
+            cuts.push(ResolvedFault::Cut { from: service, to: target });
+        }
+
+        nemesis.set_active(index, action, true).await;
+        nemesis.inject_all(index, &cuts).await;
+
+        let mut result = self.run_action(nemesis, index, action, Step::Run).await;
+        if action.rule.has_end() && result == FaultResult::Fired {
+            sleep(nemesis.time_until(self.layout().scenario().faults[index].end)).await;
+            result = self.run_action(nemesis, index, action, Step::Heal).await;
+        }
+
+        nemesis.heal_all(index, &cuts).await;
+        nemesis.set_active(index, action, false).await;
+        result
+    }
+
+    /// Runs the command of an action until it is possible, or may no longer start.
+    async fn run_action(
+        &self,
+        nemesis: &Nemesis,
+        index: usize,
+        action: &Action<Endpoint>,
+        step: Step,
+    ) -> FaultResult {
+        let layout = self.layout();
+        let scheduled = &layout.scenario().faults[index];
+        let rule = layout.system().actions.get(action.name).expect("all variants have its entry");
+        let command = match step {
+            Step::Run => &rule.run,
+            Step::Heal => &rule.heal,
+        };
+        let Some(command) = command else { return FaultResult::Fired };
+
+        let now = Instant::now();
+        let recovery = layout.scenario().workload.recovery_timeout;
+        let start_by = match step {
+            Step::Run => now + nemesis.start_timeout(index),
+            Step::Heal => now + recovery,
+        };
+        let done_by = match step {
+            Step::Run if rule.is_command() => now + nemesis.time_until(scheduled.end),
+            Step::Run | Step::Heal => now + recovery,
+        };
+
+        // Each fault and each target has its own stream of seeds.
+        let host = action.target.unwrap_or(Endpoint::Clients);
+        let mut rng =
+            stream(layout.seed(), action.name, (index as u64) << 32 | host.node().unwrap_or(0));
+
+        loop {
+            let began = self.now();
+            let timeout = done_by.saturating_duration_since(Instant::now());
+            let more = [
+                ("argument", quoted(&action.argument.as_ref().map(text).unwrap_or_default())),
+                ("timeout_ms", timeout.as_millis().max(1).to_string()),
+                ("seed", rng.random::<u32>().to_string()),
+            ];
+            let script = layout.render(command, host, &more);
+            let output = self.prober().run(script, Endpoint::Clients, timeout + GRACE).await;
+            self.fault_log.note(format!("run: {action}"), began, self.now(), None);
+
+            let events = match self.events_of(action.name, Endpoint::Clients, &output) {
+                Ok(events) => events,
+                Err(error) => return FaultResult::Failed(error.to_string()),
+            };
+            for event in events {
+                nemesis.record().note(event.node, event.kind);
+            }
+
+            return match output.code {
+                Some(0) => FaultResult::Fired,
+                Some(NOT_DONE) if rule.is_command() && scheduled.end == End::WithTheWorkload => {
+                    FaultResult::Fired
+                }
+                Some(TRY_AGAIN) if Instant::now() + RETRY_AFTER < start_by => {
+                    sleep(RETRY_AFTER).await;
+                    continue;
+                }
+                Some(TRY_AGAIN) if scheduled.start_by.is_some() && step == Step::Run => {
+                    FaultResult::Skipped
+                }
+                _ => FaultResult::Failed(output.how),
+            };
+        }
+    }
+}
