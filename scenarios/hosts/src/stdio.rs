@@ -14,9 +14,10 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `cluster.rs` | the scheduler as a [`Cluster`](testbed::cluster::Cluster), with its clients and its clock |
-//! | `scheduler.rs` | the events of a run, and the lifecycle of the nodes |
+//! | `cluster.rs` | the scheduler as a [`Cluster`](testbed::cluster::Cluster), with clients |
+//! | `scheduler.rs` | the events of a run, the lifecycle of the nodes, and their messages |
 //! | `node.rs` | the state of a node, and whether it hangs |
+//! | `fatal.rs` | why a node cannot continue, with advice for its author |
 //! | `groups.rs` | the groups of nodes, their leaders, and the retired nodes |
 //! | `routing.rs` | what a line on stdout means, and what is wrong with it |
 //! | `json.rs` | values, with integers of any size |
@@ -29,6 +30,7 @@
 
 mod cluster;
 mod course;
+mod fatal;
 mod groups;
 mod json;
 mod network;
@@ -42,9 +44,10 @@ mod tracee;
 mod transcript;
 
 use std::collections::VecDeque;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
@@ -54,15 +57,17 @@ use testbed::run::repeat::Inputs;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{Fault, FaultKind, Scenario};
 use testbed::spec::system::Program;
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 use world::Clock;
 
 use self::cluster::StdioCluster;
-use super::real::INTERRUPTED;
-use crate::host::data::unsupported_in_virtual_time;
+use self::fatal::Fatal;
+use crate::error::{Error, NoVirtualTime};
+use crate::host::data::{self, unsupported_in_virtual_time};
 use crate::host::disks::Disks;
 use crate::host::points::Points;
 use crate::host::scratch::Scratch;
+use crate::interrupt;
 
 /// Maximum number of nodes.
 const NODES_MAX: u16 = 200;
@@ -104,19 +109,36 @@ impl Stdio {
     ///
     /// # Errors
     /// The reason why virtual time is unavailable.
-    pub fn probe_virtual_time() -> Result<Option<&'static str>, String> {
+    pub fn probe_virtual_time() -> Result<Option<&'static str>, NoVirtualTime> {
         #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
         return tracee::probe();
         #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-        Err("virtual time needs Linux on x86-64".to_owned())
+        Err(NoVirtualTime::Platform)
     }
 
+    /// Creates the runtime and the directory of a run, and empties the log of calls.
+    fn prepare(&self) -> io::Result<(Runtime, Scratch)> {
+        let dir = Scratch::create()?;
+        if let Some(path) = &self.call_log {
+            std::fs::File::create(path)?; // Each start of a node appends to it.
+        }
+
+        let mut runtime = Builder::new_current_thread();
+        if self.is_virtual {
+            runtime.enable_time().start_paused(true)
+        } else {
+            runtime.enable_all()
+        };
+        Ok((runtime.build()?, dir))
+    }
+
+    /// Starts a node.
     fn start(&self, start: &Start<'_>) -> Result<Box<dyn Instance>, Fatal> {
         #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
         if self.is_virtual {
             return Ok(Box::new(tracee::Virtual::start(start, self.call_log.as_deref())?));
         }
-        Ok(Box::new(process::Real::start(start)?))
+        Ok(Box::new(process::Real::start(start).map_err(Fatal::Start)?))
     }
 }
 
@@ -126,6 +148,7 @@ struct Start<'a> {
     id: u64,
     name: &'a str,
     dir: &'a Path,
+    /// Only virtual time has them.
     disks: Option<&'a Disks>,
     points: &'a Arc<Points>,
     /// Environment variables besides those of the program and [`DATA_DIR`].
@@ -148,13 +171,6 @@ enum State {
     /// It needs its next turn at this time of the run, or when it has input.
     Waiting(Option<Duration>),
     Ended(ExitStatus),
-}
-
-/// Reason why a node cannot continue. Each text continues a sentence that begins with its name.
-enum Fatal {
-    /// A short name for what it did, and the text.
-    Misbehaved(&'static str, String),
-    NeedsRealTime(String),
 }
 
 /// A running node. Dropping it kills all its processes.
@@ -238,62 +254,33 @@ impl Backend for Stdio {
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        LazyLock::force(&INTERRUPTED);
+        interrupt::listen();
         #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
         if self.is_virtual {
             tracer::dedicate_thread();
         }
 
-        let prepare = || {
-            let dir = Scratch::create()?;
-            if let Some(path) = &self.call_log {
-                std::fs::File::create(path)?; // Each start of a node appends to it.
-            }
-
-            let mut runtime = Builder::new_current_thread();
-            if self.is_virtual {
-                runtime.enable_time().start_paused(true)
-            } else {
-                runtime.enable_all()
-            };
-            std::io::Result::Ok((runtime.build()?, dir))
+        let (runtime, dir) = match self.prepare() {
+            Ok(prepared) => prepared,
+            Err(error) => return RunResult::failed(Error::Scratch(error).into()),
         };
-        match prepare() {
-            Ok((runtime, dir)) => {
-                let mut result = runtime.block_on(run(
-                    self.clone(),
-                    Arc::new(scenario.clone()),
-                    dir.path(),
-                    seed,
-                ));
-                drop(runtime);
+        let mut result =
+            runtime.block_on(run(self.clone(), Arc::new(scenario.clone()), dir.path(), seed));
+        drop(runtime);
 
-                if let Some(parent) = &scenario.system().keep_data_in {
-                    match copy_data(dir.path(), parent) {
-                        Ok(copy) => result.data = Some(copy),
-                        Err(why) => eprintln!("warning: the data of the nodes is not kept: {why}"),
-                    }
-                }
-                result
-            }
-            Err(error) => RunResult::failed(Failure::NotReady {
-                why: format!("cannot prepare its directory: {error}; set TMPDIR"),
-            }),
+        if let Some(parent) = &scenario.system().keep_data_in {
+            result.data = data::keep(parent, |copy| data::replace(copy, Some(dir.path())));
         }
+        result
     }
 }
 
-/// Copies the directories of all nodes into a new one below `parent`.
-fn copy_data(dir: &Path, parent: &Path) -> Result<PathBuf, String> {
-    let copy = tempfile::Builder::new().prefix(".data-").tempdir_in(parent);
-    let copy = copy.map_err(crate::host::sandbox::unusable(parent))?;
-    crate::host::data::replace(copy.path(), Some(dir))?;
-    Ok(copy.keep())
-}
-
+/// Starts the nodes, and takes them through the phases of a run.
 async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> RunResult {
     let until = backend.until;
     let cluster = Arc::new(StdioCluster::new(backend, scenario.clone(), course::ROLES, dir, seed));
+
+    // The driver is no task of its own, so each phase must poll it.
     let mut driver = std::pin::pin!(cluster.drive());
     tokio::select! {
         biased;
@@ -306,6 +293,7 @@ async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> 
         }
         () = cluster.start() => {}
     }
+
     let mut run = Run::begin(scenario, cluster.clone(), seed);
     let phases = async {
         run.workload(Arc::new(course::Operator(cluster.clone()))).await;
@@ -320,7 +308,10 @@ async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> 
         }
         () = phases => None,
     };
+
     // All else would follow from a node that does not work.
-    run.failures = failure.map_or(run.failures, |failure| vec![failure]);
+    if let Some(failure) = failure {
+        run.failures = vec![failure];
+    }
     cluster.finish(run.finish(Default::default(), Vec::new()))
 }

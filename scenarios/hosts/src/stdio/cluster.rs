@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::{NodeEvent, NodeEventKind};
+use checker::NodeEvent;
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::Value;
@@ -27,11 +27,13 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::network::{Address, Packet};
+use super::node::Node;
 use super::routing::Reply;
 use super::scheduler::Scheduler;
 use super::{Fatal, Stdio};
+use crate::host::LinkChange;
 use crate::host::disks::Disks;
-use crate::real::{INTERRUPTED, lock};
+use crate::interrupt;
 
 /// Poll interval for the end of the setup.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -45,6 +47,7 @@ pub(super) struct LeaderRole {
     pub(super) group: usize,
 }
 
+/// A handle of the scheduler, which the tasks of a run share.
 #[derive(Clone)]
 pub(super) struct StdioCluster {
     scheduler: Arc<Mutex<Scheduler>>,
@@ -68,33 +71,37 @@ impl StdioCluster {
 
     /// Returns the scheduler at the current time, in order to change it.
     fn scheduler(&self) -> MutexGuard<'_, Scheduler> {
-        let mut scheduler = lock(&self.scheduler);
+        let mut scheduler = self.scheduler.lock();
         if scheduler.backend.is_virtual {
             scheduler.advance(self.now());
         }
         scheduler.now = scheduler.now.max(self.now());
+
+        // The change may add an event before the one that the driver waits for.
         scheduler.waker.wake_by_ref();
         scheduler
     }
 
     /// The disks of the nodes, which only virtual time has.
     fn disks(&self) -> Result<Arc<Disks>, Unsupported> {
-        lock(&self.scheduler).disks.clone().ok_or(Unsupported)
+        self.scheduler.lock().disks.clone().ok_or(Unsupported)
     }
 
     /// Handles the events of the scheduler at their times, until one ends the run.
     pub(super) async fn drive(&self) -> Failure {
         let mut timer = pin!(sleep_until(self.began));
         poll_fn(|task| {
-            let mut scheduler = lock(&self.scheduler);
+            let mut scheduler = self.scheduler.lock();
             scheduler.waker.clone_from(task.waker());
             let next = scheduler.advance(self.now());
-            if INTERRUPTED.load(Ordering::Relaxed) {
+
+            if interrupt::is_requested() {
                 scheduler.failure = Some(Failure::Interrupted);
             }
             if let Some(failure) = &scheduler.failure {
                 return Poll::Ready(failure.clone());
             }
+
             if timer.deadline() != self.began + next {
                 timer.as_mut().reset(self.began + next);
             }
@@ -109,30 +116,29 @@ impl StdioCluster {
 
     /// Starts all nodes, and waits until they are set up. The workload begins then.
     pub(super) async fn start(&self) {
-        self.scenario.nodes().for_each(|id| self.scheduler().start(id));
-        let is_ready = |scheduler: &Scheduler| {
-            scheduler
-                .nodes
-                .values()
-                .all(|it| it.process.as_ref().is_some_and(|it| it.setup.is_empty()))
-        };
-        while !is_ready(&self.scheduler()) {
+        for id in self.scenario.nodes() {
+            self.scheduler().start(id);
+        }
+        while !self.scheduler().nodes.values().all(Node::is_set_up) {
             sleep(POLL_INTERVAL).await;
         }
+
         self.scheduler().transcript.origin = Some(self.now());
         self.scheduler().points.begin(self.now());
-        self.disks().iter().for_each(|disks| disks.begin(self.now()));
+        if let Ok(disks) = self.disks() {
+            disks.begin(self.now());
+        }
     }
 
     /// Kills all nodes, and completes the result of the run.
     pub(super) fn finish(&self, mut result: RunResult) -> RunResult {
-        lock(&self.scheduler).finish(&mut result);
+        self.scheduler.lock().finish(&mut result);
         result
     }
 
     /// The nodes of a group.
     pub(super) fn members(&self, group: usize) -> Vec<u64> {
-        lock(&self.scheduler).groups.members(group).to_vec()
+        self.scheduler.lock().groups.members(group).to_vec()
     }
 
     /// Sends a node the request of an action, unless the node is down. Only the last request gets
@@ -151,20 +157,27 @@ impl StdioCluster {
         self.scenario.sessions() + 1
     }
 
+    /// The addresses that a cut of an endpoint affects. The client that sends `init` is not among
+    /// them, so a node can restart during a partition.
+    fn addresses(&self, endpoint: Endpoint) -> Vec<Address> {
+        match endpoint.node() {
+            Some(id) => vec![Address::Node(id)],
+            None => (0..self.scenario.sessions())
+                .chain([self.operator()])
+                .map(Address::Client)
+                .collect(),
+        }
+    }
+
     /// Injects or heals a fault, except the wait for a node that is asked to stop.
     fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported> {
         let scheduler = &mut *self.scheduler();
-        let (now, clients) =
-            (scheduler.now, (0..self.scenario.sessions()).chain([self.operator()]));
-        let addresses = |endpoint: Endpoint| match endpoint.node() {
-            Some(id) => vec![Address::Node(id)],
-            None => clients.clone().map(Address::Client).collect(),
-        };
+        let now = scheduler.now;
 
         let changed_node = match *fault {
             ResolvedFault::Cut { from, to } => {
-                for from in addresses(from) {
-                    for to in addresses(to) {
+                for from in self.addresses(from) {
+                    for to in self.addresses(to) {
                         scheduler.network.link(from, to).is_cut = is_active;
                     }
                 }
@@ -172,7 +185,8 @@ impl StdioCluster {
             }
             ResolvedFault::Network { from, to, conditions } => {
                 let conditions = if is_active { conditions } else { LinkConditions::default() };
-                scheduler.network.set_conditions(from, to, conditions);
+                let link = scheduler.network.link(Address::Node(from), Address::Node(to));
+                LinkChange::Conditions(conditions).apply_to(link);
                 return Ok(());
             }
             ResolvedFault::Kill(Endpoint::Node(id)) | ResolvedFault::PowerLoss(id) if is_active => {
@@ -180,25 +194,17 @@ impl StdioCluster {
                 id
             }
             ResolvedFault::Stop(id) if is_active => {
-                if let Some(running) = &mut scheduler.node(id).process {
-                    running.may_end = true;
-                    running.instance.terminate();
-                }
+                scheduler.node(id).terminate();
                 id
             }
             ResolvedFault::Kill(Endpoint::Node(id))
             | ResolvedFault::Stop(id)
             | ResolvedFault::PowerLoss(id) => {
-                if !scheduler.groups.is_retired(id) && scheduler.node(id).process.is_none() {
-                    scheduler.note(id, NodeEventKind::other("restarted", []));
-                    scheduler.start(id);
-                }
+                scheduler.restart(id);
                 id
             }
             ResolvedFault::Pause(Endpoint::Node(id)) => {
-                let node = scheduler.node(id);
-                node.is_paused = is_active;
-                node.process.iter_mut().for_each(|it| it.instance.set_paused(is_active));
+                scheduler.node(id).set_paused(is_active);
                 id
             }
             ResolvedFault::Suspend(id) => {
@@ -206,10 +212,9 @@ impl StdioCluster {
                 id
             }
             ResolvedFault::Clock { node: id, offset, drift_ppm } => {
-                let (offset, drift_ppm) =
-                    if is_active { (offset, drift_ppm) } else { Default::default() };
-                scheduler.node(id).clock.jump(now, offset);
-                scheduler.node(id).clock.set_drift(now, drift_ppm);
+                let clock = &mut scheduler.node(id).clock;
+                clock.jump(now, if is_active { offset } else { Duration::ZERO });
+                clock.set_drift(now, if is_active { drift_ppm } else { 0 });
                 id
             }
             ResolvedFault::SlowDisk { node, delay } => {
@@ -226,6 +231,8 @@ impl StdioCluster {
             | ResolvedFault::Clone(_)
             | ResolvedFault::Action(_) => return Err(Unsupported),
         };
+
+        // In virtual time, a node notices a signal or a change of its clock only in a turn.
         scheduler.wake(changed_node, now);
         Ok(())
     }
@@ -238,13 +245,11 @@ impl Cluster for StdioCluster {
     }
 
     fn stamp(&self) -> u64 {
-        let mut scheduler = lock(&self.scheduler);
-        scheduler.stamps += 1;
-        scheduler.stamps
+        self.scheduler.lock().stamp()
     }
 
     fn drain(&self) -> Vec<NodeEvent> {
-        let mut events = std::mem::take(&mut lock(&self.scheduler).events);
+        let mut events = std::mem::take(&mut self.scheduler.lock().events);
         events.extend(self.disks().iter().flat_map(|disks| disks.drain()));
         events
     }
@@ -279,13 +284,12 @@ impl Cluster for StdioCluster {
 
     async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
         self.change(fault, true)?;
+
         if let ResolvedFault::PowerLoss(id) = *fault {
             self.disks()?.lose_power(self, id);
         }
         if let ResolvedFault::Stop(id) = *fault {
-            let is_stopping =
-                || self.scheduler().node(id).process.as_ref().is_some_and(|it| it.may_end);
-            wait_for_stop(|| async { is_stopping() }).await;
+            wait_for_stop(|| async { self.scheduler().node(id).is_stopping() }).await;
         }
         Ok(())
     }
@@ -313,14 +317,16 @@ impl Cluster for StdioCluster {
         let cluster = self.clone();
         let reached = self.scheduler().points.reach(point, nodes, move || {
             let mut scheduler = cluster.scheduler();
-            cluster.scenario.nodes().for_each(|id| scheduler.wake(id, cluster.now()));
+            for id in cluster.scenario.nodes() {
+                scheduler.wake(id, cluster.now());
+            }
         });
         Ok(reached.await.expect("the scheduler keeps a watch while it is awaited"))
     }
 
     /// Only those whose disk has failed. Any other ends the run at once.
     async fn exited(&self) -> BTreeMap<u64, String> {
-        let scheduler = lock(&self.scheduler);
+        let scheduler = self.scheduler.lock();
         scheduler.nodes.iter().filter_map(|(id, node)| Some((*id, node.exit.clone()?))).collect()
     }
 }
@@ -337,17 +343,24 @@ struct Session {
 impl Session {
     /// Gives a request its `msg_id`, and sends it unless the node is down.
     fn send(&self, request: &mut Value) -> Option<oneshot::Receiver<Reply>> {
-        let (mut scheduler, (reply, replied)) = (self.cluster.scheduler(), oneshot::channel());
-        scheduler.node(self.node).process.as_ref()?;
+        let mut scheduler = self.cluster.scheduler();
+        if scheduler.node(self.node).is_down() {
+            return None;
+        }
+
+        let (reply, replied) = oneshot::channel();
         let requests = scheduler.clients.entry(self.client).or_default();
-        (requests.node, requests.last, requests.reply) =
-            (Some(self.node), requests.last + 1, Some(reply));
+        requests.node = Some(self.node);
+        requests.last += 1;
+        requests.reply = Some(reply);
         request["msg_id"] = requests.last.into();
-        let (src, dest) = (Address::Client(self.client), Address::Node(self.node));
-        scheduler.send(Packet { from: src, src, dest, body: request.to_string().into() });
+
+        let src = Address::Client(self.client);
+        scheduler.send(Packet::to_node(src, self.node, request.to_string()));
         Some(replied)
     }
 
+    /// Performs an operation. An invalid reply ends the run.
     async fn call(&self, invocation: &Invocation) -> Completion {
         let workload = &self.cluster.scenario.workload;
         let mut request = protocol::request(workload.kind, invocation);
@@ -355,22 +368,25 @@ impl Session {
             // As with a refused connection, it is certain that nothing has happened.
             return Completion::fail("the node is down");
         };
+
         let Ok(Ok(reply)) = timeout(workload.deadline, replied).await else {
             return protocol::without_reply(
                 invocation,
                 format!("no reply in {}", HumanDuration(workload.deadline)),
             );
         };
+
         let completion =
-            protocol::completion(workload.kind, invocation, &reply.body).and_then(|it| {
-                protocol::check_fields(workload.kind, invocation, &reply.body).map(|()| it)
+            protocol::completion(workload.kind, invocation, &reply.body).and_then(|completion| {
+                protocol::check_fields(workload.kind, invocation, &reply.body).map(|()| completion)
             });
-        completion.unwrap_or_else(|why| {
-            let what = format!(
-                "answered\n  {request}\nwith\n  {}\nThe reply is invalid: {why}",
-                reply.text
-            );
-            self.cluster.scheduler().fail(reply.node, Fatal::Misbehaved("a wrong reply", what));
+        completion.unwrap_or_else(|error| {
+            let fatal = Fatal::WrongReply {
+                request: request.to_string(),
+                reply: reply.text,
+                error: Box::new(error),
+            };
+            self.cluster.scheduler().fail(reply.node, fatal);
             Completion::info("the reply is wrong")
         })
     }
@@ -380,7 +396,7 @@ impl Session {
 impl Client for Session {
     /// The clients of a retired node turn to its successor.
     async fn prepare(&mut self) {
-        let scheduler = lock(&self.cluster.scheduler);
+        let scheduler = self.cluster.scheduler.lock();
         self.node = scheduler.groups.successor(self.node).unwrap_or(self.node);
     }
 

@@ -21,8 +21,9 @@ const TARGET: usize = 1;
 
 pub(super) const ROLES: &[LeaderRole] = &[LeaderRole { name: "second_leader", group: TARGET }];
 
-/// Time for which the operator waits for a reply to `move`, and its pause after an error.
+/// Time for which the operator waits for a reply to `move`.
 const DEADLINE: Duration = Duration::from_secs(1);
+/// Its pause after an error.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Reason why the moves of a scenario are impossible, if they are.
@@ -71,9 +72,11 @@ impl Actions for Operator {
                 }
                 return FaultResult::Fired;
             }
+
             last = format!("the last reply, of n{node}, is {}", reply.text);
             sleep(RETRY_AFTER).await;
         }
+
         FaultResult::Failed(format!("no node replied move_ok before the workload ended; {last}"))
     }
 }

@@ -67,6 +67,7 @@ impl Groups {
         self.groups.iter().find(has_nodes)?.leader
     }
 
+    /// The time at which a node has last begun to lead.
     pub(super) fn elected_at(&self) -> Duration {
         self.elected_at
     }

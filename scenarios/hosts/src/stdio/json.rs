@@ -19,6 +19,7 @@ pub(super) fn parse(text: &str) -> serde_json::Result<Value> {
 }
 
 fn parse_at(text: &str, depth: usize) -> serde_json::Result<Value> {
+    // Most texts have no long number, and need only one pass.
     let mut digits = text.as_bytes().split(|byte| !byte.is_ascii_digit());
     if depth > DEPTH_MAX || digits.all(|run| run.len() <= SMALL_DIGITS_MAX) {
         return serde_json::from_str(text);

@@ -10,10 +10,10 @@ use std::time::Duration;
 use rand::Rng as _;
 use testbed::cluster::messages::{Loss, Party};
 use testbed::seed::stream;
-use testbed::spec::scenario::{LinkConditions, Scenario};
+use testbed::spec::scenario::Scenario;
 use testbed::spec::system::text;
 use testbed::units::HumanDuration;
-use world::{Arrivals, Conditions, Latency, Link};
+use world::{Arrivals, Latency, Link};
 
 use super::services;
 
@@ -27,13 +27,19 @@ pub(super) enum Address {
 }
 
 impl Address {
+    /// Parses a name such as `n1`, `c2` or `lin-kv`.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let number = |prefix| {
-            let digits =
-                name.strip_prefix(prefix).filter(|it| *it == "0" || !it.starts_with(['0', '+']))?;
+            // `n01` and `n+1` would parse, but are not the name of `n1`.
+            let digits = name.strip_prefix(prefix)?;
+            if digits != "0" && digits.starts_with(['0', '+']) {
+                return None;
+            }
             digits.parse().ok()
         };
-        let service = || services::NAMES.into_iter().find(|it| *it == name).map(Self::Service);
+
+        let service =
+            || services::NAMES.into_iter().find(|service| *service == name).map(Self::Service);
         number('n').map(Self::Node).or_else(|| number('c').map(Self::Client)).or_else(service)
     }
 
@@ -67,6 +73,13 @@ pub(super) struct Packet {
     pub(super) body: Arc<str>,
 }
 
+impl Packet {
+    /// A message of a client or a service to a node.
+    pub(super) fn to_node(src: Address, node: u64, body: String) -> Self {
+        Self { from: src, src, dest: Address::Node(node), body: body.into() }
+    }
+}
+
 /// All links. Each is created at its first use.
 pub(super) struct Network {
     links: BTreeMap<(Address, Address), Link>,
@@ -87,8 +100,10 @@ impl Network {
         Self { links: BTreeMap::new(), latency, is_virtual, seed }
     }
 
+    /// One direction of a link.
     pub(super) fn link(&mut self, from: Address, to: Address) -> &mut Link {
         self.links.entry((from, to)).or_insert_with(|| {
+            // Each link has its own stream, so the order of their first uses does not matter.
             let seed = stream(self.seed, &format!("link {from} {to}"), 0).random();
             let latency = match from {
                 Address::Client(_) => Latency::Constant(Duration::ZERO),
@@ -96,13 +111,6 @@ impl Network {
             };
             Link::new(seed, latency, self.is_virtual)
         })
-    }
-
-    /// Replaces the conditions of the link from one node to another.
-    pub(super) fn set_conditions(&mut self, from: u64, to: u64, conditions: LinkConditions) {
-        let LinkConditions { loss, duplicate, reorder, reorder_delay, delay } = conditions;
-        let link = self.link(Address::Node(from), Address::Node(to));
-        link.conditions = Conditions { loss, duplicate, reorder, reorder_delay, delay };
     }
 
     /// The times at which a packet arrives that is sent now.

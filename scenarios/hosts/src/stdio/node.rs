@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use checker::text::shortened;
 use serde_json::Value;
 use world::{Clock, Ticket};
 
@@ -15,14 +14,47 @@ pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which a line on stdout may stay unfinished without growing.
 const UNFINISHED_MAX: Duration = Duration::from_secs(2);
 
+/// A node, across its restarts.
 #[derive(Default)]
 pub(super) struct Node {
+    /// `None` while it is down.
     pub(super) process: Option<Running>,
     pub(super) is_paused: bool,
     /// The clock of its machine. It outlasts a restart.
     pub(super) clock: Clock,
     /// How it has ended by itself, for a reason that its disk has given it.
     pub(super) exit: Option<String>,
+}
+
+impl Node {
+    pub(super) fn is_down(&self) -> bool {
+        self.process.is_none()
+    }
+
+    /// Whether it runs, and has replied to all requests of its setup.
+    pub(super) fn is_set_up(&self) -> bool {
+        self.process.as_ref().is_some_and(|running| running.setup.is_empty())
+    }
+
+    /// Whether it was asked to stop, and still runs.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.process.as_ref().is_some_and(|running| running.may_end)
+    }
+
+    /// Asks it to stop, if it runs.
+    pub(super) fn terminate(&mut self) {
+        if let Some(running) = &mut self.process {
+            running.may_end = true;
+            running.instance.terminate();
+        }
+    }
+
+    pub(super) fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
+        if let Some(running) = &mut self.process {
+            running.instance.set_paused(is_paused);
+        }
+    }
 }
 
 /// A node from its start to its end.
@@ -40,7 +72,7 @@ pub(super) struct Running {
     /// Its entry in the queue, if it has one.
     pub(super) turn: Option<Ticket>,
     /// Number of bytes that it was given.
-    pub(super) given: u64,
+    given: u64,
     /// The time until which its messages have used up its rate.
     pub(super) sent_until: Duration,
     pub(super) stalls: Stalls,
@@ -79,6 +111,12 @@ impl Running {
         }
     }
 
+    /// Appends to its stdin.
+    pub(super) fn give(&mut self, input: &[u8]) {
+        self.given += input.len() as u64;
+        self.streams.stdin.extend(input);
+    }
+
     /// Finds out whether it hangs. Each call counts as one [`WATCH_INTERVAL`].
     pub(super) fn check_for_hang(
         &mut self,
@@ -90,32 +128,27 @@ impl Running {
             return None;
         }
         if self.stalls.line >= UNFINISHED_MAX {
-            return Some(unfinished(&self.streams.stdout));
+            return Some(Fatal::unterminated(&self.streams.stdout));
         }
 
-        let what = match self.setup.front() {
+        match self.setup.front() {
             Some(request) if self.stalls.setup >= setup_timeout => {
-                let kind = request["type"].as_str()?;
-                let why = if self.read < self.given {
-                    "It has not read the request; read stdin line by line".to_owned()
+                let request = request["type"].as_str()?.to_owned();
+                let seconds = self.stalls.setup.as_secs();
+                if self.read < self.given {
+                    Some(Fatal::SetupUnread { request, seconds })
                 } else {
-                    format!(
-                        "It has read the request; reply with {kind}_ok and in_reply_to, and flush \
-                         stdout after each message"
-                    )
-                };
-                format!("has not answered {kind} in {} s. {why}", self.stalls.setup.as_secs())
+                    Some(Fatal::SetupUnanswered { request, seconds })
+                }
             }
-            None if self.stalls.input >= unread_timeout => format!(
-                "has not read its input for {} s. Look for a deadlock, or a loop that waits for a \
-                 reply which only it could read",
-                self.stalls.input.as_secs()
-            ),
-            _ => return None,
-        };
-        Some(Fatal::Misbehaved("a node hangs", what))
+            None if self.stalls.input >= unread_timeout => {
+                Some(Fatal::InputUnread { seconds: self.stalls.input.as_secs() })
+            }
+            _ => None,
+        }
     }
 
+    /// Extends each stall that has gone on since the last poll, and resets the others.
     fn measure_stalls(&mut self) {
         let unread = self.streams.stdin.len() as u64 + self.instance.unread();
         let read = self.given.saturating_sub(unread);
@@ -132,14 +165,4 @@ impl Running {
         self.read = read;
         self.unfinished = line.len();
     }
-}
-
-/// The error of a node that does not end a line.
-pub(super) fn unfinished(line: &[u8]) -> Fatal {
-    let shown = shortened(&String::from_utf8_lossy(&line[..line.len().min(1000)]), 200);
-    let what = format!(
-        "has printed an unterminated line:\n  {shown}\nEnd each message with a newline, and flush \
-         stdout"
-    );
-    Fatal::Misbehaved("a wrong message", what)
 }

@@ -1,8 +1,8 @@
-//! Interprets the lines that a node prints on stdout. An error message continues a sentence that
-//! begins with the node's name: it shows the line, and says what to change.
+//! Interprets the lines that a node prints on stdout, and says what to change in a wrong one.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use checker::Value;
 use checker::text::shortened;
@@ -33,6 +33,62 @@ pub(super) enum Message<'l> {
     ToServer(Packet),
 }
 
+/// What is wrong with a line. The message follows the line itself.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LineError {
+    #[error(
+        "It is not JSON. If this is a debug print, write it to stderr: stdout is only for messages"
+    )]
+    NotJson,
+    #[error(
+        "It is not JSON: strings need double quotes. Use a JSON library, and write debug prints \
+         to stderr"
+    )]
+    SingleQuotes,
+    #[error("The message is incomplete. Print each message on one line, without indentation")]
+    Incomplete,
+    #[error(
+        "This line has several messages. End each with a newline, and let only one thread print \
+         at a time"
+    )]
+    SeveralMessages,
+    #[error("A message needs a name as `{field}`. If this is a debug print, write it to stderr")]
+    NoName { field: &'static str },
+    #[error("A message needs an object as `body`. If this is a debug print, write it to stderr")]
+    NoBody,
+    #[error("Its body is invalid: {0}")]
+    InvalidBody(serde_json::Error),
+
+    #[error("Its src must be n{node}, the node_id that it received in init")]
+    WrongSrc { node: u64 },
+    #[error("Its src must be n{node}. In a reply, swap src and dest")]
+    SrcIsClient { node: u64 },
+    #[error(
+        "There is no such dest. {}, as in node_ids of init, and the services are {}",
+        describe_nodes(.nodes),
+        services::NAMES.join(", ")
+    )]
+    NoSuchDest { nodes: RangeInclusive<u64> },
+    #[error("This scenario has no services. The nodes must keep the data themselves")]
+    NoServices,
+    #[error("A message to {RUNNER} has the type leader or follower")]
+    UnknownRole,
+
+    #[error("A client accepts only replies. Set in_reply_to to the msg_id of the request")]
+    NotAReply,
+    #[error(
+        "c{client} has sent no request with the msg_id {msg_id}. Set in_reply_to to the msg_id of \
+         the request"
+    )]
+    NoSuchRequest { client: u64, msg_id: u64 },
+    #[error("The reply to {request} must have the type {request}_ok")]
+    SetupRefused { request: String },
+    #[error(
+        "The replies to clients exceed 1 GiB in total. Look for a list that grows without bound"
+    )]
+    RepliesTooLarge,
+}
+
 /// The requests of a client.
 #[derive(Default)]
 pub(super) struct Requests {
@@ -40,6 +96,7 @@ pub(super) struct Requests {
     pub(super) node: Option<u64>,
     /// The `msg_id` of the last one.
     pub(super) last: u64,
+    /// Gets the reply to the last one.
     pub(super) reply: Option<oneshot::Sender<Reply>>,
 }
 
@@ -53,23 +110,21 @@ pub(super) struct Reply {
 }
 
 impl Reply {
-    pub(super) fn parse(node: u64, body: &str) -> Result<Self, String> {
+    pub(super) fn parse(node: u64, body: &str) -> Result<Self, LineError> {
         Ok(Self { node, body: parse_body(body)?, text: shortened(body, SHOWN_MAX) })
     }
 
     /// The `msg_id` that it answers, which must be that of one of the client's requests.
-    pub(super) fn answered(&self, client: u64, requests: &Requests) -> Result<u64, String> {
-        let advice = "Set in_reply_to to the msg_id of the request";
+    pub(super) fn answered(&self, client: u64, requests: &Requests) -> Result<u64, LineError> {
         match field(&self.body, "in_reply_to").and_then(Value::as_u64) {
             Some(id) if (1..=requests.last).contains(&id) => Ok(id),
-            Some(id) => {
-                Err(format!("c{client} has sent no request with the msg_id {id}. {advice}"))
-            }
-            None => Err(format!("A client accepts only replies. {advice}")),
+            Some(msg_id) => Err(LineError::NoSuchRequest { client, msg_id }),
+            None => Err(LineError::NotAReply),
         }
     }
 }
 
+/// A message, with its body as the node has printed it.
 #[derive(Deserialize)]
 struct Envelope<'l> {
     #[serde(borrow)]
@@ -81,48 +136,34 @@ struct Envelope<'l> {
 }
 
 /// What is wrong with a line that is not an envelope.
-fn why_no_message(line: &[u8]) -> String {
+fn why_no_message(line: &[u8]) -> LineError {
     let mut values = serde_json::Deserializer::from_slice(line).into_iter::<serde_json::Value>();
-    let why = match (values.next(), values.next()) {
-        (Some(Ok(first)), Some(Ok(_))) if first.is_object() => {
-            "This line has several messages. End each with a newline, and let only one thread \
-             print at a time"
-        }
+    match (values.next(), values.next()) {
+        (Some(Ok(first)), Some(Ok(_))) if first.is_object() => LineError::SeveralMessages,
         (Some(Ok(fields)), None) if fields.is_object() => {
-            let needed = match ["src", "dest"].into_iter().find(|name| !fields[name].is_string()) {
-                Some(name) => format!("a name as `{name}`"),
-                None => "an object as `body`".to_owned(),
-            };
-            &format!("A message needs {needed}. If this is a debug print, write it to stderr")
+            match ["src", "dest"].into_iter().find(|name| !fields[name].is_string()) {
+                Some(field) => LineError::NoName { field },
+                None => LineError::NoBody,
+            }
         }
-        (Some(Err(error)), _) if error.is_eof() => {
-            "The message is incomplete. Print each message on one line, without indentation"
-        }
-        _ if line.starts_with(b"{'") => {
-            "It is not JSON: strings need double quotes. Use a JSON library, and write debug \
-             prints to stderr"
-        }
-        _ => {
-            "It is not JSON. If this is a debug print, write it to stderr: stdout is only for \
-             messages"
-        }
-    };
-    why.to_owned()
+        (Some(Err(error)), _) if error.is_eof() => LineError::Incomplete,
+        _ if line.starts_with(b"{'") => LineError::SingleQuotes,
+        _ => LineError::NotJson,
+    }
 }
 
-/// Shows a line together with what is wrong with it.
-pub(super) fn complaint(line: &[u8], why: &str) -> String {
-    let shown = shortened(String::from_utf8_lossy(line).trim_end(), SHOWN_MAX);
-    format!("has printed this on stdout:\n  {shown}\n{why}")
+/// The beginning of a line, for an error.
+pub(super) fn shown(line: &[u8]) -> String {
+    shortened(String::from_utf8_lossy(line).trim_end(), SHOWN_MAX)
 }
 
-/// Interprets a line of a node. An error is a reason for a [`complaint`].
+/// Interprets a line of a node.
 pub(super) fn interpret<'l>(
     node: u64,
     line: &'l [u8],
     scenario: &Scenario,
     clients: &BTreeMap<u64, Requests>,
-) -> Result<Message<'l>, String> {
+) -> Result<Message<'l>, LineError> {
     // Serde would also accept an array of three elements.
     let is_object = line.trim_ascii_start().starts_with(b"{");
     let envelope = serde_json::from_slice::<Envelope<'_>>(line)
@@ -138,6 +179,7 @@ pub(super) fn interpret<'l>(
             Address::Service(_) => true,
         })
     };
+
     let from = Address::Node(node);
     let dest = known(&envelope.dest);
     let src = match (known(&envelope.src), dest) {
@@ -150,42 +192,38 @@ pub(super) fn interpret<'l>(
         {
             from
         }
-        (Some(Address::Client(_)), _) => {
-            return Err(format!("Its src must be n{node}. In a reply, swap src and dest"));
-        }
-        _ => return Err(format!("Its src must be n{node}, the node_id that it received in init")),
+        (Some(Address::Client(_)), _) => return Err(LineError::SrcIsClient { node }),
+        _ => return Err(LineError::WrongSrc { node }),
     };
 
     match dest {
         None if envelope.dest == RUNNER => report(&parse_body(body)?),
-        None => Err(why_no_dest(scenario)),
+        None => Err(LineError::NoSuchDest { nodes: scenario.nodes() }),
         Some(Address::Client(client)) => Ok(Message::ToClient { client, body }),
         Some(Address::Service(_)) if scenario.parameter("services") == Some(&false.into()) => {
-            Err("This scenario has no services. The nodes must keep the data themselves".into())
+            Err(LineError::NoServices)
         }
         Some(dest) => Ok(Message::ToServer(Packet { from, src, dest, body: body.into() })),
     }
 }
 
-fn parse_body(body: &str) -> Result<Value, String> {
-    json::parse(body).map_err(|error| format!("Its body is invalid: {error}"))
+fn parse_body(body: &str) -> Result<Value, LineError> {
+    json::parse(body).map_err(LineError::InvalidBody)
 }
 
-fn report(body: &Value) -> Result<Message<'static>, String> {
+/// Interprets a message in which a node reports its role.
+fn report(body: &Value) -> Result<Message<'static>, LineError> {
     match field(body, "type").and_then(Value::as_str) {
         Some("leader") => Ok(Message::Leader { term: field(body, "term").and_then(Value::as_u64) }),
         Some("follower") => Ok(Message::Follower),
-        _ => Err(format!("A message to {RUNNER} has the type leader or follower")),
+        _ => Err(LineError::UnknownRole),
     }
 }
 
-fn why_no_dest(scenario: &Scenario) -> String {
-    let nodes = match scenario.nodes().into_inner() {
-        (first, last) if first == last => format!("The only node is n{first}"),
-        (first, last) => format!("The nodes are n{first} to n{last}"),
-    };
-    let services = services::NAMES.join(", ");
-    format!(
-        "There is no such dest. {nodes}, as in node_ids of init, and the services are {services}"
-    )
+fn describe_nodes(nodes: &RangeInclusive<u64>) -> String {
+    if nodes.start() == nodes.end() {
+        format!("The only node is n{}", nodes.start())
+    } else {
+        format!("The nodes are n{} to n{}", nodes.start(), nodes.end())
+    }
 }

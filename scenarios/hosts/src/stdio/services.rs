@@ -80,9 +80,16 @@ struct Reply {
     in_reply_to: Option<Box<RawValue>>,
 }
 
-/// A replica of `lww-kv`: its Lamport clock, and the values with their timestamps.
-type Replica = (u64, BTreeMap<Key, (u64, Json)>);
+/// The result of a request to a store.
+struct Served {
+    reply: Reply,
+    /// The value that the request has written, if any.
+    new: Option<Json>,
+    /// The value that the new one has replaced.
+    old: Option<Json>,
+}
 
+/// The state of all services.
 pub(super) struct Services {
     linearizable: BTreeMap<Key, Json>,
     sequential: Sequential,
@@ -93,15 +100,37 @@ pub(super) struct Services {
     pub(super) bytes: usize,
 }
 
+/// A replica of `lww-kv`.
+#[derive(Default)]
+struct Replica {
+    /// Its Lamport clock.
+    clock: u64,
+    values: BTreeMap<Key, Stamped>,
+}
+
+/// A value with the timestamp of its write.
+#[derive(Clone)]
+struct Stamped {
+    timestamp: u64,
+    value: Json,
+}
+
+/// The store `seq-kv`: its newest state, and the way back to the states before.
 #[derive(Default)]
 struct Sequential {
     newest: BTreeMap<Key, Json>,
     /// Number of the newest state.
     version: usize,
-    /// For each of the last changes, its key and the value before.
-    undo: VecDeque<(Key, Option<Json>)>,
+    /// The last changes, the oldest first.
+    undo: VecDeque<Undo>,
     /// The state that each node has seen last.
     seen: BTreeMap<u64, usize>,
+}
+
+/// A key that has changed, with its value before.
+struct Undo {
+    key: Key,
+    before: Option<Json>,
 }
 
 fn ok(kind: &'static str) -> Reply {
@@ -134,6 +163,13 @@ fn apply(request: &Request<'_>, value: Option<&Json>, may_create: bool) -> (Repl
     }
 }
 
+/// Performs a request on the present state of a store.
+fn serve_newest(store: &mut BTreeMap<Key, Json>, key: &Key, request: &Request<'_>) -> Served {
+    let (reply, new) = apply(request, store.get(key), true);
+    let old = new.clone().and_then(|new| store.insert(key.clone(), new));
+    Served { reply, new, old }
+}
+
 impl Services {
     pub(super) fn new(seed: u64) -> Self {
         Self {
@@ -164,80 +200,90 @@ impl Services {
         if !kinds.contains(&&*request.get::<String>("type").unwrap_or_default()) {
             return error(NOT_SUPPORTED, &format!("{service} knows only {}", kinds.join(", ")));
         }
+
         if service == "lin-tso" {
             self.timestamp += 1;
             return Reply { ts: Some(self.timestamp - 1), ..ok("ts_ok") };
         }
+
         let Some(key) = request.0.get("key").map(|key| Json::new(key).canonical) else {
             return error(MALFORMED, "the request needs the field `key`");
         };
-        let (reply, old, new) = match service {
-            "lin-kv" => {
-                let (reply, new) = apply(request, self.linearizable.get(&key), true);
-                (reply, new.clone().and_then(|new| self.linearizable.insert(key.clone(), new)), new)
-            }
+        let Served { reply, new, old } = match service {
+            "lin-kv" => serve_newest(&mut self.linearizable, &key, request),
             "seq-kv" => self.sequential.serve(node, &key, request, &mut self.rng),
             _ => self.serve_replica(&key, request),
         };
+
         let bytes = |value: Option<Json>| {
-            value.map_or(0, |it| ENTRY_BYTES + key.len() + it.written.get().len())
+            value.map_or(0, |value| ENTRY_BYTES + key.len() + value.written.get().len())
         };
         self.bytes = (self.bytes + bytes(new)).saturating_sub(bytes(old));
         reply
     }
 
     /// A random replica serves the request. Before that, one may learn the key from the other.
-    fn serve_replica(
-        &mut self,
-        key: &Key,
-        request: &Request<'_>,
-    ) -> (Reply, Option<Json>, Option<Json>) {
-        let [from, to, serving] = [(); 3].map(|()| usize::from(self.rng.random_bool(0.5)));
-        if let Some(entry) = self.replicas[from].1.get(key).cloned() {
-            let (clock, values) = &mut self.replicas[to];
-            *clock = entry.0.max(*clock);
-            values
-                .entry(key.clone())
-                .and_modify(|known| {
-                    if (entry.0, &entry.1.canonical) > (known.0, &known.1.canonical) {
-                        known.clone_from(&entry);
-                    }
-                })
-                .or_insert(entry);
+    fn serve_replica(&mut self, key: &Key, request: &Request<'_>) -> Served {
+        let mut draw_replica = || usize::from(self.rng.random_bool(0.5));
+        let from = draw_replica();
+        let to = draw_replica();
+        let serving = draw_replica();
+
+        if let Some(entry) = self.replicas[from].values.get(key).cloned() {
+            self.replicas[to].learn(key, entry);
         }
-        let (clock, values) = &mut self.replicas[serving];
-        let (reply, new) = apply(request, values.get(key).map(|it| &it.1), false);
-        *clock += u64::from(new.is_some());
-        let old = new.clone().and_then(|new| values.insert(key.clone(), (*clock, new)));
-        (reply, old.map(|it| it.1), new)
+        self.replicas[serving].serve(key, request)
+    }
+}
+
+impl Replica {
+    /// Merges an entry of a replica: the last write wins.
+    fn learn(&mut self, key: &Key, entry: Stamped) {
+        self.clock = self.clock.max(entry.timestamp);
+
+        // The value breaks a tie, so that both replicas choose the same write.
+        let is_later = self.values.get(key).is_none_or(|known| {
+            (entry.timestamp, &entry.value.canonical) > (known.timestamp, &known.value.canonical)
+        });
+        if is_later {
+            self.values.insert(key.clone(), entry);
+        }
+    }
+
+    fn serve(&mut self, key: &Key, request: &Request<'_>) -> Served {
+        let (reply, new) = apply(request, self.values.get(key).map(|entry| &entry.value), false);
+        let Some(value) = new.clone() else { return Served { reply, new: None, old: None } };
+
+        self.clock += 1;
+        let old = self.values.insert(key.clone(), Stamped { timestamp: self.clock, value });
+        Served { reply, new, old: old.map(|entry| entry.value) }
     }
 }
 
 impl Sequential {
     /// A request is tried on a random state that is no older than the node's last one. If it
     /// changes nothing there, that is the answer, even for a write. Otherwise it runs on the newest
-    /// state. Returns the reply, and the old and the new value if there is a change.
-    fn serve(
-        &mut self,
-        node: u64,
-        key: &Key,
-        request: &Request<'_>,
-        rng: &mut StdRng,
-    ) -> (Reply, Option<Json>, Option<Json>) {
+    /// state.
+    fn serve(&mut self, node: u64, key: &Key, request: &Request<'_>, rng: &mut StdRng) -> Served {
+        let oldest = self.version - self.undo.len();
         let seen = self.seen.entry(node).or_default();
-        *seen = rng.random_range((*seen).max(self.version - self.undo.len())..=self.version);
-        let mut later = self.undo.iter().skip(self.undo.len() - (self.version - *seen));
-        let value = later.find(|it| it.0 == *key).map_or(self.newest.get(key), |it| it.1.as_ref());
+        *seen = rng.random_range((*seen).max(oldest)..=self.version);
+
+        // The first later change of the key has the value that it had in that state.
+        let value = match self.undo.iter().skip(*seen - oldest).find(|undo| undo.key == *key) {
+            Some(undo) => undo.before.as_ref(),
+            None => self.newest.get(key),
+        };
         let (reply, new) = apply(request, value, true);
         if new.is_none() || new.as_ref() == value {
-            return (reply, None, None);
+            return Served { reply, new: None, old: None };
         }
-        let (reply, new) = apply(request, self.newest.get(key), true);
-        self.undo.push_back((key.clone(), self.newest.get(key).cloned()));
+
+        self.undo.push_back(Undo { key: key.clone(), before: self.newest.get(key).cloned() });
         self.undo.drain(..self.undo.len().saturating_sub(STATES - 1));
         self.version += 1;
         *seen = self.version;
-        (reply, new.clone().and_then(|new| self.newest.insert(key.clone(), new)), new)
+        serve_newest(&mut self.newest, key, request)
     }
 }
 
@@ -265,9 +311,12 @@ mod tests {
     fn cas_compares_values_and_creates_only_if_asked() {
         let mut services = Services::new(1);
         let mut cas = |from, to, creates| {
-            let request = json!({ "type": "cas", "key": 1, "from": from, "to": to, "create_if_not_exists": creates });
+            let request = json!({
+                "type": "cas", "key": 1, "from": from, "to": to, "create_if_not_exists": creates,
+            });
             ask(&mut services, "lin-kv", 1, &request)["code"].as_u64()
         };
+
         assert_eq!(cas(json!(0), json!(1), false), Some(20));
         assert_eq!(cas(json!(0), json!({ "a": 1, "b": 2 }), true), None);
         assert_eq!(cas(json!(0), json!(1), true), Some(22));
@@ -296,7 +345,7 @@ mod tests {
             let services = &mut Services::new(seed);
             (1..=2).for_each(|value| write(services, "lww-kv", 1, "k", value));
             let reads: Vec<_> = (0..200).map(|_| read(services, "lww-kv", 1)).collect();
-            assert!(reads[100..].iter().all(|it| *it == reads[100] && it.is_some()));
+            assert!(reads[100..].iter().all(|value| *value == reads[100] && value.is_some()));
             firsts.insert(reads[0]);
         }
         assert_eq!(firsts.len(), 3);

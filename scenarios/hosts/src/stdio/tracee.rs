@@ -1,83 +1,69 @@
 //! A node in virtual time. The crate `tracer` does the work; this file chooses its environment.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::task::Context;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::Rng as _;
 use testbed::run::assertions::VARIABLE;
 use testbed::run::repeat::Inputs;
 use testbed::seed::stream;
 use testbed::spec::system::Program;
-use tracer::{Command, Config, Error, Isolation, Machine, ProgramId, Tracer};
+use tracer::{Command, Config, Isolation, Machine, ProgramId, Tracer};
 
 use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
+use crate::error::NoVirtualTime;
 use crate::host::{assertions, environment};
-use crate::real::lock;
 
-pub(super) fn probe() -> Result<Option<&'static str>, String> {
+/// Implements [`Stdio::probe_virtual_time`](super::Stdio::probe_virtual_time).
+pub(super) fn probe() -> Result<Option<&'static str>, NoVirtualTime> {
     match tracer::probe() {
         Ok(Isolation::None) => Ok(Some(
             "this machine does not allow user namespaces, so process ids and the paths of the \
              nodes' directories differ from run to run",
         )),
         Ok(_) => Ok(None),
-        Err(error) => Err(format!(
-            "a program {error} (virtual time needs Linux 5.9 and ptrace; in Docker, --cap-add SYS_PTRACE)"
-        )),
+        Err(error) => Err(NoVirtualTime::Programs(error)),
     }
 }
 
 /// The variables that a node may need, and those of `--env`.
 fn environment(program: &Program) -> BTreeMap<String, String> {
+    // The selection searches the whole program, so it is made once for all starts and runs.
     static KNOWN: Mutex<BTreeMap<PathBuf, BTreeMap<String, String>>> = Mutex::new(BTreeMap::new());
     let select = || {
         let paths = [&*program.path].into_iter().chain(program.arguments.iter().map(Path::new));
-        let files: Vec<_> =
-            paths.filter(|it| it.is_file()).filter_map(|it| std::fs::read(it).ok()).collect();
+        let files: Vec<_> = paths
+            .filter(|path| path.is_file())
+            .filter_map(|path| std::fs::read(path).ok())
+            .collect();
         environment::reduced(&files)
     };
-    let mut environment = lock(&KNOWN).entry(program.path.clone()).or_insert_with(select).clone();
+
+    let mut environment = KNOWN.lock().entry(program.path.clone()).or_insert_with(select).clone();
     environment.extend(program.environment.iter().cloned());
     environment
 }
 
+/// A running node in virtual time: the only program of its own tracer.
 pub(super) struct Virtual {
     tracer: Tracer,
     program: ProgramId,
     inputs: Inputs,
 }
 
-impl From<Error> for Fatal {
-    fn from(error: Error) -> Self {
-        let (kind, advice) = match error {
-            Error::System { .. } | Error::Unsupported(_) | Error::Outside(_) | Error::Storm => {
-                return Self::NeedsRealTime(error.to_string());
-            }
-            Error::Exec(_) => ("a node cannot start", ""),
-            Error::Loop => (
-                "a node loops",
-                ". If the loop waits for another thread, let it sleep or block, or use --real-time",
-            ),
-            Error::TooMany(..) => {
-                ("a node has too many threads", ". Look for a loop or a recursion that starts them")
-            }
-        };
-        Self::Misbehaved(kind, format!("{error}{advice}"))
-    }
-}
-
 impl Virtual {
     pub(super) fn start(start: &Start<'_>, call_log: Option<&Path>) -> Result<Self, Fatal> {
         let program = start.program;
         let environment = environment(program);
-        let call_log = call_log.map(|path| std::fs::File::options().append(true).open(path));
-        let call_log = call_log.transpose().map_err(|error| {
-            Fatal::Misbehaved("a node cannot start", format!("cannot log its calls: {error}"))
-        })?;
+        let call_log = call_log
+            .map(|path| File::options().append(true).open(path))
+            .transpose()
+            .map_err(Fatal::CallLog)?;
 
         let mut machine = Machine::new(start.name, Ipv4Addr::LOCALHOST);
         machine.disk = start.disks.map(|disks| disks.of(start.id).clone());
@@ -105,6 +91,8 @@ impl Virtual {
             hook: Some(start.points.hook(start.id)),
             ..Command::default()
         };
+
+        // With namespaces, the node sees its directory at a path that is the same in every run.
         let seen = tracer::seen_directory(&config, tracer::probe()?);
         command.environment.retain(|(name, _)| name != DATA_DIR && name != VARIABLE);
         command.environment.push((VARIABLE.into(), seen.join(assertions::SUFFIX).into()));
@@ -127,6 +115,7 @@ impl Instance for Virtual {
         streams: &mut Streams,
         _task: &mut Context<'_>,
     ) -> Result<State, Fatal> {
+        // The tracer has the buffers for this turn. They return also if the node has failed.
         let Streams { stdin, stdout, stderr } = std::mem::take(streams);
         *self.tracer.streams(self.program) = tracer::Streams { stdin, stdout, stderr };
         self.tracer.machine(0).clock = clock;
@@ -139,10 +128,7 @@ impl Instance for Virtual {
             return Ok(State::Ended(status));
         }
         if self.tracer.is_deadlocked(self.program) {
-            let what = "is in a deadlock: all its threads are blocked, and none is waiting for \
-                        input or a timer. Look for a lock that is taken twice, or is held while \
-                        waiting for a reply";
-            return Err(Fatal::Misbehaved("a node is in a deadlock", what.to_owned()));
+            return Err(Fatal::Deadlock);
         }
         Ok(State::Waiting(next))
     }

@@ -4,19 +4,24 @@ use std::time::Duration;
 
 use checker::text::shortened;
 use testbed::cluster::Endpoint;
-use testbed::cluster::messages::{Message, Printed};
+use testbed::cluster::messages::{Loss, Message, Printed};
 use testbed::run::result::{RunResult, Traffic};
 use testbed::units::nanoseconds;
 
-use super::network::Address;
+use super::network::Packet;
+use crate::host::excerpt::last_lines_of;
 use crate::host::printed::Lines;
-use crate::real::process::last_lines;
 
-/// Number of messages that are recorded. Their bodies are cut once they have this many bytes.
+/// Number of messages that are recorded.
 const MESSAGES_MAX: usize = 300_000;
+/// Once all bodies together have this many bytes, further ones are cut to this many characters.
 const BODY_BYTES_MAX: usize = 48 << 20;
 const CUT_BODY_CHARS: usize = 60;
 
+/// Number of lines at the end of a node's stderr that are searched for a crash.
+const SEARCHED_LINES_MAX: usize = 2000;
+
+/// The messages between servers, and the lines on stderr.
 #[derive(Default)]
 pub(super) struct Transcript {
     /// The time at which the workload began. Recorded times are relative to there.
@@ -28,27 +33,27 @@ pub(super) struct Transcript {
 }
 
 impl Transcript {
+    /// Nanoseconds since the workload began. Until then, it is 0.
     pub(super) fn time(&self, now: Duration) -> u64 {
         nanoseconds(now.saturating_sub(self.origin.unwrap_or(now)))
     }
 
     /// Records a message between servers. Returns its index, unless it is left out.
-    pub(super) fn send(
-        &mut self,
-        (from, to): (Address, Address),
-        body: &str,
-        now: Duration,
-    ) -> Option<usize> {
-        let (from, to) = (from.party()?, to.party()?);
+    pub(super) fn send(&mut self, packet: &Packet, now: Duration) -> Option<usize> {
+        let from = packet.from.party()?;
+        let to = packet.dest.party()?;
         if self.messages.len() >= MESSAGES_MAX {
             return None;
         }
+
+        let body = &*packet.body;
         self.body_bytes += body.len();
         let text = if self.body_bytes > BODY_BYTES_MAX {
             shortened(body, CUT_BODY_CHARS)
         } else {
             body.to_owned()
         };
+
         self.messages.push(Message {
             sent: Some(self.time(now)),
             from,
@@ -64,10 +69,26 @@ impl Transcript {
         self.sent += 1;
     }
 
-    pub(super) fn message(&mut self, index: Option<usize>) -> Option<&mut Message> {
+    /// Records the arrival of the message for which [`send`](Self::send) has returned this index.
+    pub(super) fn receive(&mut self, index: Option<usize>, now: Duration) {
+        let time = self.time(now);
+        if let Some(message) = self.message(index) {
+            message.received = Some(time);
+        }
+    }
+
+    /// Records its loss instead.
+    pub(super) fn lose(&mut self, index: Option<usize>, loss: Loss) {
+        if let Some(message) = self.message(index) {
+            message.lost = Some(loss);
+        }
+    }
+
+    fn message(&mut self, index: Option<usize>) -> Option<&mut Message> {
         self.messages.get_mut(index?)
     }
 
+    /// Records a line of a node's stderr.
     pub(super) fn print(&mut self, node: u64, text: String, now: Duration) {
         let line = Printed { time: self.time(now), node, text, ..Printed::default() };
         self.printed.push(Endpoint::Node(node), line);
@@ -79,11 +100,9 @@ impl Transcript {
         if lines.is_empty() {
             return String::new();
         }
-        last_lines(&lines[lines.len().saturating_sub(2000)..].join("\n")).replacen(
-            "; its log",
-            "\nits stderr",
-            1,
-        )
+
+        let searched = &lines[lines.len().saturating_sub(SEARCHED_LINES_MAX)..];
+        last_lines_of("stderr", &searched.join("\n"))
     }
 
     /// Moves the record into the result of a run, with a log for each node.
