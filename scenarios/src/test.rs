@@ -92,10 +92,10 @@ impl Test {
         }
 
         let backend: Box<dyn Backend> = if self.system.program.is_some() {
-            Stdio::probe_virtual_time().map_err(Error::NeedsRealTime)?;
+            Stdio::probe_virtual_time()?;
             Box::new(Stdio { is_virtual: true, ..Stdio::default() })
         } else {
-            Virtual::probe().map_err(Error::NeedsRealTime)?;
+            Virtual::probe()?;
             Box::new(Virtual::default())
         };
 

@@ -39,8 +39,7 @@ pub(crate) struct Etcd {
 impl Etcd {
     /// Starts three members, and finds their leader.
     pub(crate) async fn start(dir: &Path) -> anyhow::Result<Self> {
-        let members = Servers::start("etcd", &[("nodes", &NODES.to_string())], Some(dir));
-        let members = members.map_err(anyhow::Error::msg)?;
+        let members = Servers::start("etcd", &[("nodes", &NODES.to_string())], Some(dir))?;
         for node in 1..=NODES {
             let address = format!("http://{}:2379", members.ip(node));
             if let Some(status) = status(&address).await

@@ -12,7 +12,7 @@ use crate::load::{Operation, Store};
 /// Starts the servers. The first one is the primary.
 pub(crate) fn start(dir: &Path) -> anyhow::Result<Servers> {
     // The load must not make a Sentinel take the primary for dead.
-    Servers::start("redis", &[("down_after_ms", "60000")], Some(dir)).map_err(anyhow::Error::msg)
+    Ok(Servers::start("redis", &[("down_after_ms", "60000")], Some(dir))?)
 }
 
 /// Clients of the primary. `WAIT` blocks its connection, so each has one of its own.

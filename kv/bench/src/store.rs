@@ -32,7 +32,7 @@ impl SplitbrainCluster {
             ("recording", ""),
             ("preallocation", ""),
         ];
-        let nodes = Servers::start("kv", &settings, Some(dir)).map_err(anyhow::Error::msg)?;
+        let nodes = Servers::start("kv", &settings, Some(dir))?;
         let addresses =
             (1..=shards * NODES).map(|node| format!("{}:7001", nodes.ip(node))).collect();
         Ok(Self { nodes, addresses })

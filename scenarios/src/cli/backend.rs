@@ -58,7 +58,7 @@ pub(super) fn repeatable(
 pub(super) fn enter(_backend: &dyn Backend) -> Result<Option<ExitCode>, Error> {
     #[cfg(all(not(madsim), target_os = "linux"))]
     if _backend.name() == "local" {
-        return hosts::real::namespaces::enter().map_err(Error::Backend);
+        return Ok(hosts::real::namespaces::enter()?);
     }
     Ok(None)
 }

@@ -47,7 +47,7 @@ impl ProgramFlags {
 
     /// The backend in virtual time.
     pub(super) fn virtual_time(&self) -> Result<Stdio, Error> {
-        if let Some(limit) = Stdio::probe_virtual_time().map_err(Error::NeedsRealTime)? {
+        if let Some(limit) = Stdio::probe_virtual_time()? {
             eprintln!("note: {limit}");
         }
         Ok(Stdio { is_virtual: true, log: self.log, ..Stdio::default() })

@@ -96,7 +96,7 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     let _ = std::fs::remove_file(&result); // An older score must not outlast an error.
 
     let manifest = Manifest::read(&stage)?;
-    if let Some(limit) = Stdio::probe_virtual_time().map_err(Error::NeedsRealTime)? {
+    if let Some(limit) = Stdio::probe_virtual_time()? {
         eprintln!("note: {limit}");
     }
     let first_seed = if flags.sandboxed {

@@ -11,9 +11,10 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use hosts::error::unusable;
 use hosts::real::Docker;
 use hosts::real::layout::Layout;
-use hosts::real::sandbox::{Found, Sandbox, unusable};
+use hosts::real::sandbox::{Found, Sandbox};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -177,7 +178,7 @@ fn keepers() -> Result<Vec<(u8, Keeper)>, Error> {
         Found::Owned(dir) => Some((number, Keeper::of(&dir)?)),
         Found::Removed(_) => None,
     };
-    Ok(Sandbox::all().map_err(Error::Backend)?.into_iter().filter_map(keeper).collect())
+    Ok(Sandbox::all()?.into_iter().filter_map(keeper).collect())
 }
 
 /// Replaces this program by a command in the network of a cluster.
@@ -215,7 +216,7 @@ pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
 /// Active runs are not affected.
 pub(super) fn down() -> Result<ExitCode, Error> {
     let mut output = String::new();
-    for (number, found) in Sandbox::all().map_err(Error::Backend)? {
+    for (number, found) in Sandbox::all()? {
         output += &match found {
             Found::Owned(dir) if let Some(keeper) = Keeper::of(&dir) => {
                 stop(number, &keeper)?;
@@ -223,9 +224,7 @@ pub(super) fn down() -> Result<ExitCode, Error> {
             }
             Found::Owned(dir) => format!("{} belongs to an active run: kept\n", dir.display()),
             Found::Removed(dir) => {
-                Docker::find()
-                    .map_or(Ok(()), |docker| docker.remove(number))
-                    .map_err(Error::Backend)?;
+                Docker::find().map_or(Ok(()), |docker| docker.remove(number))?;
                 format!("removed {}\n", dir.display())
             }
         };

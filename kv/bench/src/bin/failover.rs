@@ -115,8 +115,7 @@ impl Options {
             ("recording", ""),
             ("preallocation", ""),
         ];
-        let servers =
-            Servers::start("kv", &settings, Some(&self.dir)).map_err(anyhow::Error::msg)?;
+        let servers = Servers::start("kv", &settings, Some(&self.dir))?;
         let node = format!("{}:7001", servers.ip(1));
         let kv = |arguments: &str| {
             output(Command::new(&self.kv).args(arguments.split(' ')).args(["--node", &node]))

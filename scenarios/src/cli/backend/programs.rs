@@ -57,7 +57,7 @@ pub(in crate::cli) fn in_virtual_time(
     let until = inspection.until.map(|until| until.0);
     let call_log = inspection.calls.clone();
     if selection.program.bin.is_none() {
-        Virtual::probe().map_err(Error::NeedsRealTime)?;
+        Virtual::probe()?;
         return Ok(Box::new(Virtual { until, call_log, pcap: inspection.pcap.clone() }));
     }
 

@@ -36,7 +36,7 @@ pub(super) fn run(
         Err(why) if matches!(Stdio::probe_virtual_time(), Ok(Some(_))) => Err(Error::Backend(
             format!("{why}; or use `--backend plain`, which has no network faults"),
         )),
-        Err(why) => Err(Error::NeedsRealTime(why)),
+        Err(why) => Err(why.into()),
         Ok(()) if local.is_ok() => {
             let trial = Trial { backend: &backend, batches: plan.batches.clone() };
             execute(Plan { backend: &trial, ..plan })
