@@ -1,7 +1,6 @@
 //! The commands for histories, as scripts use them: exit codes, machine-readable output, and one
 //! clear line for each invalid input.
 
-mod corpora;
 mod documentation;
 mod formats;
 mod limits;

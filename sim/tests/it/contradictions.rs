@@ -1,4 +1,5 @@
-//! Contradictions in scenario files, tested one by one through the program itself.
+//! Contradictions in scenario files, tested one by one. In the simulated build, they also go
+//! through the program itself.
 //!
 //! Goal: before anything runs, the author gets one line with the file, the line, the error and the
 //! solution.
@@ -11,15 +12,18 @@ use sim::system::store;
 
 /// The one error line for a file with that text.
 fn refusal(path: &Path, text: &str) -> String {
-    std::fs::write(path, text).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
-    let output = command.arg("run").arg(path).output().unwrap();
-    let message = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(2), "{text}\n{message}");
-    assert!(output.stdout.is_empty(), "{text}");
+    let file = path.to_str().unwrap();
+    let message = format!("{}\n", store().parse("bad", file, text).expect_err(text));
     assert_eq!(message.lines().count(), 1, "{message}");
-    let start = format!("error: {}:", path.display());
-    message.strip_prefix(&start).expect(&message).to_owned()
+
+    if cfg!(madsim) {
+        std::fs::write(path, text).unwrap();
+        let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["run", file]).output().unwrap();
+        assert_eq!(String::from_utf8(output.stderr).unwrap(), format!("error: {message}"));
+        assert_eq!(output.status.code(), Some(2), "{text}");
+        assert!(output.stdout.is_empty(), "{text}");
+    }
+    message.strip_prefix(&format!("{file}:")).expect(&message).to_owned()
 }
 
 fn refuses(table: &[(&str, &str)], write: impl Fn(&str) -> String) {

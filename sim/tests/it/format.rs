@@ -6,6 +6,7 @@ use std::time::Duration;
 use kv::engine::EngineKind;
 use sim::system::directed::steps;
 use sim::system::{Settings, store};
+use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{DiskFault, End, Fault, Start};
 
 fn refusal(text: &str) -> String {
@@ -452,7 +453,7 @@ linearizable = "violated"
 
 #[test]
 fn scenario_round_trips_through_toml() {
-    let mut scenarios = crate::suite::all();
+    let mut scenarios: Vec<_> = Suite::Kv.names().map(|name| store().find(name).unwrap()).collect();
     scenarios.push(store().parse("everything", "everything.toml", EVERYTHING).unwrap());
     for scenario in scenarios {
         let text = scenario.to_toml();

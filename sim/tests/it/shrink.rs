@@ -76,8 +76,9 @@ fn counts(dirs: &[&Path], out: Option<&Path>) -> Vec<u64> {
         arguments.extend(["--out", out.to_str().unwrap()]);
     }
     let merged = sim(&arguments);
-    assert!(matches!(merged.status.code(), Some(0 | 1)), "{}", text(&merged.stderr));
-    let kinds: Vec<serde_json::Value> = serde_json::from_slice(&merged.stdout).unwrap();
+    let stderr = text(&merged.stderr);
+    let kinds: Vec<serde_json::Value> = serde_json::from_slice(&merged.stdout).expect(&stderr);
+    assert_eq!(merged.status.code(), Some(i32::from(!kinds.is_empty())), "{stderr}");
     let count = |kind: &serde_json::Value| kind["count"].as_u64().unwrap();
     kinds.iter().map(count).collect()
 }
