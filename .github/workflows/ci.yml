@@ -12,23 +12,22 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
+  # Together, these jobs run all of `.ci/run`. A test that lacks a tool fails its job.
   ci:
+    name: ${{ matrix.part }}
     runs-on: ubuntu-24.04
-    # The tests use Debian's packages of Chromium, RocksDB and ZooKeeper.
-    container: debian:bookworm
+    # The tests use Debian's servers, and create namespaces and containers.
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init --cgroupns host --volume /var/lib/docker
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lint, store, servers, crates, simulated, examples]
     steps:
-      - name: Install a compiler
-        run: apt-get update && apt-get install -y build-essential curl git procps python3-pip
       - uses: actions/checkout@v4
-      - name: Install the oldest supported Rust
-        run: |
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          curl -sSf https://sh.rustup.rs | sh -s -- -y --default-toolchain "$version"
-          echo "$HOME/.cargo/bin" >> "$GITHUB_PATH"
-      - uses: Swatinem/rust-cache@v2
-      - name: Install what the tests need, and run `cargo xtask ci`
-        run: bash .ci/run
-        env:
-          PIP_BREAK_SYSTEM_PACKAGES: "1"
+      - uses: ./.github/actions/setup
+        with:
+          cache: ${{ matrix.part }}
+      - run: bash .ci/run ${{ matrix.part }}

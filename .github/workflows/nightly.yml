@@ -12,13 +12,16 @@ jobs:
   nightly:
     name: ${{ matrix.name }}
     runs-on: ubuntu-24.04
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init --cgroupns host --volume /var/lib/docker
     timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
         include:
           - name: all tests
-            task: xtask test --nightly
+            task: xtask test --nightly --no-skip
           - name: all planted bugs
             task: xtask score
           - name: all labs
@@ -29,22 +32,17 @@ jobs:
             task: sim soak --for 1h
     steps:
       - uses: actions/checkout@v4
-      - name: Install the oldest supported Rust
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
-          rustup default "$version"
-      - uses: Swatinem/rust-cache@v2
+      - uses: ./.github/actions/setup
         with:
-          key: ${{ strategy.job-index }}
+          cache: ${{ strategy.job-index }}
       - name: Install the servers and tools
-        if: contains(matrix.task, '--nightly')
-        run: sudo .ci/install
-      - name: Allow sandboxes
         if: contains(matrix.task, '--grader') || contains(matrix.task, '--nightly')
-        run: |
-          sudo apt-get update && sudo apt-get install -y bubblewrap
-          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+        run: bash .ci/install
+      - name: Install micromamba, for the servers of the gallery
+        if: contains(matrix.task, '--nightly')
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: cargo ${{ matrix.task }}
       - name: Keep the failed runs
         if: failure()

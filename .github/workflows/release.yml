@@ -23,15 +23,15 @@ jobs:
             echo "the tag is $GITHUB_REF_NAME, but Cargo.toml has version $version" >&2
             exit 1
           fi
-          mkdir -p target/dist
+          mkdir -p target/archive
           awk -v version="$version" '/^## / { inside = ($2 == version); next } inside' \
-            CHANGELOG.md > target/dist/notes.md
-          test -s target/dist/notes.md
+            CHANGELOG.md > target/archive/notes.md
+          test -s target/archive/notes.md
       - run: cargo xtask dist
       - uses: actions/upload-artifact@v4
         with:
           name: dist
-          path: target/dist
+          path: target/archive
 
   try:
     needs: archive
