@@ -1,7 +1,8 @@
-# Images of the store and of the simulator. Both run as an unprivileged user.
+# Images of the store, the simulator and the test bed. All run as an unprivileged user.
 #
 #   docker build -t splitbrain/kv .                    the program `kv`, with RocksDB
 #   docker build --target soak -t splitbrain/soak .    the simulator, for soaks (docs/soak.md)
+#   docker build --target splitbrain -t splitbrain .   both programs and servers (docs/install.md)
 #
 # The order of the stages matters. Docker's classic builder runs every stage above the target, so
 # `--target prebuilt` needs no image with a compiler. docker/offline-images.sh relies on that.
@@ -49,8 +50,8 @@ RUN set -eu; \
 # Debian's RocksDB: the copy in the crate takes a quarter of an hour to compile (kv/Cargo.toml).
 RUN set -eu; \
     ROCKSDB_LIB_DIR="/usr/lib/$(gcc -print-multiarch)" ROCKSDB_INCLUDE_DIR=/usr/include \
-        cargo build --locked --release -p kv-server --features rocksdb; \
-    strip -o /kv target/release/kv
+        cargo build --locked --profile dist -p kv-server --features jemalloc,rocksdb; \
+    strip -o /kv target/dist/kv
 
 FROM base AS kv
 COPY --from=build-kv /kv /usr/local/bin/kv
@@ -67,6 +68,42 @@ USER 10001:10001
 WORKDIR /found
 ENTRYPOINT ["sim"]
 CMD ["soak"]
+
+FROM source AS build-programs
+RUN set -eu; \
+    cargo xtask install --root /programs; \
+    strip /programs/bin/*
+
+# The servers are those of scenarios/systems/. Python runs the example nodes.
+FROM ${RUNTIME_IMAGE} AS splitbrain
+RUN set -eu; \
+    apt-get update; \
+    DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
+        default-jre-headless etcd-client etcd-server mariadb-server nats-server postgresql \
+        procps python3 redis-server tini zookeeper; \
+    rm -rf /var/lib/apt/lists/*; \
+    useradd --uid 1000 --user-group --create-home --shell /bin/bash splitbrain; \
+    install -d -o splitbrain -g splitbrain /work
+COPY --from=build-programs /programs/bin/ /usr/local/bin/
+USER 1000:1000
+WORKDIR /work
+# The backend `local` can fail to start if `splitbrain` is the first process of a container.
+ENTRYPOINT ["tini", "--", "splitbrain"]
+CMD ["--help"]
+
+# The dev container: the same with Rust, for the simulator, the model checker and the labs.
+FROM splitbrain AS dev
+USER root
+RUN set -eu; \
+    apt-get update; \
+    apt-get install -y --no-install-recommends build-essential ca-certificates git python3-pip; \
+    rm -rf /var/lib/apt/lists/*
+COPY --from=source --chown=1000:1000 /usr/local/rustup /home/splitbrain/.rustup
+COPY --from=source --chown=1000:1000 /usr/local/cargo /home/splitbrain/.cargo
+ENV PATH=/home/splitbrain/.cargo/bin:$PATH PIP_BREAK_SYSTEM_PACKAGES=1
+USER splitbrain
+ENTRYPOINT []
+CMD ["bash"]
 
 # The default target.
 FROM kv

@@ -13,7 +13,7 @@ set -euo pipefail
 
 readonly SUITE=bookworm # As in the Dockerfile; library names and versions depend on it.
 readonly BASE=splitbrain/base ZOOKEEPER=splitbrain/zookeeper KV=splitbrain/kv
-readonly BUILD='ROCKSDB_LIB_DIR=/usr/lib/x86_64-linux-gnu ROCKSDB_INCLUDE_DIR=/usr/include cargo build --release -p kv-server --features rocksdb'
+readonly BUILD='ROCKSDB_LIB_DIR=/usr/lib/x86_64-linux-gnu ROCKSDB_INCLUDE_DIR=/usr/include cargo build --release -p kv-server --features jemalloc,rocksdb'
 
 usage() {
     cat <<'END'
