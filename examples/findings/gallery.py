@@ -142,7 +142,7 @@ def main():
     parser.add_argument("--budget", type=int, default=120, help="seconds of search for an entry")
     parser.add_argument("--soak", action="store_true", help="search without the entry's scenario")
     flags = parser.parse_args()
-    require("splitbrain", "run `cargo install --locked --path scenarios`")
+    require("splitbrain", "run `cargo xtask install`")
 
     if "all" in flags.names:
         flags.names = [name for name in known if not flags.soak or "soak" in GALLERY["finding"][name]]
