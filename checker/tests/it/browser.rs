@@ -42,6 +42,7 @@ fn reader_gets_from_a_verdict_to_its_evidence() {
     browser.run("document.querySelector('[name=outcome][value=\"0\"]').click()");
     assert_eq!(number(&browser.run(SHOWN), "visible"), 2.0, "a failed and an unknown operation");
     browser.run("document.querySelector('[name=outcome][value=\"0\"]').click()");
+
     let press = "document.getElementById('lanes').dispatchEvent(new KeyboardEvent('keydown', { key: '+' }))";
     browser.run(press);
     let closer = browser.run(SHOWN);
@@ -94,16 +95,19 @@ fn long_logs_are_filtered_and_follow_the_timeline() {
 fn texts_do_not_collide_in_wide_and_narrow_windows() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     // A stale read, with long times and names.
-    let events = [("write", 1), ("write", 2), ("read", 1)].into_iter().zip(1_u64..).flat_map(
-        |((f, value), step)| {
-            [("invoke", 0), ("ok", 40)].map(|(kind, later)| {
-                let (process, time) = (step * 1_000_000_007, (step * 240 + later) * 1_000_000);
-                json!({"process": process, "type": kind, "f": f, "value": value, "time": time})
-            })
-        },
-    );
-    let history: String = events.map(|event| format!("{event}\n")).collect();
-    let (reading, options) = (Reading::default(), Options::default());
+    let mut history = String::new();
+    for (step, (f, value)) in (1_u64..).zip([("write", 1), ("write", 2), ("read", 1)]) {
+        for (kind, later) in [("invoke", 0), ("ok", 40)] {
+            let process = step * 1_000_000_007;
+            let time = (step * 240 + later) * 1_000_000;
+            let event =
+                json!({"process": process, "type": kind, "f": f, "value": value, "time": time});
+            history += &format!("{event}\n");
+        }
+    }
+
+    let reading = Reading::default();
+    let options = Options::default();
     let stale = Run::parse(history.as_bytes(), "history.jsonl", None, &reading, &options);
     let runs = [stale.expect("a run"), crate::report::split_brain::read(dir.path())];
 
@@ -113,6 +117,7 @@ fn texts_do_not_collide_in_wide_and_narrow_windows() {
         fs::write(&file, page(run)).expect("a file");
         browser.open(&format!("file://{}", file.display()));
         assert_ne!(browser.run("document.querySelectorAll('[open] [data-step]').length"), 0);
+
         for width in [1400, 700, 360] {
             let window =
                 json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});

@@ -5,9 +5,8 @@
 //! that are right, wrong or missing. The oracle is independent of the checker: it tries all orders
 //! of all subsets of the open operations.
 
-use std::sync::{Arc, OnceLock};
-
 use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 
 use proptest::prelude::*;
 use splitbrain_checker::{
@@ -80,10 +79,10 @@ struct Step {
 }
 
 fn steps(events: &[Event], reading: &Reading) -> Vec<Step> {
-    let invocations = events.iter().enumerate().filter(|(_, it)| it.kind == EventKind::Invoke);
+    let invocations =
+        events.iter().enumerate().filter(|(_, event)| event.kind == EventKind::Invoke);
     let step = |(begin, invoke): (usize, &Event)| {
-        let end =
-            begin + 1 + events[begin + 1..].iter().position(|it| it.process == invoke.process)?;
+        let end = (begin + 1..events.len()).find(|&at| events[at].process == invoke.process)?;
         let is_read = matches!(&*invoke.f, "read" | "get");
         let value = if is_read { &events[end].value } else { &invoke.value }.clone();
         let (f, end) = match events[end].kind {
@@ -109,15 +108,28 @@ fn steps(events: &[Event], reading: &Reading) -> Vec<Step> {
 /// Whether the steps have an order. `done` has a bit for each step that is placed or left out.
 fn explains(steps: &[Step], done: u32, state: Value, seen: &mut BTreeSet<(u32, Value)>) -> bool {
     let left = || steps.iter().enumerate().filter(|(at, _)| done & 1 << at == 0);
-    left().all(|(_, it)| !it.is_required)
-        || seen.insert((done, state.clone()))
-            && left().any(|(at, it)| {
-                let before = || left().filter(|(_, other)| other.end < it.begin);
-                let done = before().fold(done | 1 << at, |done, (at, _)| done | 1 << at);
-                before().all(|(_, other)| !other.is_required)
-                    && step(&state, &it.f, &it.value)
-                        .is_some_and(|it| explains(steps, done, it, seen))
-            })
+    if left().all(|(_, open)| !open.is_required) {
+        return true;
+    }
+    if !seen.insert((done, state.clone())) {
+        return false;
+    }
+
+    for (at, next) in left() {
+        // Steps that ended before this one began cannot follow it, so they are left out.
+        let skipped = || left().filter(|(_, other)| other.end < next.begin);
+        if skipped().any(|(_, other)| other.is_required) {
+            continue;
+        }
+
+        let done = skipped().fold(done | 1 << at, |done, (at, _)| done | 1 << at);
+        if let Some(state) = step(&state, &next.f, &next.value)
+            && explains(steps, done, state, seen)
+        {
+            return true;
+        }
+    }
+    false
 }
 
 fn oracle(steps: &[Step]) -> bool {
@@ -127,17 +139,20 @@ fn oracle(steps: &[Step]) -> bool {
 /// Compares a check with the oracle. The evidence must be a proof, whatever the other operations
 /// did.
 fn agree(check: &dyn Check, events: &[Event], reading: &Reading) {
-    let lines: String = events.iter().map(|it| serde_json::to_string(it).unwrap() + "\n").collect();
+    let lines: String =
+        events.iter().map(|event| serde_json::to_string(event).unwrap() + "\n").collect();
     let history = History::parse(lines.as_bytes(), "history", reading).unwrap();
     let mut steps = steps(events, reading);
+
     match check.check(&history).unwrap() {
         Verdict::Holds => assert!(oracle(&steps), "a violation was missed\n{lines}"),
         Verdict::Unknown(reason) => assert_eq!(reason.reason, "no operation has completed"),
         Verdict::Violated(evidence) => {
             for step in &mut steps {
-                step.is_required &= evidence.events.iter().any(
-                    |it| matches!(it, Witness::Operation { position, .. } if *position as usize == step.begin),
-                );
+                step.is_required &= evidence.events.iter().any(|witness| match witness {
+                    Witness::Operation { position, .. } => *position as usize == step.begin,
+                    _ => false,
+                });
             }
             assert!(!oracle(&steps), "this proves nothing: {evidence}\n{lines}");
         }
@@ -167,7 +182,8 @@ fn damage() -> impl Strategy<Value = Damage> {
 /// Gives some reads the value of another event, and turns some other outcomes around.
 fn damaged(mut events: Vec<Event>, damage: &Damage) -> Vec<Event> {
     for (place, source) in damage {
-        let (place, source) = (place % events.len(), &events[source % events.len()].value);
+        let place = place % events.len();
+        let source = &events[source % events.len()].value;
         let value = source.as_pair().map_or(source, |(_, to)| to).clone();
         let event = &mut events[place];
         match (event.kind, &*event.f) {
@@ -216,6 +232,7 @@ fn compare_registers(cases: u32) {
         for (event, offset) in events.iter_mut().zip(versions) {
             event.version = (offset > 0).then_some((1, offset).into());
         }
+
         agree(&Registers, &events, &reading);
         for has_hints in [false, true] {
             agree(&Linearizable(Plain { has_hints }), &events, &Reading::default());
@@ -228,6 +245,14 @@ fn registers_agree_with_brute_force() {
     compare_registers(2_000);
 }
 
+/// Turns a unique string into one of few, which different appends can spell.
+fn ambiguous(text: &str) -> String {
+    text.chars()
+        .filter_map(|character| character.to_digit(10))
+        .map(|digit| ["a", "b", "ab"][digit as usize % 3])
+        .collect()
+}
+
 fn compare_strings(cases: u32) {
     proptest!(config(cases), |(
         simulation in simulation(9, 5),
@@ -235,10 +260,12 @@ fn compare_strings(cases: u32) {
         repeats in any::<bool>(),
     )| {
         let mut events = damaged(simulation.strings(), &damage);
-        for event in events.iter_mut().filter(|_| repeats) {
-            let short = |text: &str| text.chars().filter_map(|c| c.to_digit(10)).map(|it| ["a", "b", "ab"][it as usize % 3]).collect::<String>();
-            event.value = event.value.as_str().map(short).into();
+        if repeats {
+            for event in &mut events {
+                event.value = event.value.as_str().map(ambiguous).into();
+            }
         }
+
         agree(&Linearizable(Kv::default()), &events, &Reading::default());
         agree(&Linearizable(Plain { has_hints: true }), &events, &Reading::default());
     });
@@ -283,18 +310,28 @@ proptest! {
 
     #[test]
     fn fast_paths_agree_with_the_general_search(
-        simulation in simulation(80, 6), values in 0..6i64, functions in functions(), damage in damage(),
+        simulation in simulation(80, 6),
+        values in 0..6i64,
+        functions in functions(),
+        damage in damage(),
     ) {
         let simulation = Simulation { timeouts: simulation.timeouts / 4.0, ..simulation };
-        let history = History::from_events(&damaged(simulation.registers(values, functions), &damage)).unwrap();
+        let events = damaged(simulation.registers(values, functions), &damage);
+        let history = History::from_events(&events).unwrap();
+
         let expected = Registers.check(&history).unwrap();
         for has_hints in [false, true] {
-            prop_assert_eq!(Linearizable(Plain { has_hints }).check(&history).unwrap().word(), expected.word());
+            let verdict = Linearizable(Plain { has_hints }).check(&history).unwrap();
+            prop_assert_eq!(verdict.word(), expected.word());
         }
     }
 
     #[test]
-    fn no_guarantee_raises_a_false_alarm(simulation in simulation(200, 8), values in 0..4i64, functions in functions()) {
+    fn no_guarantee_raises_a_false_alarm(
+        simulation in simulation(200, 8),
+        values in 0..4i64,
+        functions in functions(),
+    ) {
         let history = History::from_events(&simulation.registers(values, functions)).unwrap();
         for guarantee in Guarantee::ALL {
 let (_, verdict) = check_all(&history, &[], &[guarantee], &Limits::default()).remove(0);
@@ -312,6 +349,7 @@ fn long_histories_with_many_timeouts_are_decided_and_their_evidence_is_small() {
         let check =
             |events: &[Event]| Registers.check(&History::from_events(events).unwrap()).unwrap();
         assert_eq!(check(&events), Verdict::Holds, "seed {seed}");
+
         plant_shortage(&mut events, 2_000);
         let Verdict::Violated(evidence) = check(&events) else { panic!("seed {seed}") };
         assert_eq!(evidence.events.len(), 9, "seed {seed}: {evidence}");
@@ -323,14 +361,20 @@ fn timeouts_that_were_used_up_long_before_are_found() {
     let simulation = Simulation { seed: 1, operations: 1_000, clients: 6, keys: 1, timeouts: 0.05 };
     let mut events = simulation.registers(5, &["read", "write", "cas"]);
     plant_shortage(&mut events, 100);
+
     // The last two of the planted reads move to the end, and the second write of -1 becomes a cas.
     let late: Vec<Event> = events.drain(114..118).collect();
     events.extend(late.into_iter().map(|event| Event { time: 0, ..event }));
     for event in &mut events[102..104] {
-        (event.f, event.value) = ("cas".into(), [-2, -1].into());
+        event.f = "cas".into();
+        event.value = [-2, -1].into();
     }
+
     let verdict = Registers.check(&History::from_events(&events).unwrap()).unwrap();
-    assert!(matches!(&verdict, Verdict::Violated(it) if it.events.len() == 9), "{verdict}");
+    assert!(
+        matches!(&verdict, Verdict::Violated(evidence) if evidence.events.len() == 9),
+        "{verdict}"
+    );
 }
 
 #[test]

@@ -142,8 +142,9 @@ fn read_without_a_value_is_a_read_of_nil() {
 /// The process, the outcome and the steps of each transaction, and the initial value.
 fn transactions(text: &str) -> (Vec<String>, Value) {
     let history = parse(text);
-    let operations = history.operations().iter();
-    let lines = operations.map(|it| format!("{} {} {}", it.process(), it.outcome(), it.input()));
+    let lines = history.operations().iter().map(|operation| {
+        format!("{} {} {}", operation.process(), operation.outcome(), operation.input())
+    });
     let (_, reading) = convert(text.as_bytes(), "history", Output::Edn).unwrap();
     (lines.collect(), reading.initial)
 }

@@ -33,6 +33,7 @@ fn line() -> impl Strategy<Value = String> {
         ],
         &[",\"version\":[1]", ",\"index\":18446744073709551615"],
     );
+
     (process, kind, f, value, more).prop_map(|(process, kind, f, value, more)| {
         format!("{{\"process\":{process},\"type\":\"{kind}\",\"f\":\"{f}\",\"key\":\"a\",\"value\":{value},\"time\":0{more}}}")
     })
@@ -60,6 +61,7 @@ fn node_line() -> impl Strategy<Value = String> {
     ]);
     let number = mostly(&["0", "1", "2", "18446744073709551615"], &["-1", "null"]);
     let node = mostly(&["1", "2", "1"], &["null"]);
+
     (kind, node, number.clone(), number).prop_map(|(kind, node, a, b)| {
         format!(
             "\"node\":{node},\"time\":{a},\"event\":\"{kind}\",\"shard\":0,\"epoch\":{a},\"offset\":{b},\"after\":{b},\
@@ -80,6 +82,7 @@ fn answered(process: usize, line: &str) -> String {
         .replace("\"ok\"", "\"invoke\"")
         .replace("fail", "invoke")
         .replace("info", "invoke");
+
     let index = |at: usize| format!("{{\"process\":{process},\"index\":{at},");
     // The line may have an index, which would be a duplicate field.
     let plain = |text: String| text.replace(",\"index\":18446744073709551615", "");
@@ -135,8 +138,7 @@ fn consumer_operation() -> impl Strategy<Value = String> {
 
 /// Valid histories of all models and formats.
 fn files() -> Vec<Vec<u8>> {
-    let paths = crate::known::of_models().into_iter().map(|(path, ..)| path);
-    paths.map(|path| std::fs::read(path).unwrap()).collect()
+    crate::known::of_models().iter().map(|known| std::fs::read(&known.path).unwrap()).collect()
 }
 
 proptest! {
@@ -154,7 +156,8 @@ proptest! {
     ) {
         let mut bytes = file.clone();
         for (to, from, length) in edits {
-            let (to, from) = (to % (bytes.len() + 1), from % file.len());
+            let to = to % (bytes.len() + 1);
+            let from = from % file.len();
             let piece = &file[from..file.len().min(from + length)];
             bytes.splice(to..bytes.len().min(to + length % 3), piece.iter().copied());
         }
@@ -184,7 +187,9 @@ proptest! {
         let mut text = lines.join("\n");
         text.truncate(text.len().saturating_sub(cut));
         judge(text.as_bytes(), b"");
-        let answered = lines.iter().enumerate().map(|(at, line)| answered(at, line)).collect::<String>();
+
+        let answered: String =
+            lines.iter().enumerate().map(|(at, line)| answered(at, line)).collect();
         let number = |(at, rest): (usize, &String)| format!("{{\"index\":{at},{rest}\n");
         let nodes: String = nodes.iter().enumerate().map(number).collect();
         judge(answered.as_bytes(), nodes.as_bytes());

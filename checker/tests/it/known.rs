@@ -3,7 +3,11 @@
 //! Beside a history, `….events.jsonl` holds the nodes' events. For each guarantee the tests show
 //! that the checker reports planted violations, and accepts histories that look nearly like them.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
 
 use clap::ValueEnum;
 use splitbrain_checker::{
@@ -20,6 +24,7 @@ fn every_known_history_gets_its_verdict() {
         let (Some(guarantee), Some(expected)) = (parts.next(), parts.next()) else {
             panic!("{name} does not tell guarantee and verdict");
         };
+
         let verdict = judge(&path, guarantee.parse().unwrap());
         println!("{name}\n  {verdict}\n");
         if verdict.word() != expected {
@@ -33,6 +38,7 @@ fn every_known_history_gets_its_verdict() {
         *counts.entry((guarantee, expected)).or_default() += 1;
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
     for guarantee in Guarantee::ALL {
         let planted = |verdict: &str| {
             counts.get(&(guarantee.to_string(), verdict.to_owned())).copied().unwrap_or(0)
@@ -60,25 +66,31 @@ fn judge(path: &Path, guarantee: Guarantee) -> Verdict {
     verdicts.remove(0).1
 }
 
-/// The histories `models/MODEL.VERDICT.what_it_shows.*`, each with its model and its verdict.
-pub(crate) fn of_models() -> Vec<(std::path::PathBuf, String, String)> {
-    let entries = fs::read_dir(dir().join("models")).expect("the directory models");
-    let history = |path: std::path::PathBuf| {
+/// A history `models/MODEL.VERDICT.what_it_shows.*`.
+pub(crate) struct ModelHistory {
+    pub(crate) path: PathBuf,
+    model: String,
+    pub(crate) verdict: String,
+}
+
+/// The histories of all models, by name.
+pub(crate) fn of_models() -> Vec<ModelHistory> {
+    let history = |path: PathBuf| {
         let name = path.file_name().expect("a file").to_string_lossy().into_owned();
         let mut parts = name.split('.').map(str::to_owned);
-        (path, parts.next().expect("a model"), parts.next().expect("a verdict"))
+        let model = parts.next().expect("a model");
+        let verdict = parts.next().expect("a verdict");
+        ModelHistory { path, model, verdict }
     };
-    let mut histories: Vec<_> =
-        entries.map(|entry| history(entry.expect("an entry").path())).collect();
-    histories.sort();
-    histories
+    sorted_paths(&dir().join("models")).into_iter().map(history).collect()
 }
 
 #[test]
 fn every_model_finds_its_planted_violations_and_accepts_a_near_miss() {
     let histories = of_models();
-    for (path, model, expected) in &histories {
-        let (history, name) = (History::read(path).unwrap(), path.display());
+    for ModelHistory { path, model, verdict: expected } in &histories {
+        let history = History::read(path).unwrap();
+        let name = path.display();
         let options = Options {
             model: Some(ModelName::from_str(model, false).unwrap()),
             ..Options::default()
@@ -91,35 +103,45 @@ fn every_model_finds_its_planted_violations_and_accepts_a_near_miss() {
         let checked = &analysis.verdicts[0].checked;
         assert_eq!(checked.verdict.word(), expected, "{name}: {}", checked.verdict);
         // A history with an anomaly is named after it.
-        if let Some(anomaly) = checked.anomalies.first().filter(|it| it.forbidden) {
+        if let Some(anomaly) = checked.anomalies.first().filter(|anomaly| anomaly.forbidden) {
             assert!(
                 name.to_string().contains(&format!(".{}.", anomaly.name)),
                 "{name}: {}",
                 checked.verdict
             );
         }
+
         assert_eq!(
             Analysis::new(&history, None, &Options::default()).unwrap().model,
             analysis.model,
             "{name}"
         );
     }
+
     for model in ModelName::value_variants() {
         let count = |verdict| {
-            histories.iter().filter(|it| it.1 == model.to_string() && it.2 == verdict).count()
+            histories
+                .iter()
+                .filter(|known| known.model == model.to_string() && known.verdict == verdict)
+                .count()
         };
         assert!(count("violated") >= 3 && count("holds") >= 1, "{model}");
     }
 }
 
-pub(crate) fn dir() -> std::path::PathBuf {
+pub(crate) fn dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata")
 }
 
-fn histories() -> Vec<std::path::PathBuf> {
-    let entries = fs::read_dir(dir()).expect("the directory testdata");
-    let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
+fn histories() -> Vec<PathBuf> {
+    let mut paths = sorted_paths(&dir());
     paths.retain(|path| path.is_file() && !path.to_string_lossy().ends_with(".events.jsonl"));
+    paths
+}
+
+fn sorted_paths(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("a directory of test data");
+    let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
     paths.sort();
     paths
 }

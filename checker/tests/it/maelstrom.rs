@@ -10,12 +10,19 @@ use splitbrain_checker::{Check as _, Event, History, Verdict};
 /// `fail` or `info`. Each node has one client.
 fn history(operations: &Json) -> History {
     let mut events: Vec<Event> = Vec::new();
-    for (index, it) in (0_u64..).zip(operations.as_array().unwrap()) {
-        let outcome = it[3].as_str().unwrap_or("ok");
-        let process = if outcome == "info" { json!(100 + index) } else { it[0].clone() };
-        for (kind, value, delay) in [("invoke", &it[2], 0), (outcome, &it[3], 1)] {
-            let time = (10 * index + delay) * 1_000_000;
-            let event = json!({ "process": process, "node": it[0], "type": kind, "f": it[1], "value": value, "time": time });
+    for (index, operation) in (0_u64..).zip(operations.as_array().unwrap()) {
+        let [node, f, input, result] = &operation.as_array().unwrap()[..] else {
+            panic!("{operation} is not an operation");
+        };
+        let outcome = result.as_str().unwrap_or("ok");
+        // A process cannot go on after an indeterminate operation.
+        let process = if outcome == "info" { json!(100 + index) } else { node.clone() };
+
+        for (kind, value, delay) in [("invoke", input, 0), (outcome, result, 1)] {
+            let event = json!({
+                "process": process, "node": node, "type": kind, "f": f, "value": value,
+                "time": (10 * index + delay) * 1_000_000,
+            });
             events.push(serde_json::from_value(event).unwrap());
         }
     }
@@ -32,8 +39,10 @@ fn assert_verdict(promise: Promise, operations: &Json, part: &str) {
 fn anomalies_of_a_log_have_names() {
     let send = |message: u64, offset: Json| json!([1, "send", ["k", message], offset]);
     let poll = |f: &str, from: u64, messages: Json| json!([2, f, { "k": from }, { "k": messages }]);
-    let (a, b) = (send(1, json!(3)), send(2, json!(9)));
+    let a = send(1, json!(3));
+    let b = send(2, json!(9));
     let both = poll("poll", 0, json!([[3, 1], [9, 2]]));
+
     let cases = [
         (
             json!([a, b, poll("poll", 0, json!([])), poll("poll", 4, json!([[9, 2]])), both]),
@@ -53,9 +62,9 @@ fn anomalies_of_a_log_have_names() {
         (json!([a, poll("final-poll", 0, json!([]))]), "never-polled"),
         (json!([a, poll("poll", 0, json!([]))]), "unknown"),
     ];
-    cases
-        .iter()
-        .for_each(|(operations, part)| assert_verdict(Promise::ConsistentLog, operations, part));
+    for (operations, part) in cases {
+        assert_verdict(Promise::ConsistentLog, &operations, part);
+    }
 }
 
 #[test]
@@ -68,9 +77,9 @@ fn listed_offset_may_be_stale_only_at_another_node() {
         (json!([commit(1, 3), commit(1, 5), list(1, json!({ "k": 3 }))]), "a commit of 5"),
         (json!([commit(1, 5), list(2, json!({ "k": 7 }))]), "more than 5"),
     ];
-    cases
-        .iter()
-        .for_each(|(operations, part)| assert_verdict(Promise::CommittedOffsets, operations, part));
+    for (operations, part) in cases {
+        assert_verdict(Promise::CommittedOffsets, &operations, part);
+    }
 }
 
 #[test]
@@ -102,6 +111,7 @@ fn stable_latency_ends_with_the_last_read_that_lacks_a_value() {
     ]);
     assert_eq!(stable_latencies(&history(&operations)).unwrap(), [0, 29_000_000]);
     assert_verdict(Promise::AllNodesConverge, &operations, "holds");
+
     assert_verdict(
         Promise::NoLostElement,
         &json!([[1, "add", 7, null], [1, "final-read", null, "fail"]]),

@@ -18,6 +18,7 @@ pub(crate) fn history(operations: &Json) -> History {
             Some(refusal @ ("mismatch" | "absent")) => ("fail", Some(refusal)),
             outcome => (outcome.unwrap_or("ok"), None),
         };
+
         for (kind, value) in [("invoke", &operation[2]), (outcome, &operation[3])] {
             let event = json!({
                 "process": index, "node": operation[0], "type": kind, "value": value,
@@ -76,6 +77,7 @@ fn last_final_read_of_each_node_has_every_element() {
     let add = |element: u64| json!([1, "add", element, null]);
     let read = |node: u64, elements: Json| json!([node, "read!", null, elements]);
     let one_lost = "violated: 1 acknowledged element is missing at n2; it was acknowledged by n1";
+
     let cases = [
         (json!([add(1), read(2, json!(null)), read(1, json!([1]))]), one_lost),
         (
@@ -100,6 +102,7 @@ fn register_has_no_replaced_value() {
     let read = |node: u64, value: Json| json!([node, "read!", null, value]);
     let delete = |outcome: Json| json!([1, "delete", null, outcome]);
     let one_lost = "violated: 1 acknowledged write is missing at n2;";
+
     let cases = [
         (json!([write(1), write(2), read(2, json!(1)), read(1, json!(2))]), one_lost),
         (json!([write(1), [1, "cas", [1, 2], null], read(2, json!(1))]), one_lost),
@@ -170,6 +173,7 @@ fn final_polls_cover_a_log_piece_by_piece() {
     let first = poll(0, json!([[3, 1]]));
     let second = poll(4, json!([[9, 2]]));
     let empty = poll(4, json!([]));
+
     let cases = [
         (after_sends(&[&first, &empty]), "violated: 1 acknowledged message is missing at n2"),
         (after_sends(&[&poll(0, json!([[9, 2]]))]), "violated: 1 "),
@@ -200,6 +204,7 @@ fn loss_is_described_by_the_faults_around_it() {
         };
         let faults = events(&json!([fault("begin", from), fault("end", to)]));
         let verdict = no_lost_write(Data::Set, &history(&operations), &faults).unwrap();
+
         let expected = format!(
             "violated: 2 acknowledged elements are missing at n1, n2 and n3; all were \
              acknowledged by n1 {when} (the first: 1)"
@@ -276,6 +281,7 @@ fn term_of_a_shard_has_one_leader() {
     };
     let first = leader(1, json!(3), json!(0));
     let unnumbered = |node| leader(node, json!(null), json!(null));
+
     let cases = [
         (json!([first, leader(2, json!(4), json!(0)), leader(3, json!(3), json!(0))]), "violated"),
         (json!([first, first, leader(2, json!(3), json!(1))]), "holds"),

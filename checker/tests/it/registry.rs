@@ -42,8 +42,9 @@ fn every_model_anomaly_and_dependency_is_explained() {
     for cycle in ["G0", "G1c", "G-single", "G-nonadjacent", "G2"] {
         names.extend(["", "-session", "-realtime"].map(|order| format!("{cycle}{order}")));
     }
-    for (path, ..) in known::of_models() {
-        let history = History::read(&path).unwrap();
+
+    for known in known::of_models() {
+        let history = History::read(&known.path).unwrap();
         for named in Analysis::new(&history, None, &Options::default()).unwrap().verdicts {
             names.push(named.guarantee);
             for anomaly in named.checked.anomalies {

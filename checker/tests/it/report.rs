@@ -10,7 +10,8 @@ use splitbrain_checker::{Options, Reading};
 
 fn run_of(history: &str, events: Option<&str>) -> Run {
     let events = events.map(|events| (events.as_bytes(), "events.jsonl"));
-    let (reading, options) = (Reading::default(), Options::default());
+    let reading = Reading::default();
+    let options = Options::default();
     Run::parse(history.as_bytes(), "history.jsonl", events, &reading, &options).expect("a run")
 }
 
@@ -55,6 +56,7 @@ fn page_explains_a_stale_read_at_a_replaced_writer() {
     }
     assert_eq!(outcomes(&page), serde_json::json!([0, 2, 0, 1, 0]));
     assert_eq!(page.matches("splitbrain check").count(), 1);
+
     let diagram = diagram_svg(&run).expect("there are messages");
     assert_eq!(diagram.matches("Seal").count(), 2, "sent at the same time");
     assert!(diagram.contains(">900 ms later<"), "a gap does not look like a timestamp");
@@ -69,9 +71,11 @@ fn invalid_history_gets_its_timeline_with_the_error() {
     let cut = page_of(&WRITE.repeat(2)[..WRITE.len() + 40]);
     assert!(cut.contains("line 3: the file is truncated in the middle of this line"));
     assert_eq!(outcomes(&cut), serde_json::json!([0]));
+
     let unsupported = page_of(&WRITE.replace("\"write\"", "\"swap\""));
     assert!(unsupported.contains("line 1: the field f is &quot;swap&quot;"));
     assert_eq!(outcomes(&unsupported), serde_json::json!([0]));
+
     let reply_alone = page_of(WRITE.lines().last().expect("a line"));
     assert!(reply_alone.contains("its invoke is missing"));
 
@@ -98,6 +102,7 @@ fn texts_are_harmless_and_short() {
     assert!(!page.contains("<script>alert") && !page.contains("<b>alert"));
     assert_eq!(page.matches("<script").count(), 2, "the data and the program");
     assert_eq!(data(&page)["texts"][1], script);
+
     let long = page_of(&WRITE.replace(":7", &format!(":\"{}\"", "x".repeat(1 << 20))));
     assert!(long.len() < 100_000 && long.contains("(1048576 bytes)"));
 }
@@ -106,8 +111,7 @@ fn texts_are_harmless_and_short() {
 fn page_stays_small() {
     for (operations, bytes_max) in [(1_000, 1_000_000), (5_000, 1_500_000)] {
         let run = crate::whole_run::run::Run::generate(7, operations);
-        let (history, events) = (lines(&run.history), lines(&run.events));
-        let run = run_of(&history, Some(&events));
+        let run = run_of(&lines(&run.history), Some(&lines(&run.events)));
         assert!(run.errors().is_empty(), "{:?}", run.errors());
         let length = page(&run).len();
         assert!(length <= bytes_max, "{operations} operations: {length} bytes");
@@ -119,6 +123,7 @@ fn trace_has_a_slice_for_each_operation_writer_and_fault() {
     let files = split_brain::files();
     let run = run_of(&files.history, Some(&files.events));
     let trace: Value = serde_json::from_str(&trace(&run)).expect("JSON");
+
     let slices =
         trace["traceEvents"].as_array().expect("events").iter().filter(|event| event["ph"] == "X");
     let names: Vec<&str> = slices.filter_map(|slice| slice["name"].as_str()).collect();
@@ -128,10 +133,11 @@ fn trace_has_a_slice_for_each_operation_writer_and_fault() {
 
 #[test]
 fn every_model_gets_a_page_with_its_evidence() {
-    for (path, ..) in crate::known::of_models().into_iter().filter(|it| it.2 == "violated") {
+    for known in crate::known::of_models().into_iter().filter(|known| known.verdict == "violated") {
+        let path = known.path;
         let page = page_of(&std::fs::read_to_string(&path).expect("a history"));
         let steps = &data(&page)["findings"][0]["steps"];
-        assert!(steps.as_array().is_some_and(|it| !it.is_empty()), "{}", path.display());
+        assert!(steps.as_array().is_some_and(|steps| !steps.is_empty()), "{}", path.display());
         let is_cycle = page.contains(" must come before ");
         assert_eq!(page.contains("<figure class=\"cycle\">"), is_cycle, "{}", path.display());
     }
@@ -142,6 +148,7 @@ fn nemesis_lines_become_faults_that_last_until_they_are_undone() {
     let nemesis = ["kill", "kill", "start-partition", "start", "start", "stop-partition", "bump"];
     let lines = nemesis.map(|f| format!("{{:process :nemesis, :type :info, :f :{f}}}\n")).concat();
     let page = page_of(&format!("{lines}{{:process 0, :type :invoke, :f :read}}"));
+
     let fault = |from, to, text| serde_json::json!({"from": from, "to": to, "text": text});
     let expected = [fault(1, 4, "kill"), fault(3, 6, "start-partition"), fault(7, 7, "bump")];
     assert_eq!(data(&page)["faults"], serde_json::json!(expected));

@@ -32,6 +32,15 @@ enum Moment {
     Complete { operation: usize, is_timeout: bool },
 }
 
+/// An operation that has been invoked.
+struct Invoked {
+    key: usize,
+    /// The place of its invocation among the events.
+    place: usize,
+    /// `None` until it takes effect, and if it fails.
+    result: Option<Value>,
+}
+
 impl Simulation {
     /// Registers with `values` different values, or with unique ones if that is 0. `functions` are
     /// drawn with equal probability.
@@ -40,13 +49,16 @@ impl Simulation {
         let generate = |rng: &mut StdRng, present: &Value| {
             count += 1;
             let mut value = || if values == 0 { count } else { rng.random_range(0..values) };
-            let (from, to) = (if values == 0 { present.clone() } else { value().into() }, value());
+            // With unique values, a cas can only succeed if it expects one that was written.
+            let from = if values == 0 { present.clone() } else { value().into() };
+            let to = value();
             match functions[rng.random_range(0..functions.len())] {
                 "write" => ("write", to.into()),
                 "cas" => ("cas", [from, to.into()].into()),
                 f => (f, Value::Null),
             }
         };
+
         self.run(generate, |register: &mut Value, f, input| {
             match (f, input.as_pair()) {
                 ("read", _) => return Some(register.clone()),
@@ -68,6 +80,7 @@ impl Simulation {
                 _ => ("put", format!("{count};").into()),
             }
         };
+
         self.run(generate, |text: &mut String, f, input| {
             match (f, input.as_str()) {
                 ("append", Some(end)) => *text += end,
@@ -86,7 +99,8 @@ impl Simulation {
             let steps = (0..rng.random_range(1..=4)).map(|_| {
                 let (key, count) = &mut keys[rng.random_range(0..width) as usize];
                 if *count == 32 {
-                    (*key, *count) = (*key + width, 0);
+                    *key += width;
+                    *count = 0;
                 }
                 if rng.random() {
                     return [Value::from("r"), (*key).into(), Value::Null];
@@ -96,10 +110,13 @@ impl Simulation {
             });
             ("txn", steps.collect())
         };
+
         let mut events = Self { keys: 1, ..self }.run(generate, |lists, _, input| {
             Some(input.as_list()?.iter().map(|step| execute(lists, step, write)).collect())
         });
-        events.iter_mut().for_each(|event| event.key = None);
+        for event in &mut events {
+            event.key = None;
+        }
         events
     }
 
@@ -114,21 +131,24 @@ impl Simulation {
         let mut moments: BinaryHeap<_> = (0..self.clients)
             .map(|process| Reverse((1 + process, Moment::Invoke { process })))
             .collect();
-        // The key of each operation, the place of its invocation, and its result.
-        let mut operations: Vec<(usize, usize, Option<Value>)> = Vec::new();
+        let mut operations: Vec<Invoked> = Vec::new();
         let mut events: Vec<Event> = Vec::new();
+
         while let Some(Reverse((time, moment))) = moments.pop() {
             let mut after = |delay: f64, next| moments.push(Reverse((time + delay as u64, next)));
             let duration = DURATION * (0.05 - (1.0 - rng.random::<f64>()).ln());
+
             match moment {
                 Moment::Invoke { .. } if operations.len() == self.operations => {}
                 Moment::Invoke { process } => {
-                    let (operation, key) = (operations.len(), rng.random_range(0..states.len()));
+                    let operation = operations.len();
+                    let key = rng.random_range(0..states.len());
                     let (f, value) = generate(&mut rng, &states[key]);
                     let event =
                         Event::new(process, EventKind::Invoke, f, &format!("k{key}"), value);
-                    operations.push((key, events.len(), None));
+                    operations.push(Invoked { key, place: events.len(), result: None });
                     events.push(Event { time, ..event });
+
                     let is_timeout = rng.random_bool(self.timeouts);
                     if !is_timeout || rng.random() {
                         let within = if is_timeout { 20.0 * duration } else { duration };
@@ -137,18 +157,17 @@ impl Simulation {
                     after(duration, Moment::Complete { operation, is_timeout });
                 }
                 Moment::Effect { operation } => {
-                    let (key, invocation, result) = &mut operations[operation];
-                    *result = apply(
-                        &mut states[*key],
-                        &events[*invocation].f,
-                        &events[*invocation].value,
-                    );
+                    let Invoked { key, place, result } = &mut operations[operation];
+                    let invocation = &events[*place];
+                    *result = apply(&mut states[*key], &invocation.f, &invocation.value);
                 }
                 Moment::Complete { operation, is_timeout } => {
-                    let (_, invocation, result) = &mut operations[operation];
-                    let invocation = events[*invocation].clone();
+                    let Invoked { place, result, .. } = &mut operations[operation];
+                    let invocation = events[*place].clone();
+                    // After a timeout, the client goes on as a new process.
                     let process = invocation.process + if is_timeout { self.clients } else { 0 };
                     after(0.3 * duration, Moment::Invoke { process });
+
                     events.push(match result.take() {
                         _ if is_timeout => Event { kind: EventKind::Info, time, ..invocation },
                         Some(value) => Event { kind: EventKind::Ok, value, time, ..invocation },
@@ -179,7 +198,8 @@ pub(crate) fn execute(lists: &mut BTreeMap<Value, Vec<Value>>, step: &Value, wri
 /// Adds a violation at a place of a history of registers that only counting finds: the reads need
 /// three writes of a new value, and two exist.
 pub(crate) fn plant_shortage(events: &mut Vec<Event>, place: usize) {
-    let (key, time) = (events[place].key.clone(), events[place].time);
+    let key = events[place].key.clone();
+    let time = events[place].time;
     let operation = |process: u64, f, outcome, value: i64| {
         let invoked = if f == "read" { Value::Null } else { value.into() };
         [(EventKind::Invoke, invoked), (outcome, value.into())].map(|(kind, value)| Event {
@@ -188,9 +208,10 @@ pub(crate) fn plant_shortage(events: &mut Vec<Event>, place: usize) {
             ..Event::new(u64::MAX - process, kind, f, "", value)
         })
     };
+
     let writes = (0..)
         .zip([-1, -1, -2, -2])
-        .map(|(it, value)| operation(it, "write", EventKind::Info, value));
+        .map(|(process, value)| operation(process, "write", EventKind::Info, value));
     let reads = [-1, -2, -1, -2, -1].map(|value| operation(4, "read", EventKind::Ok, value));
     events.splice(place..place, writes.chain(reads).flatten());
 }

@@ -32,8 +32,9 @@ fn with_snapshots(events: &mut [Event], write: &str, lags: &[usize], first_wins:
             begun.insert(event.process, (states.len() - 1).saturating_sub(*lag));
             continue;
         }
-        let (start, mut newest) =
-            (&states[begun[&event.process]], states[states.len() - 1].clone());
+
+        let start = &states[begun[&event.process]];
+        let mut newest = states[states.len() - 1].clone();
         let mut snapshot = start.clone();
         let steps = event.value.as_list().unwrap();
         let is_conflict = steps.iter().filter_map(Value::as_list).any(|step| {
@@ -44,10 +45,11 @@ fn with_snapshots(events: &mut [Event], write: &str, lags: &[usize], first_wins:
             event.kind = EventKind::Fail;
             continue;
         }
+
         let result = |step: &Value| {
             let latest = execute(&mut newest, step, write);
             let is_written =
-                step.as_list().is_some_and(|it| snapshot.get(&it[1]) != start.get(&it[1]));
+                step.as_list().is_some_and(|parts| snapshot.get(&parts[1]) != start.get(&parts[1]));
             let own = execute(&mut snapshot, step, write);
             if is_written && !first_wins { latest } else { own }
         };
@@ -86,6 +88,7 @@ proptest! {
     fn databases_keep_their_own_level((mut events, write) in history(60), lags in lags()) {
         let verdict = check(&events, write, Consistency::StrictSerializable);
         prop_assert!(is_accepted(&verdict, &events), "{verdict}");
+
         let levels = [
             (Consistency::ReadCommitted, &lags[..], false),
             (Consistency::StrongSnapshotIsolation, &[0], true),
@@ -113,9 +116,13 @@ fn many_lost_appends_are_found_with_a_cycle_of_two() {
             .map(|kind| Event::new(0, kind, "txn", "", [step(number)].into()))
     });
     let events: Vec<Event> = events.collect();
+
     assert_eq!(check(&events, "append", Consistency::Serializable), Verdict::Holds);
     let verdict = check(&events, "append", Consistency::StrictSerializable);
-    assert!(matches!(&verdict, Verdict::Violated(it) if it.cycle.len() == 2), "{verdict}");
+    assert!(
+        matches!(&verdict, Verdict::Violated(evidence) if evidence.cycle.len() == 2),
+        "{verdict}"
+    );
 }
 
 /// A history of each store and each distribution of keys.

@@ -54,6 +54,7 @@ fn an_accepted_loss_excuses_only_the_writes_of_its_shard() {
             *committed -= 1;
         }
     }
+
     for (shard, is_excused) in [(0, false), (1, true)] {
         run.record(None, Kind::AcceptedLoss { shard, slots: Vec::new() });
         assert_eq!(violated(&run).contains(&Guarantee::NoLostWrite), !is_excused);
@@ -117,6 +118,7 @@ fn each_corruption_violates_its_guarantee() {
             _ => false,
         }),
     ];
+
     for (what, guarantee, spoil) in cases {
         let mut run = Run::generate(7, OPERATIONS);
         let spoilt = run.events.iter_mut().rev().any(|event| spoil(&mut event.kind));

@@ -39,10 +39,12 @@ impl Chromium {
             last_id: 0,
             events: Vec::new(),
         };
+
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let target = json!({"targetId": target["targetId"], "flatten": true});
         let session = browser.call("Target.attachToTarget", target);
         browser.session = session["sessionId"].as_str().map(str::to_owned);
+
         for domain in ["Page", "Runtime", "Log", "Network"] {
             browser.call(&format!("{domain}.enable"), json!({}));
         }
@@ -97,12 +99,14 @@ impl Chromium {
         }
         write!(self.commands, "{command}\0")
             .expect("chromium is running; install it with `apt-get install chromium`");
+
         loop {
             let mut reply = Vec::new();
             self.replies.read_until(0, &mut reply).expect("a reply");
             reply.pop();
             let mut reply: Value = serde_json::from_slice(&reply)
                 .expect("chromium is running; install it with `apt-get install chromium`");
+
             if reply["id"] == self.last_id {
                 assert!(reply["error"].is_null(), "{method}: {reply}");
                 return reply["result"].take();

@@ -11,7 +11,9 @@ use splitbrain_checker::{
 /// Parses, checks, converts and reports the input. This must end in a verdict or an error.
 pub fn judge(history: &[u8], events: &[u8]) {
     let limits = Limits { time: Duration::from_millis(200), ..Limits::default() };
-    let (reading, options) = (Reading::default(), Options { limits, ..Options::default() });
+    let reading = Reading::default();
+    let options = Options { limits, ..Options::default() };
+
     let file = Some((events, "events")).filter(|_| !events.is_empty());
     let run = Run::parse(history, "history", file, &reading, &options).expect("bytes can be read");
     assert!(!page(&run).is_empty());
@@ -23,12 +25,13 @@ pub fn judge(history: &[u8], events: &[u8]) {
             assert!(error.to_string().contains("would become equal"), "{error}");
         }
     }
+
     // Callers of the library can pass events that a file must not contain.
     let lines = events.split(|&byte| byte == b'\n');
-    let events: Vec<NodeEvent> = lines.filter_map(|it| serde_json::from_slice(it).ok()).collect();
-    for named in
-        Analysis::new(&parsed, Some(&events), &options).into_iter().flat_map(|it| it.verdicts)
-    {
+    let events: Vec<NodeEvent> =
+        lines.filter_map(|line| serde_json::from_slice(line).ok()).collect();
+    let Ok(analysis) = Analysis::new(&parsed, Some(&events), &options) else { return };
+    for named in analysis.verdicts {
         assert!(!named.checked.verdict.to_string().contains(|c: char| c.is_control() && c != '\n'));
     }
 }

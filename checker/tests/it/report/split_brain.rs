@@ -52,6 +52,7 @@ pub(crate) fn files() -> Files {
         client(9, 4, "fail", "delete", Value::Null),
         ok(10, 1, "read", 1, 1, [1, 1]),
     ];
+
     let record = |writer: u64, epoch: u64| json!({"shard": 0, "epoch": epoch, "voters": [1, 2, 3], "write_quorum": 2, "writer": writer});
     let fault = |phase: &str| json!({"phase": phase, "fault": 1, "what": "writer(0) is paused", "roles": {"writer(0)": [1]}});
     let events = [
@@ -64,12 +65,14 @@ pub(crate) fn files() -> Files {
         event(8, 5, None, "fault", fault("end")),
         event(8, 6, None, "links", json!({"down": [], "cut": []})),
     ];
+
     let messages = [
         json!({"sent": 4_000_000_000_u64, "received": 4_100_000_000_u64, "from": 3, "to": 2, "epoch": 2, "text": "Seal"}),
         json!({"sent": 4_000_000_000_u64, "from": 3, "to": 1, "epoch": 2, "text": "Seal"}),
         json!({"sent": 6_100_000_000_u64, "received": 6_200_000_000_u64, "from": 2, "to": 3, "epoch": 2, "text": "Prepare 2",
             "entries": [2, 2]}),
     ];
+
     Files { history: lines(&history), events: lines(&events), messages: lines(&messages) }
 }
 
@@ -82,5 +85,6 @@ pub(crate) fn read(dir: &Path) -> Run {
     fs::write(dir.join("messages.jsonl"), files.messages).expect("a file");
     let verdict = json!({"replay": "splitbrain check /elsewhere/history.jsonl"});
     fs::write(dir.join("verdict.json"), verdict.to_string()).expect("a file");
+
     Run::read(&history, None, &Reading::default(), &Options::default()).expect("a readable history")
 }

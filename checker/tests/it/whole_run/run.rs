@@ -44,6 +44,7 @@ impl Run {
     pub(crate) fn generate(seed: u64, operations: usize) -> Self {
         let mut run = Self { random: seed | 1, ..Self::default() };
         run.begin();
+
         let mut clients: Vec<Client> = (0..CLIENTS).map(client).collect();
         while run.history.len() < 2 * operations {
             if run.draw(60) == 0 {
@@ -52,6 +53,7 @@ impl Run {
             let at = run.draw(CLIENTS) as usize;
             run.step(&mut clients[at]);
         }
+
         for client in &mut clients {
             if client.open.is_some() {
                 run.step(client);
@@ -67,6 +69,7 @@ impl Run {
             for node in nodes(shard) {
                 self.record_in(shard, node, Transition::Started);
             }
+
             let published = Configuration {
                 election_quorum: None,
                 epoch: 1,
@@ -79,6 +82,7 @@ impl Run {
             self.record_in(shard, writer, Transition::ShardRecord(published));
             self.record_in(shard, writer, Transition::Promoted { epoch: 1 });
         }
+
         let timeout_ns = 1_000_000_000;
         self.record(None, Kind::Availability { timeout_ns, steady_ns: None });
         self.links(vec![], vec![]);
@@ -87,11 +91,12 @@ impl Run {
     /// Changes the links. At most one replica of each shard is unreachable, so that every writer
     /// keeps its quorum.
     fn change_links(&mut self) {
-        let (one, other) = (nodes(0)[1 + self.draw(2) as usize], nodes(1)[0]);
+        let replica = nodes(0)[1 + self.draw(2) as usize];
+        let writer = nodes(0)[0];
         let (down, cut) = match self.draw(3) {
             0 => (vec![], vec![]),
-            1 => (vec![one], vec![(nodes(1)[2], other)]),
-            _ => (vec![], vec![(nodes(0)[0], one), (one, nodes(0)[0])]),
+            1 => (vec![replica], vec![(nodes(1)[2], nodes(1)[0])]),
+            _ => (vec![], vec![(writer, replica), (replica, writer)]),
         };
         self.links(down, cut);
     }
@@ -122,6 +127,7 @@ impl Run {
             self.record_event(event);
             return;
         };
+
         let mut completion = asked;
         completion.token = None;
         completion.kind = match self.draw(40) {
@@ -129,12 +135,15 @@ impl Run {
             1 => EventKind::Info,
             _ => EventKind::Ok,
         };
+
         if completion.kind != EventKind::Fail {
             self.take_effect(&mut completion, client);
         }
         if completion.kind == EventKind::Info {
             client.process += CLIENTS + 1;
-            (completion.shard, completion.node, completion.version) = (None, None, None);
+            completion.shard = None;
+            completion.node = None;
+            completion.version = None;
         }
         self.record_event(completion);
     }
@@ -150,6 +159,7 @@ impl Run {
             }
             _ => ("delete", Value::Null),
         };
+
         let name = format!("k{key}");
         let mut event = Event::new(client.process, EventKind::Invoke, f, &name, value);
         event.session = Some(client.session);
@@ -175,9 +185,11 @@ impl Run {
         let shard = shard_of(key);
         completion.shard = Some(shard);
         completion.node = Some(nodes(shard)[0]);
+
         if &*completion.f == "read" {
             let (value, version) = self.values.get(&key).cloned().unzip();
-            (completion.value, completion.version) = (value.unwrap_or(Value::Null), version);
+            completion.value = value.unwrap_or(Value::Null);
+            completion.version = version;
         } else {
             let present = self.values.get(&key).map_or(&Value::Null, |(value, _)| value);
             let value = match completion.value.as_pair() {
@@ -192,6 +204,7 @@ impl Run {
             self.values.insert(key, (value, version));
             completion.version = Some(version);
         }
+
         if let Some(version) = completion.version.filter(|_| completion.kind == EventKind::Ok) {
             let token = client.tokens.entry(shard).or_insert(version);
             *token = version.max(*token);
@@ -203,6 +216,7 @@ impl Run {
         *offset += 1;
         let version = Version { epoch: 1, offset: *offset };
         let chain = 77 * *offset as u32;
+
         let members = nodes(shard);
         for node in members {
             self.record_in(shard, node, Transition::Synced(version));
@@ -223,6 +237,7 @@ impl Run {
     fn end(&mut self) {
         self.links(vec![], vec![]);
         self.record(None, Kind::other("healed", []));
+
         let mut last = client(CLIENTS);
         for shard in 0..SHARDS {
             let kind = Kind::Probe {
@@ -233,6 +248,7 @@ impl Run {
             };
             self.record(None, kind);
         }
+
         let probes = (0..u64::from(SHARDS)).map(|key| ("write", key));
         for (f, key) in probes.chain((0..KEYS).map(|key| ("read", key))) {
             let mut event =
@@ -241,11 +257,13 @@ impl Run {
             if f == "write" {
                 event.value = self.new_value();
             }
+
             self.record_event(event.clone());
             event.kind = EventKind::Ok;
             self.take_effect(&mut event, &mut last);
             self.record_event(event);
         }
+
         self.time += QUIET_NS + STEP_NS;
         for shard in 0..SHARDS {
             let committed = self.logs.get(&shard).copied().unwrap_or_default();
@@ -287,7 +305,8 @@ impl Run {
     fn record_event(&mut self, mut event: Event) {
         self.index += 1;
         self.time += STEP_NS;
-        (event.index, event.time) = (Some(self.index), self.time);
+        event.index = Some(self.index);
+        event.time = self.time;
         self.history.push(event);
     }
 
