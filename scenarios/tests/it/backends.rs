@@ -23,7 +23,9 @@ fn unsupported_fault_is_refused_with_a_remedy() {
         (Docker, "disk-full-writer", "disk", "use the backend local"),
     ] {
         let refused = fit(&backend, subject("kv").find(name).unwrap(), MEMORY_LIMIT);
-        let (message, backend) = (refused.unwrap_err().to_string(), backend.name());
+        let message = refused.unwrap_err().to_string();
+
+        let backend = backend.name();
         let begin =
             format!("the backend \"{backend}\" does not support the fault {kind} of {name}: ");
         assert!(message.starts_with(&begin) && message.contains(remedy), "{message}");
@@ -69,6 +71,7 @@ fn common_suite_is_valid_for_every_shipped_system() {
 fn the_documentation_says_which_backend_can_do_what() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/scenarios.md");
     let page = std::fs::read_to_string(page).unwrap();
+
     for kind in FaultKind::COMMON {
         // The first table lists the fields of each fault, the last one the backends.
         let row = page.lines().rfind(|line| line.starts_with(&format!("| `{kind}` |")));

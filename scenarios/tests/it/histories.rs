@@ -72,6 +72,7 @@ fn unknown_verdict_exits_with_3_unless_there_is_a_violation() {
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
     let output = checker(&["check", &stale, "--guarantee", "quorum-durability"]);
     assert_eq!(code(&output), Some(3), "{output:?}");
+
     let both = ["check", &stale, "--guarantee", "quorum_durability", "--guarantee", "linearizable"];
     assert_eq!(code(&checker(&both)), Some(1));
 }
@@ -101,8 +102,10 @@ fn report_is_written_for_a_cut_history_and_refused_without_one() {
     assert_eq!(code(&output), Some(0), "{output:?}");
     assert!(text(&output.stderr).contains("line 3: the file is truncated"));
     assert!(fs::read_to_string(&page).expect("the page").contains("line 3: the file is truncated"));
+
     let output = checker(&["report", "no-such-file.jsonl", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
+
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
     let output = checker(&["report", &stale, "--format", "svg", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
@@ -117,6 +120,7 @@ fn json_is_for_machines() {
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
     let output = checker(&["check", &stale, "--json", "--guarantee", "linearizable"]);
     assert_eq!(code(&output), Some(1));
+
     let value: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one JSON object");
     assert_eq!(value["verdicts"][0]["guarantee"], "linearizable");
     assert_eq!(value["verdicts"][0]["verdict"], "violated");
@@ -193,10 +197,12 @@ fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
         ),
         ("\u{0}\u{1}".to_owned(), "line 1"),
     ];
+
     for (content, expected) in cases {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = file(&dir, "history.jsonl", &content);
         let output = checker(&["check", &path.display().to_string()]);
+
         let error = text(&output.stderr);
         assert_eq!(code(&output), Some(2), "{content}: {output:?}");
         assert!(
@@ -239,6 +245,7 @@ fn impossible_node_events_get_one_clear_line_and_exit_code_2() {
     let final_log = |runs: &str, committed: u64| {
         format!(r#""node":1,"event":"final_log","shard":0,"runs":{runs},"committed":{committed}"#)
     };
+
     let cases = [
         (committed.replace("\"offset\":1", "\"offset\":0"), "line 2: the offset 0 is invalid"),
         (
@@ -281,16 +288,19 @@ fn impossible_node_events_get_one_clear_line_and_exit_code_2() {
             "line 2: the link from node 2 to itself cannot be cut",
         ),
     ];
+
     for (line, expected) in cases {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let history = file(&dir, "history.jsonl", &format!("{INVOKE}\n{OK}\n"));
-        let last = if line.contains("started") {
-            vec![committed.as_str(), line.as_str()]
-        } else {
-            vec![line.as_str()]
-        };
-        let lines: Vec<&str> = [shard].into_iter().chain(last).collect();
+
+        // A start is impossible only after another event of the same incarnation.
+        let mut lines = vec![shard];
+        if line.contains("started") {
+            lines.push(&committed);
+        }
+        lines.push(&line);
         file(&dir, "events.jsonl", &node_events(&lines));
+
         let output = checker(&["check", &history.display().to_string()]);
         let error = text(&output.stderr);
         assert_eq!(code(&output), Some(2), "{line}: {output:?}");
@@ -312,6 +322,7 @@ fn node_events_that_only_look_impossible_are_read() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let history = file(&dir, "history.jsonl", &format!("{INVOKE}\n{OK}\n"));
     file(&dir, "events.jsonl", &node_events(&lines));
+
     let path = history.display().to_string();
     let output = checker(&["check", &path, "--guarantee", "linearizable"]);
     assert!(text(&output.stdout).contains("6 node events"), "{output:?}");
@@ -321,11 +332,13 @@ fn node_events_that_only_look_impossible_are_read() {
 fn every_guarantee_is_explained() {
     let all = checker(&["explain"]);
     assert_eq!(code(&all), Some(0), "{all:?}");
+
     for guarantee in checker::Guarantee::ALL {
         let name = guarantee.name();
         assert!(text(&all.stdout).contains(name), "{name}: {all:?}");
         let one = checker(&["explain", &name.replace('_', "-")]);
         assert_eq!(code(&one), Some(0), "{one:?}");
+
         let out = text(&one.stdout);
         for part in ["Definition", "Source", "Needs", "Evidence of a violation"] {
             assert!(out.contains(&format!("\n{part}\n  ")), "{name}: {out}");
@@ -353,6 +366,7 @@ fn client_guarantees_are_checked_without_node_events() {
         let name = |verdict: &serde_json::Value| verdict["guarantee"].as_str().map(str::to_owned);
         verdicts.iter().filter_map(name).collect::<Vec<String>>()
     };
+
     assert_eq!(judged(&plain), ["read_your_writes", "monotonic_reads", "linearizable"]);
     let versions = testdata("monotonic_writes.holds.rising.jsonl");
     assert!(judged(&versions).contains(&"writes_follow_reads".to_owned()));

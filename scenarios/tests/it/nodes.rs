@@ -60,7 +60,7 @@ const BUGS: [(&str, &str, &str, &[&str]); 12] = [
 ];
 
 fn workloads() -> impl Iterator<Item = &'static str> {
-    std::collections::BTreeSet::from(BUGS.map(|it| it.0)).into_iter()
+    std::collections::BTreeSet::from(BUGS.map(|(workload, ..)| workload)).into_iter()
 }
 
 #[test]
@@ -78,12 +78,13 @@ fn correct_nodes_pass_every_workload() {
 #[ignore = "long, needs Python"]
 fn correct_nodes_pass_in_real_time() {
     let site = site();
-    let examples = [("lin-kv", "raft"), ("broadcast", "broadcast"), ("g-counter", "g_counter")].map(|(workload, node)| {
-        let flags = "--node-count 3 --time-limit 8 --rate 30 --nemesis partition,pause,kill --nemesis-interval 2";
-        format!("test -w {workload} --bin ./{node}.py {flags} --seed 1 --strict --real-time")
-    });
-    let others =
-        ["echo", "kafka", "txn-list-append"].map(|it| test(it, "", "--strict --real-time"));
+    let flags = "--node-count 3 --time-limit 8 --rate 30 --nemesis partition,pause,kill \
+                 --nemesis-interval 2 --seed 1 --strict --real-time";
+    let examples = [("lin-kv", "raft"), ("broadcast", "broadcast"), ("g-counter", "g_counter")]
+        .map(|(workload, node)| format!("test -w {workload} --bin ./{node}.py {flags}"));
+    let others = ["echo", "kafka", "txn-list-append"]
+        .map(|workload| test(workload, "", "--strict --real-time"));
+
     std::thread::scope(|scope| {
         for line in examples.iter().chain(&others) {
             scope.spawn(|| site.line(line).assert(0, &["real time", "progress"]));
@@ -101,6 +102,7 @@ fn wrong_nodes_fail_with_an_explanation_and_a_page() {
         let page = std::fs::read_to_string(site.path(ended.after("page: "))).unwrap();
         assert!(page.contains("Messages around the evidence\">"), "{workload} has no diagram");
         assert!(page.contains("Node output") || workload != "broadcast");
+
         // The history alone shows the same.
         let check = page.split("<code>splitbrain check").nth(1).unwrap().split('<').next().unwrap();
         site.line(&format!("check {check}")).assert(1, &["violated"]);
@@ -128,6 +130,7 @@ fn stricter_checks_count_only_with_strict() {
         site.line(&test(workload, bug, "")).assert(0, &[&violated, "counts with --strict"]);
         site.line(&test(workload, bug, "--strict")).assert(1, &[&violated]);
     }
+
     // Maelstrom sees a node that never converges only if it happens to be read last.
     let ended = site.line(&test("g-set", "deaf", "--rate 10").replace("--seed 1", "--seeds 1..8"));
     ended.assert(
@@ -152,10 +155,14 @@ fn statistics_can_be_limited() {
     run("--max-msgs-per-op 0.7").assert(1, &["messages_limit is violated"]);
     run("--max-median-latency 50").assert(1, &["the median stable latency is"]);
     run("--max-latency 90").assert(1, &["the maximum stable latency is"]);
+
     let down = test("echo", "", "--nemesis kill --availability 0.99");
     site.line(&down).assert(1, &["availability_limit is violated", "the node is down"]);
+
     // A quorum of two nodes never forms.
-    site.write("x.toml", "name = 'x'\n[workload]\nduration = '3s'\nmin_ok = 0\n[[fault]]\nat = '0s'\npartition = { split = ['node(1)', 'node(2)', 'node(3)'] }");
+    let scenario = "name = 'x'\n[workload]\nduration = '3s'\nmin_ok = 0\n[[fault]]\nat = '0s'\n\
+                    partition = { split = ['node(1)', 'node(2)', 'node(3)'] }";
+    site.write("x.toml", scenario);
     site.line("run x.toml --bin ./raft.py -w lin-kv --seed 1")
         .assert(1, &["progress is violated", "no leader is known"]);
 }
@@ -206,21 +213,24 @@ fn command_lines_of_gossip_glomers_work() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn tutorial_finds_and_fixes_both_bugs() {
-    let (site, page) = (site(), include_str!("../../../docs/your-node.md"));
+    let site = site();
+    let page = include_str!("../../../docs/your-node.md");
     let racy = include_str!("../../../examples/nodes/racy_broadcast.py");
     let first = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
-    let mut tests = page.lines().filter(|it| it.starts_with("splitbrain test"));
+    let mut tests = page.lines().filter(|line| line.starts_with("splitbrain test"));
     let mut next = |node: &str, code, parts: &[&str]| {
         site.script("mine.py", node);
         let ended = site.line(&tests.next().unwrap().replace("1..100", "1..40"));
         ended.assert(code, parts);
         ended
     };
+
     next(first, 0, &[]);
     next(first, 1, &["lost in a partition"]);
     next(racy, 0, &[]);
     let replay = next(racy, 1, &["never returned"]).after("replay: ").to_owned();
     site.line(&replay).assert(1, &["has the same operations and messages"]);
+
     let fix = "unsent[peer].difference_update(batch)";
     assert!(page.contains(fix));
     site.script("mine.py", &racy.replace("unsent[peer].clear()", fix));

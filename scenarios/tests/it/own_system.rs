@@ -42,6 +42,7 @@ fn every_workload_holds_with_a_right_client_and_finds_lost_writes() {
     // On a busy machine, Python takes seconds to start.
     site.write("short.toml", &format!("{}ops_per_second = 10.0", SHORT.replace("2s", "8s")));
     site.write("sqlite.py", include_str!("../files/sqlite.py"));
+
     for workload in ["register", "set", "txn-list-append", "txn-rw-register"] {
         let run = |bug| site.run(&[&RUN[..], &["--workload", workload, "--set", bug]].concat());
         run("bug=none").assert(0, &["holds"]);
@@ -54,10 +55,12 @@ fn violation_names_a_command_and_a_page_that_work_with_odd_file_names() {
     let site = site(&format!("{SERVER}{CLIENT}"), "");
     let ended = site.run(&[&RUN[..], &["--out", "a #1"]].concat());
     ended.assert(1, &["no_lost_write"]);
-    let command = ended.text.split_once("evidence: ").unwrap().1.lines().next().unwrap();
+
+    let command = ended.after("evidence: ");
     let mut shell = std::process::Command::new("sh");
     let checked = shell.args(["-c", &format!("bin/{command}")]).current_dir(site.path("")).output();
     assert_eq!(checked.unwrap().status.code(), Some(1), "{command}");
+
     let index = std::fs::read_to_string(site.path("a #1/index.html")).unwrap();
     assert!(index.contains("href=\"plain/short/my%20system/1/report.html\""), "{index}");
 }
@@ -66,7 +69,8 @@ fn violation_names_a_command_and_a_page_that_work_with_odd_file_names() {
 #[test]
 fn output_that_cannot_be_written_is_an_error() {
     for arguments in [&["show", "etcd"][..], &["list"], &["explain"]] {
-        let (site, full) = (Site::new(), std::fs::File::create("/dev/full").unwrap());
+        let site = Site::new();
+        let full = std::fs::File::create("/dev/full").unwrap();
         let output = site.command(arguments).stdout(full).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{output:?}");
         let errors = String::from_utf8(output.stderr).unwrap();
@@ -120,6 +124,7 @@ fn wrong_file_is_refused_with_its_line() {
     ] {
         is_not_tested(&format!("{text}{SERVER}{CLIENT}"), parts);
     }
+
     is_not_tested(SERVER, &["client"]);
     Site::new().run(&["run", "--system", "etc"]).assert(2, &["etcd, redis, ", "zookeeper"]);
 }
@@ -142,6 +147,7 @@ fn server_that_does_not_work_is_reported_with_its_log() {
         ),
         &["never became ready", "start_timeout", "| loading"],
     );
+
     // An exit during the workload is a finding about the system.
     let ended = site(&with("sleep 1.5; echo out of memory; exit 1"), "").run(&RUN);
     assert!(ended.code != 0 && ended.text.contains("| out of memory"), "{ended:?}");
@@ -201,6 +207,7 @@ fn each_group_has_its_placeholders_and_its_leader() {
 
     let refused = site(&system, &depose("leader(2)"));
     refused.run(&RUN).assert(2, &["leader(2) cannot exist: the groups are 0 to 1"]);
+
     let with_nodes = |nodes| [&RUN[..], &["--set", nodes]].concat();
     site(&system, "").run(&with_nodes("nodes=5")).assert(2, &["a multiple of groups"]);
     site(&system, &depose("follower(1)")).run(&with_nodes("nodes=2")).assert(2, &["the group has"]);
@@ -276,10 +283,11 @@ fn kill_and_pause_reach_a_server_that_has_left_its_process_group() {
         let fault = format!("[[fault]]\nat = '500ms'\n{fault} = 'node(1)'\nfor = '1400ms'");
         let site = site(&format!("promises = []\n{server}{CLIENT}"), &fault);
         site.run(&RUN).assert(0, &["promises nothing"]);
+
         let ticks = std::fs::read_to_string(site.path("n1.ticks")).unwrap();
-        let ticks: Vec<u64> = ticks.lines().map(|it| it.parse().unwrap()).collect();
+        let ticks: Vec<u64> = ticks.lines().map(|line| line.parse().unwrap()).collect();
         // The run may end before the first tick after the fault.
-        let gap = ticks.windows(2).map(|it| it[1] - it[0]).max().unwrap();
+        let gap = ticks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
         assert!(
             gap > 1_000_000_000 || ticks.last().unwrap() - ticks[0] < 1_400_000_000,
             "{wrapper}"
@@ -315,6 +323,7 @@ fn earlier_run_is_kept_and_two_commands_do_not_share_a_directory() {
     site.run(&RUN).assert(1, &[]);
     site.run(&RUN).assert(1, &[]);
     assert!(site.path("runs/plain/short/my system/1.1/history.jsonl").exists());
+
     let other = std::fs::File::open(site.path("runs/plain/short/my system")).unwrap();
     other.lock().unwrap();
     site.run(&RUN).assert(2, &["another command is writing to"]);

@@ -68,6 +68,7 @@ impl Site {
         command.env_remove("XDG_CACHE_HOME");
         // Some machines set it, and it hides a missing flush.
         command.env_remove("PYTHONUNBUFFERED");
+
         if nix::unistd::geteuid().is_root() {
             command.uid(NOBODY).gid(NOBODY);
         }
@@ -86,6 +87,7 @@ impl Site {
         let output = self.command(&[&["run", "--json"], arguments].concat()).output().unwrap();
         let text = String::from_utf8([&*output.stdout, &output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(0), "{text}");
+
         let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
         summary["batches"].as_array().unwrap().clone()
     }
@@ -95,11 +97,9 @@ impl Ended {
     /// The rest of the first line that has a label.
     #[track_caller]
     pub(crate) fn after(&self, label: &str) -> &str {
-        let rest = self
-            .text
-            .split_once(label)
-            .unwrap_or_else(|| panic!("no `{label}` in:\n{}", self.text))
-            .1;
+        let Some((_, rest)) = self.text.split_once(label) else {
+            panic!("no `{label}` in:\n{}", self.text);
+        };
         rest.lines().next().unwrap()
     }
 
@@ -115,8 +115,9 @@ impl Ended {
 
 /// Whether some run of a batch has violated a guarantee.
 pub(crate) fn violates(batch: &Value, guarantee: &str) -> bool {
-    let mut tallies = batch["guarantees"].as_array().unwrap().iter();
-    tallies.find(|it| it["guarantee"] == guarantee).unwrap()["first_violated"].is_u64()
+    let tallies = batch["guarantees"].as_array().unwrap();
+    let tally = tallies.iter().find(|tally| tally["guarantee"] == guarantee).unwrap();
+    tally["first_violated"].is_u64()
 }
 
 #[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
@@ -129,8 +130,8 @@ pub(crate) fn wait_until(what: &str, is_done: impl Fn() -> bool) {
 }
 
 /// Number of processes with a certain command line. Its words end with zero bytes.
-pub(crate) fn processes(is_it: impl Fn(&str) -> bool) -> usize {
+pub(crate) fn processes(is_wanted: impl Fn(&str) -> bool) -> usize {
     let entries = fs::read_dir("/proc").unwrap();
     let commands = entries.filter_map(|entry| fs::read(entry.ok()?.path().join("cmdline")).ok());
-    commands.filter(|it| is_it(&String::from_utf8_lossy(it))).count()
+    commands.filter(|command| is_wanted(&String::from_utf8_lossy(command))).count()
 }

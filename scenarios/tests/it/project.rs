@@ -20,6 +20,7 @@ fn started() -> Site {
     for entry in fs::read_dir(site.path("new")).unwrap().map(Result::unwrap) {
         fs::rename(entry.path(), site.path("").join(entry.file_name())).unwrap();
     }
+
     // The wrapper of a version manager takes longer than most runs.
     if Path::new("/usr/bin/python3").exists() {
         replace(&site, "project.toml", "python3", "/usr/bin/python3");
@@ -91,22 +92,24 @@ fn typical_mistakes_in_the_last_stages_lose_points() {
 fn assert_mistakes_lose_points(stages: &[u8]) {
     let all: BTreeMap<String, Wrong> =
         toml::from_str(include_str!("../project/wrong.toml")).unwrap();
-    assert!((1..=6).all(|stage| all.values().filter(|it| it.stage == stage).count() >= 2));
+    assert!((1..=6).all(|stage| all.values().filter(|wrong| wrong.stage == stage).count() >= 2));
+
     let chosen = all.into_values().filter(|wrong| stages.contains(&wrong.stage));
     for Wrong { stage, file, find, replace: by, part, shows } in chosen {
         let site = solved();
         replace(&site, &file, &find, &by);
         let ended = site.line(&format!("project score {stage} --part {part} --shrink-for 0s"));
-        let reasons = shows.as_deref().map_or(
-            vec![
+
+        let reasons = match shows.as_deref() {
+            Some(reason) => vec![reason],
+            None => vec![
                 "no_lost_write is violated",
                 "linearizable is violated",
                 "truthful_errors is violated",
             ],
-            |it| vec![it],
-        );
+        };
         assert!(
-            reasons.iter().any(|it| ended.after("  0/").contains(it)),
+            reasons.iter().any(|reason| ended.after("  0/").contains(reason)),
             "{find}: {}",
             ended.text
         );
@@ -120,6 +123,7 @@ fn a_failure_comes_with_a_small_run_that_repeats() {
     replace(&site, "stage2.py", "self.file.flush()", "pass");
     // The score does not come from these copies.
     fs::remove_dir_all(site.path("stages")).unwrap();
+
     let ended = site.line("project score 2 --part one-restart --shrink-for 3s");
     ended.assert(1, &["0/15", "Reduced from", "is violated"]);
     assert!(site.path(ended.after("page: ")).is_file());
@@ -149,8 +153,10 @@ fn shortcuts_have_no_points() {
     let site = solved();
     let score = "project score 3 --part break";
     site.line(score).assert(0, &["25/25"]);
+
     replace(&site, "break.toml", "partition = { isolate = \"leader\" }", "kill = \"all\"");
     site.line(score).assert(1, &["no faults but"]);
+
     replace(
         &site,
         "break.toml",
@@ -158,9 +164,11 @@ fn shortcuts_have_no_points() {
         "partition = { isolate = \"leader\" }\nfor = \"1ms\"",
     );
     site.line(score).assert(1, &["no run of break.toml violates"]);
+
     replace(&site, "project.toml", "{stage}.py", "1.py");
     replace(&site, "break.toml", "leader", "any");
     site.line(score).assert(1, &["without its partitions, too"]);
+
     replace(&site, "stage1.py", "self.data = {}", "self.node.send('lin-kv', type='read', key=0)");
     site.line("project score 1").assert(1, &["  0/100", "no services"]);
 }

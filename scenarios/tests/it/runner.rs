@@ -50,14 +50,22 @@ fn summary(flaw: Flaw, scenario: &Arc<Scenario>, seeds: u64) -> Summary {
     Summary::new(&batches, &reports, &Reproduction::Replayed)
 }
 
-fn faults(result: &RunResult) -> Vec<(String, String, f64)> {
+/// The recorded begin or end of a fault. Its phase and its roles are in JSON.
+#[derive(Debug)]
+struct FaultEvent {
+    phase: String,
+    roles: String,
+    seconds: f64,
+}
+
+fn faults(result: &RunResult) -> Vec<FaultEvent> {
     let text = |event: &NodeEvent, name: &str| match &event.kind {
         NodeEventKind::Other { kind, fields } if kind == "fault" => Some(fields[name].to_string()),
         _ => None,
     };
     let fault = |event: &NodeEvent| {
         let seconds = event.time as f64 / 1e9;
-        Some((text(event, "phase")?, text(event, "roles")?, seconds))
+        Some(FaultEvent { phase: text(event, "phase")?, roles: text(event, "roles")?, seconds })
     };
     result.events.iter().filter_map(fault).collect()
 }
@@ -77,8 +85,9 @@ fn a_right_backend_passes_simple_scenarios() {
         let scenario = subject("kv").find(name).unwrap();
         let (report, result) =
             run_seed(&FakeBackend(Flaw::Nothing), &Arc::new(scenario.clone()), 3);
+
         assert_eq!(report.failures, [], "{}", scenario.id);
-        assert!(Guarantee::ALL.into_iter().all(|it| report.verdict(it).is_some()));
+        assert!(Guarantee::ALL.into_iter().all(|guarantee| report.verdict(guarantee).is_some()));
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "{}: {guarantee} {verdict}", scenario.id);
         }
@@ -98,6 +107,7 @@ fn a_backend_that_loses_writes_is_found_out() {
         .map(|(guarantee, _)| *guarantee)
         .collect();
     assert!(violated.contains(&Guarantee::Linearizable.into()), "{violated:?}");
+
     let summary = summary(Flaw::LosesWrites, &scenario(""), 4);
     assert_eq!(summary.outcome, Outcome::NotAsExpected);
     let text = summary.text();
@@ -117,9 +127,11 @@ fn a_run_that_shows_nothing_fails() {
         "{:?}",
         report.verdicts
     );
-    assert!(report.failures.iter().any(|it| matches!(it, Failure::NotRecovered { .. })));
+    assert!(report.failures.iter().any(|failure| matches!(failure, Failure::NotRecovered { .. })));
+
     let (report, _) = run(Flaw::NeverReady, "");
     assert!(matches!(report.failures[..], [Failure::NotReady { .. }]), "{:?}", report.failures);
+
     let (report, _) = run(Flaw::Nothing, "[workload]\nmin_ok = 1000");
     assert!(
         matches!(report.failures[..], [Failure::TooFewOk { min_ok: 1000, .. }]),
@@ -155,9 +167,11 @@ fn a_panic_and_a_node_that_stops_are_reported_and_do_not_end_the_others() {
         message.contains("the hundredth operation") && message.contains("fake.rs"),
         "{message}"
     );
+
     let (report, _) = run(Flaw::NodeStops, "");
     let stopped = Failure::NodeStopped { node: 2, why: "the disk is full".to_owned() };
     assert_eq!(report.failures, [stopped]);
+
     let summary = summary(Flaw::Panics, &scenario(""), 5);
     assert_eq!(summary.batches[0].failed.len(), 5);
     assert!(summary.text().contains("and 2 more seeds failed"), "{}", summary.text());
@@ -183,7 +197,8 @@ fn faults_fire_by_time_by_event_and_by_count_and_stay_with_their_node() {
     );
     let faults = faults(&result);
     let roles: Vec<(&str, &str)> =
-        faults.iter().map(|(phase, roles, _)| (&**phase, &**roles)).collect();
+        faults.iter().map(|fault| (&*fault.phase, &*fault.roles)).collect();
+
     let mut expected = vec![
         ("\"begin\"", "{\"writer(0)\":[1]}"),
         ("\"begin\"", "{\"replica(1, 0)\":[5]}"),
@@ -195,8 +210,10 @@ fn faults_fire_by_time_by_event_and_by_count_and_stay_with_their_node() {
     let mut sorted = roles.clone();
     sorted.sort_unstable();
     assert_eq!(sorted, expected);
-    let at =
-        |wanted: (&str, &str)| faults[roles.iter().position(|found| *found == wanted).unwrap()].2;
+
+    let at = |wanted: (&str, &str)| {
+        faults[roles.iter().position(|found| *found == wanted).unwrap()].seconds
+    };
     assert_eq!((at(("\"begin\"", "{\"writer(0)\":[1]}")) * 100.0).round(), 500.0);
     assert!((9.0..9.1).contains(&at(("\"begin\"", "{\"writer(0)\":[2]}"))));
     assert_eq!((at(("\"end\"", "{\"writer(0)\":[1]}")) * 100.0).round(), 1200.0);
@@ -207,9 +224,14 @@ fn everything_heals_when_the_workload_is_over() {
     let (report, result) =
         run(Flaw::Nothing, "[[fault]]\nat = \"29s\"\npower_loss = \"writer(0)\"\n");
     assert_eq!(report.failures, []);
-    let ends: Vec<f64> =
-        faults(&result).iter().filter(|fault| fault.0 == "\"end\"").map(|fault| fault.2).collect();
-    assert_eq!(ends.iter().map(|end| end.round()).collect::<Vec<_>>(), [30.0]);
+
+    let ends: Vec<f64> = faults(&result)
+        .iter()
+        .filter(|fault| fault.phase == "\"end\"")
+        .map(|fault| fault.seconds.round())
+        .collect();
+    assert_eq!(ends, [30.0]);
+
     let last = result.history.last().unwrap();
     assert_eq!((last.session, last.kind), (Some(8), EventKind::Ok));
 }
@@ -221,6 +243,7 @@ fn session_continues_as_a_new_process_after_an_unknown_outcome() {
     let infos = result.history.iter().filter(|event| event.kind == EventKind::Info);
     let infos: Vec<_> = infos.map(|event| (event.session, event.process)).collect();
     assert!(!infos.is_empty());
+
     for (session, process) in infos {
         let mut of_process = result.history.iter().filter(|event| event.process == process).rev();
         assert_eq!(of_process.next().map(|event| event.kind), Some(EventKind::Info));
@@ -275,8 +298,10 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
             run_all(&FakeBackend(Flaw::LosesWrites), &batches, &options, &|_, _| {}).unwrap();
         (Summary::new(&batches, &reports, &Reproduction::Replayed).text(), files(out.path()))
     };
+
     let (text, files) = outcome(1);
     assert_eq!((text, files.clone()), outcome(4));
+
     let of_one: Vec<&String> =
         files.keys().filter(|name| name.starts_with("test/kv-none/3/")).collect();
     assert_eq!(
@@ -302,17 +327,21 @@ fn the_dir_of_a_run_runs_again_by_itself() {
         again: Reproduction::Replayed,
     };
     let reports = run_all(&FakeBackend(Flaw::LosesWrites), &batches, &options, &|_, _| {}).unwrap();
+
     let dir = out.path().join("test/kv-none/5");
     let again = subject("kv").load(&dir.join("scenario.toml")).unwrap();
     assert_eq!((again.seed, again.variant), (Some(5), "none"));
     let (report, result) = run_seed(&FakeBackend(Flaw::LosesWrites), &Arc::new(again), 5);
     assert_eq!(report, reports[0][0]);
+
     let history = checker::History::read(&dir.join("history.jsonl")).unwrap();
-    let events =
-        |of: &checker::History| of.operations().iter().map(|it| of.events(it)).collect::<Vec<_>>();
+    let events = |of: &checker::History| {
+        of.operations().iter().map(|operation| of.events(operation)).collect::<Vec<_>>()
+    };
     assert_eq!(events(&history), events(&checker::History::from_events(&result.history).unwrap()));
     let events = checker::node_events::read(&dir.join("events.jsonl")).unwrap();
     assert_eq!(events.len(), result.events.len());
+
     // The directory's finding is outdated: a correct backend has nothing to keep for that seed.
     run_all(&FakeBackend(Flaw::Nothing), &batches, &options, &|_, _| {}).unwrap();
     assert!(!dir.exists());

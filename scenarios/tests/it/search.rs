@@ -18,7 +18,9 @@ const SERVER: &str = "--system server.toml";
 
 fn site() -> Site {
     let site = Site::new();
-    FILES.iter().for_each(|(name, text)| site.script(name, text));
+    for (name, text) in FILES {
+        site.script(name, text);
+    }
     site
 }
 
@@ -101,7 +103,9 @@ fn correct_programs_pass_and_the_summary_says_what_was_tested() {
 fn journal() -> Site {
     let site = Site::new();
     site.script("journal.py", include_str!("../nodes/journal.py"));
-    site.write("x.toml", "name = 'x'\ncluster.nodes = 1\n[workload]\nkind = 'set'\nduration = '1s'\nclients = 2\nmin_ok = 0");
+    let scenario = "name = 'x'\ncluster.nodes = 1\n\
+                    [workload]\nkind = 'set'\nduration = '1s'\nclients = 2\nmin_ok = 0";
+    site.write("x.toml", scenario);
     site
 }
 
@@ -122,14 +126,8 @@ fn every_crash_point_is_reached() {
 fn assertions_of_the_real_sdk_survive_a_power_loss() {
     let site = journal();
     let copy = "cp -rp $(python3 -c 'import antithesis; print(*antithesis.__path__)')* .";
-    assert!(
-        Command::new("sh")
-            .args(["-c", copy])
-            .current_dir(site.path(""))
-            .status()
-            .unwrap()
-            .success()
-    );
+    let copied = Command::new("sh").args(["-c", copy]).current_dir(site.path("")).status();
+    assert!(copied.unwrap().success());
 
     let asserts = "from antithesis.assertions import always, sometimes\n\
                    elements = recover()\n\

@@ -3,7 +3,8 @@
 //! Goal: the known results come out, nothing else is reported, and no process survives a run.
 
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::program::{Site, processes, violates, wait_until};
 
@@ -13,7 +14,7 @@ const LOCAL: &str = "--backend=local";
 /// on two cores do not keep.
 pub(crate) fn alone() -> MutexGuard<'static, ()> {
     static MACHINE: Mutex<()> = Mutex::new(());
-    MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
+    MACHINE.lock()
 }
 
 #[test]
@@ -26,8 +27,9 @@ fn systems_show_their_known_results() {
     assert!(!violates(&batches[0], "linearizable"));
     assert!(violates(&batches[1], "linearizable") && !violates(&batches[1], "no_lost_write"));
     assert!(violates(&batches[2], "no_lost_write"));
+
     let index = std::fs::read_to_string(site.path("runs/index.html")).unwrap();
-    for link in index.split("href=\"").skip(1).filter_map(|it| it.split('"').next()) {
+    for link in index.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next()) {
         assert!(link.starts_with("data:") || site.path("runs").join(link).exists(), "{link}");
     }
 
@@ -42,15 +44,9 @@ fn our_store_keeps_its_promises_and_its_messages_are_recorded() {
     let site = Site::new();
     site.install("kv");
     let scenarios = ["writer-isolated", "pause-past-lease", "leader-disk-full"];
-    site.run(
-        &[
-            &["run"],
-            &scenarios[..],
-            &["--system", "kv", LOCAL, "--jobs", "3", "--rate-factor", "5"],
-        ]
-        .concat(),
-    )
-    .assert(0, &[]);
+    let flags = ["--system", "kv", LOCAL, "--jobs", "3", "--rate-factor", "5"];
+    site.run(&[&["run"], &scenarios[..], &flags].concat()).assert(0, &[]);
+
     let messages = site.path("runs/local/writer-isolated/kv-epoch/1/messages.jsonl");
     assert!(std::fs::read_to_string(messages).unwrap().contains("Prepared "));
 }
@@ -84,9 +80,10 @@ fn run_in_containers(scenarios: &[&str]) {
 
     // Two tests must not build the same images at once.
     static IMAGES: Mutex<()> = Mutex::new(());
-    let _images = IMAGES.lock().unwrap_or_else(PoisonError::into_inner);
+    let _images = IMAGES.lock();
     let images = Command::new(script).arg("--binary").arg(program.with_file_name("kv")).output();
     assert!(images.as_ref().unwrap().status.success(), "{images:?}");
+
     let _alone = alone();
     let dir = tempfile::tempdir().unwrap();
     let mut run = Command::new(program);
@@ -95,6 +92,7 @@ fn run_in_containers(scenarios: &[&str]) {
     // beside the tests takes half of the processors, in spite of its low priority.
     run.args(["--system", "kv", "--backend", "docker", "--jobs", "1", "--rate-factor", "3"]);
     run.arg("--out").arg(dir.path()).current_dir(root); // There, `.env` names the images.
+
     let output = run.output().unwrap();
     assert!(
         output.status.success(),
@@ -109,9 +107,11 @@ fn cluster_stays_up_can_be_entered_and_ends() {
     let site = Site::new();
     let up = site.run(&["up", "--system", "redis"]);
     up.assert(0, &["10.77.0.1"]);
+
     let number = up.text.split(' ').nth(1).unwrap();
     let ping = ["exec", "--cluster", number, "redis-cli", "-h", "10.77.0.2", "ping"];
     site.run(&ping).assert(0, &["PONG"]);
+
     site.run(&["down"]).assert(0, &[]);
     site.run(&ping).assert(2, &[]);
 }
@@ -119,14 +119,17 @@ fn cluster_stays_up_can_be_entered_and_ends() {
 #[test]
 #[ignore = "needs servers"]
 fn nothing_survives_a_killed_runner() {
-    let (site, mark) = (Site::new(), format!("600.{}", std::process::id()));
+    let site = Site::new();
+    let mark = format!("600.{}", std::process::id());
     // One process of each node leaves its group, as a daemon does.
     let server = format!("[[process]]\nrun = 'setsid sleep {mark} & sleep {mark}'\n");
     site.write("x.toml", &format!("{server}[probe]\nready = 'false'\n[client]\nbuiltin = 'etcd'"));
-    let count = || processes(|it| it == format!("sleep\0{mark}\0"));
+    let count = || processes(|command| command == format!("sleep\0{mark}\0"));
+
     let mut run = site.command(&["run", "no-faults", "--system", "x.toml", LOCAL]);
     let mut runner = run.stderr(Stdio::null()).spawn().unwrap();
     wait_until("the servers run", || count() == 6);
+
     runner.kill().unwrap();
     runner.wait().unwrap();
     wait_until("the servers are gone", || count() == 0);
@@ -153,6 +156,7 @@ fn built_in_client_works_as_a_client_program() {
          [client]\nrun = 'splitbrain client redis {ip}:6379'\n\
          operations = ['read', 'write', 'delete', 'cas', 'add']",
     );
+
     for workload in ["register", "set", "counter"] {
         let line = format!("run x.toml --system one.toml --backend plain --workload {workload}");
         site.line(&line).assert(0, &["holds"]);

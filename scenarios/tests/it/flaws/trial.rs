@@ -106,9 +106,9 @@ impl Trial {
                 code == Some(1) && violation(check).is_some_and(|why| why.contains(self.bad_node))
             }
             Verdict::FailsAtBadNode(text) => {
-                let is_it = |why: &str| why.contains(self.bad_node) && why.contains(text);
+                let is_expected = |why: &str| why.contains(self.bad_node) && why.contains(text);
                 let explanations = violations(batch).filter_map(|tally| tally["why"].as_str());
-                code == Some(1) && failures(batch).chain(explanations).any(is_it)
+                code == Some(1) && failures(batch).chain(explanations).any(is_expected)
             }
             Verdict::Inconclusive => code == Some(3),
         }

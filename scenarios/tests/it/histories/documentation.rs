@@ -9,12 +9,14 @@ const PAGES: [&str; 3] = ["docs/checker.md", "docs/guarantees.md", "docs/anomali
 
 /// The page with the present output after each command.
 fn with_outputs(page: &str, root: &Path) -> String {
-    let (mut fresh, mut is_output) = (String::new(), false);
+    let mut fresh = String::new();
+    let mut is_output = false;
     for line in page.lines() {
         is_output &= !line.starts_with("```") && !line.starts_with("$ ");
         if !is_output {
             writeln!(fresh, "{line}").unwrap();
         }
+
         if let Some(command) = line.strip_prefix("$ ") {
             let command = command.replace("cargo splitbrain", "\"$0\"");
             let mut shell = Command::new("sh");
@@ -45,12 +47,14 @@ fn pages_show_the_present_output_for_every_guarantee_and_anomaly() {
         }
         all += &fresh;
     }
+
     for guarantee in Guarantee::ALL {
         assert!(
             all.contains(&format!("\n{guarantee:<24} violated: ")),
             "{guarantee} is not taught"
         );
     }
+
     for (path, ..) in super::of_models() {
         let analysis =
             Analysis::new(&History::read(&path).unwrap(), None, &Options::default()).unwrap();

@@ -30,6 +30,7 @@ fn every_spelling_of_edn_and_of_logs_is_recognised() {
         #_{:discarded true}
         #jepsen.history.Op{:process :nemesis, :type :info, :f :start, :value {"n1" #{"n2"}}}
         {:process 0, :type :ok, :f :read, :value "\u00e9\b\"", :error #object[Foo 0x1f "x"], :n [1N ##NaN #"\d" #'a/b #<Foo bar>]}"#;
+
     let log = "0\t:invoke\t:read\tnil\n:nemesis\t:info\t:start\t[any {text\n0\t:ok\t:read\t3\n";
     let prefixed =
         log.lines().map(|line| format!("INFO [2020-01-01] worker 0 - jepsen.util {line}\n"));
@@ -37,6 +38,7 @@ fn every_spelling_of_edn_and_of_logs_is_recognised() {
         "INFO [2020-01-01] jepsen.core - Running\n{{:name 1,\n :type :ok}}\n\tat a.b(c:1)\n{}",
         prefixed.collect::<String>()
     );
+
     for content in [maps, &format!("[{maps}]"), &format!("\u{feff};\n({maps})\n"), log, &prefixed] {
         let output = check(content, &["--model", "register"]);
         assert!(text(&output.stdout).contains("which no client wrote"), "{content}: {output:?}");
@@ -53,6 +55,7 @@ fn flags_change_the_reading_and_the_output_names_it() {
         ("write", "[2,6]", "ok", "null"),
         ("read", "null", "ok", "[1,5]"),
     ]);
+
     for (history, flags, expected, said) in [
         (&nil, &[][..], 1, "--nil-read absent"),
         (&nil, &["--nil-read", "any"], 3, "--nil-read any"),
@@ -67,6 +70,7 @@ fn flags_change_the_reading_and_the_output_names_it() {
         assert_eq!(code(&output), Some(expected), "{flags:?}: {output:?}");
         assert!(text(&output.stdout).contains(said), "{flags:?}: {output:?}");
     }
+
     assert!(text(&check(&pairs, &[]).stderr).contains("pass --keys independent or --keys none"));
 }
 
@@ -82,6 +86,7 @@ fn converted_histories_keep_their_verdicts_with_the_flags_that_convert_names() {
                 fs::read_to_string(&converted).unwrap().starts_with("{:"),
                 name.ends_with("edn")
             );
+
             let flags = note.split_whitespace().filter(|word| word.starts_with("--"));
             let output =
                 checker(&["check", &converted].into_iter().chain(flags).collect::<Vec<_>>());
@@ -179,6 +184,7 @@ fn field_of_a_wrong_type_is_an_error_only_if_a_check_needs_it() {
     let history = jsonl(&[WRITE, ("read", "null", "ok", "1")]);
     let history = history.replace("\"f\"", "\"version\":\"v1\",\"time\":1e99,\"f\"");
     assert_eq!(code(&check(&history, &[])), Some(0));
+
     let output = check(&history, &["--guarantee", "monotonic_writes"]);
     assert!(
         text(&output.stderr).contains("line 1: the field version is \"v1\"; expected [epoch"),

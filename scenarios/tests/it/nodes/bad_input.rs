@@ -35,7 +35,12 @@ fn try_ways(ways: &[Way], flags: &str) {
         ended.assert(*code, &[parts, &["n0 "][..]].concat());
         assert!(ended.text.lines().count() < 16, "{}", ended.text);
     };
-    std::thread::scope(|scope| ways.iter().for_each(|way| drop(scope.spawn(move || run(way)))));
+
+    std::thread::scope(|scope| {
+        for way in ways {
+            scope.spawn(move || run(way));
+        }
+    });
 }
 
 #[test]
@@ -74,6 +79,7 @@ fn wrong_commands_say_what_to_do() {
     site.script("plain.py", "print(1)\n");
     site.script("windows.py", "#!/bin/sh\r\n");
     site.script("lost.py", "#!/no/python\n");
+
     let lines = [
         ("test --bin ./node.py", "chmod +x ./node.py"),
         ("test --bin ./missing", "build it first"),
@@ -113,11 +119,12 @@ fn no_process_outlives_the_runner() {
         let mark = format!("9{}.{}", std::process::id(), signal as i32);
         site.script("wrapper", &format!("#!/bin/sh\nsetsid sleep {mark} &\n./raft.py {mark}\n"));
         let count = || {
-            processes(|it| {
-                it.ends_with(&format!("\0{mark}\0"))
-                    && (it.starts_with("sleep") || it.contains("raft"))
+            processes(|command| {
+                command.ends_with(&format!("\0{mark}\0"))
+                    && (command.starts_with("sleep") || command.contains("raft"))
             })
         };
+
         let mut test = site.command(&[
             "test",
             "--bin",
@@ -130,6 +137,7 @@ fn no_process_outlives_the_runner() {
         ]);
         let mut runner = test.stderr(Stdio::null()).spawn().unwrap();
         wait_until("the nodes run", || count() >= 10);
+
         kill(Pid::from_raw(runner.id().cast_signed()), signal).unwrap();
         runner.wait().unwrap();
         wait_until("the nodes are gone", || count() == 0);

@@ -8,8 +8,10 @@ use crate::program::Site;
 fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
     let site = site();
     site.write("x.toml", scenario);
+
     let mut raft = RAFT.to_owned();
     for (number, (old, new)) in changes.iter().enumerate() {
+        // The last change is the bug. Those before it must be harmless.
         if number + 1 == changes.len() {
             site.script("raft.py", &raft);
             site.line("run x.toml --bin ./raft.py -w lin-kv --seeds 1..2").assert(0, &[]);
@@ -17,12 +19,15 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
         assert_eq!(raft.matches(old).count(), 1, "{old}");
         raft = raft.replace(old, new);
     }
+
     site.script("raft.py", &raft);
     let found = site.line(&format!("run x.toml --bin ./raft.py -w lin-kv --seeds {seeds}"));
     found.assert(1, &["truthful_errors is violated"]); // It includes linearizability.
+
     let shrunk =
         site.line(&format!("{} --runs 6", found.after("replay: ").replace("replay", "shrink")));
     shrunk.assert(0, &["still violates"]);
+
     let replay = format!("replay{}", shrunk.after("# splitbrain replay"));
     let [first, second] = [(); 2].map(|()| site.line(&replay));
     first.assert(1, &["VIOLATED", "stderr", "\"type\": \"append\""]);
@@ -100,6 +105,7 @@ fn replay_names_a_changed_import_and_a_changed_variable() {
         .line(&format!("{ECHO} --rate 50 --out elsewhere --bin ./workloads.py echo cuts"))
         .after("replay: ")
         .to_owned();
+
     site.write(
         "node.py",
         &(std::fs::read_to_string(site.path("node.py")).unwrap() + "# A comment.\n"),
@@ -111,28 +117,34 @@ fn replay_names_a_changed_import_and_a_changed_variable() {
     );
 }
 
-/// Runs a node whose ids are the times on its clock. Returns for each the node, the time of the
-/// run, and how far its clock is ahead, both in seconds.
-fn clocks(site: &Site, faults: &str) -> Vec<(u64, f64, f64)> {
+/// What a node has read from its clock.
+struct ClockReading {
+    node: u64,
+    /// The time of the run, in seconds.
+    time: f64,
+    /// How far the clock is ahead of that, in seconds.
+    ahead: f64,
+}
+
+/// Runs a node whose ids are the times on its clock.
+fn clocks(site: &Site, faults: &str) -> Vec<ClockReading> {
     let node = "#!/usr/bin/env python3\nimport time\nfrom node import Node\nnode, began = Node(), time.time()\n\
                 node.handlers['generate'] = lambda it: node.reply(it, id=[node.id, time.time() - began])\nnode.run()\n";
     site.script("clock.py", node);
     let workload = "workload = { duration = '6s', clients = 3, ops_per_second = 10.0, deadline = '5s', min_ok = 9 }";
     site.write("x.toml", &format!("name = 'x'\n{workload}\nfault = [{faults}]"));
+
     let ended = site.line("run x.toml --bin ./clock.py -w unique-ids --seed 1");
     ended.assert(0, &[]);
-    let history =
-        std::fs::read_to_string(site.path(ended.after("page: ")).with_file_name("history.jsonl"));
-    let events = history
-        .unwrap()
-        .lines()
-        .map(|it| serde_json::from_str(it).unwrap())
-        .collect::<Vec<serde_json::Value>>();
-    let clock = |it: &serde_json::Value| {
-        let time = it["time"].as_f64()? / 1e9;
-        Some((it["node"].as_u64()?, time, it["value"][1].as_f64()? - time))
+
+    let reading = |line: &str| {
+        let event: serde_json::Value = serde_json::from_str(line).unwrap();
+        let time = event["time"].as_f64()? / 1e9;
+        let ahead = event["value"][1].as_f64()? - time;
+        Some(ClockReading { node: event["node"].as_u64()?, time, ahead })
     };
-    events.iter().filter_map(clock).collect()
+    let history = site.path(ended.after("page: ")).with_file_name("history.jsonl");
+    std::fs::read_to_string(history).unwrap().lines().filter_map(reading).collect()
 }
 
 #[test]
@@ -141,13 +153,17 @@ fn clocks_jump_drift_and_stop_for_single_nodes() {
     let faults = "{ at = '1s', for = '2s', clock = { node = 'node(1)', offset = '7s', drift_ppm = 500000 } }, \
                   { at = '1s', for = '2s', suspend = 'node(2)' }, { at = '1s', for = '2s', pause = 'node(3)' }";
     let all = clocks(&site(), faults);
-    for (node, time, ahead) in all.iter().filter(|it| !(0.99..3.01).contains(&it.1)) {
+
+    // n1 jumps by 7 s and drifts by 1 s. The clock of n2 stops, and that of n3 keeps running.
+    let outside_faults = all.iter().filter(|reading| !(0.99..3.01).contains(&reading.time));
+    for ClockReading { node, time, ahead } in outside_faults {
         let expected = if *time < 1.0 { 0.0 } else { [8.0, -2.0, 0.0][*node as usize - 1] };
         assert!((ahead - expected).abs() < 0.01, "n{node} is {ahead} s ahead at {time} s");
     }
+
     // A pause is exact.
-    let mut of_paused = all.iter().filter(|it| it.0 == 3 && it.1 > 1.001);
-    assert!((3.0..3.002).contains(&of_paused.next().unwrap().1));
+    let resumed = all.iter().find(|reading| reading.node == 3 && reading.time > 1.001).unwrap();
+    assert!((3.0..3.002).contains(&resumed.time));
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn drawn_fault_without_a_target_is_skipped_and_never_overlaps_the_next() {
     let phases = faults(&result);
     assert!(phases.len() < 2 * scenario(recurring).drawn(7).faults.len(), "none was skipped");
     for pair in phases.chunks(2) {
-        assert_eq!([&pair[0].0, &pair[1].0], ["\"begin\"", "\"end\""], "{phases:?}");
+        assert_eq!([&pair[0].phase, &pair[1].phase], ["\"begin\"", "\"end\""], "{phases:?}");
     }
 }
 

@@ -80,7 +80,9 @@ impl Backend for FakeBackend {
             .start_paused(true)
             .build()
             .unwrap();
-        let (scenario, flaw) = (Arc::new(scenario.clone()), self.0);
+        let scenario = Arc::new(scenario.clone());
+        let flaw = self.0;
+
         runtime.block_on(async move {
             let cluster = FakeCluster {
                 start: Instant::now(),
@@ -92,6 +94,7 @@ impl Backend for FakeBackend {
             if flaw == Flaw::NeverReady {
                 return RunResult::failed(Failure::NotReady { why: "no writer".to_owned() });
             }
+
             let cluster = Arc::new(cluster);
             let mut run = Run::begin(cluster.scenario.clone(), cluster.clone(), seed);
             run.workload(cluster.clone()).await;
@@ -126,6 +129,7 @@ struct State {
 struct Shard {
     members: Vec<u64>,
     writer: u64,
+    /// The log as a final log reports it: each epoch, with its first and its last offset.
     runs: Vec<(u64, u64, u64)>,
     values: BTreeMap<String, (Value, Version)>,
 }
@@ -138,6 +142,7 @@ impl State {
             let members: Vec<u64> = (first + 1..=first + n).collect();
             Shard { writer: members[0], members, runs: vec![(1, 1, 1)], values: BTreeMap::new() }
         };
+
         let shards = 0..u32::from(scenario.shards());
         let mut state = Self {
             next_index: 0,
@@ -149,6 +154,7 @@ impl State {
             operations: 0,
             flaw,
         };
+
         for shard in shards {
             state.publish(Duration::ZERO, shard);
         }
@@ -182,7 +188,9 @@ impl State {
         let Some(shard) = self.shards.get(&id) else {
             return;
         };
-        let (writer, epoch) = (shard.writer, shard.epoch());
+
+        let writer = shard.writer;
+        let epoch = shard.epoch();
         let published = Configuration {
             election_quorum: None,
             epoch,
@@ -200,19 +208,22 @@ impl State {
     fn fail_over(&mut self, time: Duration) {
         let ids: Vec<u32> = self.shards.keys().copied().collect();
         for id in ids {
-            let unreachable = self.unreachable.clone();
             let shard = self.shards.get_mut(&id).unwrap();
-            let successor =
-                shard.members.iter().find(|member| !unreachable.contains(member)).copied();
-            if let Some(successor) = successor.filter(|_| unreachable.contains(&shard.writer)) {
-                shard.writer = successor;
-                let (epoch, _, last) = *shard.runs.last().unwrap();
-                shard.runs.push((epoch + 1, last + 1, last + 1));
-                if self.flaw == Flaw::ForgetsAtFailover {
-                    shard.values.clear();
-                }
-                self.publish(time, id);
+            let is_reachable = |node: &u64| !self.unreachable.contains(node);
+            if is_reachable(&shard.writer) {
+                continue;
             }
+            let Some(successor) = shard.members.iter().copied().find(is_reachable) else {
+                continue;
+            };
+
+            shard.writer = successor;
+            let (epoch, _, last) = *shard.runs.last().unwrap();
+            shard.runs.push((epoch + 1, last + 1, last + 1));
+            if self.flaw == Flaw::ForgetsAtFailover {
+                shard.values.clear();
+            }
+            self.publish(time, id);
         }
     }
 }
@@ -223,9 +234,9 @@ impl Shard {
     }
 
     fn append(&mut self) -> Version {
-        let run = self.runs.last_mut().unwrap();
-        run.2 += 1;
-        Version { epoch: run.0, offset: run.2 }
+        let (epoch, _, last) = self.runs.last_mut().unwrap();
+        *last += 1;
+        Version { epoch: *epoch, offset: *last }
     }
 }
 
@@ -277,6 +288,7 @@ impl Cluster for FakeCluster {
         if matches!(self.flaw, Flaw::NoRolesUntil(second) if self.now().as_secs() < second) {
             return Roles::default();
         }
+
         let shard = |(id, shard): (&u32, &Shard)| {
             let members = shard.members.iter().copied().collect();
             (*id as u16, cluster::Shard { leader: Some(shard.writer), members })
@@ -293,6 +305,7 @@ impl Cluster for FakeCluster {
         if self.flaw == Flaw::RefusesFaults {
             return Err(Unsupported);
         }
+
         if let ResolvedFault::Kill(Endpoint::Node(node)) | ResolvedFault::PowerLoss(node) = fault {
             self.state().stopped.remove(node);
         }
@@ -313,6 +326,7 @@ impl Cluster for FakeCluster {
         if *fault == ResolvedFault::Kill(COORDINATION) {
             sleep(COORDINATION_STARTS).await;
         }
+
         if let ResolvedFault::Kill(Endpoint::Node(node)) = fault
             && self.state().damaged.contains(node)
         {
@@ -338,6 +352,7 @@ impl Cluster for FakeCluster {
         if self.flaw == Flaw::DisksHold {
             std::future::pending::<()>().await;
         }
+
         sleep(Duration::from_secs(1)).await;
         let stops = matches!(fault, DiskFault::FailedFsync | DiskFault::Full);
         if stops && self.flaw != Flaw::NodeGoesOn {
@@ -350,16 +365,14 @@ impl Cluster for FakeCluster {
     }
 
     async fn exited(&self) -> BTreeMap<u64, String> {
-        let stopped = self.flaw == Flaw::NodeStops;
         let now = self.now();
-        let by_disk = self.state().stopped.clone().into_iter();
-        let by_disk = by_disk.filter_map(|(node, from)| (from <= now).then_some(node));
-        stopped
-            .then_some(2)
-            .into_iter()
-            .chain(by_disk)
-            .map(|node| (node, "the disk is full".to_owned()))
-            .collect()
+        let mut stopped = self.state().stopped.clone();
+        stopped.retain(|_, from| *from <= now);
+        if self.flaw == Flaw::NodeStops {
+            stopped.insert(2, now);
+        }
+
+        stopped.into_keys().map(|node| (node, "the disk is full".to_owned())).collect()
     }
 }
 
@@ -387,6 +400,7 @@ impl Ending for FakeCluster {
 
     async fn inspect(&self, record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {
         sleep(Duration::from_secs(2)).await;
+
         let mut states = Vec::new();
         for (&id, shard) in &self.state().shards {
             let (epoch, _, committed) = *shard.runs.last().unwrap();
@@ -402,7 +416,10 @@ impl Ending for FakeCluster {
             states.push((shard.writer, log));
             states.extend(shard.members.iter().map(|node| (*node, state.clone())));
         }
-        states.into_iter().for_each(|(node, state)| record.note(Some(node), state));
+
+        for (node, state) in states {
+            record.note(Some(node), state);
+        }
         Vec::new()
     }
 }
@@ -418,6 +435,7 @@ impl Client for FakeClient {
         let deadline = self.cluster.scenario.workload.deadline;
         let way = Duration::from_micros(self.rng.random_range(500..3_000));
         sleep(way).await;
+
         let completion = self.serve(invocation);
         match completion {
             Some(completion) => {
@@ -435,35 +453,50 @@ impl Client for FakeClient {
 }
 
 impl FakeClient {
+    fn scan(&self, prefix: &str) -> Value {
+        self.cluster
+            .state()
+            .shards
+            .values()
+            .flat_map(|shard| &shard.values)
+            .filter(|(key, (value, _))| key.starts_with(prefix) && !value.is_null())
+            .map(|(key, (value, _))| Value::from([Value::from(&**key), value.clone()]))
+            .collect()
+    }
+
+    /// Executes an operation. Returns `None` if it gets no reply.
     fn serve(&self, invocation: &Invocation) -> Option<Completion> {
-        let (key, now) = (invocation.key.clone()?, self.cluster.now());
+        let key = invocation.key.clone()?;
+        let now = self.cluster.now();
         if invocation.function == Function::SCAN {
-            let state = self.cluster.state();
-            let rows = state.shards.values().flat_map(|shard| &shard.values);
-            let rows = rows.filter(|(name, (value, _))| name.starts_with(&key) && !value.is_null());
-            let rows =
-                rows.map(|(name, (value, _))| Value::from([Value::from(&**name), value.clone()]));
-            return Some(Completion::ok(Value::from_iter(rows)));
+            return Some(Completion::ok(self.scan(&key)));
         }
+
         // The shard follows from the first digit of the key.
-        let id =
-            key.chars().find_map(|it| it.to_digit(10))? % u32::from(self.cluster.scenario.shards());
+        let id = key.chars().find_map(|character| character.to_digit(10))?
+            % u32::from(self.cluster.scenario.shards());
         let mut state = self.cluster.state();
         state.operations += 1;
-        let (number, flaw) = (state.operations, self.cluster.flaw);
+        let number = state.operations;
+        let flaw = self.cluster.flaw;
         assert!(flaw != Flaw::Panics || number < 100, "the hundredth operation");
+
         let writer = state.shards.get(&id)?.writer;
         if state.unreachable.contains(&writer) || flaw == Flaw::AnswersNothing {
             return None;
         }
         let mut completion = Completion::of(EventKind::Ok);
-        (completion.shard, completion.node) = (Some(id), Some(writer));
+        completion.shard = Some(id);
+        completion.node = Some(writer);
+
         let shard = state.shards.get_mut(&id)?;
         if invocation.function == Function::READ {
             let (value, version) = shard.values.get(&key).cloned().unzip();
-            (completion.value, completion.version) = (value.unwrap_or(Value::Null), version);
+            completion.value = value.unwrap_or(Value::Null);
+            completion.version = version;
             return Some(completion);
         }
+
         let mut value = &invocation.value;
         if let Some((from, to)) = value.as_pair() {
             if shard.values.get(&key).is_none_or(|(present, _)| present != from) {
@@ -471,11 +504,14 @@ impl FakeClient {
             }
             value = to;
         }
+
         let version = shard.append();
         if flaw != Flaw::LosesWrites || number % 20 != 0 {
             shard.values.insert(key, (value.clone(), version));
         }
-        (completion.version, completion.token) = (Some(version), Some(version));
+        completion.version = Some(version);
+        completion.token = Some(version);
+
         let members = shard.members.clone();
         let chain = version.offset as u32;
         for member in &members {

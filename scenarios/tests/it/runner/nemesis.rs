@@ -86,6 +86,7 @@ fn of_two_slow_disks_and_two_wrong_clocks_the_one_that_still_lasts_counts() {
             "15 heal SlowDisk { node: 2, delay: 50ms }"
         ]
     );
+
     // A clock jumps only when its fault begins.
     assert_eq!(
         two(
@@ -123,6 +124,7 @@ fn a_node_whose_disk_failed_stays_down_until_the_fault_is_over() {
             "10 heal Kill(Node(2))"
         ]
     );
+
     let torn = disk_calls(&["fault = \"torn-tail\""]);
     assert_eq!(
         torn,
@@ -134,6 +136,7 @@ fn a_node_whose_disk_failed_stays_down_until_the_fault_is_over() {
             "10 heal Kill(Node(2))"
         ]
     );
+
     let lying = disk_calls(&["fault = \"lost-writes\""]);
     assert_eq!(
         lying,
@@ -157,16 +160,19 @@ fn a_node_with_damage_in_an_old_file_has_to_refuse_and_stays_down() {
         )
     };
     let refused = |flaw, place: &str| run(flaw, &flip(place)).0.failures;
+
     assert_eq!(refused(Flaw::DamageIsSeen, "sealed"), []);
     assert_eq!(refused(Flaw::DamageIsSeen, "engine"), []);
     let [Failure::NodeKeptRunning { node: 2, .. }] = refused(Flaw::Nothing, "sealed")[..] else {
         panic!("it starts, and no failure is reported");
     };
     assert_eq!(refused(Flaw::Nothing, "engine"), []);
+
     // The other members can repair damage at the end of a log.
     let [Failure::NodeStopped { node: 2, .. }] = refused(Flaw::DamageIsSeen, "tail")[..] else {
         panic!("it refuses, and no failure is reported");
     };
+
     let later = "[[fault]]\nat = \"15s\"\nkill = \"node(2)\"\nuntil = \"18s\"\n";
     let (report, result) = run(Flaw::DamageIsSeen, &format!("{}{later}", flip("sealed")));
     assert_eq!(report.failures, []);
@@ -188,6 +194,7 @@ fn node_stays_down_until_its_last_fault_heals() {
             "10 heal Kill(Node(2))"
         ]
     );
+
     let kill = "[[fault]]\nat = \"8s\"\nkill = \"node(2)\"\nuntil = \"14s\"\n";
     let calls = calls(&format!("{disk}{kill}"));
     assert_eq!(calls.last().map(String::as_str), Some("14 heal Kill(Node(2))"));
@@ -203,7 +210,9 @@ fn node_with_a_full_disk_stays_down_until_the_last_fault_that_fills_it_ends() {
             "[[fault]]\nat = \"{at}s\"\ndisk = {{ node = \"node(2)\", fault = \"full\" }}\nuntil = \"{until}s\"\n"
         )
     };
-    let (first, second) = (full(5, 10), full(8, 14));
+    let first = full(5, 10);
+    let second = full(8, 14);
+
     for faults in [format!("{first}{second}"), format!("{second}{first}")] {
         let (report, _) = run(Flaw::Nothing, &faults);
         assert_eq!(report.failures, []);
@@ -229,6 +238,7 @@ fn node_that_is_killed_before_its_failed_disk_stops_it_has_not_gone_on() {
     let faults = format!("{disk}{restart}");
     let (report, _) = run(Flaw::Nothing, &faults);
     assert_eq!(report.failures, []);
+
     let starts = calls(&faults).into_iter().filter(|call| call.contains("heal Kill"));
     assert_eq!(starts.collect::<Vec<_>>(), ["10 heal Kill(Node(2))"]);
 }
@@ -299,8 +309,10 @@ fn a_disk_fault_that_nothing_came_of_has_not_fired() {
     let (report, _) = run(Flaw::DisksHold, fault);
     let is_missing = |failure: &Failure| matches!(failure, Failure::NeverFired { fault: 1, .. });
     assert!(report.failures.iter().any(is_missing), "{:?}", report.failures);
+
     let (report, _) = run(Flaw::DisksHold, &format!("{fault}start_by = \"9s\"\n"));
     assert_eq!(report.failures, [], "it need not fire");
+
     let (report, _) = run(Flaw::Nothing, fault);
     assert_eq!(report.failures, []);
 }
@@ -336,8 +348,10 @@ fn node_that_need_not_stop_after_a_disk_failure_is_down_only_while_it_is_paused(
     let scenario = Arc::new(subject("kv").parse("test", "test.toml", text).unwrap());
     let (report, result) = run_seed(&FakeBackend(Flaw::NodeGoesOn), &scenario, 7);
     assert_eq!(report.failures, []);
+
     let calls = calls_in(&result);
     assert_eq!(calls[1..3], ["7 inject Pause(Node(2))", "8 heal Pause(Node(2))"]);
+
     let changes = result.events.iter().filter_map(|event| match &event.kind {
         NodeEventKind::Links { down, slow_disks, .. } => {
             Some((event.time / 1_000_000_000, down.contains(&2), slow_disks.contains(&2)))

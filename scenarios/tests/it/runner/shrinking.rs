@@ -7,7 +7,7 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use checker::Guarantee;
@@ -18,7 +18,6 @@ use testbed::run::runner::run_seed;
 use testbed::search::shrink::{Options, Progress, Shrunk, Symptom, shrink};
 use testbed::search::soak::{self, Control, Finding, Keep, Plan, Tally};
 use testbed::spec::scenario::{End, Scenario, Start};
-
 use testbed::units::HumanDuration;
 
 use super::fake::{FakeBackend, Flaw};
@@ -48,7 +47,8 @@ fn shrunk(flaw: Flaw, scenario: &Scenario, symptom: Option<Symptom>) -> Result<S
 
 /// All times in a scenario that shrinking may have changed.
 fn times(scenario: &Scenario) -> Vec<Duration> {
-    let mut times: Vec<Duration> = scenario.workload.script.iter().map(|it| it.at).collect();
+    let mut times: Vec<Duration> =
+        scenario.workload.script.iter().map(|operation| operation.at).collect();
     times.push(scenario.workload.duration);
     for fault in &scenario.faults {
         if let Start::At(at) = fault.start {
@@ -76,6 +76,7 @@ fn a_violation_shrinks_to_the_fault_and_the_operation_that_it_needs() {
     let small = shrunk(flaw, &scenario(CROWDED), None).unwrap();
     assert_eq!(small.symptom, Symptom::Violated(Guarantee::Linearizable.into()));
     assert!(small.is_finished);
+
     let after = small.after;
     assert_eq!((after.faults, after.clients, after.keys), (1, 1, 1));
     assert!(after.operations <= 2 && after.operations < small.before.operations);
@@ -92,6 +93,7 @@ fn the_times_of_a_shrunk_file_are_whole_milliseconds_and_those_that_were_run() {
             let ns_beyond = time.subsec_nanos() % 1_000_000;
             assert_eq!(ns_beyond, 0, "{}", HumanDuration(time));
         }
+
         let file = small.file("small.toml");
         assert!(!file.replace("\"0us\"", "").contains("us\""), "{file}");
         assert_eq!(again(flaw, &small), Some(small.why.clone()), "{file}");
@@ -183,6 +185,7 @@ fn every_kind_of_failure_is_kept_and_tallied() {
         assert_eq!(tally.seeds, Some((101, 103)), "every second seed");
         let kinds: Vec<&String> = tally.distinct.iter().map(|failure| &failure.what).collect();
         assert!(matches!(kinds[..], [kind] if kind.starts_with(what)), "{kinds:?}");
+
         let dir = out.path().join("found/test-epoch-101-abc");
         let finding = std::fs::read(dir.join("finding.json")).unwrap();
         let finding: Finding = serde_json::from_slice(&finding).unwrap();
@@ -236,22 +239,21 @@ fn expected_violations_are_kept_only_on_request() {
 fn soak_stopped_during_shrinking_keeps_its_finding() {
     let out = tempfile::tempdir().unwrap();
     let plan = plan(CROWDED, out.path(), Keep::Unexpected, 1_000_000);
+
     // `stop` is called before the first run, before its shrinking, and after each run of the
     // shrinking.
-    let (asked, stopped) = (AtomicU64::new(0), AtomicBool::new(false));
-    let stop = || {
-        if asked.fetch_add(1, Ordering::Relaxed) > 6 {
-            stopped.store(true, Ordering::Relaxed);
-        }
-        stopped.load(Ordering::Relaxed)
-    };
+    let asked = AtomicU64::new(0);
+    let stop = || asked.fetch_add(1, Ordering::Relaxed) > 6;
+
     let backend = FakeBackend(Flaw::LosesWrites);
     let tally = soak::soak(&backend, &plan, Tally::starting_at(100), &Stop(stop)).unwrap();
     assert_eq!((tally.runs, tally.found), (1, 1));
+
     let dir = out.path().join("found/test-epoch-101-abc");
     assert!(subject("kv").load(&dir.join("shrunk.toml")).is_ok());
     let found = std::fs::read_dir(out.path().join("found")).unwrap();
     assert_eq!(found.count(), 1, "nothing unfinished stays behind");
+
     // Failures are compared by form only when they are fully shrunk.
     assert_eq!(soak::merge(&[out.path().to_owned()]).unwrap()[0].example.form, None);
 }
