@@ -75,8 +75,10 @@ pub(super) fn rival(history: &History, inferred: ModelName) -> Option<ModelName>
 /// Tells sets from counters: by what the reads return, or else by what is added.
 fn of_additions(history: &History, first_added: &Value) -> Result<ModelName, Error> {
     let adds_number = first_added.as_i64().is_some();
-    let is_repeat =
-        |operation: &Operation| operation.f() == "add" && operation.input() == first_added;
+    let equal_adds = history
+        .operations()
+        .iter()
+        .filter(|operation| operation.f() == "add" && operation.input() == first_added);
 
     Ok(match first_result(history) {
         Some(Value::List(_)) if history.has(FINAL_READ) => ModelName::Broadcast,
@@ -87,7 +89,7 @@ fn of_additions(history: &History, first_added: &Value) -> Result<ModelName, Err
         Some(_) => ModelName::Counter,
         None if !adds_number => ModelName::Set,
         // Nobody tests a set with one element.
-        None if history.operations().iter().skip(1).any(is_repeat) => ModelName::Counter,
+        None if equal_adds.count() > 1 => ModelName::Counter,
         None => return Err(ambiguous(history, ModelName::Set, ModelName::Counter)),
     })
 }

@@ -258,3 +258,13 @@ fn evidence_of_a_counter_has_all_adds_or_their_number() {
         assert_reports(&counter(100), model, "of 100 adds");
     }
 }
+
+/// Regression: after a read, a single add counted as its own repetition.
+#[test]
+fn only_a_repeated_add_implies_a_counter() {
+    let history = |adds| {
+        ok(0, "read", "nil", "nil").replace(":ok", ":fail") + &ok(0, "add", "1", "1").repeat(adds)
+    };
+    assert_reports(&history(1), None, "fit both set and counter");
+    assert_reports(&history(2), None, "model counter");
+}
