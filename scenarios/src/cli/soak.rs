@@ -15,7 +15,7 @@ use testbed::output::summary::Outcome;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::hash;
 use testbed::search::soak::{self, Keep, Plan, Tally};
-use testbed::spec::system::System;
+use testbed::spec::system::{System, path_words, text};
 use testbed::units::HumanDuration;
 
 use self::terminal::Terminal;
@@ -199,18 +199,26 @@ fn run_on(
 fn hash_of(system: &System) -> String {
     match &system.program {
         Some(program) => {
-            // The program may be an interpreter, and an argument its script.
-            let arguments = program.arguments.iter().map(PathBuf::from);
+            // The program may be an interpreter, and an argument its script. A path may also be
+            // only a part of an argument, as in `--conf=x`.
+            let arguments = program.arguments.iter().flat_map(|argument| possible_paths(argument));
             let paths = std::iter::once(program.path.clone()).chain(arguments);
             hash((read_files(paths), &program.arguments, &program.environment))
         }
         None => {
-            // Any word of a command may be a script or a program.
-            let words = system.text.iter().flat_map(|text| text.split([' ', '\n', '"', '\'']));
+            // Any word of a command or of a setting may be a script or a program.
+            let texts: Vec<_> =
+                system.settings.values().map(text).chain(system.text.clone()).collect();
+            let words = texts.iter().flat_map(|text| possible_paths(text));
             let paths = words.filter_map(|word| Some(system.dir.as_ref()?.join(word)));
             hash((read_files(paths), &system.text, json!(system.settings).to_string()))
         }
     }
+}
+
+/// The words of a text, and the text as a whole, which may be a path with spaces.
+fn possible_paths(text: &str) -> impl Iterator<Item = PathBuf> {
+    path_words(text.as_bytes()).filter(move |word| *word != text).chain([text]).map(PathBuf::from)
 }
 
 /// The contents of those paths that are readable files.
@@ -263,4 +271,31 @@ pub(super) fn merge(flags: &MergeFlags) -> Result<ExitCode, Error> {
         print(&soak::table(&kinds));
     }
     Ok(exit_code(outcome))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// Regression: only paths between spaces or quotes in the system file counted.
+    #[test]
+    fn hash_changes_with_each_file_that_a_system_names() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("system.toml");
+        let file = "client.builtin = 'etcd'\nparameters.script = 'none'\n\
+                    [[process]]\nrun = './a.sh; sh {script} --conf=b.conf'";
+        fs::write(&path, file).unwrap();
+        let mut system = System::find(path.to_str().unwrap()).unwrap();
+        system.set("script", "c.sh").unwrap();
+
+        for name in ["a.sh", "b.conf", "c.sh"] {
+            let [old, new] = ["old", "new"].map(|content| {
+                fs::write(dir.path().join(name), content).unwrap();
+                hash_of(&system)
+            });
+            assert_ne!(old, new, "{name}");
+        }
+    }
 }

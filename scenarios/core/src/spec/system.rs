@@ -357,3 +357,12 @@ impl Description {
         )
     }
 }
+
+/// The parts of a system file, a command or a script that may be paths.
+pub fn path_words(text: &[u8]) -> impl Iterator<Item = &str> {
+    let is_separator =
+        |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && !b"/._-+@".contains(byte);
+    text.split(is_separator)
+        .filter_map(|word| str::from_utf8(word).ok())
+        .filter(|word| !word.is_empty())
+}

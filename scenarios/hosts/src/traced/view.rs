@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::getuid;
 use testbed::spec::scenario::search_path;
-use testbed::spec::system::text;
+use testbed::spec::system::{path_words, text};
 use tracer::{Command, Config, MOUNT_POINT, User};
 
 use super::job::Job;
@@ -61,7 +61,7 @@ impl View {
 
         let texts =
             sources.iter().map(Vec::as_slice).chain(environment.values().map(String::as_bytes));
-        let mut visible = named_in_tmp(&texts.flat_map(words).collect(), &working_dir);
+        let mut visible = named_in_tmp(&texts.flat_map(path_words).collect(), &working_dir);
         visible.extend(std::env::current_exe());
         visible.insert(working_dir.clone());
         visible.retain(|path| path.starts_with(TMP) && path != Path::new(TMP));
@@ -120,22 +120,13 @@ fn sources(layout: &Layout, working_dir: &Path) -> Vec<Vec<u8>> {
     let own: Vec<_> =
         values.map(text).chain(scenario.system().text.clone()).map(String::into_bytes).collect();
 
-    let named: BTreeSet<_> = own.iter().flat_map(|text| words(text)).collect();
+    let named: BTreeSet<_> = own.iter().flat_map(|text| path_words(text)).collect();
     let is_script = |path: &PathBuf| {
         path.metadata()
             .is_ok_and(|file| file.is_file() && (1..=SCRIPT_BYTES_MAX).contains(&file.len()))
     };
     let scripts = named.into_iter().map(|word| working_dir.join(word)).filter(is_script);
     scripts.filter_map(|path| fs::read(path).ok()).chain(own.iter().cloned()).collect()
-}
-
-/// The parts of a text that may be paths.
-fn words(text: &[u8]) -> impl Iterator<Item = &str> {
-    let is_separator =
-        |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && !b"/._-+@".contains(byte);
-    text.split(is_separator)
-        .filter_map(|word| str::from_utf8(word).ok())
-        .filter(|word| !word.is_empty())
 }
 
 /// The paths that these words may name in `/tmp`, also through links.
