@@ -252,7 +252,7 @@ impl WorkloadKind {
     pub fn check(self, name: &str) -> Result<Check, UnknownCheck> {
         match self.explanations().iter().find(|entry| entry.name == name) {
             Some(entry) => Ok(Check::of(entry)),
-            None => name.parse(),
+            None => name.parse().map_err(|_| UnknownCheck::new(name, self.explanations())),
         }
     }
 

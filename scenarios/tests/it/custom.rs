@@ -91,3 +91,13 @@ fn program_that_misbehaves_is_named() {
     site.line(&format!("shrink no-faults {NODE} -w mine.toml --seed 1 -- torn-read"))
         .assert(2, &["has failed"]);
 }
+
+/// Regression: the error listed only the built-in checks.
+#[test]
+fn misspelt_expectation_is_answered_with_the_own_checks() {
+    let site = site();
+    write_workload(&site, GENERATOR, CHECK);
+    site.write("x.toml", "name = 'x'\nworkload.kind = 'mine.toml'\nexpect.modset = 'holds'");
+
+    site.line(&format!("run x.toml {NODE} --real-time")).assert(2, &["are modest, "]);
+}

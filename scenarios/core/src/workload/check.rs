@@ -40,12 +40,19 @@ const OF_INVENTIONS: [&str; 3] = ["no_invented_value", "no_invented_element", "p
 
 /// No check has this name.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "unknown guarantee \"{name}\"; the guarantees are {}",
-    listed(explanations().map(|entry| entry.name))
-)]
+#[error("unknown guarantee \"{name}\"; the guarantees are {}", listed(.known.iter().copied()))]
 pub struct UnknownCheck {
     name: String,
+    known: Vec<Check>,
+}
+
+impl UnknownCheck {
+    /// Lists the user's checks among `of_workload`, and then all built-in ones.
+    pub(super) fn new(name: &str, of_workload: &[Entry]) -> Self {
+        let custom = of_workload.iter().map(Check::of).filter(|check| check.is_custom());
+        let known = custom.chain(explanations().map(Check::of)).collect();
+        Self { name: name.to_owned(), known }
+    }
 }
 
 impl Check {
@@ -223,7 +230,7 @@ impl FromStr for Check {
     type Err = UnknownCheck;
 
     fn from_str(name: &str) -> Result<Self, UnknownCheck> {
-        find(name).map(Self::of).ok_or_else(|| UnknownCheck { name: name.to_owned() })
+        find(name).map(Self::of).ok_or_else(|| UnknownCheck::new(name, &[]))
     }
 }
 
