@@ -506,7 +506,7 @@ impl FakeClient {
         }
 
         let version = shard.append();
-        if flaw != Flaw::LosesWrites || number % 20 != 0 {
+        if flaw != Flaw::LosesWrites || !number.is_multiple_of(20) {
             shard.values.insert(key, (value.clone(), version));
         }
         completion.version = Some(version);
