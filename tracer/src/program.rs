@@ -1,5 +1,6 @@
 //! A program: a process with all its descendants, from their creation to their end.
 
+pub(crate) mod busy_wait;
 pub(crate) mod descriptor;
 mod exec;
 mod spin;

@@ -12,6 +12,7 @@ use crate::clock::{self, Clock, UPTIME};
 use crate::cluster::{Cluster, Recipient};
 use crate::error::Error;
 use crate::program::Program;
+use crate::program::busy_wait::{self, BusyWait, State};
 use crate::program::thread::{Attempt, Event, Number, OnSignal, Thread, Wait, Woken};
 use crate::program::timer::SignalTimer;
 use crate::sys::{self, Resume, Status, Stop};
@@ -35,6 +36,19 @@ pub(crate) enum Rest {
     Busy,
     /// Its hook has halted it.
     Halted,
+}
+
+/// The stop after a single step.
+const STEPPED: Stop = Stop::Signal(libc::SIGTRAP);
+
+/// What came of another round of a spinning thread.
+enum Repetition {
+    /// It is where it was, and still waits.
+    Same,
+    /// It is not in the loop.
+    Left,
+    /// A signal has come.
+    Stopped(Stop),
 }
 
 pub(crate) struct Scheduler<'a> {
@@ -220,12 +234,13 @@ impl Scheduler<'_> {
 
     fn run_to_stop(&mut self, number: Number) -> Result<(), Error> {
         self.lend_time(number);
-        let signal = std::mem::take(&mut self.program.thread(number).signal);
         *self.stops += 1;
 
-        match self.program.resume(number, Resume::With(signal), self.cluster)? {
+        let Some(stop) = self.resume(number)? else { return self.pause_spinning(number) };
+        match stop {
             Stop::Entry => {
                 let thread = self.program.thread(number);
+                thread.busy_wait = None;
                 thread.attempt = ptrace::getregs(thread.pid).ok().map(Attempt::new);
             }
             Stop::Exec => self.program.on_exec(number, self.cluster),
@@ -241,6 +256,92 @@ impl Scheduler<'_> {
             Stop::Signal(signal) => self.program.thread(number).signal = signal,
             Stop::Exit | Stop::Born | Stop::Ended(_) => {}
         }
+        Ok(())
+    }
+
+    /// Lets a thread run until its next stop. Returns `None` if it spins instead.
+    fn resume(&mut self, number: Number) -> Result<Option<Stop>, Error> {
+        match self.repeat_round(number)? {
+            Repetition::Same => return Ok(None),
+            Repetition::Stopped(stop) => return Ok(Some(stop)),
+            Repetition::Left => {}
+        }
+
+        let signal = std::mem::take(&mut self.program.thread(number).signal);
+        match self.program.resume(number, Resume::With(signal), self.cluster) {
+            Err(Error::Loop) if self.has_siblings(number) => {
+                self.find_cycle(number)?;
+                Ok(None)
+            }
+            stop => stop.map(Some),
+        }
+    }
+
+    /// Whether the process of a thread has other threads, for which it might wait.
+    fn has_siblings(&self, number: Number) -> bool {
+        let threads = &self.program.threads;
+        let Some(thread) = threads.get(&number) else { return false };
+        threads.values().any(|other| other.process == thread.process && other.pid != thread.pid)
+    }
+
+    /// Finds the cycle of a thread that the watchdog has interrupted, and lets it finish a round.
+    fn find_cycle(&mut self, number: Number) -> Result<(), Error> {
+        let trace = self.trace(number, busy_wait::STEPS_WATCHED)?;
+        let round = busy_wait::find_round(&trace).ok_or(Error::Loop)?;
+        self.trace(number, round.steps_left)?;
+
+        let now = self.clock().now();
+        let thread = self.program.thread(number);
+        let since = thread.busy_wait.as_ref().map_or(now, |earlier| earlier.since);
+        thread.busy_wait = Some(BusyWait { since, cycle: round.states.to_vec() });
+        Ok(())
+    }
+
+    /// The states of a thread after each of its next instructions.
+    fn trace(&mut self, number: Number, steps: usize) -> Result<Vec<State>, Error> {
+        let pid = self.program.thread(number).pid;
+        let mut states = Vec::with_capacity(steps);
+
+        for _ in 0..steps {
+            // A thread that reaches a call was not spinning, and has computed for too long.
+            if self.program.resume(number, Resume::Step, self.cluster)? != STEPPED {
+                return Err(Error::Loop);
+            }
+            states.push(busy_wait::state_of(pid).ok_or(Error::Loop)?);
+        }
+        Ok(states)
+    }
+
+    /// Lets a thread that was spinning try another round, in single steps.
+    fn repeat_round(&mut self, number: Number) -> Result<Repetition, Error> {
+        let thread = self.program.thread(number);
+        let pid = thread.pid;
+        let Some(spinning) = thread.busy_wait.as_mut().filter(|wait| !wait.cycle.is_empty()) else {
+            return Ok(Repetition::Left);
+        };
+        let since = spinning.since;
+        let cycle = std::mem::take(&mut spinning.cycle);
+
+        for &expected in &cycle {
+            let stop = self.program.resume(number, Resume::Step, self.cluster)?;
+            if stop != STEPPED {
+                return Ok(Repetition::Stopped(stop));
+            }
+            if busy_wait::state_of(pid) != Some(expected) {
+                return Ok(Repetition::Left);
+            }
+        }
+
+        self.program.thread(number).busy_wait = Some(BusyWait { since, cycle });
+        Ok(Repetition::Same)
+    }
+
+    /// Takes the turn from a thread that spins.
+    fn pause_spinning(&mut self, number: Number) -> Result<(), Error> {
+        let now = self.clock().now();
+        let thread = self.program.thread(number);
+        let spinning = thread.busy_wait.as_ref().expect("it has a cycle");
+        thread.wait = Some(Wait::delay(spinning.next_turn(now).ok_or(Error::Loop)?));
         Ok(())
     }
 

@@ -75,6 +75,8 @@ pub(crate) enum Resume {
     With(i32),
     /// Until the end of its call.
     ToExit,
+    /// For one instruction, after which it gets `SIGTRAP`.
+    Step,
 }
 
 /// Resumes a stopped thread. `nix` has this, but not for real-time signals.
@@ -83,8 +85,9 @@ pub(crate) fn resume(thread: Pid, how: Resume) {
     let (request, signal) = match how {
         Resume::With(signal) => (libc::PTRACE_CONT, signal),
         Resume::ToExit => (libc::PTRACE_SYSCALL, 0),
+        Resume::Step => (libc::PTRACE_SINGLESTEP, 0),
     };
-    // SAFETY: Both requests ignore the address, and take the data as a number.
+    // SAFETY: These requests ignore the address, and take the data as a number.
     unsafe { libc::ptrace(request, thread.as_raw(), 0_usize, signal as usize) };
 }
 
@@ -93,6 +96,14 @@ pub(crate) fn resume(thread: Pid, how: Resume) {
 pub(crate) fn kill(process: Pid, signal: i32) {
     // SAFETY: The call takes only numbers.
     unsafe { libc::kill(process.as_raw(), signal) };
+}
+
+/// Makes a running thread stop, with a signal that it cannot block.
+#[expect(unsafe_code)]
+pub(crate) fn interrupt(thread: Pid) {
+    let thread = i64::from(thread.as_raw());
+    // SAFETY: The call takes only numbers.
+    unsafe { libc::syscall(libc::SYS_tkill, thread, i64::from(libc::SIGSTOP)) };
 }
 
 /// Sends a signal to a process, or to one of its threads, with a negative `si_code` and a value.

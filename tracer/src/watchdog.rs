@@ -1,12 +1,13 @@
-//! Kills a thread that has its turn and never reaches a system call of the filter.
+//! Stops a thread that has its turn and never reaches a system call of the filter.
 //!
 //! It counts processor time and its own ticks, so a busy or suspended machine raises no alarm.
 
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use syscalls::Sysno;
 
 use crate::error::Error;
@@ -26,8 +27,8 @@ pub(crate) struct Watchdog {
     /// The thread that runs, or 0.
     thread: AtomicI32,
     turns: AtomicU64,
-    /// Set before the kill.
-    alarm: OnceLock<Alarm>,
+    /// Set before the thread gets the signal.
+    alarm: Mutex<Option<Alarm>>,
 }
 
 enum Alarm {
@@ -45,10 +46,7 @@ struct Seen {
     asleep: u32,
 }
 
-fn watchdogs() -> MutexGuard<'static, Vec<(Weak<Watchdog>, Seen)>> {
-    static ALL: Mutex<Vec<(Weak<Watchdog>, Seen)>> = Mutex::new(Vec::new());
-    ALL.lock().unwrap_or_else(PoisonError::into_inner)
-}
+static WATCHDOGS: Mutex<Vec<(Weak<Watchdog>, Seen)>> = Mutex::new(Vec::new());
 
 /// Starts the thread that serves all watchdogs, unless it runs.
 #[expect(clippy::disallowed_methods, reason = "it watches real time")]
@@ -56,7 +54,7 @@ pub(crate) fn start() {
     static START: Once = Once::new();
     let watch = || loop {
         std::thread::sleep(TICK);
-        watchdogs().retain_mut(|(watchdog, seen)| {
+        WATCHDOGS.lock().retain_mut(|(watchdog, seen)| {
             watchdog.upgrade().inspect(|watchdog| watchdog.inspect(seen)).is_some()
         });
     };
@@ -66,7 +64,7 @@ pub(crate) fn start() {
 impl Watchdog {
     pub(crate) fn new() -> Arc<Self> {
         let watchdog = Arc::default();
-        watchdogs().push((Arc::downgrade(&watchdog), Seen::default()));
+        WATCHDOGS.lock().push((Arc::downgrade(&watchdog), Seen::default()));
         watchdog
     }
 
@@ -76,10 +74,14 @@ impl Watchdog {
         self.thread.store(thread.as_raw(), Relaxed);
     }
 
-    /// Ends the watch. Fails if the thread had to be killed.
+    /// Ends the watch.
+    ///
+    /// # Errors
+    /// [`Error::Loop`] if the thread was interrupted, after which it can go on. Any other error
+    /// means that it was killed.
     pub(crate) fn disarm(&self) -> Result<(), Error> {
         self.thread.store(0, Relaxed);
-        match self.alarm.get() {
+        match self.alarm.lock().take() {
             None => Ok(()),
             Some(Alarm::Computes) => Err(Error::Loop),
             Some(Alarm::Sleeps(call)) => {
@@ -107,16 +109,16 @@ impl Watchdog {
             fields.iter().skip(11).take(2).flat_map(|time| time.parse::<u64>()).sum();
         seen.asleep = if fields.first() == Some(&"S") { seen.asleep + 1 } else { 0 };
 
-        let alarm = if computed >= *seen.computed.get_or_insert(computed) + COMPUTING_MAX {
-            Alarm::Computes
+        if computed >= *seen.computed.get_or_insert(computed) + COMPUTING_MAX {
+            *self.alarm.lock() = Some(Alarm::Computes);
+            sys::interrupt(Pid::from_raw(thread));
+            // On a busy machine the next tick may come before the tracer has seen the stop.
+            seen.computed = None;
         } else if seen.asleep >= ASLEEP_MAX {
             let call = read("syscall");
             let call = call.split(' ').next().and_then(|number| Sysno::new(number.parse().ok()?));
-            Alarm::Sleeps(call.map_or("(unknown)", |call| call.name()))
-        } else {
-            return;
-        };
-        let _ = self.alarm.set(alarm);
-        sys::kill(Pid::from_raw(thread), nix::libc::SIGKILL);
+            *self.alarm.lock() = Some(Alarm::Sleeps(call.map_or("(unknown)", |call| call.name())));
+            sys::kill(Pid::from_raw(thread), nix::libc::SIGKILL);
+        }
     }
 }

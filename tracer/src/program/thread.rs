@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 
 use nix::unistd::Pid;
 
+use super::busy_wait::BusyWait;
 use super::descriptor::{PendingSignals, Watch};
 use super::spin::Spin;
 use crate::abi::{Ptr, SignalSet};
@@ -32,6 +33,7 @@ pub(crate) struct Thread {
     pub(crate) may_have_signal: bool,
     pub(crate) pending_signals: PendingSignals,
     pub(crate) spin: Spin,
+    pub(crate) busy_wait: Option<BusyWait>,
 }
 
 /// A system call, and what its handler remembers while the thread waits.
@@ -179,6 +181,7 @@ impl Thread {
             may_have_signal: false,
             pending_signals: PendingSignals::default(),
             spin: Spin::default(),
+            busy_wait: None,
         }
     }
 
