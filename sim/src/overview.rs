@@ -1,18 +1,19 @@
-//! Output of `cargo sim` without arguments: violations under the unfenced protocol, and results
-//! under the fenced one.
+//! The output of `cargo sim` without arguments, which is the first that a newcomer sees.
 //!
-//! The scenarios run one after another, each under both protocols. The line of a scenario is
-//! printed as soon as its runs are done. `cargo sim --matrix` prints all guarantees.
+//! It says in plain words how both protocols have done, and then shows one lost write.
+//! `cargo sim --matrix` prints every guarantee of every scenario.
 
-use std::collections::BTreeMap;
+mod tally;
+
 use std::path::Path;
 use std::sync::Arc;
 
 use checker::{Guarantee, Verdict};
+use kv_core::Fencing;
 use splitbrain::cli::{Simulator, print, write_pages};
 use testbed::error::Error;
 use testbed::output::matrix::Matrix;
-use testbed::output::summary::{BatchSummary, Outcome, Summary, Tally};
+use testbed::output::summary::{Outcome, Summary};
 use testbed::output::{run_dir, timeline};
 use testbed::run::backend::Backend;
 use testbed::run::result::SeedReport;
@@ -20,8 +21,8 @@ use testbed::run::runner::{Batch, run_seed};
 use testbed::search::batch::{RunnerConfig, run_all};
 use testbed::spec::scenario::{Rules, Scenario};
 use testbed::spec::system::System;
-use testbed::workload::Check;
 
+use self::tally::Tally;
 use crate::backend::SimBackend;
 use crate::system::{StoreRules, store, system};
 
@@ -50,11 +51,6 @@ impl Simulator for Store {
     }
 }
 
-/// Maximum number of scenarios that get a line. The HTML report and `--matrix` list all of them.
-const LINES_MAX: usize = 32;
-/// Maximum number of guarantees named in a scenario's line.
-const NAMED_MAX: usize = 3;
-
 /// Width of a terminal.
 const LINE_WIDTH: usize = 100;
 /// Column at which the text of an event begins in a timeline.
@@ -64,58 +60,51 @@ const TIMELINE_INDENT: usize = 39;
 const DEMO: &str = "writer-isolated";
 const DEMO_SEEDS: std::ops::RangeInclusive<u64> = 1..=20;
 
-/// Results of all scenarios so far.
-#[derive(Default)]
-struct Totals {
-    outcome: Option<Outcome>,
-    fenced_runs: usize,
-    /// Scenarios in which a guarantee was violated under the fenced protocol, as expected.
-    fenced_breaks: BTreeMap<Check, Vec<String>>,
-    unfenced_scenarios: usize,
-    /// Number of scenarios in which each guarantee was violated under the unfenced protocol.
-    breaks: BTreeMap<Check, usize>,
-    broken_scenarios: usize,
-    lost_write: Option<(Arc<Scenario>, u64)>,
-    batches: Vec<BatchSummary>,
-}
-
-/// Runs the suite, and prints a line for each scenario with a violation.
+/// Runs the suite, and prints its result.
 fn run(all: &[Batch], options: &RunnerConfig, backend: &dyn Backend) -> Result<Outcome, Error> {
     let scenarios: Vec<&[Batch]> = all.chunk_by(|a, b| a.scenario.id == b.scenario.id).collect();
-    print(&format!(
-        "{} scenarios, {} runs each under both protocols. What broke under the unfenced one:\n\n",
-        scenarios.len(),
-        all[0].seeds.len(),
-    ));
-    let mut totals = Totals::default();
-    for batches in scenarios {
+    let mut total = Summary { outcome: Outcome::AsExpected, batches: Vec::new() };
+    let mut tally = Tally::default();
+    let mut example = None;
+
+    eprint!("Running {} fault scenarios against our store:", scenarios.len());
+    for (index, batches) in scenarios.iter().enumerate() {
         let reports = run_all(backend, batches, options, &|_, _| {})?;
         let summary = Summary::new(batches, &reports, &options.again);
+
         for ((batch, reports), summary) in batches.iter().zip(&reports).zip(&summary.batches) {
             remove_others(options, batch, reports, &summary.pages)?;
+            tally.add(summary);
+
+            if example.is_none() && summary.variant == Fencing::None.name() {
+                let lost = reports.iter().find(|report| loses_a_write(report));
+                example = lost.and_then(|report| lost_write(backend, &batch.scenario, report.seed));
+            }
         }
         write_pages(options, batches, &summary)?;
-        print(&totals.add(&summary));
-        if totals.lost_write.is_none()
-            && let (Some(unfenced), Some(reports)) = (batches.get(1), reports.get(1))
-        {
-            let lost = reports.iter().find(|report| loses_a_write(report));
-            totals.lost_write = lost.map(|report| (Arc::clone(&unfenced.scenario), report.seed));
-        }
+
+        total.outcome = total.outcome.max(summary.outcome);
+        total.batches.extend(summary.batches);
+        show_progress(index + 1, scenarios.len());
     }
-    print(&totals.text());
-    if let Some((scenario, seed)) = &totals.lost_write {
-        print(&lost_write(backend, scenario, *seed).unwrap_or_default());
-    }
-    let outcome = totals.outcome.unwrap_or(Outcome::AsExpected);
+    eprintln!("\n");
+
+    print(&tally.to_string());
+    print(&example.unwrap_or_default());
     if let Some(out) = &options.out {
-        let batches = totals.batches;
-        let index =
-            Matrix::new(&Summary { outcome, batches }, backend.name(), Path::new("")).write(out)?;
-        print(&format!("\nPages of the runs: {}\n", index.display()));
+        let index = Matrix::new(&total, backend.name(), Path::new("")).write(out)?;
+        print(&format!("\nEvery scenario, with diagrams: {}\n", index.display()));
     }
-    print("All guarantees, 100 runs each: cargo sim --matrix\n");
-    Ok(outcome)
+    print("Every guarantee, over 100 seeds: cargo sim --matrix\n");
+    Ok(total.outcome)
+}
+
+/// Adds each tenth to the line of progress. That reads well in a terminal and in a log.
+fn show_progress(done: usize, all: usize) {
+    let tenths = done * 10 / all;
+    if tenths > (done - 1) * 10 / all {
+        eprint!(" {tenths}0%");
+    }
 }
 
 /// Shows one acknowledged write that is lost under the unfenced protocol, and the same run under
@@ -131,10 +120,7 @@ fn demo(backend: &dyn Backend) -> Result<Outcome, Error> {
         let (report, _) = run_seed(backend, &fenced, seed);
         let is_safe = report.failures.is_empty() && !loses_a_write(&report);
         let fenced = if is_safe { "no acknowledged write is lost" } else { "A WRITE IS LOST, TOO" };
-        print(&format!(
-            "{}\nThe same faults under the fenced protocol: {fenced}.\n",
-            text.trim_start()
-        ));
+        print(&format!("{}\nThe same faults with fencing: {fenced}.\n", text.trim_start()));
         return Ok(if is_safe { Outcome::AsExpected } else { Outcome::NotAsExpected });
     }
     print("no write was lost in any run\n");
@@ -153,9 +139,12 @@ fn lost_write(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Opt
     let events = timeline::render_lost_write(&report, &result)?;
     let replay = run_dir::replay_command(scenario, seed);
     let events: String = events.lines().map(wrapped).collect();
-    let (id, events) = (&scenario.id, timeline::colourize(events));
+    let events = timeline::colourize(events);
+
+    let id = &scenario.id;
     Some(format!(
-        "\nA lost write under the unfenced protocol ({id}, seed {seed}):\n{events}Replay it: {replay} --around verdict\n"
+        "\nA lost write without fencing ({id}, seed {seed}):\n{events}\
+         Replay it: {replay} --around verdict\n"
     ))
 }
 
@@ -194,90 +183,4 @@ fn remove_others(
         run_dir::remove(out, &batch.scenario, report.seed)?;
     }
     Ok(())
-}
-
-impl Totals {
-    /// Adds a scenario. Returns its line if a guarantee was violated.
-    fn add(&mut self, summary: &Summary) -> String {
-        self.outcome = self.outcome.max(Some(summary.outcome));
-        self.batches.extend_from_slice(&summary.batches);
-        let mut text = String::new();
-        for batch in &summary.batches {
-            let broken: Vec<&Tally> =
-                batch.guarantees.iter().filter(|tally| tally.violated > 0).collect();
-            if batch.variant == kv_core::Fencing::Epoch.name() {
-                self.add_fenced(batch, &broken)
-            } else {
-                text += &self.add_unfenced(batch, &broken)
-            }
-        }
-        for batch in &summary.batches {
-            if batch.outcome != Outcome::AsExpected {
-                let (outcome, fencing) = (batch.outcome.text(), batch.variant);
-                let replay = batch.replay.as_deref().unwrap_or_default();
-                text += &format!("{:<30} {outcome} ({fencing}): {replay}\n", batch.scenario);
-            }
-        }
-        text
-    }
-
-    fn add_fenced(&mut self, batch: &BatchSummary, broken: &[&Tally]) {
-        self.fenced_runs += batch.seeds;
-        for tally in broken {
-            let scenarios = self.fenced_breaks.entry(tally.guarantee).or_default();
-            scenarios.push(batch.scenario.clone());
-        }
-    }
-
-    fn add_unfenced(&mut self, batch: &BatchSummary, broken: &[&Tally]) -> String {
-        self.unfenced_scenarios += 1;
-        if broken.is_empty() {
-            return String::new();
-        }
-        self.broken_scenarios += 1;
-        for tally in broken {
-            *self.breaks.entry(tally.guarantee).or_default() += 1;
-        }
-        if self.broken_scenarios > LINES_MAX {
-            return String::new();
-        }
-        let named = broken.iter().rev().take(NAMED_MAX);
-        let named =
-            named.map(|tally| format!("{} {}/{}", tally.guarantee, tally.violated, batch.seeds));
-        let mut named: Vec<String> = named.collect();
-        if broken.len() > NAMED_MAX {
-            named.push(format!("{} more", broken.len() - NAMED_MAX));
-        }
-        format!("{:<30} {}\n", batch.scenario, named.join(", "))
-    }
-
-    fn text(&self) -> String {
-        let mut broken: Vec<(&Check, &usize)> = self.breaks.iter().collect();
-        broken.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-        let worst = broken.iter().take(NAMED_MAX);
-        let worst = worst.map(|(guarantee, count)| format!("{guarantee} in {count}"));
-        let worst: Vec<String> = worst.collect();
-        let mut text = match self.broken_scenarios.saturating_sub(LINES_MAX) {
-            0 => String::new(),
-            more => format!("and {more} more scenarios\n"),
-        };
-        text += &format!(
-            "\nUnfenced protocol: {} of {} guarantees broke, in {} of {} scenarios\n    ({}).\n",
-            self.breaks.len(),
-            Guarantee::ALL.len(),
-            self.broken_scenarios,
-            self.unfenced_scenarios,
-            worst.join(", "),
-        );
-        let runs = self.fenced_runs;
-        text += &if self.fenced_breaks.is_empty() {
-            format!("Fenced protocol: every guarantee held in all {runs} runs.\n")
-        } else {
-            format!("Fenced protocol: every guarantee held in {runs} runs, except\n")
-        };
-        for (guarantee, scenarios) in &self.fenced_breaks {
-            text += &format!("    {guarantee} in {}.\n", scenarios.join(" and "));
-        }
-        text
-    }
 }

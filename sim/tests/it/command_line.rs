@@ -168,18 +168,40 @@ fn assert_shows(shown: &str, lines: usize, parts: &[&str]) {
 /// Regression: the whole suite printed 400 lines at its end, and kept 1.2 GB.
 #[test]
 #[ignore = "long"]
-fn suite_prints_a_line_for_each_scenario_and_a_summary() {
+fn suite_prints_its_result_and_one_lost_write() {
     let out = tempfile::tempdir().unwrap();
     let path = out.path().to_str().unwrap();
     let output = sim(&["--seed", "2", "--out", path]);
     let shown = text(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{shown}");
-    let parts = ["Unfenced protocol: ", "Fenced protocol: ", "A lost write "];
-    assert_shows(&shown, 60, &parts);
+    let parts = ["With fencing, ", "Without fencing, ", "A lost write "];
+    assert_shows(&(text(&output.stderr) + &shown), 30, &parts);
     let kept = |name: &str, fencing: &str| out.path().join(name).join(fencing).join("2").exists();
     let suite = crate::suite::all();
     assert!(!kept("writer-isolated", "epoch"));
     assert!(suite.iter().any(|scenario| kept(&scenario.id, "none")));
+}
+
+/// The output of `cargo sim` gives this as the reason of every violation with fencing.
+#[test]
+fn only_a_broken_clock_excuses_the_fenced_protocol() {
+    use checker::Guarantee::{Linearizable, MonotonicReads, ReadYourWrites};
+    use testbed::spec::scenario::{Expected, Fault};
+
+    for scenario in crate::suite::all() {
+        let fenced = scenario.under("epoch");
+        let breaks_a_clock = fenced
+            .faults
+            .iter()
+            .any(|scheduled| matches!(scheduled.fault, Fault::Clock { .. } | Fault::Suspend(_)));
+
+        for check in fenced.checks() {
+            let is_about_reads =
+                check == Linearizable || check == MonotonicReads || check == ReadYourWrites;
+            let is_required = fenced.expected(check) == Expected::Holds;
+            assert!(is_required || (breaks_a_clock && is_about_reads), "{}: {check}", fenced.id);
+        }
+    }
 }
 
 /// Regression: it ran only the fenced protocol, in which no guarantee broke.
