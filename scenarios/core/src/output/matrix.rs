@@ -16,7 +16,6 @@ use crate::error::Error;
 use crate::output::run_dir::write_file;
 use crate::output::summary::{BatchSummary, Outcome, Summary, Tally};
 use crate::spec::scenario::Expected;
-use crate::workload::Check;
 
 /// Results of several batches.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -46,8 +45,9 @@ pub struct Row {
     pub failed: usize,
     /// Seeds whose runs have a page.
     pub pages: Vec<u64>,
-    /// Cells by guarantee.
-    pub cells: BTreeMap<Check, Cell>,
+    /// Cells by the name of their check. An earlier run may have had checks of its own workload
+    /// file, which this one does not know.
+    pub cells: BTreeMap<String, Cell>,
 }
 
 /// Results for one guarantee.
@@ -124,7 +124,7 @@ impl Matrix {
         let mut text = line("", "", Guarantee::ALL.map(|guarantee| head(guarantee).to_owned()));
         for row in &self.rows {
             let cell = |guarantee: Guarantee| {
-                row.cells.get(&guarantee.into()).map_or("-".to_owned(), Cell::text)
+                row.cells.get(guarantee.name()).map_or("-".to_owned(), Cell::text)
             };
             text += &line(&row.scenario, &row.system, Guarantee::ALL.map(cell));
         }
@@ -175,7 +175,7 @@ impl Row {
     }
 }
 
-fn cell(tally: &Tally) -> (Check, Cell) {
+fn cell(tally: &Tally) -> (String, Cell) {
     let cell = Cell {
         expected: tally.expected.to_string(),
         holds: tally.holds,
@@ -183,7 +183,7 @@ fn cell(tally: &Tally) -> (Check, Cell) {
         unknown: tally.unknown,
         page: tally.page,
     };
-    (tally.guarantee, cell)
+    (tally.guarantee.to_string(), cell)
 }
 
 impl Cell {
@@ -215,10 +215,12 @@ mod tests {
             page: (violated > 0).then_some(3),
         };
         let mut cells =
-            BTreeMap::from(Guarantee::ALL.map(|guarantee| (Check::from(guarantee), cell(0, 0))));
-        cells.insert(Guarantee::Linearizable.into(), cell(100, 0));
-        cells.insert(Guarantee::OneLog.into(), cell(7, 2));
-        cells.insert(Guarantee::NoPhantom.into(), cell(0, 3));
+            BTreeMap::from(Guarantee::ALL.map(|guarantee| (guarantee.to_string(), cell(0, 0))));
+        cells.insert(Guarantee::Linearizable.to_string(), cell(100, 0));
+        cells.insert(Guarantee::OneLog.to_string(), cell(7, 2));
+        cells.insert(Guarantee::NoPhantom.to_string(), cell(0, 3));
+        // Regression: a check of a user made the next run drop all earlier rows.
+        cells.insert("my_own_check".to_owned(), cell(0, 0));
         let row = |variant: &str| Row {
             scenario: scenario.to_owned(),
             system: variant.to_owned(),

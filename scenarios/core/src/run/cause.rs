@@ -50,20 +50,25 @@ struct Missing {
     node: u64,
     /// From the invocation of the add to that of the read, in nanoseconds.
     period: RangeInclusive<u64>,
+    /// Whether that node has acknowledged the value, or has returned it before.
+    was_there: bool,
 }
 
 impl Missing {
     fn of(evidence: &Evidence) -> Option<Self> {
         let mut served = evidence.events.iter().filter_map(|witness| match witness {
             Witness::Operation { invoke, completion, .. } => {
-                Some((invoke, completion.as_ref()?.node?))
+                let completion = completion.as_ref()?;
+                Some((invoke, completion.node?, completion.kind))
             }
             Witness::Node(_) => None,
         });
 
-        let (add, _) = served.clone().find(|(invoke, _)| !invoke.value.is_null())?;
-        let (read, node) = served.next_back()?;
-        Some(Self { value: add.value.as_i64()?, node, period: add.time..=read.time })
+        let (add, ..) = served.clone().find(|(invoke, ..)| !invoke.value.is_null())?;
+        let (read, node, _) = served.next_back()?;
+        let was_there =
+            served.any(|(_, server, outcome)| server == node && outcome == EventKind::Ok);
+        Some(Self { value: add.value.as_i64()?, node, period: add.time..=read.time, was_there })
     }
 
     /// Whether a message was sent in the period, and has the value outside the `ignored` fields.
@@ -102,7 +107,7 @@ fn follow(evidence: &Evidence, result: &mut RunResult) -> Option<String> {
     }
 
     // If the node once had the value, the network is not to blame.
-    if evidence.why.contains(" has lost ") {
+    if missing.was_there {
         let restart = result.events.iter().rfind(|event| {
             event.node == Some(node)
                 && event.time > *missing.period.start()

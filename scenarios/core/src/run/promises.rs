@@ -67,7 +67,7 @@ fn check_during(
     for event in history.iter().filter(is_promised) {
         let shard = event.key.as_deref().and_then(|key| record.shared.shard_of(key)).unwrap_or(0);
         let level = event.level.map(|level| format!(" at level {level:?}"));
-        let kind = format!("{:?}{}", event.f, level.unwrap_or_default()).to_lowercase();
+        let kind = format!("{}{}", event.f, level.unwrap_or_default()).to_lowercase();
         outcomes.entry((shard, kind)).or_default().push(event.kind);
     }
 

@@ -12,7 +12,6 @@ use super::{Cell, Matrix, Row};
 use crate::output::run_dir::PAGE;
 use crate::output::summary::Outcome;
 use crate::spec::scenario::Expected;
-use crate::workload::Check;
 
 /// The bytes of a path that a link encodes.
 const IN_LINK: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
@@ -191,7 +190,7 @@ fn cell(row: &Row, out: &Path) -> Markup {
     let mut cells: Vec<_> = row.cells.iter().rev().collect();
     cells.sort_by_key(|(_, cell)| (!cell.expects(Expected::Holds), cell.violated == 0));
     let findings: Vec<Markup> =
-        cells.into_iter().filter_map(|(check, cell)| finding(row, *check, cell, out)).collect();
+        cells.into_iter().filter_map(|(check, cell)| finding(row, check, cell, out)).collect();
     let (first, more) = findings.split_at(findings.len().min(SHOWN_MAX));
 
     let verdict = match Kind::of(row) {
@@ -219,12 +218,12 @@ fn cell(row: &Row, out: &Path) -> Markup {
 }
 
 /// A line about one guarantee. `None` if there is nothing to remark.
-fn finding(row: &Row, check: Check, cell: &Cell, out: &Path) -> Option<Markup> {
+fn finding(row: &Row, check: &str, cell: &Cell, out: &Path) -> Option<Markup> {
     let lacks_violation =
         cell.expects(Expected::Violated) && row.outcome == Some(Outcome::NotAsExpected);
 
     if cell.violated > 0 {
-        Some(html! { (link(row, cell.page, check.name(), out)) (in_runs(row, cell.violated)) })
+        Some(html! { (link(row, cell.page, check, out)) (in_runs(row, cell.violated)) })
     } else if cell.unknown > 0 {
         Some(html! { (check) " unknown" (in_runs(row, cell.unknown)) })
     } else if cell.holds > 0 && lacks_violation {
