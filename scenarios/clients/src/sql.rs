@@ -6,13 +6,14 @@
 mod mysql;
 mod postgres;
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+use std::hash::{BuildHasher as _, BuildHasherDefault, Hash};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use async_trait::async_trait;
 use checker::Value;
 use futures::future::select_ok;
+use siphasher::sip::SipHasher13;
 use testbed::workload::{Completion, OPENING_BALANCE};
 use tokio::time::sleep;
 
@@ -153,7 +154,7 @@ fn literal(text: &str) -> String {
 /// transaction that stays open while several others come and go.
 async fn think(place: impl Hash) {
     // The requests come from the seed, and so does this.
-    let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(place);
+    let hash = BuildHasherDefault::<SipHasher13>::default().hash_one(place);
     if hash.is_multiple_of(THINKS_ONE_IN) {
         sleep(THINK_TIME).await;
     }

@@ -79,7 +79,25 @@ impl ZooKeeper {
             return Ok(swapped(false));
         };
 
-        match self.0.set_data(path, to.as_bytes(), Some(found.version)).await {
+        self.replace(path, found.version, to).await
+    }
+
+    /// Writes a key on the condition that it has no value: it is new, or marked as deleted.
+    async fn write_if_absent(&self, path: &str, to: &str) -> Result<Completion, Error> {
+        if self.create(path, to.as_bytes()).await? {
+            return Ok(swapped(true));
+        }
+
+        // The leader has ordered the refusal, so this read is no older than that.
+        let (data, stat) = self.0.get_data(path).await?;
+        if data != DELETED {
+            return Ok(swapped(false));
+        }
+        self.replace(path, stat.version, to).await
+    }
+
+    async fn replace(&self, path: &str, version: i32, to: &str) -> Result<Completion, Error> {
+        match self.0.set_data(path, to.as_bytes(), Some(version)).await {
             // This is no mismatch: the other write may have stored the same value.
             Err(Error::BadVersion) => Ok(Completion::fail("the key was written")),
             written => written.map(|_| swapped(true)),
@@ -121,7 +139,7 @@ impl Connection for ZooKeeper {
                 Completion::ok(())
             }
             Request::Cas { key, from: None, to } => {
-                swapped(self.create(&path(key), config.text(*to).as_bytes()).await?)
+                self.write_if_absent(&path(key), &config.text(*to)).await?
             }
             Request::Cas { key, from: Some(from), to } => {
                 self.cas(&path(key), &config.text(*from), &config.text(*to)).await?

@@ -31,20 +31,22 @@ pub(super) fn probe() -> Result<Option<&'static str>, NoVirtualTime> {
     }
 }
 
+type Variables = BTreeMap<String, String>;
+
 /// The variables that a node may need, and those of `--env`.
-fn environment(program: &Program) -> BTreeMap<String, String> {
+fn environment(program: &Program) -> Variables {
     // The selection searches the whole program, so it is made once for all starts and runs.
-    static KNOWN: Mutex<BTreeMap<PathBuf, BTreeMap<String, String>>> = Mutex::new(BTreeMap::new());
-    let select = || {
-        let paths = [&*program.path].into_iter().chain(program.arguments.iter().map(Path::new));
-        let files: Vec<_> = paths
-            .filter(|path| path.is_file())
-            .filter_map(|path| std::fs::read(path).ok())
-            .collect();
+    static KNOWN: Mutex<BTreeMap<Vec<PathBuf>, Variables>> = Mutex::new(BTreeMap::new());
+
+    // The program may be an interpreter, and its script an argument.
+    let mut paths = vec![program.path.clone()];
+    paths.extend(program.arguments.iter().map(PathBuf::from).filter(|path| path.is_file()));
+    let select = |paths: &Vec<PathBuf>| {
+        let files: Vec<_> = paths.iter().filter_map(|path| std::fs::read(path).ok()).collect();
         environment::reduced(&files)
     };
 
-    let mut environment = KNOWN.lock().entry(program.path.clone()).or_insert_with(select).clone();
+    let mut environment = KNOWN.lock().entry(paths).or_insert_with_key(select).clone();
     environment.extend(program.environment.iter().cloned());
     environment
 }
