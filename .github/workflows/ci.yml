@@ -30,4 +30,4 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: ${{ matrix.part }}
-      - run: bash .ci/run ${{ matrix.part }}
+      - run: bash .ci/run --no-skip ${{ matrix.part }}

@@ -19,7 +19,7 @@ const NIGHTLY: [&str; 5] = [
 ];
 
 /// Runs these parts of CI, or all if there are none.
-pub(crate) fn run(parts: &[Part]) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(parts: &[Part], may_skip: bool) -> anyhow::Result<ExitCode> {
     let parts = if parts.is_empty() { Part::value_variants() } else { parts };
     if parts.contains(&Part::Lint) {
         step("format", cargo(&["fmt", "--all", "--check"]))?;
@@ -27,7 +27,7 @@ pub(crate) fn run(parts: &[Part]) -> anyhow::Result<ExitCode> {
         in_parallel(lint_normal, lint_simulated)?;
     }
 
-    Ok(test::run(Selection { size: Size::Long, parts, may_skip: false }))
+    Ok(test::run(Selection { size: Size::Long, parts, may_skip }))
 }
 
 /// Runs the commands of a night. A failure does not stop the others.

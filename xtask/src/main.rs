@@ -45,11 +45,12 @@ enum Task {
         no_skip: bool,
     },
     /// Run what CI runs: format, lints, API documentation and the long size of the tests.
-    ///
-    /// A test that is skipped because a tool is missing fails the command.
     Ci {
         /// Run only these parts [default: all].
         parts: Vec<Part>,
+        /// Fail if a test is skipped because a tool is missing.
+        #[arg(long)]
+        no_skip: bool,
     },
     /// Run what takes hours: all tests, all planted bugs, all labs, and a soak.
     Nightly,
@@ -141,7 +142,7 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
             let parts = Part::value_variants();
             return Ok(test::run(Selection { size, parts, may_skip: !no_skip }));
         }
-        Task::Ci { parts } => return ci::run(&parts),
+        Task::Ci { parts, no_skip } => return ci::run(&parts, !no_skip),
         Task::Nightly => ci::nightly()?,
         Task::Tidy => tidy::check(&root)?,
         Task::Bug { name: None, .. } => bugs::list(&root)?,
