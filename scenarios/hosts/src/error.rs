@@ -123,7 +123,8 @@ pub enum NoVirtualTime {
     #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
     #[error(
         "servers {0} (virtual time needs Linux 5.9, ptrace and user namespaces; on Ubuntu, \
-         sysctl kernel.apparmor_restrict_unprivileged_userns=0; in Docker, --privileged)"
+         sysctl kernel.apparmor_restrict_unprivileged_userns=0; in Docker, \
+         --security-opt seccomp=unconfined)"
     )]
     Servers(tracer::Error),
 }

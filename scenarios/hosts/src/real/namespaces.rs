@@ -107,7 +107,7 @@ fn no_namespaces(error: io::Error) -> Error {
 
     let remedy = match forbidding {
         Some(Sysctl { name, allows, .. }) => format!("run `sudo sysctl {name}={allows}`"),
-        None => "in a container, allow them with `--privileged`".to_owned(),
+        None => "in a container, allow them with `--security-opt seccomp=unconfined`".to_owned(),
     };
     Error::MissingFeature { feature: "user namespaces", error, remedy }
 }
