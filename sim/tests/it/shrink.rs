@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use sim::system::store;
-use testbed::search::soak::Finding;
+use testbed::search::soak::{self, Finding};
 
 fn sim(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
@@ -28,9 +28,7 @@ fn soaked(dir: &Path, found: &[(u64, &str)]) {
 }
 
 fn soaked_at(commit: &str, dir: &Path, found: &[(u64, &str)]) {
-    let version = format!("{{\"format\": 4, \"program\": \"{}\"}}", env!("CARGO_PKG_VERSION"));
-    fs::create_dir_all(dir).unwrap();
-    fs::write(dir.join("version.json"), version).unwrap();
+    soak::open(dir).unwrap();
     for (seed, form) in found {
         let finding = Finding {
             scenario: "calm".to_owned(),
