@@ -159,7 +159,9 @@ impl Program {
         cluster.watchdog.arm(pid);
         sys::resume(pid, how);
         let stop = self.wait_for(number, cluster);
-        cluster.watchdog.disarm()?;
+        if let Some(forced) = cluster.watchdog.disarm()? {
+            return Ok(forced);
+        }
 
         // Only `exit` ends a single thread. Any other end takes the whole process along.
         if matches!(stop, Ok(Stop::Ended(_))) && last_call != libc::SYS_exit {
@@ -168,14 +170,21 @@ impl Program {
         stop
     }
 
+    /// Whether a thread lives, and its process has other threads.
+    pub(crate) fn has_siblings(&self, number: Number) -> bool {
+        let Some(thread) = self.threads.get(&number) else { return false };
+        self.threads
+            .values()
+            .any(|other| other.process == thread.process && other.pid != thread.pid)
+    }
+
     /// Waits until a thread stops or ends. Threads that have been killed may end before.
     fn wait_for(&mut self, number: Number, cluster: &mut Cluster) -> Result<Stop, Error> {
         let Thread { pid, process, last_call, .. } = *self.thread(number);
 
         // The first thread of a process ends after the others, and an `exec` changes the id.
-        let is_sibling = |other: &Thread| other.process == process && other.pid != pid;
         let is_tied = matches!(last_call, libc::SYS_execve | libc::SYS_execveat)
-            || (self.processes[&process].pid == pid && self.threads.values().any(is_sibling));
+            || (self.processes[&process].pid == pid && self.has_siblings(number));
 
         loop {
             let is_ours = |changed| self.threads.values().any(|thread| thread.pid == changed);

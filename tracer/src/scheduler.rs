@@ -236,7 +236,15 @@ impl Scheduler<'_> {
         self.lend_time(number);
         *self.stops += 1;
 
-        let Some(stop) = self.resume(number)? else { return self.pause_spinning(number) };
+        let stop = match self.repeat_round(number)? {
+            Repetition::Same => return self.pause_spinning(number),
+            Repetition::Stopped(stop) => stop,
+            Repetition::Left => {
+                let signal = std::mem::take(&mut self.program.thread(number).signal);
+                self.program.resume(number, Resume::With(signal), self.cluster)?
+            }
+        };
+
         match stop {
             Stop::Entry => {
                 let thread = self.program.thread(number);
@@ -254,34 +262,15 @@ impl Scheduler<'_> {
             }
             Stop::Signal(signal) if sys::TERMINAL_STOPS.contains(&signal) => {}
             Stop::Signal(signal) => self.program.thread(number).signal = signal,
+            // It may be waiting for another thread.
+            Stop::Computing if self.program.has_siblings(number) => {
+                self.find_cycle(number)?;
+                self.pause_spinning(number)?;
+            }
+            Stop::Computing => return Err(Error::Loop),
             Stop::Exit | Stop::Born | Stop::Ended(_) => {}
         }
         Ok(())
-    }
-
-    /// Lets a thread run until its next stop. Returns `None` if it spins instead.
-    fn resume(&mut self, number: Number) -> Result<Option<Stop>, Error> {
-        match self.repeat_round(number)? {
-            Repetition::Same => return Ok(None),
-            Repetition::Stopped(stop) => return Ok(Some(stop)),
-            Repetition::Left => {}
-        }
-
-        let signal = std::mem::take(&mut self.program.thread(number).signal);
-        match self.program.resume(number, Resume::With(signal), self.cluster) {
-            Err(Error::Loop) if self.has_siblings(number) => {
-                self.find_cycle(number)?;
-                Ok(None)
-            }
-            stop => stop.map(Some),
-        }
-    }
-
-    /// Whether the process of a thread has other threads, for which it might wait.
-    fn has_siblings(&self, number: Number) -> bool {
-        let threads = &self.program.threads;
-        let Some(thread) = threads.get(&number) else { return false };
-        threads.values().any(|other| other.process == thread.process && other.pid != thread.pid)
     }
 
     /// Finds the cycle of a thread that the watchdog has interrupted, and lets it finish a round.

@@ -46,6 +46,8 @@ pub(crate) enum Stop {
     Born,
     /// It is about to receive a signal.
     Signal(i32),
+    /// The watchdog has interrupted it, because it has made no call for too long. It can go on.
+    Computing,
     /// It is gone.
     Ended(ExitStatus),
 }

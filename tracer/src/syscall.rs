@@ -161,6 +161,7 @@ fn return_to_entry(call: &mut Call) -> Result<(), Failure> {
     loop {
         match call.program.resume(call.number, Resume::With(0), call.cluster)? {
             Stop::Entry => return Ok(()),
+            Stop::Computing => return Err(Error::Loop.into()),
             Stop::Ended(_) => return Err(Failure::Gone),
             _ => {} // Only signals that it ignores are pending.
         }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use syscalls::Sysno;
 
 use crate::error::Error;
-use crate::sys;
+use crate::sys::{self, Stop};
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -74,16 +74,15 @@ impl Watchdog {
         self.thread.store(thread.as_raw(), Relaxed);
     }
 
-    /// Ends the watch.
+    /// Ends the watch. Returns the stop that the watchdog has forced, if any.
     ///
     /// # Errors
-    /// [`Error::Loop`] if the thread was interrupted, after which it can go on. Any other error
-    /// means that it was killed.
-    pub(crate) fn disarm(&self) -> Result<(), Error> {
+    /// If the thread was killed, because it sleeps in the kernel.
+    pub(crate) fn disarm(&self) -> Result<Option<Stop>, Error> {
         self.thread.store(0, Relaxed);
         match self.alarm.lock().take() {
-            None => Ok(()),
-            Some(Alarm::Computes) => Err(Error::Loop),
+            None => Ok(None),
+            Some(Alarm::Computes) => Ok(Some(Stop::Computing)),
             Some(Alarm::Sleeps(call)) => {
                 Err(Error::Unsupported(format!("waits in the system call {call}")))
             }
