@@ -27,7 +27,7 @@ const BYTE_SIZE: &str = "a whole number of bytes such as \"8KiB\" (units: B, KiB
 
 /// Maximum duration, a week. It is longer than any useful run, and short enough to prevent
 /// overflows.
-const DURATION_NS_MAX: f64 = 7.0 * 24.0 * 3_600e9;
+const DURATION_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// A duration that is parsed from text and formatted as text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,13 +49,10 @@ impl FromStr for HumanDuration {
     type Err = ParseQuantityError;
 
     fn from_str(text: &str) -> Result<Self, ParseQuantityError> {
-        let parse = || {
-            let (number, unit_ns) = split(text, TIME_UNITS)?;
-            let ns = number.parse::<f64>().ok()? * unit_ns as f64;
-            let is_valid = (0.0..=DURATION_NS_MAX).contains(&ns);
-            is_valid.then(|| Self(Duration::from_nanos(ns.round() as u64)))
-        };
-        parse().ok_or_else(|| ParseQuantityError { text: text.to_owned(), expected: DURATION })
+        match humantime::parse_duration(text) {
+            Ok(duration) if duration <= DURATION_MAX => Ok(Self(duration)),
+            _ => Err(ParseQuantityError { text: text.to_owned(), expected: DURATION }),
+        }
     }
 }
 
@@ -63,20 +60,14 @@ impl FromStr for ByteSize {
     type Err = ParseQuantityError;
 
     fn from_str(text: &str) -> Result<Self, ParseQuantityError> {
-        let parse = || {
-            let (number, unit) = split(text, BYTE_UNITS)?;
-            number.parse::<u64>().ok()?.checked_mul(unit).map(Self)
+        // `bytesize` would also accept bare numbers, and take "8kb" for 8,000 bytes.
+        let in_unit = |&(unit, bytes): &(&str, u64)| {
+            text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(bytes)
         };
-        parse().ok_or_else(|| ParseQuantityError { text: text.to_owned(), expected: BYTE_SIZE })
-    }
-}
 
-/// Splits a text into its number and the size of its unit.
-fn split<'a>(text: &'a str, units: &Units) -> Option<(&'a str, u64)> {
-    let unit_at = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-    let (number, unit) = text.split_at(unit_at);
-    let (_, size) = units.iter().find(|(name, _)| *name == unit)?;
-    Some((number, *size))
+        let size = BYTE_UNITS.iter().find_map(in_unit).map(Self);
+        size.ok_or_else(|| ParseQuantityError { text: text.to_owned(), expected: BYTE_SIZE })
+    }
 }
 
 /// Returns the largest unit that divides an amount.
@@ -159,7 +150,7 @@ mod tests {
 
     #[test]
     fn invalid_duration_is_refused() {
-        for text in ["", "30", "s", "-1s", "1 s", "1d", "9999999h", "1.2.3s"] {
+        for text in ["", "30", "s", "-1s", "1M", "8d", "9999999h", "1.2.3s"] {
             assert_eq!(parse(text), None, "{text}");
         }
     }
