@@ -17,6 +17,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`problem`], [`seed`], [`units`] | errors in files; random streams; durations and sizes |
+//! | [`interrupt`] | Ctrl-C |
 //! | `fault_event` | the recorded events of faults |
 //! | [`workload`] | what clients do, and what is checked about it |
 //! | [`spec`] | the formats of system files and scenarios |
@@ -29,6 +30,7 @@
 pub mod cluster;
 pub mod error;
 mod fault_event;
+pub mod interrupt;
 mod named;
 pub mod nemesis;
 pub mod output;

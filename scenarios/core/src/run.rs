@@ -166,7 +166,7 @@ impl Run {
     #[must_use]
     pub fn finish(mut self, exited: BTreeMap<u64, String>, messages: Vec<Message>) -> RunResult {
         if let Some(breakdown) = self.record.shared.breakdown() {
-            return RunResult::failed(Failure::BadWorkload { what: breakdown.to_string() });
+            return RunResult::failed(breakdown.into());
         }
 
         // A stopped node or a broken invariant explains the other failures, so it comes first.

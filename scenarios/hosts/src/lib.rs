@@ -3,7 +3,6 @@
 mod client;
 pub mod error;
 mod host;
-mod interrupt;
 pub mod real;
 pub mod servers;
 pub mod stdio;

@@ -35,6 +35,7 @@ use std::sync::Arc;
 
 use clap::ValueEnum;
 use strum::IntoStaticStr;
+use testbed::interrupt;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario};
@@ -50,7 +51,6 @@ use self::sandbox::Sandbox;
 use crate::error::{Error, cannot_start};
 use crate::host::Hosts;
 pub use crate::host::{layout, sandbox};
-use crate::interrupt;
 
 /// Where the processes of a system run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, IntoStaticStr)]

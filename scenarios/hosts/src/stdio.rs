@@ -51,6 +51,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
+use testbed::interrupt;
 use testbed::run::Run;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::Inputs;
@@ -67,7 +68,6 @@ use crate::host::data::{self, unsupported_in_virtual_time};
 use crate::host::disks::Disks;
 use crate::host::points::Points;
 use crate::host::scratch::Scratch;
-use crate::interrupt;
 
 /// Maximum number of nodes.
 const NODES_MAX: u16 = 200;

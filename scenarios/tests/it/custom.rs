@@ -3,6 +3,10 @@
 //! Goal: they work in every command, and a program that misbehaves never leads to a pass.
 
 use std::fs;
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::program::{Site, processes, wait_until};
 use crate::workloads::{NODE, site};
@@ -43,6 +47,7 @@ fn own_workload_takes_part_in_every_command() {
     let soak = site.line(&format!("soak {flags} --runs 1 -- torn-read"));
     soak.assert(1, &["FAILURE 1: modest", "shrunk to"]);
     site.line(soak.after("replay: ")).assert(1, &["too rich"]);
+    assert!(failed.after("replay: ").contains("--workload mine.toml"), "{}", failed.text);
 
     site.write("x.toml", "name = 'x'\nworkload.kind = 'mine.toml'\nexpect.modest = 'violated'");
     site.line(&format!("run x.toml {NODE} --seed 1 -- torn-read")).assert(0, &[]);
@@ -90,6 +95,33 @@ fn program_that_misbehaves_is_named() {
     write_workload(&site, GENERATOR, &format!("mkdir once || exit 1\n{CHECK}"));
     site.line(&format!("shrink no-faults {NODE} -w mine.toml --seed 1 -- torn-read"))
         .assert(2, &["has failed"]);
+}
+
+/// Regression: Ctrl-C waited for the timeout of the program.
+#[test]
+#[ignore = "needs virtual time"]
+fn ctrl_c_ends_the_wait_for_a_program() {
+    let mark = format!("602.{}", std::process::id());
+    let hang = format!("sleep {mark}");
+    let hanging = || processes(|line| line == format!("sleep\0{mark}\0"));
+
+    for (generator, check) in [(hang.as_str(), CHECK), (GENERATOR, hang.as_str())] {
+        let site = site();
+        write_workload(&site, generator, check);
+        let workload = fs::read_to_string(site.path("mine.toml")).unwrap();
+        site.write("mine.toml", &workload.replace("'3s'", "'10m'"));
+
+        let line = format!("run no-faults {NODE} -w mine.toml --seed 1");
+        let mut run = site.command(&Vec::from_iter(line.split_whitespace()));
+        let runner = run.stderr(Stdio::piped()).spawn().unwrap();
+        wait_until("the program hangs", || hanging() == 1);
+
+        kill(Pid::from_raw(runner.id().cast_signed()), Signal::SIGINT).unwrap();
+        wait_until("the program is gone", || hanging() == 0);
+        let ended = runner.wait_with_output().unwrap();
+        assert!(!ended.status.success());
+        assert!(String::from_utf8_lossy(&ended.stderr).contains("interrupted"), "{ended:?}");
+    }
 }
 
 /// Regression: the error listed only the built-in checks.

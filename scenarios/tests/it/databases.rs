@@ -37,6 +37,31 @@ fn logs_queues_locks_and_watches_hold() {
     hold("nats", &["queue", "kafka"]);
 }
 
+/// Regression: the client took the mark of a deleted key for a value, and refused the `cas`.
+#[test]
+#[ignore = "long, needs servers"]
+fn zookeeper_swaps_a_deleted_key_from_no_value() {
+    const WORKLOAD: &str = r#"
+[generator]
+run = """while read -r line; do case $line in
+    *'"type":"final"'*) echo '[]';;
+    *'"type":"delete"'*) echo '{"type":"cas","key":"k","from":null,"to":1}';;
+    *) echo '{"type":"delete","key":"k"}';; esac; done"""
+writes = ["delete", "cas"]
+ready = { type = "delete", key = "k" }
+
+[checks]
+never_refused = """if grep -q '"outcome":"fail"'
+    then echo '{"verdict":"violated","why":"refused","evidence":[]}'
+    else echo '{"verdict":"holds"}'; fi"""
+"#;
+    let site = Site::new();
+    site.write("swap.toml", WORKLOAD);
+    site.write("x.toml", "name = 'x'\nworkload = { duration = '2s', clients = 1, min_ok = 4 }");
+
+    site.line("run x.toml -s zookeeper --set nodes=1 -w swap.toml --seed 1").assert(0, &[]);
+}
+
 /// The server has the commit on its disk, and dies before it replies. As `fail`, that would be a
 /// read of an aborted write.
 #[test]

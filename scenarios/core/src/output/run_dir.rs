@@ -432,7 +432,11 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     }
 
     if let Some(workload) = scenario.subject.workload {
-        words.push(format!("--workload {}", quoted(&workload.address())));
+        // With a relative path, the command also works in another clone, such as that of CI.
+        let address = PathBuf::from(workload.address());
+        let here = std::env::current_dir().unwrap_or_default();
+        let address = address.strip_prefix(here).unwrap_or(&address);
+        words.push(format!("--workload {}", quoted(&address.to_string_lossy())));
     }
     for (setting, value) in &system.settings {
         words.push(format!("--set {}", quoted(&format!("{setting}={}", text(value)))));

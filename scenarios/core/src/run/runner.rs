@@ -119,7 +119,7 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
         let verdict = match judges.iter().find(|judge| judge.check == check) {
             Some(judge) => judge.decide(&recorded).map_err(|undecided| match undecided {
                 Undecided::BadHistory(why) => Failure::BadHistory { why: why.to_string() },
-                Undecided::Broken(what) => Failure::BadWorkload { what: what.to_string() },
+                Undecided::Broken(breakdown) => Failure::from(&breakdown),
             })?,
             None if check.is_limit() => statistics.check(check, scenario, history),
             None if check == Check::ASSERTIONS && result.assertions.count() == 0 => continue,

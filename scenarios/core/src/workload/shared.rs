@@ -20,15 +20,22 @@ const REPEATED_VALUES: i64 = 3;
 /// One in this many writes to a register may have an edge value, of each of the two.
 const EDGE_ONE_IN: i64 = 5;
 
-/// A program of a workload does not work.
+/// Why a program of a workload has given no answer.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{role} (`{command}`) {what}")]
-pub struct Breakdown {
-    /// The part of the workload, such as "the generator".
-    pub(super) role: String,
-    pub(super) command: String,
-    /// What the program did, as the rest of a sentence.
-    pub(super) what: String,
+pub enum Breakdown {
+    /// The program does not work.
+    #[error("{role} (`{command}`) {what}")]
+    Broken {
+        /// The part of the workload, such as "the generator".
+        role: String,
+        /// The command that starts the program.
+        command: String,
+        /// What the program did, as the rest of a sentence.
+        what: String,
+    },
+    /// Ctrl-C or SIGTERM has ended the wait for it.
+    #[error("interrupted")]
+    Interrupted,
 }
 
 /// The state of a workload that all its sessions share.

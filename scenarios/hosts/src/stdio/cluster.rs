@@ -17,6 +17,7 @@ use serde_json::Value;
 use testbed::cluster::{
     Cluster, Endpoint, ResolvedFault, Roles, Shard, Unsupported, wait_for_stop,
 };
+use testbed::interrupt;
 use testbed::run::result::{Failure, RunResult};
 use testbed::seed::stream;
 use testbed::spec::scenario::{DiskFault, LinkConditions, Point, Scenario, Target};
@@ -33,7 +34,6 @@ use super::scheduler::Scheduler;
 use super::{Fatal, Stdio};
 use crate::host::LinkChange;
 use crate::host::disks::Disks;
-use crate::interrupt;
 
 /// Poll interval for the end of the setup.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 use checker::text::{seconds, shortened};
 use parking_lot::Mutex;
 use testbed::cluster::messages::Printed;
+use testbed::interrupt;
 use testbed::run::result::Failure;
 use testbed::units::nanoseconds;
 use tracer::{Command, Error, ProgramId, Stopped, Tracer};
 
 use super::job::Job;
 use crate::host::printed::Lines;
-use crate::interrupt;
 
 /// Time after which the programs notice a change. The runner's stamps, one nanosecond apart, fit in
 /// between.

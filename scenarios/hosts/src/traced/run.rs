@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use testbed::interrupt;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::Scenario;
@@ -20,7 +21,6 @@ use crate::error::{Error, NoVirtualTime, unusable};
 use crate::host::layout::{Layout, OWN_SUBNET};
 use crate::host::sandbox::Sandbox;
 use crate::host::scratch::Scratch;
-use crate::interrupt;
 use crate::real::clock::RunClock as _;
 use crate::real::cluster::RealCluster;
 use crate::real::probe::Setup;

@@ -6,6 +6,8 @@ use std::fmt;
 use checker::text::{printable, seconds};
 use serde::Serialize;
 
+use crate::workload::Breakdown;
+
 /// Reason why a run fails, regardless of the guarantees.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -162,6 +164,15 @@ pub enum Failure {
         /// Reason.
         why: String,
     },
+}
+
+impl From<&Breakdown> for Failure {
+    fn from(breakdown: &Breakdown) -> Self {
+        match breakdown {
+            Breakdown::Broken { .. } => Self::BadWorkload { what: breakdown.to_string() },
+            Breakdown::Interrupted => Self::Interrupted,
+        }
+    }
 }
 
 impl Failure {

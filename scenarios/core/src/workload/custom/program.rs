@@ -1,5 +1,5 @@
 //! A program that exchanges lines of JSON with the runner. Whatever it does, a call returns within
-//! its timeout.
+//! its timeout, or at Ctrl-C.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use checker::text::shortened;
 use serde::de::DeserializeOwned;
 
+use crate::interrupt;
 use crate::problem::listed;
 use crate::units::HumanDuration;
 use crate::workload::Breakdown;
@@ -112,7 +113,11 @@ impl Script {
     }
 
     fn breakdown(&self, what: &str) -> Breakdown {
-        Breakdown { role: self.role.clone(), command: self.command.clone(), what: what.to_owned() }
+        Breakdown::Broken {
+            role: self.role.clone(),
+            command: self.command.clone(),
+            what: what.to_owned(),
+        }
     }
 }
 
@@ -172,8 +177,8 @@ impl Running {
         &mut self,
         convert: impl FnOnce(A) -> Result<T, AnswerError>,
     ) -> Result<T, Breakdown> {
-        let line = match self.output.recv_timeout(self.script.timeout) {
-            Ok(Output::Line(line)) => line,
+        let line = match self.next_output()? {
+            Some(Output::Line(line)) => line,
             other => return Err(self.unexpected(other)),
         };
 
@@ -185,24 +190,41 @@ impl Running {
 
     /// An answer counts only if the program neither takes it back nor crashes afterwards.
     pub(super) fn expect_end(mut self) -> Result<(), Breakdown> {
-        match self.output.recv_timeout(self.script.timeout) {
-            Ok(Output::Exit(Ok(status))) if status.success() => Ok(()),
+        match self.next_output()? {
+            Some(Output::Exit(Ok(status))) if status.success() => Ok(()),
             other => Err(self.unexpected(other)),
         }
     }
 
-    fn unexpected(&mut self, output: Result<Output, RecvTimeoutError>) -> Breakdown {
+    /// Waits for what the program does next. Returns `None` at its timeout.
+    fn next_output(&self) -> Result<Option<Output>, Breakdown> {
+        let mut left = self.script.timeout;
+        loop {
+            // The program has a process group of its own, so Ctrl-C does not reach it.
+            if interrupt::is_requested() {
+                return Err(Breakdown::Interrupted);
+            }
+
+            let wait = left.min(interrupt::POLL_INTERVAL);
+            match self.output.recv_timeout(wait) {
+                Err(RecvTimeoutError::Timeout) if left > wait => left -= wait,
+                output => return Ok(output.ok()),
+            }
+        }
+    }
+
+    fn unexpected(&mut self, output: Option<Output>) -> Breakdown {
         let what = match output {
-            Ok(Output::Line(line)) => format!(
+            Some(Output::Line(line)) => format!(
                 "has printed a second line, `{}`; print one verdict",
                 shortened(&line, SHOWN_CHARS_MAX)
             ),
-            Ok(Output::Exit(Ok(status))) if status.success() => {
+            Some(Output::Exit(Ok(status))) if status.success() => {
                 "has ended without an answer".to_owned()
             }
-            Ok(Output::Exit(Ok(status))) => format!("has failed ({status})"),
-            Ok(Output::Exit(Err(error))) => format!("cannot be started: {error}"),
-            Err(_) => format!(
+            Some(Output::Exit(Ok(status))) => format!("has failed ({status})"),
+            Some(Output::Exit(Err(error))) => format!("cannot be started: {error}"),
+            None => format!(
                 "hangs for more than {}; flush stdout after each line, or raise `timeout` in the \
                  workload file",
                 HumanDuration(self.script.timeout)
