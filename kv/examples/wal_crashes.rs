@@ -14,7 +14,6 @@ use std::process::ExitCode;
 #[allow(dead_code, reason = "the example uses a part")]
 #[path = "../tests/it/wal_crashes"]
 mod crashes {
-    mod disk;
     pub(crate) mod enumeration;
     mod incarnation;
 }

@@ -1,11 +1,26 @@
-//! Conformance test of the [`FileSystem`] contract, which runs with each implementation.
+//! Conformance test of the [`FileSystem`] contract, which runs with each implementation, and the
+//! file systems with which tests inject faults.
 //!
-//! State after a crash is tested elsewhere, on the simulated disk.
+//! | A test needs | It uses |
+//! |---|---|
+//! | only files | [`kv::fs::memory::MemoryFileSystem`] |
+//! | the files after a crash | a [`Recorder`], and the power losses of its [`Disk`] |
+//! | a failed or delayed operation | a [`HookedFileSystem`] around any other file system |
+//!
+//! [`check`] does not test the state after a crash. The tests of the simulated disk do.
+
+mod disk;
+mod hooks;
+mod recorder;
 
 use std::io::ErrorKind;
 use std::sync::Arc;
 
 use kv::fs::{File, FileSystem};
+
+pub use disk::{Disk, FileId, Operation};
+pub use hooks::{Hook, HookedFileSystem, Step};
+pub use recorder::{LeftOut, Recorder};
 
 /// Checks an implementation. Each call of `open` must open the same directory, which is empty at
 /// first, as another holder.

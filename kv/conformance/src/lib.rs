@@ -1,6 +1,6 @@
 //! Conformance suites for the traits of `kv` that have several implementations. Each suite asserts
-//! the numbered contract of its trait, and panics at the first violation. Only tests depend on this
-//! crate.
+//! the numbered contract of its trait, and panics at the first violation. [`fs`] also has the file
+//! systems with which tests inject faults. Only tests depend on this crate.
 //!
 //! ```no_run
 //! use std::sync::Arc;

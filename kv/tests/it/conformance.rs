@@ -1,4 +1,4 @@
-//! The file systems and the engines of this crate pass their conformance suites.
+//! The file systems and the engines of this crate and of its tests pass their conformance suites.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use kv::engine::EngineKind;
 use kv::fs::FileSystem;
 use kv::fs::memory::MemoryFileSystem;
 use kv::fs::os::OsFileSystem;
+use kv_conformance::fs::{HookedFileSystem, Recorder, Step};
 
 #[tokio::test]
 async fn a_dir_in_memory_keeps_the_contract() {
@@ -18,6 +19,19 @@ async fn the_operating_system_keeps_the_contract() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
     kv_conformance::fs::check(&|| Arc::new(OsFileSystem::open(&path).unwrap())).await;
+}
+
+#[tokio::test]
+async fn a_recorded_dir_keeps_the_contract() {
+    let dir = Recorder::default();
+    kv_conformance::fs::check(&|| Arc::new(dir.clone())).await;
+}
+
+#[tokio::test]
+async fn a_hooked_dir_keeps_the_contract() {
+    let hook = Arc::new(|_: Step| Ok(()));
+    let dir = HookedFileSystem::new(Arc::new(MemoryFileSystem::default()), hook);
+    kv_conformance::fs::check(&|| Arc::new(dir.clone())).await;
 }
 
 fn check(kind: EngineKind, file_system: Arc<dyn FileSystem>) {

@@ -1,158 +1,35 @@
 //! The embedded coordination service passes the conformance suite. Changes for which it has replied
 //! survive a crash.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use kv::coordination::embedded::{Embedded, OpenError};
 use kv::coordination::{Change, Coordination, CoordinationError, CreateMode};
-use kv::fs::{File, FileSystem};
+use kv::fs::FileSystem;
 use kv_conformance::coordination as conformance;
+use kv_conformance::fs::{Hook, HookedFileSystem, Recorder, Step};
 
 const TIMEOUT: Duration = Duration::from_millis(200);
 
-/// File system that tracks the durable content separately from the written content.
-#[derive(Clone, Default)]
-struct Dir {
-    state: Arc<Mutex<State>>,
+/// The directory after a power loss that keeps only what was synced.
+fn after_a_crash(dir: &Recorder) -> Recorder {
+    Recorder::new(dir.disk().after_power_loss(|| false), None)
 }
 
+/// Fails every sync once the disk is broken.
 #[derive(Default)]
-struct State {
-    names: BTreeMap<String, Arc<Contents>>,
-    durable_names: BTreeMap<String, Arc<Contents>>,
-    is_broken: bool,
+struct SyncFault {
+    is_broken: AtomicBool,
 }
 
-#[derive(Default)]
-struct Contents {
-    written: Mutex<Vec<u8>>,
-    durable: Mutex<Vec<u8>>,
-}
-
-struct Open {
-    contents: Arc<Contents>,
-    dir: Dir,
-}
-
-impl Dir {
-    /// Content after a power loss.
-    fn after_a_crash(&self) -> Self {
-        let state = self.state.lock().unwrap();
-        let names = state.durable_names.iter().map(|(name, contents)| {
-            let durable = contents.durable.lock().unwrap().clone();
-            let contents =
-                Contents { written: Mutex::new(durable.clone()), durable: Mutex::new(durable) };
-            (name.clone(), Arc::new(contents))
-        });
-        let names: BTreeMap<_, _> = names.collect();
-        let state = State { durable_names: names.clone(), names, is_broken: false };
-        Self { state: Arc::new(Mutex::new(state)) }
-    }
-
-    fn break_syncing(&self) {
-        self.state.lock().unwrap().is_broken = true;
-    }
-
-    fn check(&self) -> io::Result<()> {
-        if self.state.lock().unwrap().is_broken {
-            Err(io::Error::other("the disk is broken"))
-        } else {
-            Ok(())
+impl Hook for SyncFault {
+    fn before(&self, step: Step) -> io::Result<()> {
+        if matches!(step, Step::Sync | Step::SyncNames) && self.is_broken.load(Ordering::Relaxed) {
+            return Err(io::Error::other("the disk is broken"));
         }
-    }
-}
-
-#[async_trait]
-impl FileSystem for Dir {
-    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        let mut state = self.state.lock().unwrap();
-        let contents = state.names.entry(name.to_string()).or_default().clone();
-        let dir = self.clone();
-        Ok(Arc::new(Open { contents, dir }))
-    }
-
-    fn list(&self, _dir: &str) -> io::Result<Vec<String>> {
-        Ok(self.state.lock().unwrap().names.keys().cloned().collect())
-    }
-
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let names = &mut self.state.lock().unwrap().names;
-        let contents = names.remove(from).ok_or(io::ErrorKind::NotFound)?;
-        names.insert(to.to_string(), contents);
-        Ok(())
-    }
-
-    fn remove(&self, name: &str) -> io::Result<()> {
-        self.state.lock().unwrap().names.remove(name);
-        Ok(())
-    }
-
-    async fn sync_names(&self) -> io::Result<()> {
-        tokio::task::yield_now().await;
-        self.sync_names_now()
-    }
-
-    fn sync_names_now(&self) -> io::Result<()> {
-        self.check()?;
-        let mut state = self.state.lock().unwrap();
-        state.durable_names = state.names.clone();
-        Ok(())
-    }
-
-    fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
-        Ok(Box::new(()))
-    }
-
-    fn describe(&self) -> String {
-        "memory".to_string()
-    }
-
-    fn real_dir(&self, _name: &str) -> io::Result<std::path::PathBuf> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-}
-
-#[async_trait]
-impl File for Open {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.contents.written.lock().unwrap().len() as u64)
-    }
-
-    fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let written = self.contents.written.lock().unwrap();
-        let rest = written.get(position as usize..).unwrap_or_default();
-        let count = rest.len().min(buffer.len());
-        buffer[..count].copy_from_slice(&rest[..count]);
-        Ok(count)
-    }
-
-    fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut written = self.contents.written.lock().unwrap();
-        let end = position as usize + bytes.len();
-        let len = written.len().max(end);
-        written.resize(len, 0);
-        written[position as usize..end].copy_from_slice(bytes);
-        Ok(())
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.contents.written.lock().unwrap().resize(len as usize, 0);
-        Ok(())
-    }
-
-    async fn sync(&self) -> io::Result<()> {
-        tokio::task::yield_now().await;
-        self.sync_now()
-    }
-
-    fn sync_now(&self) -> io::Result<()> {
-        self.dir.check()?;
-        let written = self.contents.written.lock().unwrap().clone();
-        *self.contents.durable.lock().unwrap() = written;
         Ok(())
     }
 }
@@ -177,13 +54,13 @@ async fn the_embedded_service_in_memory_conforms() {
 
 #[tokio::test]
 async fn the_embedded_service_in_a_dir_conforms() {
-    let dir = Arc::new(Dir::default());
+    let dir = Arc::new(Recorder::default());
     check_conformance(Embedded::open(TIMEOUT, dir).unwrap()).await;
 }
 
 #[tokio::test]
 async fn acknowledged_changes_survive_a_crash_but_sessions_do_not() {
-    let dir = Dir::default();
+    let dir = Recorder::default();
     let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
     let session = service.connect().await.unwrap();
     let persistent = CreateMode::Persistent;
@@ -191,7 +68,7 @@ async fn acknowledged_changes_survive_a_crash_but_sessions_do_not() {
     session.multi(create("shards/1", &[0xff, 0], persistent)).await.unwrap();
     session.multi(create("nodes/1", b"", CreateMode::Ephemeral)).await.unwrap();
 
-    let dir = dir.after_a_crash();
+    let dir = after_a_crash(&dir);
     let service = Embedded::open(TIMEOUT, Arc::new(dir)).unwrap();
     let next = service.connect().await.unwrap();
     assert!(next.id() > session.id(), "an id is not used twice");
@@ -204,7 +81,7 @@ async fn acknowledged_changes_survive_a_crash_but_sessions_do_not() {
 
 #[tokio::test]
 async fn cancelled_call_is_saved_by_the_next_one() {
-    let dir = Dir::default();
+    let dir = Recorder::default();
     let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
     let session = service.connect().await.unwrap();
     let mut call = session.multi(create("a", b"", CreateMode::Persistent));
@@ -212,17 +89,18 @@ async fn cancelled_call_is_saved_by_the_next_one() {
     drop(call);
     assert!(session.read("a").await.unwrap().is_some());
 
-    let service = Embedded::open(TIMEOUT, Arc::new(dir.after_a_crash())).unwrap();
+    let service = Embedded::open(TIMEOUT, Arc::new(after_a_crash(&dir))).unwrap();
     let next = service.connect().await.unwrap();
     assert!(next.read("a").await.unwrap().is_some(), "what was seen is durable");
 }
 
 #[tokio::test]
 async fn after_a_failed_sync_nothing_more_is_answered() {
-    let dir = Dir::default();
-    let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
+    let fault = Arc::new(SyncFault::default());
+    let dir = HookedFileSystem::new(Arc::new(Recorder::default()), fault.clone());
+    let service = Embedded::open(TIMEOUT, Arc::new(dir)).unwrap();
     let session = service.connect().await.unwrap();
-    dir.break_syncing();
+    fault.is_broken.store(true, Ordering::Relaxed);
     let failed = session.multi(create("a", b"", CreateMode::Persistent)).await;
     assert_eq!(failed, Err(CoordinationError::Unknown));
     let after = session.read("a").await;
@@ -231,7 +109,7 @@ async fn after_a_failed_sync_nothing_more_is_answered() {
 
 #[tokio::test]
 async fn a_damaged_file_is_refused_by_name() {
-    let dir = Dir::default();
+    let dir = Recorder::default();
     let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
     let session = service.connect().await.unwrap();
     session.multi(create("a", b"here", CreateMode::Persistent)).await.unwrap();
@@ -240,5 +118,5 @@ async fn a_damaged_file_is_refused_by_name() {
     file.write_at(middle, b"#").unwrap();
     let refused = Embedded::open(TIMEOUT, Arc::new(dir)).err().unwrap();
     assert!(matches!(refused, OpenError::Damaged { .. }));
-    assert!(refused.to_string().contains("coordination.json in memory"));
+    assert!(refused.to_string().contains("coordination.json in a recorded directory"));
 }

@@ -12,10 +12,7 @@ use kv::engine::{Change, Engine, EngineConfig, EngineError, EngineKind, open};
 use kv::fs::memory::MemoryFileSystem;
 use kv::fs::{DiskSpace, FileSystem};
 use kv_conformance::engine::contents;
-
-mod hooks;
-
-use hooks::{HookedFileSystem, Step};
+use kv_conformance::fs::{Hook, HookedFileSystem, Step};
 
 type Map = BTreeMap<Bytes, Bytes>;
 
@@ -27,21 +24,22 @@ struct Fault {
     after: Mutex<Vec<Step>>,
 }
 
+impl Hook for Fault {
+    fn before(&self, step: Step) -> io::Result<()> {
+        let number = self.steps.fetch_add(1, Ordering::Relaxed);
+        if number == self.at {
+            return Err(self.kind.into());
+        }
+        if number > self.at {
+            self.after.lock().unwrap().push(step);
+        }
+        Ok(())
+    }
+}
+
 impl Fault {
     fn watch(self: &Arc<Self>, dir: &MemoryFileSystem) -> Arc<dyn FileSystem> {
-        let fault = Arc::clone(self);
-        let hook = move |step| {
-            let number = fault.steps.fetch_add(1, Ordering::Relaxed);
-            if number == fault.at {
-                return Err(fault.kind.into());
-            }
-            if number > fault.at {
-                fault.after.lock().unwrap().push(step);
-            }
-            Ok(())
-        };
-        let inner = Arc::new(dir.clone());
-        Arc::new(HookedFileSystem::new(inner, Arc::new(hook)))
+        Arc::new(HookedFileSystem::new(Arc::new(dir.clone()), self.clone()))
     }
 
     fn has_fired(&self) -> bool {
@@ -150,13 +148,6 @@ fn check_every_step(kind: EngineKind) {
     }
     assert!(kept > 10, "vacuous: {kept} of {at} errors undid the write");
     assert!(took_effect > 0, "vacuous: no write that failed is there");
-}
-
-#[tokio::test]
-async fn a_hooked_dir_keeps_the_contract() {
-    let dir = MemoryFileSystem::default();
-    let hooked = || HookedFileSystem::new(Arc::new(dir.clone()), Arc::new(|_| Ok(())));
-    kv_conformance::fs::check(&|| Arc::new(hooked())).await;
 }
 
 #[test]

@@ -10,13 +10,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::wal_crashes::disk::{Disk, LeftOut, Recorder};
 use bytes::Bytes;
 use futures::executor::block_on;
 use kv::engine::{self, EngineKind};
 use kv::fs::FileSystem;
 use kv::store::{Batch, Reserve, Store, StoreConfig, snapshot};
 use kv::wal;
+use kv_conformance::fs::{Disk, LeftOut, Recorder};
 use kv_core::{Entry, Epoch, LogEpochs, Offset, Operation, Version};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -238,7 +238,7 @@ fn crash_everywhere(kind: EngineKind, left_out: Option<LeftOut>) -> Result<usize
                 1 => 1.0,
                 _ => 0.5,
             };
-            let left = disk.keeping_some(&mut || rng.random_bool(chance));
+            let left = disk.after_power_loss(|| rng.random_bool(chance));
             let found = block_on(reopen(left, kind)).and_then(|end| {
                 if (limits.synced..=asked).contains(&end) {
                     Ok(())

@@ -7,11 +7,11 @@
 //! These are the quick bounds; `cargo run --release -p kv --example wal_crashes -- 40` tries
 //! millions.
 
-pub(crate) mod disk;
 mod enumeration;
 mod incarnation;
 
-use disk::LeftOut;
+use kv_conformance::fs::LeftOut;
+
 use enumeration::{Bounds, enumerate};
 
 /// Bounds for a run of a few seconds.

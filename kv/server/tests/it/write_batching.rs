@@ -1,8 +1,6 @@
 //! Writes that arrive during a sync of the log: they wait for its end, and then share one sync. A
 //! write that is still waiting at its deadline has not taken effect, and never will.
 
-use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,10 +11,10 @@ use futures::future::join_all;
 use kv::config::ClusterConfig;
 use kv::coordination::embedded::Embedded;
 use kv::fs::memory::MemoryFileSystem;
-use kv::fs::{File, FileSystem};
 use kv::handle::NodeHandle;
 use kv::node::Node;
 use kv::request::{Reply, Request};
+use kv_conformance::fs::{Hook, HookedFileSystem};
 use kv_core::{Epoch, Fencing, Level, Outcome, Refusal};
 use tokio::sync::watch;
 
@@ -31,72 +29,12 @@ struct SyncBarrier {
     begun: AtomicUsize,
 }
 
-/// Disk whose syncs wait for a gate.
-#[derive(Debug)]
-struct BlockingFs {
-    disk: MemoryFileSystem,
-    barrier: Arc<SyncBarrier>,
-}
-
-struct BlockingFile {
-    file: Arc<dyn File>,
-    barrier: Arc<SyncBarrier>,
-}
-
 #[async_trait]
-impl FileSystem for BlockingFs {
-    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        let (file, barrier) = (self.disk.open(name)?, Arc::clone(&self.barrier));
-        Ok(Arc::new(BlockingFile { file, barrier }))
-    }
-    fn list(&self, dir: &str) -> io::Result<Vec<String>> {
-        self.disk.list(dir)
-    }
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-    fn remove(&self, name: &str) -> io::Result<()> {
-        self.disk.remove(name)
-    }
-    async fn sync_names(&self) -> io::Result<()> {
-        self.disk.sync_names().await
-    }
-    fn sync_names_now(&self) -> io::Result<()> {
-        self.disk.sync_names_now()
-    }
-    fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
-        self.disk.lock()
-    }
-    fn describe(&self) -> String {
-        self.disk.describe()
-    }
-    fn real_dir(&self, name: &str) -> io::Result<PathBuf> {
-        self.disk.real_dir(name)
-    }
-}
-
-#[async_trait]
-impl File for BlockingFile {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
-    }
-    fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.file.read_at(position, buffer)
-    }
-    fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_at(position, bytes)
-    }
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
-    }
-    async fn sync(&self) -> io::Result<()> {
-        self.barrier.begun.fetch_add(1, Ordering::SeqCst);
-        let mut barrier = self.barrier.is_open.subscribe();
-        let _ = barrier.wait_for(|is_open| *is_open).await;
-        self.file.sync().await
-    }
-    fn sync_now(&self) -> io::Result<()> {
-        self.file.sync_now()
+impl Hook for SyncBarrier {
+    async fn delay_sync(&self) {
+        self.begun.fetch_add(1, Ordering::SeqCst);
+        let mut is_open = self.is_open.subscribe();
+        let _ = is_open.wait_for(|is_open| *is_open).await;
     }
 }
 
@@ -104,7 +42,7 @@ impl File for BlockingFile {
 async fn node_with_blocked_sync() -> (Node, Arc<SyncBarrier>) {
     let barrier =
         Arc::new(SyncBarrier { is_open: watch::Sender::new(true), begun: AtomicUsize::new(0) });
-    let disk = BlockingFs { disk: MemoryFileSystem::default(), barrier: Arc::clone(&barrier) };
+    let disk = HookedFileSystem::new(Arc::new(MemoryFileSystem::default()), barrier.clone());
     let cluster = ClusterConfig::new(1, 1, 1, None, Fencing::Epoch).unwrap();
     let service = Embedded::in_memory(LONG);
     let address = ports::free_address();

@@ -4,20 +4,20 @@
 //!
 //! | crash | remaining data |
 //! |---|---|
-//! | power loss | any combination of the units that were not synced (`disk.rs`), and any prefix of the last write |
+//! | power loss | any combination of the units that were not synced (see [`Disk`]), and any prefix of the last write |
 //! | kill of the process | everything, in the page cache; then the result of a later power loss |
 //! | failed sync, then a kill | the same, but the kernel treats the pages as written |
 //!
 //! **Bounds.** With more units than `exhaustive`, only some combinations are tried (see
-//! `Disk::after_power_loss`). Recovery is interrupted once, then repeated to its end. Two crashes
-//! that leave the same directory count as one.
+//! `Disk::for_each_power_loss`). Recovery is interrupted once, then repeated to its end. Two
+//! crashes that leave the same directory count as one.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use kv::wal::WalError;
+use kv_conformance::fs::{Disk, LeftOut, Operation};
 
-use super::disk::{Disk, LeftOut, Operation};
 use super::incarnation::{Found, Incarnation, Limits, find, go_on};
 
 /// Bounds of the enumeration.
@@ -152,7 +152,7 @@ impl Enumeration {
         after: &dyn Fn() -> String,
     ) {
         let Bounds { exhaustive, tear_step, .. } = self.bounds;
-        disk.after_power_loss(exhaustive, tear_step, &mut |left| {
+        disk.for_each_power_loss(exhaustive, tear_step, &mut |left| {
             self.recover(left, number, limits, &|| format!("a power loss after {}", after()));
         });
         self.recover(disk.clone(), number, limits, &|| format!("a kill after {}", after()));
@@ -209,7 +209,7 @@ impl Enumeration {
             let next = found.operations.get(done);
             // Data that a recovery has returned must persist.
             let limits = if next.is_some() { limits } else { &exactly };
-            disk.after_power_loss(exhaustive_in_recovery, 32 * tear_step, &mut |left| {
+            disk.for_each_power_loss(exhaustive_in_recovery, 32 * tear_step, &mut |left| {
                 self.counts.crashes += 1;
                 let is_new = seen.insert((left.fingerprint(), next.is_some()));
                 if self.failure.is_some() || !is_new {
@@ -247,14 +247,14 @@ impl Enumeration {
         // is damaged.
         let limits = &incarnation.limits[number - 2].1;
         let limits = limits.clone().suspect_before_last();
-        let name = whole.last_name("wal/");
-        let content = whole.content(&name).unwrap_or_default();
+        let name = whole.last_name("wal/").expect("the log has a file");
+        let content = whole.content(name);
         let last = content.iter().rposition(|byte| *byte != 0);
         let len = last.map_or(0, |last| last + 1);
         for back in (1..100).step_by(7) {
             let mut disk = whole.clone();
             disk.settle();
-            disk.file_mut(&name)[len - back] ^= 1 << (back % 8);
+            disk.content_mut(name)[len - back] ^= 1 << (back % 8);
             disk.settle();
             let after = || format!("a flipped bit {back} bytes before the end");
             self.recover(disk, number, &limits, &after);

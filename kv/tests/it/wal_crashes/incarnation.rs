@@ -10,10 +10,9 @@ use bytes::Bytes;
 use futures::executor::block_on;
 use kv::fs::FileSystem;
 use kv::wal::{Recovered, Synced, Wal, WalConfig, WalError, open};
+use kv_conformance::fs::{Disk, LeftOut, Operation, Recorder};
 use kv_core::{Entry, Epoch, LogEpochs, Offset, Operation as Does, Version};
 use tokio::sync::mpsc;
-
-use super::disk::{Disk, LeftOut, Operation, Recorder};
 
 /// One or two batches fill a file. A small batch preallocates zeros, a large one does not.
 const OPTIONS: WalConfig = WalConfig { segment_bytes: 800, preallocate_bytes: 3000 };

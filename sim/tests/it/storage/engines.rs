@@ -15,16 +15,12 @@ use bytes::Bytes;
 use kv::engine::{Change, Engine, EngineConfig, EngineError, EngineKind, open, remove};
 use kv::fs::FileSystem;
 use kv_conformance::engine::contents;
+use kv_conformance::fs::{HookedFileSystem, Step};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sim::disk::{DirtyPages, SimDisk};
 
 use super::disk;
-
-#[path = "../../../../kv/tests/it/engine_faults/hooks.rs"]
-mod hooks;
-
-use hooks::{FsHook, HookedFileSystem, Step};
 
 const ON_THIS_DISK: [EngineKind; 2] = [EngineKind::Memory, EngineKind::Redb];
 const NAME: &str = "data";
@@ -70,7 +66,7 @@ impl Fixture {
     fn doomed(&self, steps: u64) -> Arc<dyn FileSystem> {
         let disk = self.disk.clone();
         let left = AtomicU64::new(steps);
-        let hook: FsHook = Arc::new(move |_| {
+        let hook = Arc::new(move |_: Step| {
             if left.fetch_sub(1, Ordering::Relaxed) == 1 {
                 disk.power_loss();
             }
@@ -218,7 +214,7 @@ fn data_read_after_a_failed_sync_is_durable() {
                 0 => DirtyPages::Dropped,
                 _ => DirtyPages::Kept,
             };
-            let hook: FsHook = Arc::new(move |step| {
+            let hook = Arc::new(move |step: Step| {
                 let is_sync = step == Step::Sync;
                 if is_sync && syncs.fetch_sub(1, Ordering::Relaxed) == 1 {
                     disk.fail_next_sync(pages);

@@ -1,17 +1,16 @@
 //! A file system with a hook before every operation. Tests use it to count operations, to make one
-//! fail, or to crash between two of them.
+//! fail, to delay a sync, or to crash between two operations.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-
 use kv::fs::{DiskSpace, File, FileSystem};
 
 /// Kind of an operation that changes the disk or the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     /// Opens a file, and creates it if it is missing.
     Open,
     /// Renames or removes a file.
@@ -24,20 +23,38 @@ pub(crate) enum Step {
     Sync,
 }
 
-/// Hook that runs before each operation. If it returns an error, the operation fails. With
-/// [`io::ErrorKind::WriteZero`], a write stores the first half of its bytes before that.
-pub(crate) type FsHook = Arc<dyn Fn(Step) -> io::Result<()> + Send + Sync>;
+/// Code of a test that runs before operations. A closure is a hook with only `before`.
+#[async_trait]
+pub trait Hook: Send + Sync {
+    /// Runs before each operation.
+    ///
+    /// # Errors
+    /// The operation fails with the same error. With [`io::ErrorKind::WriteZero`], a write stores
+    /// the first half of its bytes before that.
+    fn before(&self, _step: Step) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Delays a [`File::sync`] until it returns. Syncs that block the thread are not delayed.
+    async fn delay_sync(&self) {}
+}
+
+impl<F: Fn(Step) -> io::Result<()> + Send + Sync> Hook for F {
+    fn before(&self, step: Step) -> io::Result<()> {
+        self(step)
+    }
+}
 
 /// A file system with a hook.
 #[derive(Clone)]
-pub(crate) struct HookedFileSystem {
+pub struct HookedFileSystem {
     inner: Arc<dyn FileSystem>,
-    hook: FsHook,
+    hook: Arc<dyn Hook>,
 }
 
 impl HookedFileSystem {
     /// Adds a hook to a file system.
-    pub(crate) fn new(inner: Arc<dyn FileSystem>, hook: FsHook) -> Self {
+    pub fn new(inner: Arc<dyn FileSystem>, hook: Arc<dyn Hook>) -> Self {
         Self { inner, hook }
     }
 }
@@ -45,7 +62,7 @@ impl HookedFileSystem {
 #[async_trait]
 impl FileSystem for HookedFileSystem {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        (self.hook)(Step::Open)?;
+        self.hook.before(Step::Open)?;
         Ok(Arc::new(HookedFile { inner: self.inner.open(name)?, hook: Arc::clone(&self.hook) }))
     }
 
@@ -54,22 +71,22 @@ impl FileSystem for HookedFileSystem {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        (self.hook)(Step::Name)?;
+        self.hook.before(Step::Name)?;
         self.inner.rename(from, to)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        (self.hook)(Step::Name)?;
+        self.hook.before(Step::Name)?;
         self.inner.remove(name)
     }
 
     async fn sync_names(&self) -> io::Result<()> {
-        (self.hook)(Step::SyncNames)?;
+        self.hook.before(Step::SyncNames)?;
         self.inner.sync_names().await
     }
 
     fn sync_names_now(&self) -> io::Result<()> {
-        (self.hook)(Step::SyncNames)?;
+        self.hook.before(Step::SyncNames)?;
         self.inner.sync_names_now()
     }
 
@@ -96,7 +113,7 @@ impl FileSystem for HookedFileSystem {
 
 struct HookedFile {
     inner: Arc<dyn File>,
-    hook: FsHook,
+    hook: Arc<dyn Hook>,
 }
 
 #[async_trait]
@@ -110,7 +127,7 @@ impl File for HookedFile {
     }
 
     fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
-        let allowed = (self.hook)(Step::Write);
+        let allowed = self.hook.before(Step::Write);
         if allowed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WriteZero) {
             self.inner.write_at(position, &bytes[..bytes.len() / 2])?;
         }
@@ -119,17 +136,18 @@ impl File for HookedFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        (self.hook)(Step::Write)?;
+        self.hook.before(Step::Write)?;
         self.inner.set_len(len)
     }
 
     async fn sync(&self) -> io::Result<()> {
-        (self.hook)(Step::Sync)?;
+        self.hook.before(Step::Sync)?;
+        self.hook.delay_sync().await;
         self.inner.sync().await
     }
 
     fn sync_now(&self) -> io::Result<()> {
-        (self.hook)(Step::Sync)?;
+        self.hook.before(Step::Sync)?;
         self.inner.sync_now()
     }
 }
