@@ -86,9 +86,9 @@ def flags_of(name, side):
 
 
 def run(name, side, seed):
-    scenario = expanded(GALLERY["finding"][name]["scenario"])
-    command = ["splitbrain", "run", scenario, *flags_of(name, side), f"--seed={seed}"]
-    command.append("--virtual-time")
+    finding = GALLERY["finding"][name]
+    command = ["splitbrain", "run", expanded(finding["scenario"]), *flags_of(name, side)]
+    command += [f"--seed={seed}", f"--backend={finding.get('backend', 'virtual')}"]
     print("$", shlex.join(command), flush=True)
 
     ended = subprocess.run(command, text=True, stdout=subprocess.PIPE)

@@ -209,10 +209,11 @@ impl Store {
         rows::read(self.engine.as_ref(), &row)
     }
 
-    /// Applies a batch completely, or not at all.
+    /// Applies a batch. No reader ever sees only a part of it.
     ///
     /// # Errors
-    /// Fails if the batch does not follow the last applied entry, and poisons the store.
+    /// Fails if the batch does not follow the last applied entry, or has copied rows that cannot be
+    /// decoded. Either poisons the store.
     pub fn apply(&mut self, batch: &Batch) -> Result<(), StoreError> {
         self.refuse_if_poisoned()?;
         self.check_consecutive(&batch.entries)?;
@@ -231,7 +232,10 @@ impl Store {
                     if let SlotChange::Begin { .. } | SlotChange::Drop = change.change {
                         active.clear(&change.slots);
                     }
-                    for (row, stored) in rows::decode_copied(change.rows.clone())? {
+
+                    let copied = rows::decode_copied(change.rows.clone())
+                        .inspect_err(|error| self.poisoned = Some(error.to_string()))?;
+                    for (row, stored) in copied {
                         active.set(row, stored);
                     }
                     continue;

@@ -64,7 +64,6 @@ const DEMO_SEEDS: std::ops::RangeInclusive<u64> = 1..=20;
 fn run(all: &[Batch], options: &RunnerConfig, backend: &dyn Backend) -> Result<Outcome, Error> {
     let scenarios: Vec<&[Batch]> = all.chunk_by(|a, b| a.scenario.id == b.scenario.id).collect();
     let mut total = Summary { outcome: Outcome::AsExpected, batches: Vec::new() };
-    let mut tally = Tally::default();
     let mut example = None;
 
     eprint!("Running {} fault scenarios against our store:", scenarios.len());
@@ -74,7 +73,6 @@ fn run(all: &[Batch], options: &RunnerConfig, backend: &dyn Backend) -> Result<O
 
         for ((batch, reports), summary) in batches.iter().zip(&reports).zip(&summary.batches) {
             remove_others(options, batch, reports, &summary.pages)?;
-            tally.add(summary);
 
             if example.is_none() && summary.variant == Fencing::None.name() {
                 let lost = reports.iter().find(|report| loses_a_write(report));
@@ -89,7 +87,7 @@ fn run(all: &[Batch], options: &RunnerConfig, backend: &dyn Backend) -> Result<O
     }
     eprintln!("\n");
 
-    print(&tally.to_string());
+    print(&Tally::of(&total.batches).to_string());
     print(&example.unwrap_or_default());
     if let Some(out) = &options.out {
         let index = Matrix::new(&total, backend.name(), Path::new("")).write(out)?;

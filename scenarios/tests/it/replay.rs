@@ -167,3 +167,27 @@ fn lost_write_of_sentinel_shrinks_to_one_fault_and_few_operations() {
     let operations = shrunk.after("After:  faults 1, operations ").split(',').next().unwrap();
     assert!(operations.parse::<u32>().unwrap() < 10, "{shrunk:?}");
 }
+
+/// Regression: the probe asked `INFO` for the primary. If a Sentinel had promoted its own node, and
+/// was then paused, no node counted as the leader for 30 s.
+#[test]
+#[ignore = "nightly, needs servers"]
+fn redis_has_a_leader_after_a_pause_of_its_failover() {
+    let scenario = "
+        name = 'x'
+        workload = { duration = '8s', clients = 1, min_ok = 0, recovery_timeout = '15s' }
+        [[fault]]
+        at = '1s'
+        partition = { isolate = 'leader' }
+        until = '7s'
+        [[fault]]
+        at = '1s'
+        point = { after = 'log', matching = 'failover-state-reconf-slaves', node = 'all' }
+        start_by = '6s'
+        pause = 'caller'
+        for = '3s'";
+    let site = Site::new();
+    site.write("x.toml", scenario);
+
+    site.line("run x.toml --system redis:plain --seeds 1..8").assert(0, &[]);
+}

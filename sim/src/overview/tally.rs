@@ -28,8 +28,16 @@ pub(super) struct Tally {
 }
 
 impl Tally {
+    pub(super) fn of(batches: &[BatchSummary]) -> Self {
+        let mut tally = Self::default();
+        for batch in batches {
+            tally.add(batch);
+        }
+        tally
+    }
+
     /// Adds the runs of one scenario under one protocol.
-    pub(super) fn add(&mut self, batch: &BatchSummary) {
+    fn add(&mut self, batch: &BatchSummary) {
         if batch.outcome != Outcome::AsExpected {
             self.surprises.push(batch.clone());
         }

@@ -27,6 +27,17 @@ pub(super) fn import(store: &mut Store, moved: SlotEntry) {
     apply(store, vec![entry(1, offset, operation)], 0);
 }
 
+/// Regression: the entries before the malformed one could be read.
+#[tokio::test]
+async fn malformed_copy_poisons_the_store() {
+    let mut store = open(&dir(EngineKind::Memory), EngineKind::Memory).await;
+    let moved = change(0, 512, SlotChange::Begin { at: Offset(1) }, Bytes::from_static(b"x"));
+    let entries = vec![set(1, 1, "a", "one"), entry(1, 2, Operation::Slots(Box::new(moved)))];
+
+    assert!(store.apply(&Batch { entries, chain: 0 }).is_err());
+    assert!(store.get(b"a").is_err());
+}
+
 /// R25: the parts of a snapshot are read while the source continues, and the entries since the
 /// first part complete it.
 #[tokio::test]
