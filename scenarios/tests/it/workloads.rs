@@ -82,6 +82,7 @@ fn watch_finds_its_bugs() {
         ("skips-change", "without revision"),
         ("repeats-change", "to a watcher that was at"),
         ("other-revision", "as revision"),
+        ("other-key", "no such write had happened"),
     ];
     finds("watch", &bugs);
 }
@@ -95,4 +96,17 @@ fn leases_are_judged_after_a_clock_has_jumped() {
     site.write("x.toml", &format!("{CALM}\n{fault}"));
     site.line(&format!("run x.toml {NODE} -w lock --seed 1 -- short-lease"))
         .assert(1, &["within its lease"]);
+}
+
+/// Regression: after an early fault, nothing showed that only watches from the start work.
+#[test]
+#[ignore = "needs virtual time"]
+fn watch_must_resume_after_the_faults() {
+    let site = site();
+    let fault = "fault = [{ at = '100ms', pause = 'all', for = '300ms' }]";
+    site.write("x.toml", &format!("name = 'x'\nworkload = {{ duration = '5s' }}\n{fault}"));
+
+    let line = format!("run x.toml {NODE} -w watch --seed 1");
+    site.line(&line).assert(0, &[]);
+    site.line(&format!("{line} -- stalls")).assert(1, &["a watcher that resumes there"]);
 }

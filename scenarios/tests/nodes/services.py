@@ -66,6 +66,8 @@ def watch(after):
     new = [change for change in changes if change[0] > after]
     if bug("other-revision", 20):
         new = [[revision + 1, key, value] for revision, key, value in new]
+    if bug("other-key"):
+        new = [[revision, "other", value] for revision, _, value in new]
     return {"changes": [] if after > 0 and bug("stalls") else new}
 
 

@@ -3,9 +3,11 @@
 //! An operation `watch` names the last revision that the client has, and returns the changes that
 //! have arrived since. A client may keep one stream open across these operations. Sometimes a
 //! watcher goes on from a revision that another one has reached, as after a move to another node.
-//! In the end, each node is watched from the start.
+//! In the end, each node is watched from the start, and then once more from its last revision but
+//! one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,10 +77,11 @@ const WATCH_KEEPS_UP: Entry = Entry {
     name: "watch_keeps_up",
     summary: "Without faults, a change reaches the watchers.",
     definition: "Before the first fault, no watcher asks in vain for 3 s while the write of its \
-        next revision is acknowledged.",
+        next revision is acknowledged. After the last fault, a watch that resumes gets the change \
+        which its node has just sent to a watch from the start, within `recovery_timeout`.",
     source: SOURCE,
     needs: NEEDS,
-    evidence: "The write, and the first and the last watch that lack it.",
+    evidence: "The write or a watch that has it, and the watches that lack it.",
 };
 
 pub(super) struct Watch;
@@ -106,7 +109,15 @@ impl Workload for Watch {
 
     fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
         let keys = shared.settings.key_names(false);
-        Box::new(Watcher { shared, keys, is_reader, revision: 0, awaited: BTreeSet::new() })
+        Box::new(Watcher {
+            shared,
+            keys,
+            is_reader,
+            revision: 0,
+            awaited: BTreeSet::new(),
+            last_step: None,
+            has_resumed: false,
+        })
     }
 
     fn has_final_reads(&self) -> bool {
@@ -116,10 +127,13 @@ impl Workload for Watch {
     fn checks(&self, _: &Claims) -> Vec<Judge> {
         vec![
             Judge::new(Guarantee::NoLostWrite, |recorded| Ok(no_lost_write(recorded.history))),
-            judge(&WATCH_ORDER, |seen| goes_back(seen).or_else(|| reorders_writes(seen))),
-            judge(&WATCH_NO_GAP, gap),
-            judge(&WATCHERS_AGREE, disagreement),
-            judge(&WATCH_KEEPS_UP, stall),
+            judge(Guarantee::NoPhantom.into(), phantom),
+            judge(Check::of(&WATCH_ORDER), |seen| {
+                goes_back(seen).or_else(|| reorders_writes(seen))
+            }),
+            judge(Check::of(&WATCH_NO_GAP), gap),
+            judge(Check::of(&WATCHERS_AGREE), |seen| phantom(seen).or_else(|| disagreement(seen))),
+            judge(Check::of(&WATCH_KEEPS_UP), |seen| stall(seen).or_else(|| does_not_resume(seen))),
         ]
     }
 
@@ -172,6 +186,16 @@ struct Watcher {
     revision: i64,
     /// The acknowledged values that the final watches have not returned yet.
     awaited: BTreeSet<Value>,
+    /// The change that has brought it to `revision`.
+    last_step: Option<Step>,
+    /// Whether the final watches have gone back to ask for that change again.
+    has_resumed: bool,
+}
+
+/// The value that follows a revision.
+struct Step {
+    after: i64,
+    value: Value,
 }
 
 impl Watcher {
@@ -202,7 +226,10 @@ impl Generator for Watcher {
         }
 
         for change in Change::all(Some(&completion.value)) {
-            self.revision = self.revision.max(change.revision);
+            if change.revision > self.revision {
+                self.last_step = Some(Step { after: self.revision, value: change.value.clone() });
+                self.revision = change.revision;
+            }
             self.awaited.remove(change.value);
         }
         self.shared.with(|known: &mut Known| {
@@ -218,10 +245,22 @@ impl Generator for Watcher {
     fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
         self.awaited = self.shared.with(|known: &mut Known| known.acknowledged.clone());
         self.revision = 0;
+        self.last_step = None;
+        self.has_resumed = false;
         vec![watch(0)]
     }
 
     fn further_reads(&mut self) -> Vec<Invocation> {
+        // A node that can only replay its whole log would serve no real watcher.
+        if self.awaited.is_empty()
+            && !self.has_resumed
+            && let Some(Step { after, value }) = self.last_step.take()
+        {
+            self.has_resumed = true;
+            self.revision = after;
+            self.awaited.insert(value);
+        }
+
         if self.awaited.is_empty() { Vec::new() } else { vec![watch(self.revision)] }
     }
 }
@@ -235,10 +274,20 @@ struct Delivery<'h> {
     change: Change<'h>,
 }
 
+impl fmt::Display for Delivery<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Change { revision, key, value } = self.change;
+        let node = node_of(self.watch);
+        write!(f, "{node} sent {} = {} as revision {revision}", key.brief(), value.brief())
+    }
+}
+
 /// What the watchers of a history have seen.
 struct Seen<'h> {
     /// The operations that began before the first fault.
     calm: &'h [Operation],
+    /// The final watches of each node.
+    finals: Vec<Vec<&'h Operation>>,
     deliveries: Vec<Delivery<'h>>,
     /// The first delivery of each revision.
     log: BTreeMap<i64, Delivery<'h>>,
@@ -254,8 +303,13 @@ impl<'h> Seen<'h> {
         };
         let calm = &history.operations()[..history.operations().partition_point(is_calm)];
 
-        let mut seen =
-            Self { calm, deliveries: Vec::new(), log: BTreeMap::new(), writes: BTreeMap::new() };
+        let mut seen = Self {
+            calm,
+            finals: final_watches(history),
+            deliveries: Vec::new(),
+            log: BTreeMap::new(),
+            writes: BTreeMap::new(),
+        };
 
         for operation in history.operations() {
             // The argument of a write is `[key, value]`, and that of a watch is a revision.
@@ -286,8 +340,8 @@ struct Violation<'h> {
 }
 
 /// The check that holds unless `find` finds a violation.
-fn judge(entry: &Entry, find: for<'h> fn(&Seen<'h>) -> Option<Violation<'h>>) -> Judge {
-    Judge::new(Check::of(entry), move |recorded| {
+fn judge(check: Check, find: for<'h> fn(&Seen<'h>) -> Option<Violation<'h>>) -> Judge {
+    Judge::new(check, move |recorded| {
         let seen = Seen::new(recorded);
         Ok(match find(&seen) {
             Some(Violation { why, proof }) => {
@@ -374,45 +428,78 @@ fn stall<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
     })
 }
 
-/// Finds a change that no client has made, or on which two watches differ.
+/// Finds a node that has sent a change to a final watch, but not to one that resumes before it.
+fn does_not_resume<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
+    seen.finals.iter().find_map(|watches| {
+        // The final watches end with an empty one only if their time is over.
+        let last = *watches.last()?;
+        let after = last.input().as_i64()?;
+        if Change::all(last.output()).next().is_some() {
+            return None;
+        }
+
+        let has_next =
+            |watch: &&&Operation| Change::all(watch.output()).any(|change| change.revision > after);
+        let earlier = *watches.iter().find(has_next)?;
+
+        let why = format!(
+            "in the end, {} has changes after revision {after}, but sends none to a watcher that \
+             resumes there",
+            node_of(last)
+        );
+        Some(Violation { why, proof: vec![earlier, last] })
+    })
+}
+
+/// Finds a change that no client has made.
+fn phantom<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
+    seen.deliveries.iter().find_map(|&delivery| {
+        let Delivery { watch, change, .. } = delivery;
+        let write = seen.write_of(change);
+        if write.is_some_and(|write| !write.is_failed() && !watch.precedes(write)) {
+            return None;
+        }
+
+        let why = format!("{delivery}, but no such write had happened");
+        Some(Violation { why, proof: write.into_iter().chain([watch]).collect() })
+    })
+}
+
+/// Finds a change on which two watches differ.
 fn disagreement<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
-    let text = |Delivery { watch, change, .. }: Delivery<'_>| {
-        let write = format!("{} = {}", change.key.brief(), change.value.brief());
-        format!("{} sent {write} as revision {}", node_of(watch), change.revision)
-    };
     let mut by_value = BTreeMap::new();
 
     seen.deliveries.iter().find_map(|&delivery| {
         let Delivery { watch, change, .. } = delivery;
-        let write = seen.write_of(change);
-        if write.is_none_or(|write| write.is_failed() || watch.precedes(write)) {
-            let why = format!("{}, but no such write had happened", text(delivery));
-            return Some(Violation { why, proof: write.into_iter().chain([watch]).collect() });
-        }
-
         let of_revision = seen.log[&change.revision];
         let of_value = *by_value.entry(change.value).or_insert(delivery);
         let other = [of_revision, of_value].into_iter().find(|first| first.change != change)?;
 
-        let why = format!("{}, and {}", text(other), text(delivery));
+        let why = format!("{other}, and {delivery}");
         Some(Violation { why, proof: vec![other.watch, watch] })
     })
 }
 
-/// Checks that the final watches of each node return every acknowledged write.
-fn no_lost_write(history: &History) -> Verdict {
+/// The final watches of each node that has answered the last of them. Of a node that has stopped
+/// answering, `answers_again` tells.
+fn final_watches(history: &History) -> Vec<Vec<&Operation>> {
     let mut by_node: BTreeMap<_, Vec<&Operation>> = BTreeMap::new();
     for watch in history.operations().iter().filter(|operation| operation.is_final()) {
         by_node.entry(watch.node()).or_default().push(watch);
     }
 
-    // Of a node that has stopped answering, `answers_again` tells.
     by_node.retain(|_, watches| watches.last().is_some_and(|watch| watch.is_ok()));
+    by_node.into_values().collect()
+}
+
+/// Checks that the final watches of each node return every acknowledged write.
+fn no_lost_write(history: &History) -> Verdict {
+    let by_node = final_watches(history);
     if by_node.is_empty() {
         return Verdict::unknown("no node has answered the final watches");
     }
 
-    for watches in by_node.values() {
+    for watches in by_node {
         let changes = watches.iter().flat_map(|watch| Change::all(watch.output()));
         let values: BTreeSet<_> = changes.map(|change| change.value).collect();
         let is_lost = |write: &&Operation| {
