@@ -174,7 +174,10 @@ impl Reconnecting {
             Some(connection) => connection,
             None => match connect(self.builtin, &self.config).await {
                 Ok(connection) => connection,
-                Err(error) => return Ok(Completion::fail(format!("cannot connect: {error}"))),
+                Err(error) => {
+                    let address = &self.config.address;
+                    return Ok(Completion::fail(format!("cannot connect to {address}: {error}")));
+                }
             },
         };
 

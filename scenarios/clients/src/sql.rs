@@ -1,7 +1,8 @@
 //! Client of SQL databases. Each request is one transaction, with a round trip for each statement.
 //!
 //! An error before `COMMIT` is `fail`, since that is then never sent. An error of `COMMIT` is
-//! `info`, unless the server says that it has rolled back. Nothing is retried.
+//! `info`, unless the server says that it has rolled back. Nothing is retried. A user's statements
+//! might commit by themselves; then every error is `info`.
 
 mod mysql;
 mod postgres;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use async_trait::async_trait;
-use checker::Value;
+use checker::{EventKind, Value};
 use futures::future::select_ok;
 use siphasher::sip::SipHasher13;
 use testbed::workload::{Completion, OPENING_BALANCE};
@@ -110,11 +111,9 @@ impl<D: Driver> Sql<D> {
             select_ok(attempts).await.map_err(|error| Refused(anyhow!("no primary: {error}")))?;
         Ok(self.primary.insert(primary))
     }
-}
 
-#[async_trait]
-impl<D: Driver> Connection for Sql<D> {
-    async fn perform(&mut self, config: &Config, request: &Request) -> anyhow::Result<Completion> {
+    /// Runs a request as one transaction.
+    async fn transact(&mut self, config: &Config, request: &Request) -> anyhow::Result<Completion> {
         let session = if request.is_read() {
             &mut self.own
         } else {
@@ -138,6 +137,37 @@ impl<D: Driver> Connection for Sql<D> {
         }
         Ok(Completion::fail(error))
     }
+}
+
+#[async_trait]
+impl<D: Driver> Connection for Sql<D> {
+    async fn perform(&mut self, config: &Config, request: &Request) -> anyhow::Result<Completion> {
+        let ended = self.transact(config, request).await;
+        let Request::Sql { statements } = request else { return ended };
+        if !statements.iter().any(|statement| might_commit(statement)) {
+            return ended;
+        }
+
+        // A rollback has not undone what was committed before the error.
+        match ended {
+            Ok(failed) if failed.kind == EventKind::Fail => {
+                Ok(Completion { kind: EventKind::Info, ..failed })
+            }
+            Err(error) if error.is::<Refused>() => bail!("{error}"),
+            ended => ended,
+        }
+    }
+}
+
+/// Whether a statement might end its transaction, as `COMMIT` does, and in MySQL also `BEGIN` and
+/// `CREATE TABLE`. Only a single query or change of rows certainly does not.
+fn might_commit(statement: &str) -> bool {
+    const OF_ROWS: [&str; 8] =
+        ["select", "insert", "update", "delete", "replace", "merge", "with", "values"];
+
+    let statement = statement.trim().trim_end_matches(';');
+    let verb = statement.split_whitespace().next().unwrap_or_default();
+    statement.contains(';') || !OF_ROWS.iter().any(|known| verb.eq_ignore_ascii_case(known))
 }
 
 /// A connection whose isolation level is set.
@@ -354,5 +384,21 @@ impl<D: Driver> Session<D> {
             self.upsert(ACCOUNTS, &account.to_string(), &new, &changed).await?;
         }
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_statement_on_rows_stays_in_its_transaction() {
+        for statement in ["select 1", "  INSERT into t values (1); ", "update\nt set x = 1"] {
+            assert!(!might_commit(statement), "{statement}");
+        }
+        for statement in ["commit", "begin", "create table t (x int)", "select 1; commit", "call p"]
+        {
+            assert!(might_commit(statement), "{statement}");
+        }
     }
 }

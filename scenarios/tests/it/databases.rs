@@ -80,6 +80,32 @@ fn commit_without_a_reply_is_indeterminate() {
     }
 }
 
+/// Regression: the request counted as `fail`, although the second statement had committed the first.
+#[test]
+#[ignore = "long, needs databases"]
+fn error_after_an_implicit_commit_is_indeterminate() {
+    const WORKLOAD: &str = r#"
+[generator]
+run = """while read -r line; do case $line in
+    *'"type":"final"'*) echo '[]';;
+    *insert*) echo '{"type":"sql","statements":["select 1"]}';;
+    *) echo '{"type":"sql","statements":["insert into t values (1)","create table t (x int)"]}';;
+    esac; done"""
+writes = ["sql"]
+ready = { type = "sql", statements = ["create table if not exists t (x int)"] }
+
+[checks]
+never_fails = """if grep -q '"outcome":"fail"'
+    then echo '{"verdict":"violated","why":"failed","evidence":[]}'
+    else echo '{"verdict":"holds"}'; fi"""
+"#;
+    let site = Site::new();
+    site.write("ddl.toml", WORKLOAD);
+    site.write("x.toml", "name = 'x'\nworkload = { duration = '2s', clients = 1, min_ok = 2 }");
+
+    site.line("run x.toml -s mariadb:serializable -w ddl.toml --seed 1").assert(0, &[]);
+}
+
 #[test]
 #[ignore = "long, needs databases"]
 fn wrong_password_and_missing_build_are_named() {

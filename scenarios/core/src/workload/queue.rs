@@ -214,7 +214,7 @@ fn delivers_until_ack(history: &History) -> Verdict {
 
     match calls_of(history, DEQUEUE).next_back() {
         Some(last) if last.is_final() && last.output() == Some(&Value::Null) => {
-            let why = format!("{element} got no ack, and was never delivered again");
+            let why = format!("the element {element} got no ack, and was never delivered again");
             Verdict::Violated(history.evidence(why, [dequeue, last]))
         }
         _ => Verdict::unknown("the queue was not drained"),

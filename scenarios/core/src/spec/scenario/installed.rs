@@ -56,11 +56,11 @@ impl Scenario {
             Some(name) => format!("install that build, or correct the parameter `{name}`"),
             None => install.hint.clone(),
         };
-        Some(Err(NotInstalled {
-            system: system.name.clone(),
-            error: first_line(&output.stderr),
-            hint,
-        }))
+        let mut error = first_line(&output.stderr);
+        if error.is_empty() {
+            error = output.status.to_string();
+        }
+        Some(Err(NotInstalled { system: system.name.clone(), error, hint }))
     }
 }
 
