@@ -80,7 +80,7 @@ fn commit_without_a_reply_is_indeterminate() {
     }
 }
 
-/// Regression: the request counted as `fail`, although the second statement had committed the first.
+/// Regression: the request counted as `fail`, although its second statement committed the first.
 #[test]
 #[ignore = "long, needs databases"]
 fn error_after_an_implicit_commit_is_indeterminate() {
