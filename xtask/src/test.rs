@@ -281,6 +281,9 @@ impl Run<'_> {
             if tally.failed.len() == failed_before {
                 tally.failed.push(name); // The program itself has failed.
             }
+
+            // The details come at the end of the run, which may be half an hour away.
+            eprintln!("── failed: {}", tally.failed[failed_before..].join(", "));
             tally.errors.push(format!("{error:#}"));
         }
     }

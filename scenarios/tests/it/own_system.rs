@@ -150,7 +150,7 @@ fn server_that_does_not_work_is_reported_with_its_log() {
 
     // An exit during the workload is a finding about the system.
     let ended = site(&with("sleep 1.5; echo out of memory; exit 1"), "").run(&RUN);
-    assert!(ended.code != 0 && ended.text.contains("| out of memory"), "{ended:?}");
+    ended.assert(1, &["| out of memory"]);
 }
 
 #[test]
@@ -199,8 +199,7 @@ fn each_group_has_its_placeholders_and_its_leader() {
 
     let deposed = site(&system, &depose("leader(1)"));
     let ended = deposed.run(&RUN);
-    assert!(ended.code != 0, "{ended:?}");
-    assert!(ended.text.contains("no node of group 1 has the role leader"), "{ended:?}");
+    ended.assert(1, &["no node of group 1 has the role leader"]);
     assert!(!ended.text.contains("shard"), "{ended:?}");
     assert!(deposed.path("n1.leads").exists() && !deposed.path("n3.leads").exists());
     assert_eq!(std::fs::read_to_string(deposed.path("log")).unwrap(), "0 n1+n2\n1 n3+n4\n");
@@ -261,7 +260,7 @@ fn fault_without_a_target_is_never_a_success() {
     let system = format!("promises = []\n{SERVER}{CLIENT}[roles]\nspare = 'echo none >&2; false'");
     site(&system, &kill("leader")).run(&RUN).assert(2, &["leader", "[roles]"]);
     let ended = site(&system, &kill("spare")).run(&RUN);
-    assert!(ended.code != 0 && ended.text.contains("| none"), "{ended:?}");
+    ended.assert(3, &["| none"]);
 }
 
 #[test]

@@ -51,13 +51,13 @@ fn replace(site: &Site, file: &str, find: &str, by: &str) {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn some_solutions_have_all_points() {
-    assert_all_points(&[1, 2, 6]);
+    assert_all_points(&[1, 6]);
 }
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn the_other_solutions_have_all_points() {
-    assert_all_points(&[3, 4, 5]);
+    assert_all_points(&[2, 3, 4, 5]);
 }
 
 fn assert_all_points(stages: &[u8]) {
@@ -80,13 +80,13 @@ struct Wrong {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn typical_mistakes_in_the_first_stages_lose_points() {
-    assert_mistakes_lose_points(&[1, 2, 3]);
+    assert_mistakes_lose_points(&[1, 2]);
 }
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn typical_mistakes_in_the_last_stages_lose_points() {
-    assert_mistakes_lose_points(&[4, 5, 6]);
+    assert_mistakes_lose_points(&[3, 4, 5, 6]);
 }
 
 fn assert_mistakes_lose_points(stages: &[u8]) {

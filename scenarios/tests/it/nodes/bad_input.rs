@@ -29,8 +29,10 @@ const WAYS: [Way; 12] = [
 fn try_ways(ways: &[Way], flags: &str) {
     let site = &site();
     let run = |(way, code, parts): &Way| {
+        // A storm ends the run once its backlog is large, which takes longer on a busy machine.
+        let seconds = if *way == "storm" { 120 } else { 8 };
         let ended = site.line(&format!(
-            "test -w echo --node-count 1 --time-limit 8 {flags} --bin ./bad.py {way}"
+            "test -w echo --node-count 1 --time-limit {seconds} {flags} --bin ./bad.py {way}"
         ));
         ended.assert(*code, &[parts, &["n0 "][..]].concat());
         assert!(ended.text.lines().count() < 16, "{}", ended.text);
