@@ -284,10 +284,9 @@ impl fmt::Display for Delivery<'_> {
 
 /// What the watchers of a history have seen.
 struct Seen<'h> {
+    history: &'h History,
     /// The operations that began before the first fault.
     calm: &'h [Operation],
-    /// The final watches of each node.
-    finals: Vec<Vec<&'h Operation>>,
     deliveries: Vec<Delivery<'h>>,
     /// The first delivery of each revision.
     log: BTreeMap<i64, Delivery<'h>>,
@@ -304,8 +303,8 @@ impl<'h> Seen<'h> {
         let calm = &history.operations()[..history.operations().partition_point(is_calm)];
 
         let mut seen = Self {
+            history,
             calm,
-            finals: final_watches(history),
             deliveries: Vec::new(),
             log: BTreeMap::new(),
             writes: BTreeMap::new(),
@@ -430,7 +429,7 @@ fn stall<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
 
 /// Finds a node that has sent a change to a final watch, but not to one that resumes before it.
 fn does_not_resume<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
-    seen.finals.iter().find_map(|watches| {
+    final_watches(seen.history).iter().find_map(|watches| {
         // The final watches end with an empty one only if their time is over.
         let last = *watches.last()?;
         let after = last.input().as_i64()?;
