@@ -2,8 +2,8 @@
 //! that forwards IPv4 packets between the devices.
 //!
 //! A fault is an entry in the table of that thread, so it takes effect at once and on every
-//! protocol. A cut drops packets without a notice, as a real one does. Delayed packets of a link
-//! keep their order, except for the share that `reorder` holds back.
+//! protocol. A cut drops packets without a notice, as a real one does. The links are those of
+//! virtual time ([`world::Link`]), so a fault means the same on both backends.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,39 +21,28 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, send, socket};
 use parking_lot::Mutex;
 use rand::Rng as _;
-use rand::rngs::StdRng;
 use testbed::seed::stream;
-use testbed::spec::scenario::LinkConditions;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 use tun::Device;
+use world::{Arrivals, Latency, Link};
 
 pub use crate::host::LinkChange;
 
 /// Maximum size of a packet in bytes: a jumbo frame.
 const MTU: u16 = 9000;
-/// Maximum time for which `reorder` holds a packet back.
-const REORDER_MAX: Duration = Duration::from_millis(50);
 /// Maximum number of packets that wait. Further ones are lost, as in a full queue of a router.
 const WAITING_MAX: usize = 10_000;
 
 /// The links that a fault has changed, by their senders and their receivers.
 type Links = Arc<Mutex<BTreeMap<(Ipv4Addr, Ipv4Addr), Link>>>;
 
-/// State of one direction of a link.
-#[derive(Default)]
-struct Link {
-    is_cut: bool,
-    conditions: LinkConditions,
-    /// Time at which its last delayed packet arrives.
-    busy_until: Option<Instant>,
-}
-
 /// A network of namespaces. Dropping it ends the forwarding.
 pub struct Router {
     namespaces: BTreeMap<Ipv4Addr, File>,
     links: Links,
+    seed: u64,
     forwarding: Option<Forwarding>,
 }
 
@@ -88,7 +77,7 @@ impl Router {
         let forwarder = Forwarder {
             devices,
             links: links.clone(),
-            rng: stream(seed, "links", 0),
+            started: Instant::now(),
             waiting: BTreeMap::new(),
             packets: 0,
         };
@@ -96,7 +85,7 @@ impl Router {
         let (stop, stopped) = oneshot::channel();
         let forward = move || runtime.block_on(forwarder.run(stopped));
         let thread = thread::Builder::new().name("router".to_owned()).spawn(forward)?;
-        Ok(Self { namespaces, links, forwarding: Some(Forwarding { stop, thread }) })
+        Ok(Self { namespaces, links, seed, forwarding: Some(Forwarding { stop, thread }) })
     }
 
     /// Calls a function in the namespace of a host. Its sockets and processes stay there.
@@ -112,12 +101,12 @@ impl Router {
     /// Changes one direction of a link.
     pub fn change(&self, from: Ipv4Addr, to: Ipv4Addr, change: LinkChange) {
         let mut links = self.links.lock();
-        let link = links.entry((from, to)).or_default();
-        match change {
-            LinkChange::Cut => link.is_cut = true,
-            LinkChange::Heal => link.is_cut = false,
-            LinkChange::Conditions(conditions) => link.conditions = conditions,
-        }
+        let link = links.entry((from, to)).or_insert_with(|| {
+            let seed = stream(self.seed, &format!("link {from} {to}"), 0).random();
+            // A real packet takes its own time.
+            Link::new(seed, Latency::Constant(Duration::ZERO), false)
+        });
+        change.apply_to(link);
     }
 }
 
@@ -166,7 +155,8 @@ fn start_loopback() -> io::Result<()> {
 struct Forwarder {
     devices: Vec<(Ipv4Addr, AsyncFd<Device>)>,
     links: Links,
-    rng: StdRng,
+    /// The time from which the links count.
+    started: Instant,
     /// Delayed packets, by time of arrival and number.
     waiting: BTreeMap<(Instant, u64), Delayed>,
     /// Number of packets so far.
@@ -230,34 +220,18 @@ impl Forwarder {
             return self.deliver(from, packet);
         };
 
-        let LinkConditions { loss, duplicate, reorder, reorder_delay, delay } = link.conditions;
-        if link.is_cut || self.rng.random_bool(loss) {
-            return;
-        }
+        let now = self.started.elapsed();
+        let Ok(Arrivals { original, copy }) = link.send(now) else { return };
+        drop(links); // `deliver` takes the lock again.
 
-        let now = Instant::now();
-        let copies = if self.rng.random_bool(duplicate) { 2 } else { 1 };
-        let mut at_once = 0;
-        for _ in 0..copies {
-            // Only `reorder` lets packets overtake: its delay does not count for `busy_until`.
-            let mut at =
-                (now + delay.mul_f64(self.rng.random())).max(link.busy_until.unwrap_or(now));
-            link.busy_until = Some(at);
-            if self.rng.random_bool(reorder) {
-                at += reorder_delay.unwrap_or(REORDER_MAX).mul_f64(self.rng.random());
-            }
-
-            if at == now {
-                at_once += 1;
+        for arrival in [original].into_iter().chain(copy) {
+            if arrival == now {
+                self.deliver(from, packet);
             } else if self.waiting.len() < WAITING_MAX {
                 self.packets += 1;
-                self.waiting.insert((at, self.packets), Delayed { from, packet: packet.to_vec() });
+                let delayed = Delayed { from, packet: packet.to_vec() };
+                self.waiting.insert((self.started + arrival, self.packets), delayed);
             }
-        }
-
-        drop(links); // `deliver` takes the lock again.
-        for _ in 0..at_once {
-            self.deliver(from, packet);
         }
     }
 
