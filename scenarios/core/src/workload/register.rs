@@ -9,6 +9,7 @@ use checker::registry::Entry;
 use checker::{EventKind, Guarantee, History, Level, Operation, Value, Verdict, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 
 use super::check::{Check, Claims, Judge, node_of};
 use super::protocol::{Key, Message, list_of};
@@ -284,15 +285,8 @@ impl Generator for Operations {
 
 /// Draws a choice with the probability of its share.
 fn pick<'a, T>(rng: &mut StdRng, shares: &'a [(u32, T)]) -> &'a T {
-    let total: u32 = shares.iter().map(|(share, _)| share).sum();
-    let mut left = rng.random_range(0..total);
-    for (share, choice) in shares {
-        if left < *share {
-            return choice;
-        }
-        left -= share;
-    }
-    unreachable!("the shares add up to their total")
+    let drawn = shares.choose_weighted(rng, |(share, _)| *share);
+    &drawn.expect("a choice has a share").1
 }
 
 #[cfg(test)]
