@@ -172,6 +172,10 @@ impl Row {
         let restart = format!("[[fault]]\nat = '1s'\nrestart = 'node({number})'");
         match self.setting {
             Setting::Restart => lines.push(&restart),
+            // A correct store refuses about one operation in ten here: a `cas` finds another value.
+            Setting::Limited if workload == "lin-kv" => {
+                lines.push("[limits]\navailability = 0.75");
+            }
             Setting::Limited => lines.push("[limits]\navailability = 0.85"),
             Setting::NoFault | Setting::Leaders => {}
         }
