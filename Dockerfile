@@ -98,6 +98,8 @@ RUN set -eu; \
     apt-get update; \
     apt-get install -y --no-install-recommends build-essential ca-certificates git python3-pip; \
     rm -rf /var/lib/apt/lists/*
+# A login shell starts from the PATH of /etc/profile, not from that of the image.
+RUN echo 'PATH=/home/splitbrain/.cargo/bin:$PATH' > /etc/profile.d/cargo.sh
 COPY --from=source --chown=1000:1000 /usr/local/rustup /home/splitbrain/.rustup
 COPY --from=source --chown=1000:1000 /usr/local/cargo /home/splitbrain/.cargo
 ENV PATH=/home/splitbrain/.cargo/bin:$PATH PIP_BREAK_SYSTEM_PACKAGES=1
