@@ -126,6 +126,7 @@ const KV: &[(&str, &str)] = suite!["kv":
     "reshard-and-return",
     "counter",
     "scans",
+    "idle-clients",
     "reshard-under-faults",
     "members-behind",
     "members-unanswered",
