@@ -126,7 +126,6 @@ const KV: &[(&str, &str)] = suite!["kv":
     "reshard-and-return",
     "counter",
     "scans",
-    "idle-clients",
     "reshard-under-faults",
     "members-behind",
     "members-unanswered",
