@@ -58,6 +58,12 @@ pub(crate) struct Configuration<'e> {
 }
 
 impl Configuration<'_> {
+    /// Sorts the records of a shard as they were published. Without revisions, those of one epoch
+    /// are sorted as they were recorded.
+    fn order(&self) -> (u64, Option<u64>, u64) {
+        (self.epoch, self.revision, self.event.index)
+    }
+
     /// Whether nothing can be written to the shard: it is new, or has given all slots away.
     pub(crate) fn has_no_slots(&self) -> bool {
         self.slots.is_some_and(<[Slots]>::is_empty)
@@ -338,43 +344,40 @@ impl<'e> NodeEventIndex<'e> {
         self.configurations.keys().copied()
     }
 
-    /// Whether the shard has no slots at the end: others have got them all in later epochs. Its
-    /// members may not have observed its last record.
+    /// Whether the shard has no slots at the end: others have got them all after it. Its members
+    /// may not have observed its last record.
     pub(crate) fn is_without_slots(&self, shard: u32) -> bool {
-        let Some(last) = self.newest(shard) else {
-            return false;
-        };
-        let Some(slots) = last.slots else {
+        let Some(last) = self.newest(shard).filter(|last| last.slots.is_some()) else {
             return false;
         };
 
-        let mut taken: Vec<Slots> = self
-            .configured()
-            .filter_map(|other| self.newest(other))
-            .filter(|other| other.epoch > last.epoch)
-            .flat_map(|other| other.slots.unwrap_or_default())
-            .copied()
-            .collect();
-        taken.sort_unstable();
+        // The slots between two bounds of ranges have had the same owners, so the first will do.
+        let records = self.configurations.values().flatten();
+        let ranges = records.flat_map(|record| record.slots.unwrap_or_default());
+        let bounds: BTreeSet<u32> = ranges.flat_map(|&(first, end)| [first, end]).collect();
 
-        // Several shards may share a range, as long as they leave no gap.
-        slots.iter().all(|&(first, end)| {
-            let mut covered = first;
-            for &(from, to) in &taken {
-                if from <= covered {
-                    covered = covered.max(to);
-                }
-            }
-            covered >= end
+        bounds.into_iter().filter(|slot| last.owns(*slot)).all(|slot| {
+            let since = self.owner_since(shard, slot);
+            self.configured().any(|other| self.owner_since(other, slot) > since)
         })
     }
 
-    /// The configuration that was published last. Without revisions, the last one that was recorded
-    /// in the highest epoch.
+    /// The epoch in which a shard got a slot, or `None` if its newest record lacks the slot.
+    ///
+    /// This epoch rises from owner to owner. The epochs of their newest records need not: the
+    /// source of a move may elect any number of writers after it has frozen the slot.
+    fn owner_since(&self, shard: u32, slot: u32) -> Option<u64> {
+        let known = || self.configurations(shard).iter().filter(|record| record.slots.is_some());
+        let last_without =
+            known().filter(|record| !record.owns(slot)).map(Configuration::order).max();
+
+        let as_owner = known().filter(|record| Some(record.order()) > last_without);
+        as_owner.map(|record| record.epoch).min()
+    }
+
+    /// The configuration that was published last.
     pub(crate) fn newest(&self, shard: u32) -> Option<&Configuration<'e>> {
-        self.configurations(shard)
-            .iter()
-            .max_by_key(|known| (known.epoch, known.revision, known.event.index))
+        self.configurations(shard).iter().max_by_key(|known| known.order())
     }
 
     /// All committed entries, by shard and member.
