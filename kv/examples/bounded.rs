@@ -6,9 +6,8 @@
 //!
 //! Arguments: the engine, the number of overwrites, the size of a value in bytes, and the KiB of
 //! log after which a checkpoint is due (default: 4096). Smaller values increase the relative
-//! overhead of the engine. After 500,000 overwrites with values of 100, 400 and 1000 bytes, redb
-//! used at most 5.4, 3.6 and 2.5 times the live data. sled used 8.1, 4.8 and 4.1 times as much, and
-//! memory 3.1, 2.3 and 2.1 times. So with small values only `memory` exits with 0.
+//! overhead of the engine, so with those only `memory` exits with 0. `docs/measurements.md` has the
+//! figures.
 #![allow(clippy::unwrap_used, reason = "what goes wrong here ends it")]
 
 use std::process::ExitCode;
