@@ -112,7 +112,13 @@ pub(crate) fn check_valid(
 ///
 /// `None` if the events do not show which members were healthy, or if no client waited for a write.
 pub fn longest_gap(history: &History, events: &[NodeEvent]) -> Option<Gap> {
-    availability::longest_gap(&history.registers(), &NodeEventIndex::new(events))
+    gaps(history, events).into_iter().max_by_key(|gap| gap.waited_ns)
+}
+
+/// Returns all periods in which clients waited for a write of a shard while enough of its members
+/// were healthy.
+pub fn gaps(history: &History, events: &[NodeEvent]) -> Vec<Gap> {
+    availability::gaps(&history.registers(), &NodeEventIndex::new(events))
 }
 
 /// The input that every check of a guarantee needs, if it is missing.

@@ -87,7 +87,7 @@ pub use self::{
     check::{Anomaly, Check, Checked},
     error::{Error, Invalid},
     guarantee::Guarantee,
-    guarantees::{check_all, longest_gap},
+    guarantees::{check_all, gaps, longest_gap},
     history::{Event, EventKind, History, Level, Operation, Reading, Recorder, Refusal, Version},
     invariants::{Bank, Counter, Queue, Set},
     limits::Limits,

@@ -67,6 +67,23 @@ pub enum PeerMessage {
     },
 }
 
+/// The connection on which a message travels. Each keeps the order of its messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// Small messages, which must not wait behind data.
+    Control,
+    /// Entries, snapshots and moved rows, and the messages that must stay in order with them.
+    Data,
+}
+
+impl PeerMessage {
+    /// Returns the connection on which the message travels.
+    #[must_use]
+    pub fn lane(&self) -> Lane {
+        Lane::Data
+    }
+}
+
 /// Request for the next data of a migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyRequest {

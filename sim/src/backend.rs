@@ -12,6 +12,7 @@ mod ending;
 mod every_request;
 mod messages;
 mod operator;
+mod overload;
 mod records;
 mod recovery;
 mod rest;
@@ -243,6 +244,7 @@ fn sim_config(
         holds_messages: is_directed,
         grpc_links: stated.grpc_links,
         vary_addresses: stated.vary_addresses,
+        tail_latency: stated.tail_latency,
     }
 }
 
@@ -277,7 +279,12 @@ async fn run(
         entries: recorded.entries,
         ..Message::default()
     });
-    run.finish(cluster.exited().await, messages.collect())
+    let mut result = run.finish(cluster.exited().await, messages.collect());
+
+    result.failures.extend(operator.overload.get().cloned());
+    result.failures.extend(cluster.check_overload(&result).await);
+    result.failures.extend(disk::refused_delete(&cluster.scenario, &result.history));
+    result
 }
 
 /// A simulated [`Cluster`], as the test bed sees it.
@@ -625,8 +632,14 @@ fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
 /// Converts link conditions to those of the simulated network.
 fn simulated(conditions: LinkConditions) -> network::LinkConditions {
     let healthy = network::LinkConditions::default();
+    let queue = conditions.queue.unwrap_or(network::QUEUE);
+    let capacity = conditions.bandwidth.map(|bandwidth| network::Capacity { bandwidth, queue });
+
+    // A queue keeps the order of its messages, so such a link has no jitter of its own.
+    let latency = if capacity.is_some() { healthy.latency_min } else { healthy.latency_max };
     network::LinkConditions {
-        latency_max: healthy.latency_max + conditions.delay,
+        capacity,
+        latency_max: latency + conditions.delay,
         loss: conditions.loss,
         duplicate: conditions.duplicate,
         reorder: conditions.reorder,

@@ -69,6 +69,8 @@ pub struct SimConfig {
     pub grpc_links: bool,
     /// Whether a node listens on a new port after each restart.
     pub vary_addresses: bool,
+    /// Whether healthy links, disks and the coordination service are sometimes very slow.
+    pub tail_latency: bool,
 }
 
 /// Storage config of the simulated nodes.
@@ -180,13 +182,14 @@ impl Cluster {
         if config.holds_messages {
             network.hold();
         }
+        network.set_tail_latency(config.tail_latency);
 
         let session_timeout = config.timing.session_timeout;
         let checks = Checks::new(recorder);
         let coordination = CoordinationService::new(session_timeout, checks.clone());
         if config.holds_messages {
             coordination.set_cluster_id()
-        } else {
+        } else if config.tail_latency {
             coordination.make_busy(mix(config.seed, Purpose::Coordination, 0))
         }
         network.place(Endpoint::Coordination, server);
@@ -275,7 +278,7 @@ impl Cluster {
         let seed = self.config.seed;
         let rng = StdRng::seed_from_u64(mix(seed, Purpose::Disk, number));
         let disk = SimDisk::new(name.replace('-', " "), rng, SYNC_MIN..=SYNC_MAX);
-        if !self.config.holds_messages {
+        if self.config.tail_latency && !self.config.holds_messages {
             disk.set_tails(TAILS);
         }
 

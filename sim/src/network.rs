@@ -4,13 +4,16 @@
 //!   This affects messages between nodes, RPCs of clients and the coordination service alike;
 //! - lost, duplicated, delayed and reordered messages between nodes, with configured probabilities.
 //!   They are injected in the transport. A few messages are late by up to seconds even on a healthy
-//!   network.
+//!   network;
+//! - links between nodes that have a bandwidth and a queue (`network/bottleneck.rs`).
 //!
 //! Messages between nodes are encoded and decoded in the wire format. A message that was in flight
 //! when its link was cut still arrives.
 
+mod bottleneck;
 mod grpc;
 mod held;
+mod transfers;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -29,7 +32,10 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
+use bottleneck::Bottleneck;
+pub use bottleneck::{Capacity, QUEUE};
 pub use held::Held;
+pub use transfers::Transfers;
 
 use crate::tail::Tail;
 
@@ -63,6 +69,8 @@ pub struct LinkConditions {
     pub duplicate: f64,
     /// Probability that a message is held back for 1 ms to 4 s, so that later messages overtake it.
     pub reorder: f64,
+    /// The limits of the link, if it has any.
+    pub capacity: Option<Capacity>,
 }
 
 impl Default for LinkConditions {
@@ -73,6 +81,7 @@ impl Default for LinkConditions {
             loss: 0.0,
             duplicate: 0.0,
             reorder: 0.0,
+            capacity: None,
         }
     }
 }
@@ -91,6 +100,11 @@ struct State {
     rng: StdRng,
     /// Conditions of the links that do not have the default ones.
     links: BTreeMap<(NodeId, NodeId), LinkConditions>,
+    /// The queues of the links that have a capacity.
+    bottlenecks: BTreeMap<(NodeId, NodeId), Bottleneck>,
+    transfers: Transfers,
+    /// Whether a few messages are very late.
+    tail_latency: bool,
     /// The links that are cut, from sender to receiver.
     cut: BTreeSet<(Endpoint, Endpoint)>,
     machines: BTreeMap<Endpoint, madsim::task::NodeId>,
@@ -124,6 +138,9 @@ impl Network {
         let state = State {
             rng: StdRng::seed_from_u64(seed),
             links: BTreeMap::new(),
+            bottlenecks: BTreeMap::new(),
+            transfers: Transfers::default(),
+            tail_latency: true,
             cut: BTreeSet::new(),
             machines: BTreeMap::new(),
             listeners: BTreeMap::new(),
@@ -179,6 +196,16 @@ impl Network {
         };
     }
 
+    /// Sets whether a few messages are late by up to seconds on healthy links. By default they are.
+    pub fn set_tail_latency(&self, tail_latency: bool) {
+        self.state().tail_latency = tail_latency;
+    }
+
+    /// What snapshots and moves have sent over links with a capacity.
+    pub fn transfers(&self) -> Transfers {
+        self.state().transfers.clone()
+    }
+
     /// Transport of one incarnation of a node. It receives messages at this address.
     pub fn transport(&self, node: NodeId, address: String) -> Arc<dyn Transport> {
         Arc::new(SimTransport { network: self.clone(), node, address, addresses: Mutex::default() })
@@ -212,9 +239,10 @@ impl Network {
         from: NodeId,
         to: NodeId,
         address: Option<Arc<str>>,
-        bytes: Bytes,
+        message: &PeerMessage,
         healthy: LinkConditions,
     ) {
+        let bytes = kv::wire::encode(message);
         let mut state = self.state();
         let link = (Endpoint::Node(from), Endpoint::Node(to));
         if state.hold(from, to, &bytes) || state.cut.contains(&link) {
@@ -224,7 +252,15 @@ impl Network {
             return; // The receiver has never been registered.
         };
 
-        let conditions = state.links.get(&(from, to)).copied().unwrap_or(healthy);
+        let mut conditions = state.links.get(&(from, to)).copied().unwrap_or(healthy);
+        if let Some(capacity) = conditions.capacity {
+            state.transfers.count(to, message);
+            let bottleneck = state.bottlenecks.entry((from, to)).or_default();
+            let wait = bottleneck.push(capacity, message.lane(), bytes.len() as u64);
+            conditions.latency_min += wait;
+            conditions.latency_max += wait;
+        }
+
         if conditions.loss > 0.0 && state.rng.random_bool(conditions.loss) {
             return;
         }
@@ -286,7 +322,9 @@ impl State {
     /// Draws the latency of a message, and queues it for delivery.
     fn launch(&mut self, conditions: LinkConditions, from: NodeId, to: Arc<str>, bytes: Bytes) {
         let mut latency = self.draw(conditions.latency_min, conditions.latency_max);
-        latency += LATE.draw(&mut self.rng);
+        if self.tail_latency {
+            latency += LATE.draw(&mut self.rng);
+        }
         if conditions.reorder > 0.0 && self.rng.random_bool(conditions.reorder) {
             latency += HELD.draw(&mut self.rng);
         }
@@ -326,7 +364,6 @@ impl Transport for SimTransport {
 
     fn send(&self, to: NodeId, message: PeerMessage) {
         let address = self.addresses.lock().get(&to).cloned();
-        let bytes = kv::wire::encode(&message);
-        self.network.send(self.node, to, address, bytes, LinkConditions::default());
+        self.network.send(self.node, to, address, &message, LinkConditions::default());
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod action;
 pub mod directed;
+mod outage;
 mod random;
 
 use std::sync::LazyLock;
@@ -76,6 +77,9 @@ pub struct Settings {
     pub shape: DataShape,
     /// Whether one more client makes every kind of request that the API has.
     pub every_request: bool,
+    /// Whether a few messages, syncs and replies of the coordination service take up to seconds,
+    /// even without a fault.
+    pub tail_latency: bool,
 }
 
 impl Settings {
@@ -110,6 +114,7 @@ impl Settings {
                 page_rows: count("page_rows").map_or(DataShape::default().page_rows, u32::from),
             },
             every_request: is_on("every_request"),
+            tail_latency: is_on("tail_latency"),
         }
     }
 }
@@ -214,6 +219,12 @@ impl Rules for StoreRules {
             action.name != action::LOST_MACHINE && !action.exists_in(Fencing::None.name())
         });
         (is_fenced(scenario) && !has_commands).then_some(STEADY_TIMEOUT)
+    }
+
+    fn outage_max(&self, scenario: &Scenario, faults: &[&Fault]) -> Option<Duration> {
+        // In a directed run, the steps decide when a message arrives.
+        outage::longest(scenario, faults)
+            .filter(|_| is_fenced(scenario) && scenario.sections.is_empty())
     }
 
     /// | fault | what still works | page |

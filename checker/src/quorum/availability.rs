@@ -29,6 +29,7 @@
 
 mod health;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -124,13 +125,11 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     writes.unplaced().map_or(Verdict::Holds, Verdict::unknown)
 }
 
-/// The longest gap of all shards.
-pub(crate) fn longest_gap(history: &History, records: &NodeEventIndex<'_>) -> Option<Gap> {
+/// The gaps of all shards.
+pub(crate) fn gaps(history: &History, records: &NodeEventIndex<'_>) -> Vec<Gap> {
     let writes = Writes::new(history, records);
-    records
-        .configured()
-        .filter_map(|shard| writes.longest_gap(shard, Need::Election).ok())
-        .max_by_key(|gap| gap.waited_ns)
+    let of_shard = |shard| writes.gaps(shard, Need::Election).unwrap_or_default();
+    records.configured().flat_map(of_shard).collect()
 }
 
 /// The writes of a history, by shard.
@@ -229,6 +228,13 @@ impl<'a, 'e> Writes<'a, 'e> {
 
     /// The longest gap of a shard, or the reason why there is none.
     fn longest_gap(&self, shard: u32, need: Need) -> Result<Gap, NoGap> {
+        // Of equal gaps, this takes the first.
+        let longest = self.gaps(shard, need)?.into_iter().min_by_key(|gap| Reverse(gap.waited_ns));
+        longest.ok_or(NoGap::NoWrites { shard })
+    }
+
+    /// The gaps of a shard, once for each set of members that was healthy.
+    fn gaps(&self, shard: u32, need: Need) -> Result<Vec<Gap>, NoGap> {
         let lossy_links = match need {
             Need::Election => LossyLinks::Up,
             Need::NoElection { .. } => LossyLinks::Failed,
@@ -246,7 +252,7 @@ impl<'a, 'e> Writes<'a, 'e> {
             .filter_map(|write| Some((write.completion?.time, write.node())))
             .collect();
 
-        let mut longest: Option<Gap> = None;
+        let mut gaps = Vec::new();
         let periods = eras.iter().flat_map(|health| {
             health.periods().into_iter().map(move |(period, members)| (period, health, members))
         });
@@ -266,19 +272,17 @@ impl<'a, 'e> Writes<'a, 'e> {
             let within = answered.range(period.from + 1..period.to).map(|(at, _)| *at);
             let mut from = period.from;
             for to in within.chain([period.to]) {
-                let least = longest.as_ref().map_or(0, |gap| gap.waited_ns);
-                if to - from > least
-                    && applies_from(from)
+                if applies_from(from)
                     && let Some(gap) = waited(&wanted, Span { from, to })
-                    && gap.waited_ns > least
+                    && gap.waited_ns > 0
                 {
-                    longest = Some(Gap { shard, healthy: healthy.clone(), ..gap });
+                    gaps.push(Gap { shard, healthy: healthy.clone(), ..gap });
                 }
                 from = to;
             }
         }
 
-        longest.ok_or(NoGap::NoWrites { shard })
+        Ok(gaps)
     }
 
     fn violated(&self, gap: &Gap, bound: &Availability<'e>, need: Need) -> Verdict {

@@ -1,4 +1,5 @@
-//! Durations and sizes in files, such as `"30s"` and `"8KiB"`. The unit is required.
+//! Durations, sizes and bandwidths in files, such as `"30s"`, `"8KiB"` and `"10Mbit"`. The unit is
+//! required.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -10,6 +11,7 @@ use serde::ser::{Serialize, Serializer};
 
 const DURATION: &str = "a duration such as \"30s\" (units: us, ms, s, m, h)";
 const BYTE_SIZE: &str = "a whole number of bytes such as \"8KiB\" (units: B, KiB, MiB, GiB)";
+const BANDWIDTH: &str = "bits per second above zero, such as \"10Mbit\" (units: kbit, Mbit, Gbit)";
 
 /// Units of time with their lengths in microseconds, the shortest first.
 const TIME_UNITS: [(&str, u64); 5] =
@@ -17,6 +19,10 @@ const TIME_UNITS: [(&str, u64); 5] =
 /// Units of size with their numbers of bytes, the smallest first.
 const SIZE_UNITS: [(&str, u64); 4] =
     [("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)];
+
+/// Units of bandwidth with their bits per second, the smallest first.
+const BANDWIDTH_UNITS: [(&str, u64); 3] =
+    [("kbit", 1_000), ("Mbit", 1_000_000), ("Gbit", 1_000_000_000)];
 
 /// Maximum duration. It is longer than any useful run, and short enough to prevent overflows.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -29,7 +35,19 @@ pub struct HumanDuration(pub Duration);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
-/// Error: a text is not a duration, or not a size.
+/// Bits per second, above zero. The units are those of Linux's `tc`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Bandwidth(pub u64);
+
+impl Bandwidth {
+    /// Time that it takes to send this many bytes.
+    #[must_use]
+    pub fn time_for(self, bytes: u64) -> Duration {
+        Duration::from_secs_f64(8.0 * bytes as f64 / self.0 as f64)
+    }
+}
+
+/// Error: a text is not a quantity of the expected kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("\"{text}\" is invalid; write {expected}")]
 pub struct InvalidQuantity {
@@ -63,6 +81,20 @@ impl FromStr for ByteSize {
     }
 }
 
+impl FromStr for Bandwidth {
+    type Err = InvalidQuantity;
+
+    fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
+        let bits = BANDWIDTH_UNITS.iter().find_map(|(unit, bits)| {
+            text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*bits)
+        });
+        match bits {
+            Some(bits @ 1..) => Ok(Self(bits)),
+            _ => Err(InvalidQuantity { text: text.to_owned(), expected: BANDWIDTH }),
+        }
+    }
+}
+
 /// Writes an amount in the largest unit that divides it, so that nothing is lost by rounding.
 fn write_exactly(f: &mut fmt::Formatter<'_>, amount: u64, units: &[(&str, u64)]) -> fmt::Result {
     let (unit, size) = units
@@ -86,6 +118,12 @@ impl fmt::Display for HumanDuration {
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_exactly(f, self.0, &SIZE_UNITS)
+    }
+}
+
+impl fmt::Display for Bandwidth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_exactly(f, self.0, &BANDWIDTH_UNITS)
     }
 }
 
@@ -115,6 +153,12 @@ impl<'de> Deserialize<'de> for HumanDuration {
 impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_str(TextVisitor { expected: BYTE_SIZE, output: PhantomData })
+    }
+}
+
+impl<'de> Deserialize<'de> for Bandwidth {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(TextVisitor { expected: BANDWIDTH, output: PhantomData })
     }
 }
 

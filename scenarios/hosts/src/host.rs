@@ -149,6 +149,12 @@ pub enum LinkChange {
     Conditions(LinkConditions),
 }
 
+/// Reason why the links between hosts cannot have these conditions, or `None` if they can.
+pub(crate) fn unsupported_conditions(conditions: &LinkConditions) -> Option<String> {
+    let why = "its links have no bandwidth; remove `bandwidth`, or use `cargo sim`";
+    conditions.bandwidth.map(|_| why.to_owned())
+}
+
 impl LinkChange {
     /// Applies the change to a simulated link.
     pub(crate) fn apply_to(self, link: &mut world::Link) {
@@ -156,7 +162,8 @@ impl LinkChange {
             Self::Cut => link.is_cut = true,
             Self::Heal => link.is_cut = false,
             Self::Conditions(conditions) => {
-                let LinkConditions { loss, duplicate, reorder, reorder_delay, delay } = conditions;
+                let LinkConditions { loss, duplicate, reorder, reorder_delay, delay, .. } =
+                    conditions;
                 link.conditions =
                     world::Conditions { loss, duplicate, reorder, reorder_delay, delay };
             }

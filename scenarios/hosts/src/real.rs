@@ -129,6 +129,7 @@ impl Backend for RealBackend {
                     fault.name()
                 ))
             }
+            Fault::Network { conditions, .. } => crate::host::unsupported_conditions(conditions),
             Fault::Action(action) if action.rule.run.is_none() => {
                 Some("the action has no command; add `run` to it".to_owned())
             }

@@ -236,8 +236,11 @@ impl Backend for Stdio {
     }
 
     fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
-        let Fault::Disk { fault, .. } = fault else { return None };
-        unsupported_in_virtual_time(*fault)
+        match fault {
+            Fault::Disk { fault, .. } => unsupported_in_virtual_time(*fault),
+            Fault::Network { conditions, .. } => crate::host::unsupported_conditions(conditions),
+            _ => None,
+        }
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {

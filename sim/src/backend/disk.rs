@@ -6,16 +6,19 @@ use crate::cluster::RESERVE_BYTES;
 use crate::disk::{
     DirtyPages, DiskCopy, DiskCounters, FileRole, LOG, OperationFilter, SNAPSHOT, SimDisk,
 };
+use checker::Event;
 use kv::coordination::registry::disk_path;
-use kv_core::NodeId;
+use kv::error::ClientError;
+use kv_core::{NodeId, Refusal};
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use testbed::spec::scenario::{BitFlipTarget, DiskFault};
+use testbed::run::result::Failure;
+use testbed::spec::scenario::{BitFlipTarget, DiskFault, Scenario};
 use testbed::units::HumanDuration;
 use tokio::time::sleep;
 
 use super::SimCluster;
-use crate::system::Settings;
+use crate::system::{Settings, is_fenced};
 
 /// Poll interval for data in which a bit can be flipped.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -143,6 +146,23 @@ impl SimCluster {
             sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Finds a delete that was refused for lack of space. Clients could never free such a disk.
+pub(super) fn refused_delete(scenario: &Scenario, history: &[Event]) -> Option<Failure> {
+    // If another program has taken a part of the reserve, a few of the longest keys take the rest.
+    // The unfenced protocol never frees its log.
+    let settings = Settings::of(scenario);
+    let has_reserve = settings.free_bytes.is_some_and(|free| free >= RESERVE_BYTES);
+    if !is_fenced(scenario) || (settings.shape.has_extreme_sizes && !has_reserve) {
+        return None;
+    }
+
+    let disk_full = Some(ClientError::Refused(Refusal::DiskFull).to_string());
+    let refused = history.iter().find(|event| &*event.f == "delete" && event.error == disk_full)?;
+    let seconds = refused.time as f64 / 1e9;
+    let what = format!("at {seconds:.3} s, a delete was refused because the disk is full");
+    Some(Failure::BrokenPromise { what })
 }
 
 /// Heals a disk fault, or cancels it if it has not taken effect yet.

@@ -9,8 +9,8 @@ use testbed::run::result::Failure;
 use tokio::time::sleep;
 
 use super::operator::{SimOperator, note};
-use super::rest;
-use crate::system::{Settings, has_operator};
+use super::{overload, rest};
+use crate::system::has_operator;
 
 impl SimOperator {
     fn placement(&self) -> Placement {
@@ -62,7 +62,7 @@ impl Ending for SimOperator {
                 &processes,
                 &cluster.coordination,
                 &cluster.settings,
-                Settings::of(&cluster.scenario).shape,
+                overload::largest_value(&cluster.scenario),
             );
             let failure = |what| Failure::Unfinished {
                 what: format!("some seconds after the last operation, {what}"),

@@ -10,6 +10,7 @@ use kv_testbed::operator::{Operator, RETRY_AFTER};
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
+use testbed::run::result::Failure;
 use testbed::seed::stream;
 use testbed::spec::scenario::{Action, End};
 use tokio::sync::oneshot;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::SimCluster;
 use crate::system::action::{
-    self, LOST_DISKS, LOST_MACHINE, LOST_RECORDS, SESSION_LOSS, SLOW_COORDINATION,
+    self, LOAD, LOST_DISKS, LOST_MACHINE, LOST_RECORDS, SESSION_LOSS, SLOW_COORDINATION,
 };
 use crate::system::has_operator;
 
@@ -31,6 +32,8 @@ pub(super) struct SimOperator {
     pub(super) first: Overview,
     /// The cluster after the last one.
     pub(super) last: std::sync::OnceLock<Overview>,
+    /// What went wrong in a burst of load.
+    pub(super) overload: std::sync::OnceLock<Failure>,
 }
 
 /// Records an event from `kv_testbed`.
@@ -55,7 +58,15 @@ impl SimOperator {
         }
         let recorder = record.clone();
         let operator = Arc::new(Operator::new(Vec::new(), move |event| note(&recorder, event)));
-        Self { cluster, record, operator, session_timeout, first, last: Default::default() }
+        Self {
+            cluster,
+            record,
+            operator,
+            session_timeout,
+            first,
+            last: Default::default(),
+            overload: Default::default(),
+        }
     }
 
     /// Retries a command until it is accepted, and waits for its result.
@@ -100,6 +111,14 @@ impl Actions for SimOperator {
         actions: Vec<Action<Endpoint>>,
     ) -> FaultResult {
         let end = match actions[0].name {
+            LOAD => {
+                let load = action::argument(&actions[0]).expect("it was checked");
+                let length = nemesis.time_until(self.cluster.scenario.faults[index].end);
+                if let Err(what) = self.cluster.burst(load, length).await {
+                    self.overload.get_or_init(|| Failure::BrokenPromise { what });
+                }
+                return FaultResult::Fired;
+            }
             LOST_DISKS => {
                 let nodes = actions.iter().filter_map(|it| it.target?.node());
                 return self.lose_disks(nemesis, index, nodes.collect()).await;

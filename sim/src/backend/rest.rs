@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use kv::coordination::registry::{self, shard_lock};
 use kv::handle::NodeHandle;
-use kv_core::limits::ROWS_BYTES_MAX;
-use kv_testbed::data::DataShape;
 use tokio::time::{sleep, timeout};
 
 use crate::checks::{Checks, Observer};
@@ -28,16 +26,16 @@ pub(super) async fn unfinished(
     processes: &[(NodeHandle, Arc<Observer>)],
     coordination: &CoordinationService,
     config: &SimConfig,
-    shape: DataShape,
+    value_bytes: u64,
 ) -> Vec<String> {
     let timing = &config.timing;
     let mut unfinished = Vec::new();
     for (handle, observer) in processes {
         // A node keeps the files of a transfer until the transfer times out.
-        let mut excess = excess(handle, observer, config, shape).await;
+        let mut excess = excess(handle, observer, config, value_bytes).await;
         if excess.is_some() {
             sleep(2 * timing.transfer_timeout.min(TRANSFER_WAIT_MAX)).await;
-            excess = self::excess(handle, observer, config, shape).await;
+            excess = self::excess(handle, observer, config, value_bytes).await;
         }
         unfinished.extend(excess.map(|what| format!("{} {what}", handle.node)));
     }
@@ -82,15 +80,14 @@ async fn excess(
     handle: &NodeHandle,
     observer: &Observer,
     config: &SimConfig,
-    shape: DataShape,
+    value_bytes: u64,
 ) -> Option<String> {
     let gauges = timeout(STATUS_TIMEOUT, handle.status()).await.ok()??.gauges;
     let storage = &config.storage;
     // The log since the last checkpoint and the log for other members, in whole files. One entry
     // may exceed each limit.
     let files = 2 * (storage.wal.segment_bytes + storage.wal.preallocate_bytes);
-    let row_bytes = if shape.has_extreme_sizes { ROWS_BYTES_MAX } else { shape.value_bytes };
-    let entries = 4 * storage.store.part_bytes.max(row_bytes) as u64;
+    let entries = 4 * value_bytes.max(storage.store.part_bytes as u64);
     let log_max = 2 * storage.store.checkpoint_bytes + storage.log_retain_bytes + files + entries;
     let names = observer.disk.mount().list("").unwrap_or_default();
     if let Some(snapshot) = names.iter().find(|name| name.starts_with(SNAPSHOT)) {

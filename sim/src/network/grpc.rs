@@ -46,8 +46,7 @@ impl Transport for GrpcLinks {
         let mut healthy = LinkConditions::default();
         healthy.latency_max = healthy.latency_min;
         self.links.listen(Arc::new(move |from, message| {
-            let bytes = kv::wire::encode(&message);
-            network.send(from, node, Some(address.clone()), bytes, healthy);
+            network.send(from, node, Some(address.clone()), &message, healthy);
         }))
     }
 

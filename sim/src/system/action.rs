@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use kv_core::limits::VALUE_BYTES_MAX;
 use kv_testbed::order::{AdminAction, Order, Resharding};
 use serde::Deserialize;
 use testbed::problem::Problem;
 use testbed::spec::scenario::{Action, Fault, Group, Scenario, ScheduledFault};
 use testbed::spec::system::text;
-use testbed::units::HumanDuration;
+use testbed::units::{ByteSize, HumanDuration};
 
 /// Expires the session with the coordination service at once.
 pub const SESSION_LOSS: &str = "session_loss";
@@ -22,6 +23,47 @@ pub const LOST_MACHINE: &str = "lost_machine";
 /// The coordination service loses its data. At the end, an operator restores the records as the
 /// runbook says.
 pub const LOST_RECORDS: &str = "lost_records";
+
+/// A burst of writes from further clients, to keys of their own.
+pub const LOAD: &str = "load";
+
+/// Maximum number of clients of a `load`.
+const LOAD_CLIENTS_MAX: u32 = 1024;
+
+/// The argument of `load`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Load {
+    /// Number of clients. Each begins at most one write in [`Load::INTERVAL`].
+    pub clients: u32,
+    /// Size of their values.
+    pub value_bytes: ByteSize,
+}
+
+impl Load {
+    /// Shortest time between the starts of two writes of a client.
+    pub const INTERVAL: Duration = Duration::from_millis(500);
+
+    /// The loads of a valid scenario.
+    pub fn all(scenario: &Scenario) -> impl Iterator<Item = Self> {
+        let loads = scenario.actions().filter(|action| action.name == LOAD);
+        loads.map(|action| argument(action).expect("it was checked"))
+    }
+
+    fn check(self) -> Result<(), Problem> {
+        if !(1..=LOAD_CLIENTS_MAX).contains(&self.clients) {
+            return Err(Problem::range(
+                "clients",
+                self.clients,
+                format!("1 to {LOAD_CLIENTS_MAX}"),
+            ));
+        }
+        if self.value_bytes.0 > VALUE_BYTES_MAX as u64 {
+            return Err(Problem::range("value_bytes", self.value_bytes, "0B to 1MiB"));
+        }
+        Ok(())
+    }
+}
 
 /// The argument of `lost_records`.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -82,6 +124,10 @@ pub(super) fn check(
         SLOW_COORDINATION if argument::<HumanDuration, _>(action)?.0 == Duration::ZERO => {
             "changes nothing; give a delay".to_owned()
         }
+        SLOW_COORDINATION if !super::Settings::of(scenario).tail_latency => {
+            "needs a busy service; remove tail_latency from [cluster]".to_owned()
+        }
+        LOAD => return argument::<Load, _>(action)?.check(),
         LOST_MACHINE => return Ok(()),
         _ if !action.rule.is_command() => return Ok(()),
         _ => match order(action, 1)? {

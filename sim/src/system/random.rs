@@ -134,9 +134,15 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
     let has = |kind| drawn.faults.iter().any(|scheduled| scheduled.fault.kind() == kind);
     let lease_reads = !has(FaultKind::Suspend);
     let keeps_writes = is_fenced(&drawn) && !has(FaultKind::Action(LOST_DISKS));
+    let needs_tails = has(FaultKind::Action(SLOW_COORDINATION));
     set(&mut drawn, "lease_reads", lease_reads);
     if keeps_writes && rng.random_ratio(1, 3) {
         set(&mut drawn, "every_request", true);
+    }
+
+    // Tail latency finds races, but it also excuses waits of seconds.
+    if !needs_tails && (theme == Theme::Overload || rng.random_ratio(1, 5)) {
+        set(&mut drawn, "tail_latency", false);
     }
     drawn
 }
@@ -380,6 +386,8 @@ mod tests {
             "key_slots",
             "extreme_sizes",
             "every_request",
+            "bandwidth",
+            "tail_latency = false",
         ] {
             assert!(words.contains(word), "{word} is never drawn");
         }

@@ -39,6 +39,7 @@ fn start(seed: u64, recorder: &Arc<Recorder>) -> (Cluster, Client) {
         holds_messages: false,
         grpc_links: false,
         vary_addresses: false,
+        tail_latency: true,
     };
     let cluster = Cluster::start(config, recorder.clone());
     let addresses = cluster.addresses().into_values().collect();

@@ -43,6 +43,7 @@ async fn replace_disk(operations: u64) -> bool {
         holds_messages: false,
         grpc_links: false,
         vary_addresses: false,
+        tail_latency: true,
     };
     let mut cluster = Cluster::start(config, recorder.clone());
     let options = ClientConfig {

@@ -112,7 +112,9 @@ impl Health {
                 self.slow_disks.insert(node);
             }
             ResolvedFault::Network { from, to, conditions } => {
-                if conditions.delay + conditions.reorder_delay.unwrap_or_default() > SLOW {
+                // How long a message waits for a link with a bandwidth depends on the load.
+                let delay = conditions.delay + conditions.reorder_delay.unwrap_or_default();
+                if delay > SLOW || conditions.bandwidth.is_some() {
                     self.slow_links.insert((from, to));
                 } else {
                     self.lossy_links.insert((from, to));

@@ -3,16 +3,19 @@
 //! The guarantee `availability` covers writes while enough members are healthy. These promises go
 //! further, and apply while the fault is the only active one. A system file can make one such
 //! promise: everything works while an `optional` service is down.
+//!
+//! A system may also say how long each fault can interrupt writes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use checker::{Event, EventKind, Guarantee, NodeEvent};
+use checker::{Event, EventKind, Gap, Guarantee, NodeEvent};
 
 use crate::cluster::record::RunRecorder;
 use crate::fault_event::FaultEvent;
 use crate::run::result::Failure;
-use crate::spec::scenario::{Fault, Scenario};
+use crate::spec::scenario::{Expected, Fault, Scenario};
+use crate::units::nanoseconds;
 
 /// Time in which the cluster recovers from an earlier fault, in nanoseconds.
 const RECOVERY_NS: u64 = 10_000_000_000;
@@ -78,6 +81,49 @@ fn check_during(
     let of_shard = if has_shards { format!(" of shard {shard}") } else { String::new() };
     let what = format!("no {kind}{of_shard} was ok while {fault}");
     Some(Failure::BrokenPromise { what })
+}
+
+/// Returns the first wait for a write that is longer than the faults around it explain.
+pub(super) fn check_outages(
+    scenario: &Scenario,
+    gaps: &[Gap],
+    events: &[NodeEvent],
+) -> Option<Failure> {
+    if gaps.is_empty() || scenario.expected(Guarantee::Availability) != Expected::Holds {
+        return None;
+    }
+
+    let periods = periods(events);
+    let rules = scenario.subject.rules;
+    let timeout_ns = nanoseconds(scenario.workload.availability_timeout);
+    let harmless_ns = nanoseconds(rules.outage_max(scenario, &[])?);
+
+    // A wait beyond the timeout is reported as a violation of `availability`.
+    gaps.iter().filter(|gap| (harmless_ns..=timeout_ns).contains(&gap.waited_ns)).find_map(|gap| {
+        let cause = |(index, period): (&usize, &Range<u64>)| {
+            let fault = &scenario.faults.get(*index)?.fault;
+            // The cluster may carry out a command at any later time.
+            let is_over = !fault.is_command() && period.end + timeout_ns < gap.from_ns;
+            (period.start < gap.to_ns && !is_over).then_some(fault)
+        };
+        let causes: Vec<&Fault> = periods.iter().filter_map(cause).collect();
+        let limit = rules.outage_max(scenario, &causes)?;
+        if gap.waited_ns <= nanoseconds(limit) {
+            return None;
+        }
+
+        let causes: Vec<String> = causes.iter().map(ToString::to_string).collect();
+        let causes = if causes.is_empty() { "none".to_owned() } else { causes.join("; ") };
+        let what = format!(
+            "from {:.3} s on, clients waited {} ms for a write to shard {}, and the limit is {} ms \
+             with these faults: {causes}",
+            gap.from_ns as f64 / 1e9,
+            gap.waited_ns / 1_000_000,
+            gap.shard,
+            limit.as_millis(),
+        );
+        Some(Failure::BrokenPromise { what })
+    })
 }
 
 /// The time from the first to the last event of each fault that has fired, by its index.

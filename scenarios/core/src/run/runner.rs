@@ -135,7 +135,9 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
     if result.traffic.is_some() {
         report.statistics = Some(statistics.clone());
     } else {
-        report.longest_gap = checker::longest_gap(history, events);
+        let gaps = checker::gaps(history, events);
+        report.failures.extend(super::promises::check_outages(scenario, &gaps, events));
+        report.longest_gap = gaps.into_iter().max_by_key(|gap| gap.waited_ns);
     }
     Ok(())
 }

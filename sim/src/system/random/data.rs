@@ -23,6 +23,15 @@ pub(super) fn draw(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {
             drawn.workload.value_bytes = one_of(&[1024, 4096, 8192], rng);
         }
     }
+    if theme == Theme::Overload {
+        // Enough data for a snapshot of several parts, and a log that is soon trimmed.
+        drawn.workload.keys = 150;
+        drawn.workload.value_bytes = 2048;
+        set(drawn, "part_bytes", one_of(&["64KiB", "256KiB"], rng));
+        set(drawn, "segment_bytes", "32KiB");
+        set(drawn, "checkpoint_bytes", one_of(&["64KiB", "512KiB"], rng));
+        set(drawn, "log_retain_bytes", "0B");
+    }
     if rng.random_bool(0.4) {
         set(drawn, "key_slots", one_of(&[1, 2, 4], rng));
     }

@@ -7,11 +7,14 @@ use kv_testbed::order::{AdminAction, Resharding};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-use testbed::spec::scenario::{DiskFault, End, Fault, Group, ScheduledFault, Start, Target};
+use testbed::spec::scenario::{
+    DiskFault, End, Fault, Group, LinkConditions, ScheduledFault, Start, Target,
+};
+use testbed::units::{Bandwidth, ByteSize};
 
 use super::operator::{admin, reshard};
 use super::{Draw, LASTS_MS_MAX, SECOND_MS, millis, when};
-use crate::system::action::{self, LOST_MACHINE};
+use crate::system::action::{self, LOAD, LOST_MACHINE};
 use crate::system::{COORDINATION, ELECTOR};
 
 /// Time for faults that a theme needs.
@@ -32,6 +35,8 @@ pub(super) enum Theme {
     Limits,
     /// A minority of each shard never returns. Clients and requests must progress without it.
     LostMinority,
+    /// Links have a bandwidth, which a burst of load, a snapshot or a move exceeds.
+    Overload,
     /// One fault causes a rare step, and another one hits a node that is taking it.
     SecondFault(Step),
 }
@@ -49,13 +54,14 @@ pub(super) enum Step {
 
 impl Theme {
     /// The themes with their relative frequencies.
-    const WEIGHTS: [(Self, u32); 12] = [
+    const WEIGHTS: [(Self, u32); 13] = [
         (Self::None, 20),
         (Self::OldDisks, 4),
         (Self::Takeover, 6),
         (Self::Operations, 24),
         (Self::Limits, 10),
         (Self::LostMinority, 10),
+        (Self::Overload, 10),
         (Self::SecondFault(Step::Election), 4),
         (Self::SecondFault(Step::Rollback), 3),
         (Self::SecondFault(Step::Repair), 3),
@@ -78,6 +84,7 @@ impl Theme {
             Self::Operations
                 | Self::Limits
                 | Self::LostMinority
+                | Self::Overload
                 | Self::SecondFault(Step::MemberChange | Step::Move)
         )
     }
@@ -88,7 +95,7 @@ impl Theme {
             Self::None | Self::Operations => true,
             Self::Limits | Self::SecondFault(Step::Move) => n <= 3, // These have two shards.
             Self::LostMinority | Self::SecondFault(Step::Election) => 1 < q && q < n,
-            Self::OldDisks | Self::Takeover | Self::SecondFault(_) => 1 < q,
+            Self::OldDisks | Self::Takeover | Self::Overload | Self::SecondFault(_) => 1 < q,
         }
     }
 
@@ -104,6 +111,9 @@ impl Draw<'_> {
             Theme::None | Theme::OldDisks => Vec::new(),
             Theme::Takeover => self.takeover(),
             Theme::Operations => return self.operations(count),
+            // Only without other faults is every election or unknown outcome a defect.
+            Theme::Overload if self.common.rng.random_ratio(2, 3) => return (self.overload(), 0),
+            Theme::Overload => self.overload(),
             Theme::Limits => self.limits(),
             Theme::LostMinority => self.lost_minority(),
             Theme::SecondFault(step) => self.second_fault(step),
@@ -157,6 +167,43 @@ impl Draw<'_> {
             let small_disks = Fault::Disk { node, fault: DiskFault::LowSpace };
             let lasts = self.latest_ms - at - SECOND_MS;
             faults.push(self.optional(at_ms(from), small_disks, lasts));
+        }
+        faults
+    }
+
+    fn overload(&mut self) -> Vec<ScheduledFault> {
+        let megabits = self.common.one_of(&[2, 4, 8]);
+        let conditions = LinkConditions {
+            bandwidth: Some(Bandwidth(megabits * 1_000_000)),
+            queue: Some(Duration::from_millis(self.common.one_of(&[5, 50, 200]))),
+            ..LinkConditions::default()
+        };
+        let links = Fault::Network { conditions, from: None, to: None };
+        let mut faults = vec![during(links, SECOND_MS, self.latest_ms)];
+
+        // From half of what the links can carry to sixteen times as much.
+        let has_burst = self.common.rng.random_ratio(2, 3);
+        if has_burst {
+            let value_bytes = ByteSize(megabits * self.common.one_of(&[4, 8, 16]) * 1024);
+            let load = toml::Table::from_iter([
+                ("clients".to_owned(), self.common.one_of(&[8, 32, 64]).into()),
+                ("value_bytes".to_owned(), value_bytes.to_string().into()),
+            ]);
+            let from = self.common.rng.random_range(2 * SECOND_MS..self.latest_ms / 3);
+            let until = from + self.common.rng.random_range(SECOND_MS..self.latest_ms / 3);
+            self.common.changes_ms.extend([from, until]);
+            faults.push(during(action::with(LOAD, load), from, until));
+        }
+
+        if !has_burst || self.common.rng.random_bool(0.5) {
+            let (source, target) = self.two_shards();
+            let command = if source != target && self.common.rng.random_bool(0.5) {
+                self.move_all(source, target)
+            } else {
+                admin(AdminAction::AddReplica(source))
+            };
+            let at = self.common.rng.random_range(self.latest_ms / 4..self.latest_ms / 2);
+            faults.push(self.command_at(at, command));
         }
         faults
     }

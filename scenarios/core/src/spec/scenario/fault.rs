@@ -12,7 +12,7 @@ use self::disk::DiskFault;
 use super::Scenario;
 use super::target::{Group, Target};
 use crate::spec::system::{ActionRule, text};
-use crate::units::HumanDuration;
+use crate::units::{Bandwidth, HumanDuration};
 
 /// Fault to inject. `T` is its target: roles in a scenario, a single endpoint in a running cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -160,6 +160,11 @@ pub struct LinkConditions {
     pub reorder_delay: Option<Duration>,
     /// Maximum additional delay, drawn uniformly for each message.
     pub delay: Duration,
+    /// Capacity of the link. Without one, it has no limit.
+    pub bandwidth: Option<Bandwidth>,
+    /// Length of the queue in front of a link with a bandwidth, as the time that the link takes to
+    /// empty it, in place of the backend's.
+    pub queue: Option<Duration>,
 }
 
 /// How threads are held back.
@@ -427,6 +432,12 @@ impl fmt::Display for LinkConditions {
         }
         if !self.delay.is_zero() {
             parts.push(format!("delayed by up to {}", HumanDuration(self.delay)));
+        }
+        if let Some(bandwidth) = self.bandwidth {
+            parts.push(format!("limited to {bandwidth}/s"));
+        }
+        if let Some(queue) = self.queue {
+            parts.push(format!("with a queue of {}", HumanDuration(queue)));
         }
         f.write_str(&parts.join(", "))
     }

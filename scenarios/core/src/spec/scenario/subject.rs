@@ -81,6 +81,12 @@ pub trait Rules: Sync {
         None
     }
 
+    /// The longest wait for a write that these faults explain, if there are no others. `None`
+    /// leaves the wait to `availability`, whose one bound has to cover the worst fault.
+    fn outage_max(&self, _scenario: &Scenario, _faults: &[&Fault]) -> Option<Duration> {
+        None
+    }
+
     /// Whether operations like this completion must succeed while the fault is the only one.
     fn is_promised(&self, scenario: &Scenario, fault: &Fault, _completion: &Event) -> bool {
         fault.kills_optional_service(scenario)

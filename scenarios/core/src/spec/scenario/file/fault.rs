@@ -10,7 +10,7 @@ use crate::spec::scenario::{
     self, BitFlipTarget, Call, Count, DiskFault, Fault, FilePattern, Group, Holds, LinkConditions,
     Side,
 };
-use crate::units::HumanDuration;
+use crate::units::{Bandwidth, HumanDuration};
 
 /// The targets of a group, as they are written.
 #[derive(Clone, Serialize, Deserialize)]
@@ -127,6 +127,8 @@ pub(crate) struct Network {
     pub(crate) reorder_delay: Option<HumanDuration>,
     #[serde(default)]
     pub(crate) delay: HumanDuration,
+    pub(crate) bandwidth: Option<Bandwidth>,
+    pub(crate) queue: Option<HumanDuration>,
     pub(crate) from: Option<Names>,
     pub(crate) to: Option<Names>,
 }
@@ -223,13 +225,20 @@ impl Fault {
 /// Formats `network` by hand. The serializer spells very small probabilities differently, and a
 /// replay compares the text of its scenario with the saved one.
 fn network_to_toml(conditions: LinkConditions, from: Option<Names>, to: Option<Names>) -> String {
-    let LinkConditions { loss, duplicate, reorder, reorder_delay, delay } = conditions;
+    let LinkConditions { loss, duplicate, reorder, reorder_delay, delay, bandwidth, queue } =
+        conditions;
 
     let mut fields = format!("loss = {loss:?}, duplicate = {duplicate:?}, reorder = {reorder:?}");
     if let Some(delay) = reorder_delay {
         fields += &format!(", reorder_delay = \"{}\"", HumanDuration(delay));
     }
     fields += &format!(", delay = \"{}\"", HumanDuration(delay));
+    if let Some(bandwidth) = bandwidth {
+        fields += &format!(", bandwidth = \"{bandwidth}\"");
+    }
+    if let Some(queue) = queue {
+        fields += &format!(", queue = \"{}\"", HumanDuration(queue));
+    }
 
     if let Some(from) = from {
         fields += &format!(", from = {}", inline(&from));

@@ -108,6 +108,8 @@ impl<'a> Generator<'a> {
                     duplicate: self.chance(20),
                     reorder: self.chance(40),
                     reorder_delay: None,
+                    bandwidth: None,
+                    queue: None,
                     delay: self.delay(1..=150),
                 },
                 from: self.rng.random_bool(0.5).then(|| self.group()),

@@ -325,6 +325,8 @@ impl Composer<'_> {
             reorder: self.generator.one_of(&[0.15, 0.4]),
             delay: self.generator.one_of(&[Duration::ZERO, Duration::from_millis(20)]),
             reorder_delay: None,
+            bandwidth: None,
+            queue: None,
         };
         self.reordering(conditions, &[0.25, 1.0, 3.0])
     }

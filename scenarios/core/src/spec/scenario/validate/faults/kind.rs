@@ -134,6 +134,8 @@ fn network(written: Spanned<file::Network>) -> Located<WrittenFault> {
         reorder: written.reorder,
         reorder_delay: written.reorder_delay.map(|delay| delay.0),
         delay: written.delay.0,
+        bandwidth: written.bandwidth,
+        queue: written.queue.map(|queue| queue.0),
     };
 
     for (field, rate) in [
@@ -152,8 +154,13 @@ fn network(written: Spanned<file::Network>) -> Located<WrittenFault> {
         let why = "applies to the messages that are reordered; give their share as `reorder`";
         return Err((span, Problem::contradiction("reorder_delay", why)));
     }
+    if conditions.queue.is_some() && conditions.bandwidth.is_none() {
+        let why = "applies to a link with a limit; give that as `bandwidth`";
+        return Err((span, Problem::contradiction("queue", why)));
+    }
     if conditions == LinkConditions::default() {
-        let why = "changes nothing; give at least one of loss, duplicate, reorder, delay";
+        let why =
+            "changes nothing; give at least one of loss, duplicate, reorder, delay, bandwidth";
         return Err((span, Problem::contradiction("network", why)));
     }
 
