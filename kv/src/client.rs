@@ -338,6 +338,11 @@ impl Client {
 
         loop {
             let outcome = self.attempt(&request, &mut retry).await;
+            if is_write_under_overload(&request, &outcome)
+                && retry.yield_to_others(&mut self.rng).await
+            {
+                continue;
+            }
             if !outcome.may_retry() || !self.wait(&outcome, &mut retry).await {
                 return outcome;
             }
@@ -360,6 +365,8 @@ impl Client {
             // The node did reply, if only that the outcome is unknown.
             Outcome::Info(Indeterminate::Undecided) => {}
             Outcome::Info(_) => self.silent = Some(address),
+            // The route is right.
+            Outcome::Fail(_) if is_write_under_overload(&request, &outcome) => {}
             Outcome::Fail(error) => {
                 return Outcome::Fail(self.on_failure(slot, address, error, retry));
             }
@@ -600,4 +607,9 @@ impl Client {
 /// Whether any member of the shard may serve a request.
 fn is_replica_read(request: &Request) -> bool {
     matches!(request, Request::Get { level: Level::Replica, .. })
+}
+
+/// Whether a node has refused a write because it has too many (R46).
+fn is_write_under_overload(request: &Request, outcome: &Outcome<Reply>) -> bool {
+    !request.is_read() && matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::Busy)))
 }

@@ -5,28 +5,35 @@
 //! (group commit). They could not become durable any sooner, and a batch costs every member one
 //! append, one sync and two messages, whatever its size. The driver never waits for a disk or a
 //! peer: the log task, the agent and the transport do.
+//!
+//! Flow control has three parts: `backlog.rs` admits writes, `outbox.rs` paces the entries for each
+//! follower, and `transfer.rs` paces snapshots and moves. All measure with `window.rs`.
 
+mod backlog;
 mod conditions;
 mod copies;
 mod elections;
+mod health;
 mod imports;
 mod jobs;
+mod outbox;
 mod pace;
 mod perform;
 mod phases;
-mod report;
 mod requests;
 pub(crate) mod snapshots;
 mod space;
 mod storage;
+mod transfer;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::{
-    Event, Input, NodeId, Operation, Outcome, Refusal, Replica, RequestId, SessionId, ShardEvent,
-    ShardId, ShardRecord, Timer, Version,
+    Event, Input, NodeId, Outcome, Refusal, Replica, RequestId, SessionId, ShardEvent, ShardId,
+    ShardRecord, Timer, Version,
 };
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -45,20 +52,23 @@ use crate::metrics::Metrics;
 use crate::status::ClusterMap;
 use crate::store::{Applied, Store, StoreError};
 use crate::wal::{self, Synced, WalError};
+use backlog::Backlog;
 use copies::Copies;
 use elections::ElectionRate;
+use health::Health;
 use imports::Imports;
 pub(crate) use jobs::JobResult;
 use jobs::Jobs;
+use outbox::Outbox;
 use pace::Pace;
 use perform::Chains;
 use phases::Phases;
 use requests::Waiting;
 use snapshots::Snapshots;
 use space::{Shortages, Space};
+use transfer::RequestRate;
 
-/// Maximum number of requests in one batch. While this many writes wait for the log, the driver
-/// accepts no more requests.
+/// Maximum number of requests that the driver takes at a time, between other inputs.
 const BATCH_REQUESTS_MAX: usize = 256;
 
 /// Inputs of a driver.
@@ -136,8 +146,10 @@ pub(crate) struct Driver {
     /// The clients that wait for a reply, and their deadlines.
     waiting: BTreeMap<RequestId, Box<Waiting>>,
     deadlines: BTreeSet<(Instant, RequestId)>,
-    /// The writes that wait for the log, oldest first.
-    held: Vec<(RequestId, Operation)>,
+    backlog: Backlog,
+    outboxes: BTreeMap<NodeId, Outbox>,
+    request_rate: RequestRate,
+    health: Health,
     last_request: RequestId,
     /// The node's lease (R16), on its own clock.
     lease: Option<Lease>,
@@ -178,6 +190,7 @@ impl Driver {
             rng: StdRng::seed_from_u64(environment.seed),
             chains: Chains::new(config.cluster.fencing),
             next_clean_up: Instant::now() + config.timing.transfer_timeout,
+            health: Health::new(replica.committed() < replica.log().end().offset),
             config,
             replica,
             log,
@@ -192,7 +205,9 @@ impl Driver {
             elections: ElectionRate::default(),
             waiting: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            held: Vec::new(),
+            backlog: Backlog::default(),
+            outboxes: BTreeMap::new(),
+            request_rate: RequestRate::new(),
             last_request: RequestId(0),
             lease: None,
             unsynced: VecDeque::new(),
@@ -230,14 +245,6 @@ impl Driver {
 
     /// Waits for the next input, and handles everything that is due.
     async fn turn(&mut self, sources: &mut Sources) -> Result<(), NodeError> {
-        // Backpressure: while the memtable is full, all inputs wait for the running job.
-        if self.jobs.is_busy
-            && self.store.is_full()
-            && let Some(done) = sources.done.recv().await
-        {
-            self.on_done(done).await?;
-        }
-
         // The branches are tried in order, so work in progress comes before new requests.
         let wake = self.next_wake();
         tokio::select! {
@@ -247,7 +254,10 @@ impl Driver {
                 Some(Err(error)) => return Err(error.into()),
                 None => return Err(NodeError::LogTaskEnded),
             },
-            Some(done) = sources.done.recv() => self.on_done(done).await?,
+            Some(done) = sources.done.recv() => {
+                self.health.stalled_since = None;
+                self.on_done(done).await?;
+            }
             Some(event) = sources.agent_events.recv() => {
                 if let AgentEvent::Shard(observed) = &event {
                     self.reconnect_replaced(&observed.record, &sources.cluster.borrow());
@@ -255,7 +265,7 @@ impl Driver {
                 self.on_agent_event(event)?;
             }
             Some((from, message)) = sources.messages.recv() => self.on_message(from, message)?,
-            Some(request) = sources.requests.recv(), if self.held.len() < BATCH_REQUESTS_MAX => {
+            Some(request) = sources.requests.recv() => {
                 let requests = self.take_batch(request, sources);
                 self.on_requests(requests)?;
             }
@@ -270,6 +280,7 @@ impl Driver {
         self.fire_due(Instant::now())?;
         self.put_held()?;
         self.request_copies();
+        self.request_chunk();
         self.start_next_job()?;
 
         if self.leaving.is_some() {
@@ -303,7 +314,7 @@ impl Driver {
             }
         }
 
-        while !self.held.is_empty() {
+        while self.backlog.len() > 0 {
             self.refuse_held(0);
         }
     }
@@ -312,24 +323,41 @@ impl Driver {
     fn on_message(&mut self, from: NodeId, message: PeerMessage) -> Result<(), NodeError> {
         if self.replica.accepts_from(from) {
             self.heard_at.insert(from, Instant::now());
+            if let PeerMessage::Protocol(message) = &message {
+                self.note_announced(message);
+            }
         }
-        if self.has_no_space_for(from, &message) {
+        if self.has_no_space_for(from, &message) || self.has_no_memory_for(from, &message) {
             return Ok(());
         }
 
         match message {
-            PeerMessage::Protocol(message) => self.step(Input::Message { from, message }),
+            PeerMessage::Protocol(message) => {
+                self.step(Input::Message { from, message })?;
+                self.on_acknowledged(from)
+            }
             PeerMessage::CopyRequest { epoch, request } => {
                 self.on_copy_request(from, epoch, request)
             }
             PeerMessage::CopyReply { epoch, reply } => self.on_copy_reply(from, epoch, reply),
+            PeerMessage::Ping { epoch, nonce } => self.on_ping(from, epoch, nonce),
+            PeerMessage::Pong { nonce, lane, .. } => {
+                self.on_pong(nonce, lane);
+                Ok(())
+            }
             // Copies travel between shards. The remaining messages must come from a member.
             _ if !self.replica.accepts_from(from) => Ok(()),
-            PeerMessage::SnapshotRequest { epoch, at, position } => {
+            PeerMessage::SnapshotRequest { epoch, at, position, bytes_max } => {
                 self.step(Input::SnapshotRequested { by: from, epoch })?;
-                self.send_chunk(from, epoch, at, position)
+                self.send_chunk(from, epoch, at, position, bytes_max)
             }
-            PeerMessage::SnapshotChunk { chunk, .. } => self.store_chunk(&chunk),
+            PeerMessage::SnapshotChunk { chunk, client_rate, .. } => {
+                self.store_chunk(&chunk, client_rate)
+            }
+            PeerMessage::Stalled { .. } => {
+                self.on_stalled(from);
+                Ok(())
+            }
             PeerMessage::LowSpace { .. } => {
                 self.on_low_space(from);
                 Ok(())
@@ -352,6 +380,15 @@ impl Driver {
             .is_some_and(|at| at.elapsed() < self.config.timing.quorum_timeout)
     }
 
+    /// Whether this member and the other voters that count are a write quorum.
+    fn has_quorum_of(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        self.replica.observed().is_some_and(|seen| {
+            let voters = seen.record.voters.iter();
+            voters.filter(|&&voter| voter == self.config.id || counts(voter)).count()
+                >= seen.record.write_quorum
+        })
+    }
+
     /// Records an event. Events that concern the shard are dropped until it is known.
     fn record(&self, event: Event) {
         if let Some(event) = ShardEvent::new(self.shard, event) {
@@ -371,6 +408,7 @@ impl Driver {
             self.events.after_step(&effects, &self.replica);
 
             self.record_configuration();
+            self.update_lag();
             for effect in effects.drain(..) {
                 self.perform(effect)?;
             }
@@ -481,6 +519,10 @@ impl Driver {
             self.ask_agent(Command::Lock);
         }
 
+        if self.health.next_check <= now {
+            self.check_health(now);
+        }
+
         if self.next_clean_up <= now {
             self.next_clean_up = now + self.config.timing.transfer_timeout;
             self.remove_unused_snapshots()?;
@@ -488,8 +530,13 @@ impl Driver {
         }
 
         while let Some((&timer, _)) = self.timers.iter().find(|(_, at)| **at <= now) {
-            // R36: a quorum that is alive and only slow gets more time.
-            if matches!(timer, Timer::Rollback | Timer::Release) && self.is_quorum_slow() {
+            // R36, R45: a quorum that is alive and only slow gets more time.
+            let is_postponed = match timer {
+                Timer::Rollback => self.is_quorum_slow() || self.is_quorum_receiving(),
+                Timer::Release => self.is_quorum_slow(),
+                _ => false,
+            };
+            if is_postponed {
                 self.timers.insert(timer, now + self.config.timing.heartbeat_interval);
                 continue;
             }
@@ -503,7 +550,7 @@ impl Driver {
         {
             self.deadlines.remove(&(at, request));
             // The replica has not seen a held write, so the driver answers it.
-            match self.held.iter().position(|(held, _)| *held == request) {
+            match self.backlog.position(request) {
                 Some(index) => self.refuse_held(index),
                 None => self.step(Input::DeadlineExceeded(request))?,
             }
@@ -521,8 +568,18 @@ impl Driver {
         let deadline = self.deadlines.first().map(|(at, _)| *at);
         let import = self.imports.next_at(self.replica.committed());
 
-        let wakes = [timer, deadline, self.elections.waiting, import, self.next_probe()];
-        wakes.into_iter().flatten().fold(self.next_clean_up, Instant::min)
+        let wakes = [
+            timer,
+            deadline,
+            self.elections.waiting,
+            import,
+            self.snapshots.next_at(),
+            self.next_probe(),
+        ];
+        wakes
+            .into_iter()
+            .flatten()
+            .fold(self.next_clean_up.min(self.health.next_check), Instant::min)
     }
 
     fn perform_set_timer(&mut self, timer: Timer) {

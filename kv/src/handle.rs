@@ -16,7 +16,7 @@ use crate::fs::File;
 use crate::metrics::{self, Metrics};
 use crate::operator::{CommandError, Commands};
 use crate::request::{Reply, Request};
-use crate::status::{ClusterMap, Status};
+use crate::status::{ClusterMap, Problem, ProblemKind, Status};
 use crate::store::View;
 
 /// Maximum number of attempts to compute a digest. A checkpoint ends an attempt.
@@ -54,6 +54,8 @@ pub enum DriverRequest {
 /// finished its request.
 #[derive(Debug)]
 pub struct ReplyTo {
+    /// Start of the request's timeout. It includes the wait for the driver.
+    pub(crate) arrived: Instant,
     sender: oneshot::Sender<(Outcome<Reply>, Option<ReplyPermit>)>,
     limiter: RequestLimiter,
     _permit: RequestPermit,
@@ -203,7 +205,13 @@ impl NodeHandle {
             deadline = deadline.saturating_sub(asked.elapsed());
         }
         let (sender, replied) = oneshot::channel();
-        let reply = ReplyTo { sender, limiter: self.limiter.clone(), _permit: permit, _page: page };
+        let reply = ReplyTo {
+            arrived: Instant::now(),
+            sender,
+            limiter: self.limiter.clone(),
+            _permit: permit,
+            _page: page,
+        };
         match self.requests.try_send(DriverRequest::Request(request, deadline, reply)) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => return (Outcome::Fail(Refusal::Busy), None),
@@ -229,7 +237,13 @@ impl NodeHandle {
     pub async fn status(&self) -> Option<Status> {
         let (reply, status) = oneshot::channel();
         self.requests.send(DriverRequest::Status(reply)).await.ok()?;
-        status.await.ok()
+        let mut status = status.await.ok()?;
+
+        if self.is_leaving() {
+            let why = "the node is about to stop".to_owned();
+            status.own_problem = Some(Problem { kind: ProblemKind::Stopping, why });
+        }
+        Some(status)
     }
 
     /// Returns the status report with a digest of all data. The digest is omitted if concurrent
@@ -256,7 +270,8 @@ impl NodeHandle {
     /// Returns the node's metrics in the text format of Prometheus.
     pub async fn metrics(&self) -> String {
         let status = self.status_soon().await;
-        self.metrics.render(status.as_ref())
+        let problem = self.problem(status.as_ref()).map(|problem| problem.kind);
+        self.metrics.render(status.as_ref(), problem)
     }
 
     /// Returns a snapshot of the engine's data. `None` if the node has stopped or has no space.
@@ -283,17 +298,22 @@ impl NodeHandle {
     /// # Errors
     /// Returns the reason why the node is not ready.
     pub async fn readiness(&self) -> Result<&'static str, String> {
-        let Some(status) = self.status_soon().await else {
-            return Err("the node does not answer, or has stopped".to_owned());
-        };
-        if self.is_leaving() {
-            return Err("the node is about to stop".to_owned());
-        }
-        let map = self.cluster();
-        if let Some(problem) = status.problem(&map) {
+        let status = self.status_soon().await;
+        if let Some(problem) = self.problem(status.as_ref()) {
             return Err(problem.why);
         }
-        Ok(status.view(&map).map_or("idle: the node is a member of no shard", |_| "ok"))
+
+        let is_member = status.is_some_and(|status| status.view(&self.cluster()).is_some());
+        Ok(if is_member { "ok" } else { "idle: the node is a member of no shard" })
+    }
+
+    /// The reason that the node cannot do its job, by its status report or the lack of one.
+    fn problem(&self, status: Option<&Status>) -> Option<Problem> {
+        let Some(status) = status else {
+            let why = "the node does not answer, or has stopped".to_owned();
+            return Some(Problem { kind: ProblemKind::Unresponsive, why });
+        };
+        status.problem(&self.cluster())
     }
 
     /// Whether the node is shutting down. It still answers requests, but should get no new clients.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_core::migration::{Migration, MigrationId, SlotEntry};
-use kv_core::{Epoch, Message, Offset, Version};
+use kv_core::{Body, Epoch, Message, Offset, Version};
 
 /// Message between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub enum PeerMessage {
         at: Version,
         /// Number of bytes that the replica has already.
         position: u64,
+        /// Maximum size of the chunk, in bytes.
+        bytes_max: usize,
     },
     /// Reply to a `SnapshotRequest`.
     SnapshotChunk {
@@ -27,6 +29,8 @@ pub enum PeerMessage {
         epoch: Epoch,
         /// Requested bytes.
         chunk: SnapshotChunk,
+        /// Requests per second of the sender's clients, to which the snapshot yields (R47).
+        client_rate: u32,
     },
     /// Writer of a migration's target to a member of its source (R25).
     CopyRequest {
@@ -46,6 +50,27 @@ pub enum PeerMessage {
     LowSpace {
         /// Epoch of the writer.
         epoch: Epoch,
+    },
+    /// Replica to writer: its memtable is full, and waits for a checkpoint (R46).
+    Stalled {
+        /// Epoch of the writer.
+        epoch: Epoch,
+    },
+    /// Receiver of a snapshot or a move to its sender, while a part is overdue (R47).
+    Ping {
+        /// Epoch of the request for that part.
+        epoch: Epoch,
+        /// Identifies that request.
+        nonce: u64,
+    },
+    /// Reply to a `Ping`. There is one on each lane.
+    Pong {
+        /// Epoch of the ping.
+        epoch: Epoch,
+        /// Nonce of the ping.
+        nonce: u64,
+        /// The lane of this reply.
+        lane: Lane,
     },
     /// Voter to voter, while commits are slow (R36).
     Probe {
@@ -80,7 +105,15 @@ impl PeerMessage {
     /// Returns the connection on which the message travels.
     #[must_use]
     pub fn lane(&self) -> Lane {
-        Lane::Data
+        match self {
+            Self::Protocol(Message {
+                body: Body::Prepare { .. } | Body::Rollback { .. }, ..
+            })
+            | Self::SnapshotChunk { .. }
+            | Self::CopyReply { .. } => Lane::Data,
+            Self::Pong { lane, .. } => *lane,
+            _ => Lane::Control,
+        }
     }
 }
 
@@ -93,6 +126,8 @@ pub struct CopyRequest {
     pub from: CopyPosition,
     /// Whether the target has caught up, so that the source can freeze the slots (R26).
     pub is_caught_up: bool,
+    /// Size of the part, in bytes. Its last row may exceed that.
+    pub bytes_max: usize,
 }
 
 /// Position in the data that a migration copies.
@@ -119,6 +154,8 @@ pub struct CopyReply {
     pub from: CopyPosition,
     /// The data. `None` if the source's log no longer has the entries: the target must start over.
     pub copied: Option<Copied>,
+    /// Requests per second of the source's clients, to which the migration yields (R47).
+    pub client_rate: u32,
 }
 
 /// Data of a migration.

@@ -26,7 +26,7 @@ use strum::VariantArray as _;
 use crate::admission::{AdmissionResult, Counters};
 use crate::events::Events;
 use crate::request::{Reply, Request};
-use crate::status::Status;
+use crate::status::{ProblemKind, Status};
 use crate::store::{Applied, View};
 
 const PREFIX: &str = "splitbrain";
@@ -145,12 +145,25 @@ impl Metrics {
     /// Returns all metrics as text, with gauges from the status report. Without a report, the
     /// gauges keep their last values.
     #[must_use]
-    pub fn render(&self, status: Option<&Status>) -> String {
+    pub fn render(&self, status: Option<&Status>, problem: Option<ProblemKind>) -> String {
         let mut last = self.status.lock();
         if let Some(status) = status {
             *last = Some(status.clone());
         }
-        let current = current_values(&self.admission, last.as_ref());
+        let mut current = current_values(&self.admission, last.as_ref());
+
+        let unhealthy = Gauges::default();
+        for &kind in ProblemKind::VARIANTS {
+            unhealthy
+                .get_or_create(&[("state", kind.name())])
+                .set(u64::from(problem == Some(kind)));
+        }
+        current.register(
+            "unhealthy",
+            "1 for the state that keeps the node from its job, if any",
+            unhealthy,
+        );
+
         let mut text = String::new();
         let encoded = encode_registry(&mut text, &self.registry)
             .and_then(|()| encode_registry(&mut text, &current))

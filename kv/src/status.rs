@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_core::migration::{Migration, MigrationId};
 use kv_core::{Epoch, Fencing, NodeId, Offset, OwnedSlots, ShardId, Slot, SlotRange, Version};
 
-pub use health::Problem;
+pub use health::{Problem, ProblemKind};
 
 /// The cluster, as one node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,8 +97,9 @@ pub struct Status {
     /// Whether the node's disk may have lost data that it had synced. The node then takes no part
     /// in elections.
     pub is_repairing: bool,
-    /// Whether the node is a replica whose disk has no space for its writer's data.
-    pub falls_behind: bool,
+    /// A state in which it cannot do its job, and which the cluster map does not show.
+    /// [`Status::problem`] combines both.
+    pub own_problem: Option<Problem>,
     /// Progress of the migrations whose data the node copies.
     pub imports: Vec<ImportProgress>,
     /// Slots that the record assigns to this shard, but that the committed log does not allow it to
@@ -164,7 +165,7 @@ pub struct NodeStats {
     pub log_bytes: u64,
     /// Size of the engine's files in bytes.
     pub engine_bytes: u64,
-    /// Requests that wait for the driver.
+    /// Requests that wait for the driver, and writes that wait for the log.
     pub requests_queued: u64,
     /// Requests that the driver has accepted and not answered yet.
     pub requests_in_flight: u64,

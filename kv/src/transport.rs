@@ -1,9 +1,14 @@
 //! The production [`Transport`]: links to the other members over gRPC.
 //!
-//! A link has one bounded queue and one stream per peer. Messages that do not fit into the queue
-//! are dropped. So are those in the queue while the peer is unreachable: they would be stale on
-//! arrival, and the protocol repeats the important ones. Incoming messages arrive through the
-//! server's `Peer` service, on streams that the other members opened.
+//! There is a link for each peer and [`Lane`], with a bounded queue and a connection of its own,
+//! so that a heartbeat never waits in a socket behind data (R45). Only the control link can tell
+//! a slow peer from a dead one. The data link opens at its first message, and reconnects whenever
+//! the control link does.
+//!
+//! Messages that do not fit into a queue are dropped. So are those in the queue while the peer is
+//! unreachable: they would be stale on arrival, and the protocol repeats the important ones.
+//! Incoming messages arrive through the server's `Peer` service, on streams that the other members
+//! opened.
 
 pub mod recording;
 
@@ -23,7 +28,7 @@ use tonic::{Code, Status};
 use crate::backoff::Backoff;
 use crate::credentials::{Credentials, error_chain, for_cluster};
 use crate::environment::Transport;
-use crate::message::PeerMessage;
+use crate::message::{Lane, PeerMessage};
 use crate::wire::proto::Envelope;
 use crate::wire::proto::peer_client::PeerClient;
 use crate::wire::{MESSAGE_BYTES_MAX, envelope_to_proto};
@@ -39,12 +44,19 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Interval of keepalive pings on an idle link, and the timeout of each.
+/// Interval of keepalive pings on an idle link.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 
-/// Time after which a stream that accepts no messages is reconnected, even if its connection is
-/// alive. A link can hang without an error, for example after a member restarts.
-const STALLED_AFTER: Duration = Duration::from_secs(2);
+/// Time after which a link is reconnected if it answers no ping or accepts no message. It can hang
+/// without an error, for example after a member restarts.
+const CONTROL_STALLED_AFTER: Duration = Duration::from_secs(2);
+
+/// The same for a data link, where both wait behind large messages.
+const DATA_STALLED_AFTER: Duration = Duration::from_secs(30);
+
+/// Time after which a new connection counts as working. In TLS 1.3, a peer refuses a certificate
+/// only after the handshake has seemed to succeed.
+const ESTABLISHED_AFTER: Duration = Duration::from_millis(200);
 
 /// A peer *keeps* refusing messages while its refusals are at most this far apart.
 const REFUSALS_APART_MAX: Duration = Duration::from_secs(3);
@@ -69,9 +81,26 @@ struct Peers {
 
 #[derive(Debug)]
 struct PeerLink {
-    queue: mpsc::Sender<PeerMessage>,
+    queues: BTreeMap<Lane, mpsc::Sender<PeerMessage>>,
     address: watch::Sender<String>,
-    refusal: watch::Receiver<Option<Refusal>>,
+    state: Arc<PeerState>,
+}
+
+/// What the links to one peer have found out.
+#[derive(Debug, Default)]
+struct PeerState {
+    refusal: Mutex<Option<Refusal>>,
+    control: Mutex<ControlState>,
+    /// Changes when the control link loses a connection.
+    control_lost: watch::Sender<()>,
+}
+
+#[derive(Debug, Default)]
+struct ControlState {
+    /// Start of the present connection.
+    connected_at: Option<Instant>,
+    /// The error that ended the last connection, or the last attempt.
+    error: Option<String>,
 }
 
 /// The last time that a peer has ended a stream because of a message or its sender.
@@ -102,6 +131,25 @@ impl GrpcTransport {
         let peers = Peers { links: BTreeMap::new(), rng: StdRng::seed_from_u64(seed) };
         Arc::new(Self { node, access, cluster: watch::channel(None).0, peers: Mutex::new(peers) })
     }
+
+    /// Starts a link to a peer.
+    fn open(&self, to: NodeId, lane: Lane, peer: &mut PeerLink, seed: u64) {
+        let (queue, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
+        let link = Link {
+            from: self.node,
+            to,
+            lane,
+            messages,
+            address: peer.address.subscribe(),
+            access: self.access.clone(),
+            cluster: self.cluster.subscribe(),
+            last_error: None,
+            state: Arc::clone(&peer.state),
+            rng: StdRng::seed_from_u64(seed),
+        };
+        tokio::spawn(link.run());
+        peer.queues.insert(lane, queue);
+    }
 }
 
 impl Transport for GrpcTransport {
@@ -120,31 +168,27 @@ impl Transport for GrpcTransport {
                     moved
                 });
             } else {
-                let (queue, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
-                let (sender, receiver) = watch::channel(address.clone());
-                let (refused, refusal) = watch::channel(None);
-                let link = Link {
-                    refused,
-                    from: self.node,
-                    to: *peer,
-                    messages,
-                    address: receiver,
-                    access: self.access.clone(),
-                    cluster: self.cluster.subscribe(),
-                    last_error: None,
-                    rng: StdRng::seed_from_u64(peers.rng.random()),
-                };
-                tokio::spawn(link.run());
-                let address = sender;
-                peers.links.insert(*peer, PeerLink { queue, address, refusal });
+                let address = watch::Sender::new(address.clone());
+                let mut link = PeerLink { queues: BTreeMap::new(), address, state: Arc::default() };
+                self.open(*peer, Lane::Control, &mut link, peers.rng.random());
+                peers.links.insert(*peer, link);
             }
         }
+    }
+
+    fn failures(&self) -> BTreeMap<NodeId, String> {
+        let failure = |(peer, link): (&NodeId, &PeerLink)| {
+            let control = link.state.control.lock();
+            let works = control.connected_at.is_some_and(|at| at.elapsed() >= ESTABLISHED_AFTER);
+            Some((*peer, printable(control.error.as_ref().filter(|_| !works)?)))
+        };
+        self.peers.lock().links.iter().filter_map(failure).collect()
     }
 
     fn refusals(&self) -> BTreeMap<NodeId, String> {
         let peers = self.peers.lock();
         let lasting = |(peer, link): (&NodeId, &PeerLink)| {
-            let refusal = link.refusal.borrow();
+            let refusal = link.state.refusal.lock();
             let refusal = refusal.as_ref().filter(|last| last.is_repeated && last.is_recent())?;
             Some((*peer, refusal.why.clone()))
         };
@@ -152,12 +196,21 @@ impl Transport for GrpcTransport {
     }
 
     fn send(&self, to: NodeId, message: PeerMessage) {
-        let peers = self.peers.lock();
-        if let Some(link) = peers.links.get(&to) {
-            // If the queue is full, the message is dropped, as the contract allows.
-            let _ = link.queue.try_send(message);
+        let Peers { links, rng } = &mut *self.peers.lock();
+        let Some(link) = links.get_mut(&to) else { return };
+
+        let lane = message.lane();
+        if !link.queues.contains_key(&lane) {
+            self.open(to, lane, link, rng.random());
         }
+        // If the queue is full, the message is dropped, as the contract allows.
+        let _ = link.queues[&lane].try_send(message);
     }
+}
+
+/// Makes a text that a peer has chosen fit for an operator's terminal.
+fn printable(reason: &str) -> String {
+    reason.chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect()
 }
 
 /// Reason why a link's connection ended.
@@ -173,13 +226,14 @@ enum LinkEnd {
 struct Link {
     from: NodeId,
     to: NodeId,
+    lane: Lane,
     messages: mpsc::Receiver<PeerMessage>,
     address: watch::Receiver<String>,
     access: Credentials,
     cluster: watch::Receiver<Option<u64>>,
     /// Last error, so that each one is logged once.
     last_error: Option<String>,
-    refused: watch::Sender<Option<Refusal>>,
+    state: Arc<PeerState>,
     rng: StdRng,
 }
 
@@ -193,6 +247,9 @@ impl Link {
                 Ok(peer) => {
                     tracing::debug!(to = %self.to, %address, "connected to another node");
                     backoff.reset();
+                    if self.lane == Lane::Control {
+                        self.state.control.lock().connected_at = Some(Instant::now());
+                    }
                     self.forward(peer).await
                 }
                 Err(error) => LinkEnd::Lost(Some(error)),
@@ -204,6 +261,7 @@ impl Link {
                     return;
                 }
                 LinkEnd::Lost(error) => {
+                    self.note_loss(error.as_deref());
                     self.log_new(error);
                     let wait = backoff.draw(&mut self.rng);
                     if !self.pause(wait).await {
@@ -222,12 +280,30 @@ impl Link {
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE)
+            .keep_alive_timeout(self.stalled_after())
             .keep_alive_while_idle(true);
         let connecting = timeout(CONNECT_TIMEOUT, endpoint.connect());
         let connected = connecting.await.map_err(|_| "timeout".to_owned())?;
         let channel = connected.map_err(|error| error_chain(&error))?;
         Ok(PeerClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    fn stalled_after(&self) -> Duration {
+        match self.lane {
+            Lane::Control => CONTROL_STALLED_AFTER,
+            Lane::Data => DATA_STALLED_AFTER,
+        }
+    }
+
+    /// Notes that a connection, or an attempt to make one, has failed.
+    fn note_loss(&self, error: Option<&str>) {
+        if self.lane == Lane::Control {
+            let mut control = self.state.control.lock();
+            control.error = error.map(str::to_owned).or(control.error.take());
+            if control.connected_at.take().is_some() {
+                self.state.control_lost.send_replace(());
+            }
+        }
     }
 
     /// Logs an error, unless it is the same as the last one.
@@ -236,7 +312,7 @@ impl Link {
             && error != self.last_error
         {
             let address = self.address.borrow().clone();
-            tracing::warn!(to = %self.to, %address, error = %text, "lost the link to another node; reconnecting");
+            tracing::warn!(to = %self.to, %address, lane = ?self.lane, error = %text, "lost the link to another node; reconnecting");
             self.last_error = error;
         }
     }
@@ -249,10 +325,10 @@ impl Link {
         if let FailedPrecondition | InvalidArgument | OutOfRange | PermissionDenied
         | Unauthenticated = status.code()
         {
-            let printable = status.message().chars().filter(|letter| !letter.is_control());
-            let why = printable.take(REASON_CHARS_MAX).collect();
-            let is_repeated = self.refused.borrow().as_ref().is_some_and(Refusal::is_recent);
-            self.refused.send_replace(Some(Refusal { at: Instant::now(), why, is_repeated }));
+            let mut refusal = self.state.refusal.lock();
+            let is_repeated = refusal.as_ref().is_some_and(Refusal::is_recent);
+            *refusal =
+                Some(Refusal { at: Instant::now(), why: printable(status.message()), is_repeated });
         }
     }
 
@@ -266,9 +342,11 @@ impl Link {
         let request = for_cluster(self.access.request(envelopes), *self.cluster.borrow());
         let call = peer.deliver(request);
         let mut call = std::pin::pin!(call);
+        let stalled_after = self.stalled_after();
+        let mut control_lost = self.state.control_lost.subscribe();
         loop {
             let next = async {
-                let place = match timeout(STALLED_AFTER, written.reserve()).await {
+                let place = match timeout(stalled_after, written.reserve()).await {
                     Ok(Ok(place)) => place,
                     Ok(Err(_)) => return Some(LinkEnd::Lost(None)),
                     Err(_) => {
@@ -295,6 +373,7 @@ impl Link {
                 moved = self.address.changed() => {
                     return if moved.is_ok() { LinkEnd::Moved } else { LinkEnd::Closed };
                 }
+                _ = control_lost.changed() => return LinkEnd::Lost(None),
                 end = next => if let Some(end) = end {
                     return end;
                 },

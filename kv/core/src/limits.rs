@@ -11,8 +11,8 @@ pub const ROWS_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 1024;
 pub const BATCH_ENTRIES_MAX: u64 = 256;
 /// Maximum size of the entries in one `Prepare`, in bytes, unless a single entry is larger.
 pub const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Maximum number of entries in flight to a follower. Beyond this, the writer resends from the
-/// follower's last matching entry.
+/// Maximum number of entries in flight to a follower. Further ones wait for its replies. The driver
+/// limits their bytes (R45).
 pub const IN_FLIGHT_ENTRIES_MAX: u64 = 64 * BATCH_ENTRIES_MAX;
 /// Maximum number of epochs by which a message may be ahead of a member's shard record. Each
 /// election or rollback increments the record's epoch by one, so a correct member stays far below

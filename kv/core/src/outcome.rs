@@ -69,8 +69,8 @@ pub enum Refusal {
     Behind,
     /// Too few voters confirmed the writer's epoch in time.
     Unconfirmed,
-    /// The node has reached its limit of requests in flight, and refuses further ones instead of
-    /// queueing them.
+    /// The node is overloaded: it has reached its limit of requests in flight, or a write would
+    /// wait for too long (R46).
     Busy,
     /// The disk has no space for more data. The node still serves deletes and reads.
     DiskFull,

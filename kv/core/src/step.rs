@@ -128,7 +128,7 @@ pub enum Effect {
         message: Message,
     },
     /// Send `Prepare`s with the entries after `prev` up to `last`, read from the WAL as it is at
-    /// this effect.
+    /// this effect. The driver may delay them, as a link would, and shorten a probe (R45).
     SendEntries {
         /// The receiver.
         to: NodeId,

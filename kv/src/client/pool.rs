@@ -348,12 +348,14 @@ async fn send_over(
     time: Duration,
 ) -> Replied {
     let is_read = request.is_read();
-    let request = wire::pipeline_request_to_proto(request.clone(), deadline_in(time));
-
-    let reply = stream.send(request).await.map_err(|error| match error {
-        StreamError::NotTaken => Outcome::Fail(unreachable(address)),
-        StreamError::Broken => broken(address, Status::unavailable("the stream broke")),
-    })?;
+    let reply = match stream.send(request.clone(), deadline_in(time)).await {
+        Ok(reply) => reply,
+        Err(StreamError::Congested) => return Ok(kv_core::Outcome::Fail(Refusal::Busy)),
+        Err(StreamError::NotTaken) => return Err(Outcome::Fail(unreachable(address))),
+        Err(StreamError::Broken) => {
+            return Err(broken(address, Status::unavailable("the stream broke")));
+        }
+    };
 
     match wire::pipeline_reply_from_proto(is_read, reply) {
         Ok(Ok(outcome)) => Ok(outcome),

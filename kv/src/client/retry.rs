@@ -10,6 +10,9 @@ use super::ClientConfig;
 use crate::backoff::Backoff;
 use crate::error::ClientError;
 
+/// Longest wait after `Busy`.
+const BUSY_BACKOFF_MAX: Duration = Duration::from_secs(2);
+
 /// The state of one operation between its attempts.
 #[derive(Debug)]
 pub(super) struct RetryState {
@@ -19,6 +22,9 @@ pub(super) struct RetryState {
     reserve: Duration,
     attempt_timeout: Duration,
     backoff: Backoff,
+    /// The waits after `Busy`. They are longer, since each attempt adds to the overload.
+    busy_backoff: Backoff,
+    timeout: Duration,
     waited: bool,
     failed: BTreeSet<String>,
     /// Number of `Moved` replies.
@@ -36,6 +42,11 @@ impl RetryState {
             reserve: config.timeout / 10,
             attempt_timeout: config.attempt_timeout,
             backoff: Backoff::new(config.backoff_first, config.backoff_max),
+            busy_backoff: Backoff::new(
+                (config.timeout / 20).min(BUSY_BACKOFF_MAX / 8),
+                BUSY_BACKOFF_MAX,
+            ),
+            timeout: config.timeout,
             waited: false,
             failed: BTreeSet::new(),
             moved_count: 0,
@@ -63,6 +74,15 @@ impl RetryState {
     pub(super) fn next_wait(&mut self, rng: &mut impl Rng) -> Duration {
         let time = self.time().saturating_sub(self.reserve);
         self.backoff.draw(rng).min(time)
+    }
+
+    /// Waits after `Busy`. Returns whether there is time for another attempt. An overloaded node is
+    /// slow, so that needs half of the timeout.
+    pub(super) async fn yield_to_others(&mut self, rng: &mut impl Rng) -> bool {
+        self.reserve = self.timeout / 2;
+        let wait = self.busy_backoff.draw(rng).min(self.time().saturating_sub(self.reserve));
+        tokio::time::sleep(wait).await;
+        self.has_time()
     }
 
     /// Whether the operation has waited before.

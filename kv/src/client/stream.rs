@@ -7,19 +7,25 @@
 //! A stopping node answers the requests that it has accepted and then ends the stream without an
 //! error, so the remaining requests were not accepted. If the stream breaks, the outcome of every
 //! unanswered request is unknown.
+//!
+//! If the link to the node is too slow, requests queue up here. One that has used a third of its
+//! time is refused instead of sent: it would take the link from others, and end as unknown.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::stream;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::identity::Identity;
-use crate::wire::proto;
+use crate::request::Request;
 use crate::wire::proto::kv_client::KvClient;
+use crate::wire::{self, proto};
 
 /// Maximum number of requests that wait to be written.
 const QUEUE_MAX: usize = 1024;
@@ -27,8 +33,17 @@ const QUEUE_MAX: usize = 1024;
 /// A stream. It ends when its last clone is dropped, or when it breaks.
 #[derive(Clone, Debug)]
 pub(super) struct RequestStream {
-    requests: mpsc::Sender<proto::PipelineRequest>,
+    requests: mpsc::Sender<QueuedRequest>,
     pending: Arc<Mutex<PendingRequests>>,
+}
+
+/// A request that waits to be written.
+#[derive(Debug)]
+struct QueuedRequest {
+    number: u64,
+    request: Request,
+    queued_at: Instant,
+    timeout: Duration,
 }
 
 /// The requests that wait for a reply, by number.
@@ -47,6 +62,8 @@ pub(super) enum StreamError {
     NotTaken,
     /// The stream broke after the request had been handed to it.
     Broken,
+    /// The request was not sent, because it has waited for too long behind others.
+    Congested,
 }
 
 impl RequestStream {
@@ -56,20 +73,22 @@ impl RequestStream {
         identity: &Identity,
     ) -> Result<Self, Status> {
         let (requests, outgoing) = mpsc::channel(QUEUE_MAX);
-        let outgoing = stream::unfold(outgoing, |mut outgoing| async {
-            let request = outgoing.recv().await?;
-            Some((request, outgoing))
-        });
-        let replies = client.pipeline(identity.request(outgoing)).await?.into_inner();
         let pending = Arc::new(Mutex::new(PendingRequests::default()));
+        let outgoing =
+            stream::unfold((outgoing, pending.clone()), |(mut outgoing, pending)| async {
+                let request = next_request(&mut outgoing, &pending).await?;
+                Some((request, (outgoing, pending)))
+            });
+        let replies = client.pipeline(identity.request(outgoing)).await?.into_inner();
         tokio::spawn(receive(replies, Arc::clone(&pending)));
         Ok(Self { requests, pending })
     }
 
-    /// Sends a request and waits for the reply. Sets the request's number.
+    /// Sends a request and waits for the reply. The node gets what is left of the timeout.
     pub(super) async fn send(
         &self,
-        mut request: proto::PipelineRequest,
+        request: Request,
+        timeout: Duration,
     ) -> Result<proto::PipelineReply, StreamError> {
         let (reply, replied) = oneshot::channel();
         let guard = {
@@ -78,10 +97,12 @@ impl RequestStream {
                 return Err(StreamError::NotTaken);
             }
             pending.last_number += 1;
-            request.number = pending.last_number;
-            pending.waiting.insert(request.number, reply);
-            PendingGuard { number: request.number, pending: &self.pending }
+            let number = pending.last_number;
+            pending.waiting.insert(number, reply);
+            PendingGuard { number, pending: &self.pending }
         };
+        let request =
+            QueuedRequest { number: guard.number, request, queued_at: Instant::now(), timeout };
         // A request that the queue no longer accepts was not sent.
         let sent = self.requests.send(request).await;
         sent.map_err(|_| StreamError::NotTaken)?;
@@ -100,6 +121,25 @@ struct PendingGuard<'a> {
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
         self.pending.lock().waiting.remove(&self.number);
+    }
+}
+
+/// Takes the next request that still has time, and refuses those before it.
+async fn next_request(
+    outgoing: &mut mpsc::Receiver<QueuedRequest>,
+    pending: &Mutex<PendingRequests>,
+) -> Option<proto::PipelineRequest> {
+    loop {
+        let QueuedRequest { number, request, queued_at, timeout } = outgoing.recv().await?;
+        let waited = queued_at.elapsed();
+        if waited <= timeout / 3 {
+            let request = wire::pipeline_request_to_proto(request, timeout - waited);
+            return Some(proto::PipelineRequest { number, ..request });
+        }
+
+        if let Some(waiting) = pending.lock().waiting.remove(&number) {
+            let _ = waiting.send(Err(StreamError::Congested)); // The caller may have stopped waiting.
+        }
     }
 }
 

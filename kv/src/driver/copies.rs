@@ -63,11 +63,17 @@ impl Driver {
         if request.is_caught_up {
             self.step(Input::FreezeRequested(migration.id))?;
         }
+        let part_bytes = self.config.store.part_bytes.min(request.bytes_max);
         let copied = match &request.from {
-            CopyPosition::Rows { after } => Some(self.copy_rows(migration, after)?),
-            CopyPosition::Entries { after } => self.copy_entries(migration, *after)?,
+            CopyPosition::Rows { after } => Some(self.copy_rows(migration, after, part_bytes)?),
+            CopyPosition::Entries { after } => self.copy_entries(migration, *after, part_bytes)?,
         };
-        let reply = CopyReply { migration: migration.id, from: request.from, copied };
+        let reply = CopyReply {
+            migration: migration.id,
+            from: request.from,
+            copied,
+            client_rate: self.client_rate(),
+        };
         let reply = PeerMessage::CopyReply { epoch, reply };
         self.transport.send(from, reply);
         Ok(())
@@ -92,9 +98,14 @@ impl Driver {
         state.is_some_and(|state| state.gives_copies(migration.id, migration.since))
     }
 
-    fn copy_rows(&mut self, migration: &Migration, after: &Bytes) -> Result<Copied, NodeError> {
+    fn copy_rows(
+        &mut self,
+        migration: &Migration,
+        after: &Bytes,
+        part_bytes: usize,
+    ) -> Result<Copied, NodeError> {
         let at = self.store.applied().version.offset;
-        let part = self.store.copy(&migration.slots, after, migration.source)?;
+        let part = self.store.copy(&migration.slots, after, migration.source, part_bytes)?;
         let change = if after.is_empty() {
             SlotChange::Begin { at }
         } else {
@@ -113,13 +124,13 @@ impl Driver {
         &mut self,
         migration: &Migration,
         after: Offset,
+        part_bytes: usize,
     ) -> Result<Option<Copied>, NodeError> {
         self.copies.note(migration.id, Some(after));
         let committed = self.store.applied().version.offset;
         if after.next() < self.log.first() {
             return Ok(None);
         }
-        let part_bytes = self.config.store.part_bytes;
         let mut entries = if after < committed {
             self.log.read(after.next(), committed, part_bytes)?
         } else {

@@ -7,16 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_core::migration::{Migration, MigrationId, SlotChange, SlotState};
 use kv_core::{Epoch, Input, NodeId, Offset, SlotRange};
+use rand::Rng as _;
 use tokio::time::Instant;
 
 use super::Driver;
+use super::transfer::Transfer;
 use crate::error::NodeError;
 use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest, PeerMessage};
 use crate::status::{ImportProgress, ShardView};
 use crate::store::{decode_copied, slot_of_row};
 
-/// Time after which a request without a reply is sent again, to another member.
-const COPY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Longest pause for clients, as a multiple of a part's time. A part costs more than that time,
+/// since checkpoints write it later.
+const PAUSE_FACTOR_MAX: u32 = 8;
 /// Interval of the requests while the source has nothing new.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -38,8 +41,12 @@ struct Import {
     is_caught_up: bool,
     /// The log no longer has the entries after the snapshot.
     must_start_over: bool,
-    /// Time of the next request.
-    next_at: Instant,
+    transfer: Transfer,
+    /// The time at which the last rows were requested, until the pause for clients after them is
+    /// set.
+    rows_requested_at: Option<Instant>,
+    /// The requests per second of the source's clients.
+    source_rate: u32,
     /// The last appended entry. The next request waits until it is committed.
     appended: Offset,
     /// Number of requests without a reply.
@@ -58,7 +65,9 @@ impl Import {
             requested: None,
             is_caught_up: false,
             must_start_over: false,
-            next_at: now,
+            transfer: Transfer::new(),
+            rows_requested_at: None,
+            source_rate: 0,
             appended: Offset::ZERO,
             unanswered: 0,
             lacks_space: false,
@@ -87,10 +96,14 @@ impl Imports {
         self.running.clear();
     }
 
+    pub(super) fn transfers(&mut self) -> impl Iterator<Item = &mut Transfer> {
+        self.running.values_mut().map(|import| &mut import.transfer)
+    }
+
     /// Time of the next request.
     pub(super) fn next_at(&self, committed: Offset) -> Option<Instant> {
         let ready = self.running.values().filter(|import| import.appended <= committed);
-        ready.map(|import| import.next_at).min()
+        ready.map(|import| import.transfer.next_at).min()
     }
 }
 
@@ -103,30 +116,51 @@ impl Driver {
         let wanted = self.replica.imports().into_iter();
         let wanted: Vec<(Migration, SlotState)> =
             wanted.map(|(it, state)| (it.clone(), state)).collect();
-        let has_space = wanted.is_empty() || self.has_space_for_moves();
+        if wanted.is_empty() {
+            return self.imports.forget();
+        }
+
+        let has_space = self.has_space_for_moves();
+        let is_stalled = self.is_shard_stalled();
+        let own_rate = self.client_rate();
         let running = &mut self.imports.running;
         running.retain(|id, _| wanted.iter().any(|(migration, _)| migration.id == *id));
         let (now, committed) = (Instant::now(), self.replica.committed());
         for (migration, state) in wanted {
             let import = running.entry(migration.id).or_insert_with(Import::new);
-            if now < import.next_at || committed < import.appended {
+            if committed < import.appended {
                 continue;
             }
+            if let Some(at) = import.rows_requested_at.take() {
+                let client_rate = own_rate.saturating_add(import.source_rate);
+                import.transfer.yield_to_clients(now - at, client_rate, PAUSE_FACTOR_MAX);
+            }
+            if now < import.transfer.next_at {
+                continue;
+            }
+            if let Some((to, ping)) = import.transfer.ping(epoch) {
+                self.transport.send(to, ping);
+                continue;
+            }
+
+            import.transfer.next_at = now + self.config.timing.heartbeat_interval;
             import.lacks_space = !has_space;
             if !has_space {
                 // Without requests, the source neither freezes the slots nor keeps its log for
                 // them.
-                import.next_at = now + self.config.timing.heartbeat_interval;
                 import.is_caught_up = false;
                 continue;
             }
+            // The last entries are few, and frozen slots may be waiting for them.
+            if is_stalled && !import.is_caught_up {
+                continue;
+            }
+
             import.unanswered += usize::from(import.requested.is_some());
-            import.next_at = now + COPY_TIMEOUT;
             let from = import.next(state);
             import.requested = Some(from.clone());
-            let request = CopyRequest { from, is_caught_up: import.is_caught_up, migration };
             let cluster = self.cluster.borrow();
-            let source = cluster.shards.get(&request.migration.source);
+            let source = cluster.shards.get(&migration.source);
             let members = source
                 .into_iter()
                 .flat_map(|source| source.writer.into_iter().chain(source.voters.iter().copied()));
@@ -136,6 +170,12 @@ impl Driver {
             let place =
                 if import.is_caught_up { 0 } else { import.unanswered % members.len().max(1) };
             if let Some(&to) = members.get(place) {
+                // On a small part of the log, a busy source would add more than it has sent.
+                let window = import.transfer.request(to, self.rng.random());
+                let is_rows = matches!(from, CopyPosition::Rows { .. });
+                let bytes_max = if is_rows { window } else { usize::MAX };
+                let request =
+                    CopyRequest { migration, from, is_caught_up: import.is_caught_up, bytes_max };
                 let request = PeerMessage::CopyRequest { epoch, request };
                 self.transport.send(to, request);
             }
@@ -163,7 +203,10 @@ impl Driver {
             return Ok(());
         }
         import.requested = None;
-        import.next_at = Instant::now();
+        import.source_rate = reply.client_rate;
+        let bytes = reply.copied.as_ref().map_or(0, |copied| copied.entry.rows.len());
+        let took = import.transfer.on_part(bytes);
+        let requested_at = Instant::now() - took;
         let Some(copied) = reply.copied else {
             import.must_start_over = true;
             import.last_row = None;
@@ -178,16 +221,18 @@ impl Driver {
             return Ok(());
         };
         if end == before {
-            import.next_at += POLL_INTERVAL;
+            import.transfer.next_at += POLL_INTERVAL;
             return Ok(());
         }
         import.appended = end.offset;
         import.bytes += bytes;
         let rate = self.config.migration_bytes_per_second.max(1);
-        import.next_at += Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
+        import.transfer.next_at += Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
         if let SlotChange::Begin { .. } | SlotChange::Part { .. } = change {
             import.must_start_over = false;
             import.last_row = Some(copied.last);
+            // Only the rows yield to clients. The entries have to catch up with them.
+            import.rows_requested_at = Some(requested_at);
         }
         Ok(())
     }
@@ -256,7 +301,12 @@ mod tests {
             let (migration, change) = (MigrationId(1), SlotChange::Finish { frozen_in });
             let entry = SlotEntry { migration, slots: Vec::new(), change, rows: Bytes::new() };
             let copied = Some(Copied { entry, last: Bytes::new(), is_caught_up: true });
-            CopyReply { migration, from: CopyPosition::Entries { after: Offset(1) }, copied }
+            CopyReply {
+                migration,
+                from: CopyPosition::Entries { after: Offset(1) },
+                copied,
+                client_rate: 0,
+            }
         };
         assert!(can_have_sent(source, NodeId(2), &reply(Epoch(7))));
         assert!(!can_have_sent(source, NodeId(3), &reply(Epoch(7))));

@@ -13,6 +13,9 @@
 //! While a commit is late, it therefore probes the voters, which probe each other. Probes are
 //! answered immediately, without disk I/O. The replies also distinguish slow voters from dead ones:
 //! a rollback or an election would need the same slow disks, so the writer waits for them instead.
+//!
+//! Load must not look like slowness: the other voters are faster only as long as they do not have
+//! it. So a commit is late only after the time that a slow link needs for the bytes ahead of it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -31,6 +34,13 @@ const SPEEDUP_MIN: u32 = 2;
 /// Number of quorum timeouts for which the writer waits for slow voters. Its log grows meanwhile.
 const SLOW_QUORUM_TIMEOUTS: u32 = 4;
 
+/// Bytes per second that the slowest healthy writer sends to all its followers together.
+const SEND_RATE_MIN: f64 = 125_000.0;
+/// Longest time that data may take on its way. A connection may hang although its peer is alive.
+const TRANSMISSION_MAX: Duration = Duration::from_secs(20);
+/// Bytes per second that the slowest healthy disk writes in a checkpoint.
+const CHECKPOINT_RATE_MIN: f64 = 2_000_000.0;
+
 /// How fast this member and the other voters are.
 pub(super) struct Pace {
     /// Start of the clock whose times are in the probes.
@@ -38,14 +48,21 @@ pub(super) struct Pace {
     /// Start of each durable effect that is not synced yet.
     syncs: VecDeque<Instant>,
     last_sync: Duration,
-    /// The appends of this writer that Q voters have not committed yet: the last offset of each,
-    /// its time, and whether it has writes of clients.
-    appends: VecDeque<(Offset, Instant, bool)>,
+    /// The appends of this writer that Q voters have not committed yet.
+    appends: VecDeque<Append>,
     /// Present while no write has been acknowledged in time since a late commit. It outlasts
     /// rollbacks.
     late: Option<Late>,
     next_probe: Instant,
     replies: BTreeMap<NodeId, Reply>,
+}
+
+struct Append {
+    last: Offset,
+    /// Time by which even a slow link has carried it. The wait for its commit counts from then.
+    sent_by: Instant,
+    /// Whether it has writes of clients.
+    has_writes: bool,
 }
 
 /// A period of late commits.
@@ -55,6 +72,8 @@ struct Late {
     until: Instant,
     /// The longest time that one of them took.
     longest: Duration,
+    /// The part of the period that a checkpoint may have caused.
+    excused: Duration,
 }
 
 /// The last reply of a voter to a probe.
@@ -93,8 +112,8 @@ impl Pace {
     }
 
     /// The writer has appended the entries up to an offset.
-    pub(super) fn on_appended(&mut self, last: Offset, has_writes: bool) {
-        self.appends.push_back((last, Instant::now(), has_writes));
+    pub(super) fn on_appended(&mut self, last: Offset, has_writes: bool, transmission: Duration) {
+        self.appends.push_back(Append { last, sent_by: Instant::now() + transmission, has_writes });
     }
 
     pub(super) fn on_truncated(&mut self) {
@@ -103,8 +122,11 @@ impl Pace {
 
     /// Q voters have committed the entries up to an offset.
     fn on_committed(&mut self, upto: Offset, commit_timeout: Duration) {
-        while let Some((_, at, has_writes)) = self.appends.pop_front_if(|it| it.0 <= upto) {
-            if !self.note_wait(at, commit_timeout) && has_writes {
+        while let Some(append) = self.appends.pop_front_if(|append| append.last <= upto) {
+            // A slow disk is not excused by the time that the links were given.
+            let is_late = self.note_wait(append.sent_by, commit_timeout)
+                || self.last_sync >= commit_timeout * 3 / 4;
+            if !is_late && append.has_writes {
                 self.late = None;
             }
         }
@@ -116,7 +138,8 @@ impl Pace {
         let (until, longest) = (Instant::now(), since.elapsed());
         let is_late = longest >= commit_timeout * 3 / 4;
         if is_late {
-            let late = self.late.get_or_insert(Late { since, until, longest });
+            let late =
+                self.late.get_or_insert(Late { since, until, longest, excused: Duration::ZERO });
             (late.until, late.longest) = (until, longest.max(late.longest));
         }
         is_late
@@ -124,13 +147,18 @@ impl Pace {
 
     /// Start of the writer's longest wait for a commit or for its disk.
     fn waits_since(&self) -> Option<Instant> {
-        let appended = self.appends.front().map(|(_, at, _)| at);
+        let appended = self.appends.front().map(|append| &append.sent_by);
         appended.into_iter().chain(self.syncs.front()).min().copied()
     }
 
     /// Time that a sync of this member takes.
     fn sync(&self) -> Duration {
-        self.syncs.front().map(Instant::elapsed).unwrap_or_default().max(self.last_sync)
+        self.sync_age().max(self.last_sync)
+    }
+
+    /// Time for which the oldest durable effect has been waiting for the disk.
+    pub(super) fn sync_age(&self) -> Duration {
+        self.syncs.front().map(Instant::elapsed).unwrap_or_default()
     }
 
     /// Time for this member's own sync and the votes of `count` others that have replied within
@@ -187,7 +215,15 @@ impl Driver {
         if let Some(since) = self.pace.waits_since() {
             self.pace.note_wait(since, timeout);
         }
-        let is_long = |late: &Late| late.until - late.since >= timeout * LATE_TIMEOUTS;
+
+        // A checkpoint delays the syncs of the log, and every other writer has checkpoints, too.
+        let job_bytes = if self.jobs.is_busy { self.store.unwritten_bytes() } else { 0 };
+        if let Some(late) = &mut self.pace.late {
+            late.excused =
+                late.excused.max(Duration::from_secs_f64(job_bytes as f64 / CHECKPOINT_RATE_MIN));
+        }
+        let is_long =
+            |late: &Late| late.until - late.since >= timeout * LATE_TIMEOUTS + late.excused;
         let Some(late) = self.pace.late.filter(is_long) else { return Ok(()) };
         let is_faster = |reply: &Reply| {
             let fast_enough = (late.longest / SPEEDUP_MIN).min(timeout * 3 / 4);
@@ -214,6 +250,29 @@ impl Driver {
         let commit = pace.commit_time(record.write_quorum - 1, timing.commit_timeout, is_voter);
         since.elapsed() < timing.quorum_timeout * SLOW_QUORUM_TIMEOUTS
             && commit.is_some_and(|time| time >= timing.commit_timeout / 2)
+    }
+
+    /// Time that the slowest healthy links need for all that the writer is sending.
+    pub(super) fn transmission_time(&self) -> Duration {
+        let bytes_for = |(follower, ..): (NodeId, Offset, Offset)| {
+            let outbox = self.outboxes.get(&follower).filter(|_| self.is_responsive(follower));
+            outbox
+                .map_or(0, |outbox| outbox.inflights.bytes())
+                .max(self.backlog.uncommitted.bytes())
+        };
+        let bytes: usize = self.replica.followers_known().map(bytes_for).sum();
+        Duration::from_secs_f64(bytes as f64 / SEND_RATE_MIN).min(TRANSMISSION_MAX)
+    }
+
+    /// R45: whether the oldest uncommitted entries may still be on their way to a quorum that is
+    /// alive. A rollback would have to wait behind them.
+    pub(super) fn is_quorum_receiving(&self) -> bool {
+        let timeout = self.config.timing.commit_timeout;
+        let Some(oldest) = self.pace.appends.front() else { return false };
+
+        let is_alive = |voter| self.heard_at.get(&voter).is_some_and(|at| at.elapsed() < timeout);
+        oldest.sent_by.elapsed() < timeout * 3 / 4
+            && self.has_quorum_of(|voter| is_alive(voter) && !self.is_low_on_space(voter))
     }
 
     /// Probes the voters other than the writer.

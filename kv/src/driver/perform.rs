@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use kv_core::limits::BATCH_BYTES_MAX;
-use kv_core::{
-    Body, Effect, Entry, Epoch, Event, Fencing, Message, NodeId, Offset, Operation, Version,
-};
+use kv_core::{Effect, Entry, Event, Fencing, Offset, Operation, Version};
 use tokio::time::Instant;
 
 use super::Driver;
+use super::outbox::bytes_of;
 use crate::agent::Command;
 use crate::error::NodeError;
 use crate::store::{Applied, Batch};
@@ -28,7 +27,7 @@ impl Driver {
             // The log.
             Effect::Append(entries) => self.perform_append(entries),
             Effect::Truncate { after } => {
-                self.phases.forget();
+                self.forget_in_flight();
                 self.imports.forget();
                 self.pace.on_truncated();
                 self.unsynced.push_back(Some(self.replica.log().end()));
@@ -57,6 +56,7 @@ impl Driver {
             Effect::Apply { upto } => {
                 self.perform_apply(upto)?;
                 self.phases.on_committed(upto);
+                self.backlog.uncommitted.acknowledge(upto);
             }
             Effect::Rewind { after } => self.store.rewind(self.chains.back_to(after)),
             Effect::Read { request, level } => self.perform_read(request, level)?,
@@ -85,7 +85,7 @@ impl Driver {
 
             Effect::Emit(event) => {
                 if matches!(event, Event::Demoted(_)) {
-                    self.phases.forget();
+                    self.forget_in_flight();
                 }
                 self.record(event);
             }
@@ -100,7 +100,8 @@ impl Driver {
         let is_writer = self.replica.role_of().is_some();
         if is_writer && let Some(last) = entries.last() {
             let has_writes = last.operation.key().is_some();
-            self.pace.on_appended(last.version.offset, has_writes);
+            self.backlog.uncommitted.push(last.version.offset, entries.len(), bytes_of(&entries));
+            self.pace.on_appended(last.version.offset, has_writes, self.transmission_time());
             if has_writes {
                 self.phases.on_appended(last.version.offset);
             }
@@ -109,47 +110,11 @@ impl Driver {
         self.log.append(entries);
     }
 
-    /// Sends the entries after `prev` up to `last`, in as many `Prepare`s as their size requires; a
-    /// probe is only one. Sends an empty one if there are no entries. If the log no longer has the
-    /// entries, offers a snapshot.
-    fn perform_send_entries(
-        &mut self,
-        to: NodeId,
-        epoch: Epoch,
-        mut prev: Version,
-        last: Offset,
-        is_probe: bool,
-        committed: Offset,
-    ) -> Result<(), NodeError> {
-        if prev.offset < last && prev.offset.next() < self.log.first() {
-            if self.is_responsive(to) {
-                self.offer_snapshot(to, epoch);
-            } else {
-                // A snapshot, and the log after it, would wait on the disk for a member that may
-                // never return. A heartbeat shows when it is back.
-                let body = Body::Prepare { prev, entries: Vec::new(), committed };
-                self.transport.send(to, Message { epoch, body }.into());
-            }
-            return Ok(());
-        }
-
-        let part_bytes = self.config.store.part_bytes;
-        loop {
-            let entries = if prev.offset < last {
-                self.log.read(prev.offset.next(), last, part_bytes)?
-            } else {
-                Vec::new()
-            };
-
-            let next = entries.last().map(|entry| entry.version);
-            let body = Body::Prepare { prev, entries, committed };
-            self.transport.send(to, Message { epoch, body }.into());
-
-            match next {
-                Some(next) if next.offset < last && !is_probe => prev = next,
-                _ => return Ok(()),
-            }
-        }
+    /// Forgets the entries in flight, after the log was truncated or the writer role has ended.
+    fn forget_in_flight(&mut self) {
+        self.phases.forget();
+        self.outboxes.clear();
+        self.backlog.uncommitted.clear();
     }
 
     /// Applies the entries up to `upto` to the store, in batches of bounded size.

@@ -21,11 +21,15 @@ use crate::status::{NodeStats, ReplicaProgress, Status};
 pub(super) struct Waiting {
     request: Request,
     slot: Slot,
-    deadline: Instant,
+    pub(super) deadline: Instant,
     reply: ReplyTo,
 }
 
 impl Waiting {
+    pub(super) fn arrived(&self) -> Instant {
+        self.reply.arrived
+    }
+
     pub(super) fn condition(&self) -> Option<&Condition> {
         match &self.request {
             Request::WriteIf { condition, .. } => Some(condition),
@@ -57,6 +61,7 @@ impl Driver {
             }
         }
 
+        self.request_rate.add(requests.len());
         for request in requests {
             match request {
                 DriverRequest::Snapshot(reply) => self.want_snapshot(reply),
@@ -98,16 +103,6 @@ impl Driver {
         Ok(())
     }
 
-    /// Holds a write for the next batch, if the disk has space for it. A node that is not the
-    /// writer needs none to redirect it.
-    fn hold(&mut self, request: RequestId, write: Operation) {
-        if self.replica.role_of().is_none() || self.claim_space(&write) {
-            self.held.push((request, write));
-        } else {
-            self.perform_reply(request, Outcome::Fail(Refusal::DiskFull));
-        }
-    }
-
     fn read(
         &mut self,
         request: RequestId,
@@ -118,27 +113,6 @@ impl Driver {
         let holds = self.lease_holds();
         self.step(Input::Lease(holds))?;
         self.step(Input::Read { request, level, token })
-    }
-
-    /// Proposes the held writes as one batch, unless a writer's log is being synced. A node that is
-    /// not the writer refuses them at once.
-    pub(super) fn put_held(&mut self) -> Result<(), NodeError> {
-        let is_busy = self.replica.role_of().is_some() && !self.unsynced.is_empty();
-        if self.held.is_empty() || is_busy {
-            return Ok(());
-        }
-
-        let writes = std::mem::take(&mut self.held);
-        self.propose(writes)
-    }
-
-    /// Refuses a held write whose deadline has passed. It was never proposed, so it has not
-    /// happened and will not.
-    pub(super) fn refuse_held(&mut self, index: usize) {
-        let (request, _) = self.held.remove(index);
-        if let Some(waiting) = self.answered(request) {
-            waiting.reply.send(Outcome::Fail(Refusal::NotReady));
-        }
     }
 
     /// Registers a waiting client. If the shard does not have the key, refuses the request at once.
@@ -158,7 +132,7 @@ impl Driver {
 
         self.last_request = RequestId(self.last_request.0 + 1);
         let id = self.last_request;
-        let deadline = Instant::now() + timeout;
+        let deadline = reply.arrived + timeout;
         self.deadlines.insert((deadline, id));
         self.waiting.insert(id, Box::new(Waiting { request, slot, deadline, reply }));
         Some(id)
@@ -191,7 +165,7 @@ impl Driver {
     }
 
     /// Whether the node's shard no longer exists. Its last record then never changes again.
-    fn is_shard_removed(&self) -> bool {
+    pub(super) fn is_shard_removed(&self) -> bool {
         self.shard.is_some_and(|shard| !self.cluster.borrow().shards.contains_key(&shard))
     }
 
@@ -205,6 +179,7 @@ impl Driver {
             && !self.is_shard_removed()
             && !self.replica.is_repairing()
             && !self.falls_behind()
+            && !self.lacks_data()
     }
 
     /// Removes a waiting client.
@@ -326,7 +301,7 @@ impl Driver {
             followers: self.followers(),
             log_bytes: self.log.bytes(),
             engine_bytes: self.engine_bytes,
-            requests_queued: self.queued.requests,
+            requests_queued: self.queued.requests + self.backlog.len() as u64,
             requests_in_flight: self.waiting.len() as u64,
             messages_queued: self.queued.messages,
         }
@@ -339,7 +314,7 @@ impl Driver {
             .collect()
     }
 
-    fn status(&self) -> Status {
+    pub(super) fn status(&self) -> Status {
         Status {
             node: self.config.id,
             shard: self.shard,
@@ -351,7 +326,7 @@ impl Driver {
             digest: None,
             gauges: self.gauges(),
             is_repairing: self.replica.is_repairing(),
-            falls_behind: self.falls_behind(),
+            own_problem: self.own_problem(),
             imports: self.import_progress(),
             unserved: self.replica.observed().map_or_else(Vec::new, |seen| {
                 let is_served = |slot| self.replica.slot_state(slot).admits_read();

@@ -12,20 +12,22 @@
 //!     ├──── SnapshotOffer, Prepare ... ──────────────────►│  installs it, and continues with the log
 //! ```
 //!
-//! After a lost message, the transfer continues with the writer's next heartbeat, which repeats the
-//! offer. A fetch continues where it stopped, also after a restart of either side, as long as the
-//! same member offers the same snapshot. The snapshots of two members may have different bytes,
-//! even if they cover the same entries.
+//! `transfer.rs` decides when the follower asks, and for how much. A fetch continues where it
+//! stopped, also after a restart of either side, as long as the same member offers the same
+//! snapshot. The snapshots of two members may have different bytes, even if they cover the same
+//! entries.
 
 use std::sync::Arc;
 
 use kv_core::{Body, Epoch, Event, Input, Message, NodeId, Version};
+use rand::Rng as _;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Driver;
 use super::jobs::{JobResult, Loaded};
 use super::space::Purpose;
+use super::transfer::Transfer;
 use crate::error::NodeError;
 use crate::fs::{File, FileSystem, FsError};
 use crate::handle::OfferedSnapshot;
@@ -34,6 +36,10 @@ use crate::store::{Position, StoreError, discard_generation, snapshot};
 
 const PREFIX: &str = "snapshot-";
 const UNFINISHED: &str = ".part";
+
+/// Longest pause for clients, as a multiple of a chunk's time. It is shorter than that of a move,
+/// since the shard lacks a copy meanwhile.
+const PAUSE_FACTOR_MAX: u32 = 2;
 
 /// The snapshots that this node offers and fetches.
 #[derive(Default)]
@@ -66,6 +72,9 @@ struct Fetching {
     snapshot: snapshot::Snapshot,
     file: Arc<dyn File>,
     received: u64,
+    transfer: Transfer,
+    /// Time of the last offer. `None` while the fetch waits for the next one.
+    offered_at: Option<Instant>,
 }
 
 /// Removes the snapshots that an earlier incarnation offered. A partly fetched one stays, so that
@@ -96,6 +105,18 @@ fn io(doing: &'static str) -> impl FnOnce(std::io::Error) -> StoreError {
 }
 
 impl Snapshots {
+    /// Time of the next request for a chunk, or of the next ping.
+    pub(super) fn next_at(&self) -> Option<Instant> {
+        let fetching = self.fetching.as_ref()?;
+        let wants_more =
+            fetching.offered_at.is_some() && fetching.received < fetching.snapshot.bytes;
+        wants_more.then_some(fetching.transfer.next_at)
+    }
+
+    pub(super) fn transfer(&mut self) -> Option<&mut Transfer> {
+        self.fetching.as_mut().map(|fetching| &mut fetching.transfer)
+    }
+
     /// Sends a snapshot to all callers that requested one.
     fn hand_out(&mut self, at: Version, file: &Arc<dyn File>) {
         for asked in self.asked.drain(..) {
@@ -229,6 +250,7 @@ impl Driver {
         epoch: Epoch,
         at: Version,
         position: u64,
+        bytes_max: usize,
     ) -> Result<(), NodeError> {
         let Some(offered) = &mut self.snapshots.offered else {
             return Ok(());
@@ -237,11 +259,11 @@ impl Driver {
             return Ok(()); // The next offer names the present snapshot.
         }
         offered.last_asked = Instant::now();
-        let part_bytes = self.config.store.part_bytes;
+        let part_bytes = self.config.store.part_bytes.min(bytes_max);
         let bytes = snapshot::chunk(offered.file.as_ref(), position, part_bytes);
         let bytes = bytes.map_err(io("read a snapshot"))?;
         let chunk = SnapshotChunk::new(at, position, bytes);
-        let reply = PeerMessage::SnapshotChunk { epoch, chunk };
+        let reply = PeerMessage::SnapshotChunk { epoch, chunk, client_rate: self.client_rate() };
         self.transport.send(to, reply);
         Ok(())
     }
@@ -261,21 +283,20 @@ impl Driver {
         if self.snapshots.is_loading {
             // A request for nothing shows the writer that the log after the snapshot is still
             // needed.
-            self.transport.send(from, PeerMessage::SnapshotRequest { epoch, at, position: bytes });
+            let request = PeerMessage::SnapshotRequest { epoch, at, position: bytes, bytes_max: 1 };
+            self.transport.send(from, request);
             return Ok(());
         }
         let name = name_of_part(from, at, bytes);
         let known = self.snapshots.fetching.take();
-        let fetching = match known.filter(|known| known.snapshot.name == name) {
+        let mut fetching = match known.filter(|known| known.snapshot.name == name) {
             Some(known) => Fetching { epoch, ..known },
             None => {
                 let snapshot = snapshot::Snapshot { at, name, bytes };
                 self.begin_fetching(from, epoch, snapshot)?
             }
         };
-        if self.has_space_for_rest(&fetching) {
-            self.ask_for_more(&fetching);
-        }
+        fetching.offered_at = self.has_space_for_rest(&fetching).then(Instant::now);
         self.snapshots.fetching = Some(fetching);
         Ok(())
     }
@@ -301,7 +322,15 @@ impl Driver {
             file.set_len(0).map_err(failed())?;
             received = 0;
         }
-        Ok(Fetching { from, epoch, snapshot, file, received })
+        Ok(Fetching {
+            from,
+            epoch,
+            snapshot,
+            file,
+            received,
+            transfer: Transfer::new(),
+            offered_at: None,
+        })
     }
 
     /// Whether the rest of a snapshot fits on the disk, and an engine of the same size beside it.
@@ -317,19 +346,32 @@ impl Driver {
         fits
     }
 
-    fn ask_for_more(&self, fetching: &Fetching) {
-        if fetching.received < fetching.snapshot.bytes {
-            let request = PeerMessage::SnapshotRequest {
-                epoch: fetching.epoch,
-                at: fetching.snapshot.at,
-                position: fetching.received,
-            };
-            self.transport.send(fetching.from, request);
+    /// Requests the next chunk of the snapshot that is being fetched, if that is due.
+    pub(super) fn request_chunk(&mut self) {
+        let is_due = self.snapshots.next_at().is_some_and(|at| at <= Instant::now());
+        let Some(fetching) = self.snapshots.fetching.as_mut().filter(|_| is_due) else { return };
+        let Fetching { from, epoch, received: position, .. } = *fetching;
+
+        if let Some((to, ping)) = fetching.transfer.ping(epoch) {
+            return self.transport.send(to, ping);
+        }
+
+        // A member that has stopped offering the snapshot has failed, or lost its role.
+        fetching.offered_at.take_if(|at| at.elapsed() > self.config.timing.quorum_timeout);
+        if fetching.offered_at.is_some() {
+            let at = fetching.snapshot.at;
+            let bytes_max = fetching.transfer.request(from, self.rng.random());
+            self.transport
+                .send(from, PeerMessage::SnapshotRequest { epoch, at, position, bytes_max });
         }
     }
 
-    /// Stores a chunk of the snapshot that is being fetched, and requests the next one.
-    pub(super) fn store_chunk(&mut self, chunk: &SnapshotChunk) -> Result<(), NodeError> {
+    /// Stores a chunk of the snapshot that is being fetched, and schedules the next request.
+    pub(super) fn store_chunk(
+        &mut self,
+        chunk: &SnapshotChunk,
+        client_rate: u32,
+    ) -> Result<(), NodeError> {
         let Some(mut fetching) = self.snapshots.fetching.take() else {
             return Ok(());
         };
@@ -341,7 +383,8 @@ impl Driver {
             let written = fetching.file.write_at(*position, bytes);
             written.map_err(io("fetch a snapshot"))?;
             fetching.received = end;
-            self.ask_for_more(&fetching);
+            let took = fetching.transfer.on_part(bytes.len());
+            fetching.transfer.yield_to_clients(took, client_rate, PAUSE_FACTOR_MAX);
         }
         self.snapshots.fetching = Some(fetching);
         Ok(())

@@ -107,7 +107,7 @@ impl Driver {
     /// Checks the free space.
     pub(super) fn check_space(&mut self) -> Space {
         self.space = self.jobs.file_system.disk_space().map_or(Space::UNLIMITED, |disk| {
-            let held: usize = self.held.iter().map(|(_, write)| operation_bytes(write)).sum();
+            let held = self.backlog.bytes();
             let unapplied = self.log.recent_bytes_after(self.store.applied().version.offset);
             let space = Space {
                 free: disk.free.saturating_sub(self.config.wal.preallocate_bytes),

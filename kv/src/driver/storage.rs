@@ -103,6 +103,9 @@ impl Driver {
             upto = upto.min(offered.snapshot.at.offset);
         }
         upto = self.copies.needed_from(transfer_timeout).map_or(upto, |copied| upto.min(copied));
+        if let Some(matched) = self.catching_up_from().filter(|_| self.space.allows_moves()) {
+            upto = upto.min(matched);
+        }
         if upto >= self.log.first() {
             self.log.trim(upto);
         }

@@ -30,7 +30,12 @@ impl<'a> Reports<'a> {
 
     /// Adds the problems of the nodes to an overview, and names the disks that requests wait for.
     pub(super) fn explain(&self, overview: &mut Overview) {
-        overview.warnings.extend(self.of_nodes.values().flat_map(|report| report.problems.clone()));
+        // All members of a shard report its outage.
+        for problem in self.of_nodes.values().flat_map(|report| &report.problems) {
+            if !overview.warnings.contains(problem) {
+                overview.warnings.push(problem.clone());
+            }
+        }
 
         for request in self.cluster.desired.pending() {
             let full: BTreeSet<NodeId> =

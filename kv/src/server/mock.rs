@@ -140,7 +140,7 @@ fn status(node: u64) -> Status {
         digest: Some(7),
         gauges: NodeStats::default(),
         is_repairing: false,
-        falls_behind: false,
+        own_problem: None,
         unserved: Vec::new(),
         imports: Vec::new(),
     }

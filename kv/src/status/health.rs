@@ -2,16 +2,69 @@
 
 use kv_core::placement::{names, slot_list};
 use kv_core::{NodeId, OwnedSlots, ShardId, SlotRange};
+use strum::{EnumString, IntoStaticStr, VariantArray};
 
 use super::{ClusterMap, ShardView, Status};
 
 /// Reason that a member does not serve the slots of its shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Short label for a table.
-    pub name: &'static str,
+    /// The state.
+    pub kind: ProblemKind,
     /// Explanation in one sentence.
     pub why: String,
+}
+
+/// A state in which a node cannot do its job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, IntoStaticStr, VariantArray)]
+pub enum ProblemKind {
+    /// Its driver does not answer.
+    #[strum(serialize = "unresponsive")]
+    Unresponsive,
+    /// It is shutting down.
+    #[strum(serialize = "stopping")]
+    Stopping,
+    /// Its disk has not finished a sync or a checkpoint for seconds.
+    #[strum(serialize = "disk stalled")]
+    DiskStalled,
+    /// It has no session with the coordination service.
+    #[strum(serialize = "unregistered")]
+    Unregistered,
+    /// Its disk has no space for a value.
+    #[strum(serialize = "disk full")]
+    DiskFull,
+    /// Its disk may have lost data (R41).
+    #[strum(serialize = "repairing")]
+    Repairing,
+    /// Fewer than Q voters of its shard are up.
+    #[strum(serialize = "no quorum")]
+    NoQuorum,
+    /// Its shard has no writer.
+    #[strum(serialize = "no writer")]
+    NoWriter,
+    /// It is a writer that has not reached a quorum yet (R15).
+    #[strum(serialize = "starting")]
+    Starting,
+    /// It is a replica without a link to its writer.
+    #[strum(serialize = "cut off")]
+    CutOff,
+    /// It lacks committed entries (R43).
+    #[strum(serialize = "behind")]
+    Behind,
+    /// Some slots of its shard are frozen, or have not arrived (R23).
+    #[strum(serialize = "moving")]
+    Moving,
+    /// A state that only a later version knows.
+    #[strum(serialize = "unknown")]
+    Unknown,
+}
+
+impl ProblemKind {
+    /// Its name in tables, metrics and the log.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
 }
 
 impl ClusterMap {
@@ -59,17 +112,17 @@ impl ClusterMap {
     fn outage(&self, shard: ShardId, view: &ShardView) -> Option<Problem> {
         let down = &view.voters & &self.down;
         let quorum = view.write_quorum;
-        let (name, mut why) = if view.voters.len() - down.len() < quorum {
-            ("no quorum", format!("a write to shard {shard} needs {quorum} members"))
+        let (kind, mut why) = if view.voters.len() - down.len() < quorum {
+            (ProblemKind::NoQuorum, format!("a write to shard {shard} needs {quorum} members"))
         } else if view.writer.is_none_or(|writer| down.contains(&writer)) {
-            ("no writer", format!("shard {shard} has no writer"))
+            (ProblemKind::NoWriter, format!("shard {shard} has no writer"))
         } else {
             return None;
         };
         if !down.is_empty() {
             why += &format!("; not registered: {}", names(&down));
         }
-        Some(Problem { name, why: unserved(&OwnedSlots::ranges(&view.slots), &why) })
+        Some(Problem { kind, why: unserved(&OwnedSlots::ranges(&view.slots), &why) })
     }
 }
 
@@ -84,28 +137,41 @@ impl Status {
     /// The reason that the node does not serve the slots of its shard, if there is one.
     #[must_use]
     pub fn problem(&self, map: &ClusterMap) -> Option<Problem> {
+        // These two may only be effects of the states below.
+        let is_cause =
+            |own: &Problem| !matches!(own.kind, ProblemKind::CutOff | ProblemKind::Behind);
+        if self.own_problem.as_ref().is_some_and(is_cause) {
+            return self.own_problem.clone();
+        }
+
         let (shard, view, node) = (self.shard?, self.view(map)?, self.node);
         let is_committed = |first| first <= self.committed;
         let has_started = self.runs.iter().any(|it| it.0 >= view.epoch && is_committed(it.1));
-        let (name, why) = if self.falls_behind {
-            ("disk full", format!("{node} has no disk space for the data of its writer"))
-        } else if self.is_repairing {
-            ("repairing", format!("{node} may have lost data, and copies it from the writer"))
+        let (kind, why) = if self.is_repairing {
+            (
+                ProblemKind::Repairing,
+                format!("{node} may have lost data, and copies it from the writer"),
+            )
         } else if let Some(outage) = map.outage(shard, view) {
             return Some(outage);
         } else if view.writer == Some(node) && self.writer_of.is_none() {
             let why = format!("the writer of shard {shard} has not reached a quorum yet");
-            ("starting", unserved(&OwnedSlots::ranges(&view.slots), &why))
+            (ProblemKind::Starting, unserved(&OwnedSlots::ranges(&view.slots), &why))
+        } else if self.own_problem.is_some() {
+            return self.own_problem.clone();
         } else if view.fencing == kv_core::Fencing::Epoch && !has_started {
-            ("behind", format!("{node} has no committed entry of the writer of shard {shard} yet"))
+            (
+                ProblemKind::Behind,
+                format!("{node} has no committed entry of the writer of shard {shard} yet"),
+            )
         } else if !self.unserved.is_empty() {
             let why =
                 format!("the log of {node} has frozen them or lacks them, as during a migration");
-            ("moving", unserved(&self.unserved, &why))
+            (ProblemKind::Moving, unserved(&self.unserved, &why))
         } else {
             return None;
         };
-        Some(Problem { name, why })
+        Some(Problem { kind, why })
     }
 }
 

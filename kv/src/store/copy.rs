@@ -20,7 +20,7 @@ pub struct CopiedRows {
 impl Store {
     /// Reads the rows of some slots, tombstones included, in the order of slots and keys. It begins
     /// after the row `after`, which is empty for the first rows. `shard` is this store's shard, to
-    /// whose log the versions belong.
+    /// whose log the versions belong. It ends with the row that reaches `part_bytes`.
     ///
     /// # Errors
     /// Fails if the file system or the engine fails, or if the stored data is damaged.
@@ -29,6 +29,7 @@ impl Store {
         slots: &[SlotRange],
         after: &[u8],
         shard: ShardId,
+        part_bytes: usize,
     ) -> Result<CopiedRows, StoreError> {
         self.refuse_if_poisoned()?;
         let mut copied = BytesMut::new();
@@ -40,7 +41,7 @@ impl Store {
             let end = rows::first_row(range.end());
             let mut from = rows::first_row(range.start()).max(rows::after(&last));
             while from < end {
-                let (found, read_upto) = self.next_rows(&from, &end, self.config.part_bytes)?;
+                let (found, read_upto) = self.next_rows(&from, &end, part_bytes)?;
                 from = read_upto;
                 for (row, found) in found {
                     let Some(found) = found else { continue };
@@ -54,7 +55,7 @@ impl Store {
                     }
 
                     last = row;
-                    if copied.len() >= self.config.part_bytes {
+                    if copied.len() >= part_bytes {
                         return Ok(CopiedRows { rows: copied.freeze(), last, is_last: false });
                     }
                 }

@@ -44,6 +44,10 @@ impl<M: Messages + 'static> Transport for RecordingTransport<M> {
         self.transport.set_cluster_id(cluster);
     }
 
+    fn failures(&self) -> BTreeMap<NodeId, String> {
+        self.transport.failures()
+    }
+
     fn refusals(&self) -> BTreeMap<NodeId, String> {
         self.transport.refusals()
     }

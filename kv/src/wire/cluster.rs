@@ -4,7 +4,9 @@ use kv_core::migration::{Migration, MigrationId};
 use kv_core::{Epoch, Fencing, NodeId, Offset, OwnedSlots, SLOT_COUNT, ShardId, SlotRange};
 
 use super::{WireError, epoch, in_range, offset, proto, version, version_to_proto};
-use crate::status::{ClusterMap, ImportProgress, NodeStats, ReplicaProgress, ShardView, Status};
+use crate::status::{
+    ClusterMap, ImportProgress, NodeStats, Problem, ProblemKind, ReplicaProgress, ShardView, Status,
+};
 
 /// A node's cluster map and status report.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -166,7 +168,10 @@ fn status_to_proto(status: &Status) -> proto::Status {
         runs: runs.collect(),
         digest: status.digest,
         repairing: status.is_repairing,
-        falls_behind: status.falls_behind,
+        own_problem: status.own_problem.as_ref().map(|problem| proto::Problem {
+            kind: problem.kind.name().to_owned(),
+            why: problem.why.clone(),
+        }),
         unserved: status.unserved.iter().map(|range| range_to_proto(*range, Epoch(0))).collect(),
         gauges: Some(gauges_to_proto(&status.gauges)),
         imports: status
@@ -204,7 +209,10 @@ fn status_from_proto(status: proto::Status) -> Result<Status, WireError> {
         digest: status.digest,
         gauges: gauges_from_proto(status.gauges.unwrap_or_default())?,
         is_repairing: status.repairing,
-        falls_behind: status.falls_behind,
+        own_problem: status.own_problem.map(|problem| Problem {
+            kind: problem.kind.parse().unwrap_or(ProblemKind::Unknown),
+            why: problem.why,
+        }),
         unserved: status.unserved.iter().map(slot_range).collect::<Result<_, _>>()?,
         imports: status
             .imports

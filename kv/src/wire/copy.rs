@@ -34,6 +34,7 @@ pub(super) fn request_to_proto(request: &CopyRequest) -> proto::CopyRequest {
         migration: Some(migration_to_proto(&request.migration)),
         from: Some(position_to_proto(&request.from)),
         caught_up: request.is_caught_up,
+        bytes_max: request.bytes_max as u64,
     }
 }
 
@@ -43,7 +44,13 @@ pub(super) fn request_from_proto(request: proto::CopyRequest) -> Result<CopyRequ
         migration: migration_from_proto(migration)?,
         from: position_from_proto(request.from)?,
         is_caught_up: request.caught_up,
+        bytes_max: bytes_max(request.bytes_max),
     })
+}
+
+/// Decodes the requested size of a part. Zero stands for no limit.
+pub(super) fn bytes_max(bytes: u64) -> usize {
+    usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
 }
 
 pub(super) fn reply_to_proto(reply: &CopyReply) -> proto::CopyReply {
@@ -56,6 +63,7 @@ pub(super) fn reply_to_proto(reply: &CopyReply) -> proto::CopyReply {
         migration: reply.migration.0,
         from: Some(position_to_proto(&reply.from)),
         copied,
+        client_rate: reply.client_rate,
     }
 }
 
@@ -72,6 +80,7 @@ pub(super) fn reply_from_proto(reply: proto::CopyReply) -> Result<CopyReply, Wir
         migration: MigrationId(reply.migration),
         from: position_from_proto(reply.from)?,
         copied: reply.copied.map(copied).transpose()?,
+        client_rate: reply.client_rate,
     })
 }
 

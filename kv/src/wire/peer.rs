@@ -8,7 +8,7 @@ use kv_core::{Body, Entry, Message, NodeId, Operation, SessionId};
 use super::copy::{self, change_from_proto, change_to_proto};
 use super::{WireError, check_key, check_value, epoch, in_range, offset, own, proto};
 use super::{version, version_to_proto};
-use crate::message::{PeerMessage, SnapshotChunk};
+use crate::message::{Lane, PeerMessage, SnapshotChunk};
 
 type ProtoBody = proto::peer_message::Body;
 type ProtoOperation = proto::entry::Operation;
@@ -38,6 +38,7 @@ pub fn chunk_to_proto(chunk: SnapshotChunk) -> proto::SnapshotChunk {
         position: chunk.position,
         bytes: chunk.bytes,
         crc: chunk.crc,
+        client_rate: 0,
     }
 }
 
@@ -63,21 +64,38 @@ pub(super) fn message_to_proto(message: &PeerMessage) -> proto::PeerMessage {
         PeerMessage::CopyReply { epoch, reply } => {
             (*epoch, ProtoBody::CopyReply(copy::reply_to_proto(reply)))
         }
-        PeerMessage::LowSpace { epoch } => (*epoch, ProtoBody::LowSpace(proto::LowSpace {})),
+        PeerMessage::LowSpace { epoch } => {
+            (*epoch, ProtoBody::LowSpace(proto::LowSpace { stalled: false }))
+        }
+        // Version 0.3 closes a link at an unknown message. It takes these two for harmless others.
+        PeerMessage::Stalled { epoch } => {
+            (*epoch, ProtoBody::LowSpace(proto::LowSpace { stalled: true }))
+        }
+        PeerMessage::Ping { epoch, nonce } => {
+            (*epoch, ProtoBody::Probe(proto::Probe { sent: 0, nonce: Some(*nonce) }))
+        }
+        PeerMessage::Pong { epoch, nonce, lane } => (
+            *epoch,
+            ProtoBody::Pong(proto::Pong { nonce: *nonce, behind_data: *lane == Lane::Data }),
+        ),
         PeerMessage::Probe { epoch, sent } => {
-            (*epoch, ProtoBody::Probe(proto::Probe { sent: micros(*sent) }))
+            (*epoch, ProtoBody::Probe(proto::Probe { sent: micros(*sent), nonce: None }))
         }
         PeerMessage::ProbeReply { epoch, sent, sync, commit } => {
             let (sent, sync, commit) = (micros(*sent), micros(*sync), commit.map(micros));
             (*epoch, ProtoBody::ProbeReply(proto::ProbeReply { sent, sync, commit }))
         }
-        PeerMessage::SnapshotRequest { epoch, at, position } => {
-            let request =
-                proto::SnapshotRequest { at: Some(version_to_proto(*at)), position: *position };
+        PeerMessage::SnapshotRequest { epoch, at, position, bytes_max } => {
+            let request = proto::SnapshotRequest {
+                at: Some(version_to_proto(*at)),
+                position: *position,
+                bytes_max: *bytes_max as u64,
+            };
             (*epoch, ProtoBody::SnapshotRequest(request))
         }
-        PeerMessage::SnapshotChunk { epoch, chunk } => {
-            let chunk = chunk_to_proto(chunk.clone());
+        PeerMessage::SnapshotChunk { epoch, chunk, client_rate } => {
+            let chunk =
+                proto::SnapshotChunk { client_rate: *client_rate, ..chunk_to_proto(chunk.clone()) };
             (*epoch, ProtoBody::SnapshotChunk(chunk))
         }
     };
@@ -162,13 +180,25 @@ pub(super) fn message_from_proto(message: proto::PeerMessage) -> Result<PeerMess
                 epoch: message_epoch,
                 at: version("at", body.at)?,
                 position: body.position,
+                bytes_max: copy::bytes_max(body.bytes_max),
             });
         }
         ProtoBody::SnapshotChunk(body) => {
             return Ok(PeerMessage::SnapshotChunk {
                 epoch: message_epoch,
+                client_rate: body.client_rate,
                 chunk: chunk_from_proto(body)?,
             });
+        }
+        ProtoBody::Probe(proto::Probe { nonce: Some(nonce), .. }) => {
+            return Ok(PeerMessage::Ping { epoch: message_epoch, nonce });
+        }
+        ProtoBody::Pong(proto::Pong { nonce, behind_data }) => {
+            let lane = if behind_data { Lane::Data } else { Lane::Control };
+            return Ok(PeerMessage::Pong { epoch: message_epoch, nonce, lane });
+        }
+        ProtoBody::LowSpace(proto::LowSpace { stalled: true }) => {
+            return Ok(PeerMessage::Stalled { epoch: message_epoch });
         }
         ProtoBody::LowSpace(_) => return Ok(PeerMessage::LowSpace { epoch: message_epoch }),
         ProtoBody::Probe(body) => {

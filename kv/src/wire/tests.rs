@@ -99,13 +99,18 @@ fn any_copy() -> impl Strategy<Value = PeerMessage> {
         (epoch(), any_migration(), position(), any::<bool>()).prop_map(
             |(epoch, migration, from, is_caught_up)| PeerMessage::CopyRequest {
                 epoch,
-                request: CopyRequest { migration, from, is_caught_up },
+                request: CopyRequest { migration, from, is_caught_up, bytes_max: 7 },
             }
         ),
         (epoch(), any::<u64>(), position(), option::of(copied)).prop_map(
             |(epoch, migration, from, copied)| PeerMessage::CopyReply {
                 epoch,
-                reply: CopyReply { migration: MigrationId(migration), from, copied },
+                reply: CopyReply {
+                    migration: MigrationId(migration),
+                    from,
+                    copied,
+                    client_rate: 9
+                },
             }
         ),
     ]
@@ -139,6 +144,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     });
     let request = (0..=NUMBER_MAX, any_version(), any::<u64>());
     let request = request.prop_map(|(epoch, at, position)| PeerMessage::SnapshotRequest {
+        bytes_max: 7,
         epoch: Epoch(epoch),
         at,
         position,
@@ -146,6 +152,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     let chunk = (any_version(), any::<u64>(), any_value(), any::<u32>());
     let chunk = (0..=NUMBER_MAX, chunk).prop_map(|(epoch, (at, position, bytes, crc))| {
         PeerMessage::SnapshotChunk {
+            client_rate: 9,
             epoch: Epoch(epoch),
             chunk: SnapshotChunk { at, position, bytes, crc },
         }
@@ -289,7 +296,7 @@ fn any_status() -> impl Strategy<Value = Status> {
                     digest,
                     gauges,
                     is_repairing,
-                    falls_behind: false,
+                    own_problem: None,
                     unserved: SlotRange::new(3, 9).into_iter().collect(),
                     imports: vec![ImportProgress {
                         migration: MigrationId(node),

@@ -31,7 +31,7 @@ impl Transfers {
                 received.snapshot_bytes = received.snapshot_bytes.max(chunk.position + bytes);
             }
             PeerMessage::CopyReply {
-                reply: CopyReply { migration, from, copied: Some(copied) },
+                reply: CopyReply { migration, from, copied: Some(copied), .. },
                 ..
             } => {
                 let received = self.0.entry(to).or_default();

@@ -80,10 +80,7 @@ impl Progress {
         }
         let prev = self.next.previous();
         if prev.0 - self.matched.0 > IN_FLIGHT_ENTRIES_MAX {
-            // It has not replied for a long time: start again after its last matching entry.
-            self.probing = true;
-            self.next = self.matched.next();
-            return None;
+            return None; // If they were lost, the follower rejects the next heartbeat.
         }
         let last = batch_end(prev, end);
         self.next = last.next();

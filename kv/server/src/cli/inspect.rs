@@ -295,7 +295,7 @@ fn health(map: &ClusterMap, node: &NodeReport, outages: &[String]) -> &'static s
     match node.status.as_ref().map(|status| status.problem(map)) {
         None if node.answers => "busy",
         None => "down",
-        Some(Some(problem)) => problem.name,
+        Some(Some(problem)) => problem.kind.name(),
         Some(None) if outages.is_empty() => "ok",
         Some(None) => "degraded",
     }

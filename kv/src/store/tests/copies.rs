@@ -67,7 +67,7 @@ async fn target_has_the_rows_of_the_source_in_the_end() {
         let first = source.applied().version.offset;
         let (mut after, mut parts, mut is_last) = (Bytes::new(), 0, false);
         while !is_last {
-            let part = source.copy(&slots, &after, SOURCE).unwrap();
+            let part = source.copy(&slots, &after, SOURCE, source.config.part_bytes).unwrap();
             let at = source.applied().version.offset;
             let begins = after.is_empty();
             is_last = part.is_last && !begins;

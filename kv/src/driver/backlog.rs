@@ -1,0 +1,240 @@
+//! Admission of writes by how long they would wait (R46).
+//!
+//! ```text
+//!   client ──▶ backlog ──────────────▶ log: uncommitted ──▶ committed
+//!                 │                     (one window)
+//!                 └──▶ Busy
+//! ```
+//!
+//! A write in the log can only succeed, be rolled back, or end as unknown, and a long queue there
+//! looks like a failed quorum. A write in the backlog can still be refused at no cost. So the log
+//! gets only what commits within a fraction of a second, and all other waiting happens here. This
+//! removes the feedback from overload to timeouts to more work, which Bronson et al. describe in
+//! "Metastable Failures in Distributed Systems" (HotOS 2021).
+//!
+//! The engine is the last stage that can be too slow. A member is *stalled* while its memtable is
+//! full, and the backlog waits while the writer or its quorum is.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use kv_core::{Body, Message, NodeId, Operation, Outcome, Refusal, RequestId};
+use tokio::time::Instant;
+
+use super::Driver;
+use super::outbox::bytes_of;
+use super::window::{self, Inflights};
+use crate::error::NodeError;
+use crate::message::PeerMessage;
+use crate::wal::operation_bytes;
+
+/// Longest wait in the backlog of a congested writer. Its queue is gone this soon after a burst.
+const WAIT_MAX: Duration = Duration::from_millis(1500);
+
+/// Wait after which the backlog is no short burst. Its throughput has been measured by then.
+const STANDING_AFTER: Duration = Duration::from_millis(250);
+
+/// Time for which a writer counts as congested after a write has found no room.
+const CONGESTED_FOR: Duration = Duration::from_secs(1);
+
+/// Maximum size of the backlog, in bytes.
+const BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The writes that wait for the log, and what decides when they may enter it.
+#[derive(Default)]
+pub(super) struct Backlog {
+    writes: VecDeque<HeldWrite>,
+    bytes: usize,
+    /// The entries that this writer has appended and not committed yet.
+    pub(super) uncommitted: Inflights,
+    /// The last time that a write had to wait for room.
+    congested_at: Option<Instant>,
+    /// The replicas that are stalled, with the last time that each said so.
+    stalled: BTreeMap<NodeId, Instant>,
+    /// Bytes of entries that this replica has accepted since it stalled.
+    accepted_in_stall: usize,
+}
+
+struct HeldWrite {
+    request: RequestId,
+    operation: Operation,
+    arrived: Instant,
+    deadline: Instant,
+}
+
+impl HeldWrite {
+    fn bytes(&self) -> usize {
+        operation_bytes(&self.operation)
+    }
+
+    /// Half of its timeout. The rest is a margin for a commit that takes longer than expected.
+    fn half_timeout(&self) -> Duration {
+        self.deadline.saturating_duration_since(self.arrived) / 2
+    }
+}
+
+impl Backlog {
+    pub(super) fn len(&self) -> usize {
+        self.writes.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn position(&self, request: RequestId) -> Option<usize> {
+        self.writes.iter().position(|write| write.request == request)
+    }
+
+    /// Whether clients have recently written more than the shard can commit.
+    pub(super) fn is_congested(&self) -> bool {
+        self.congested_at.is_some_and(|at| at.elapsed() < CONGESTED_FOR)
+    }
+
+    fn remove(&mut self, index: usize) -> HeldWrite {
+        let write = self.writes.remove(index).expect("the backlog has that many writes");
+        self.bytes -= write.bytes();
+        write
+    }
+
+    /// Whether a new write would wait for too long.
+    fn is_too_long_for(&self, write: &HeldWrite) -> bool {
+        let is_standing = |first: &HeldWrite| first.arrived.elapsed() >= STANDING_AFTER;
+        let is_slow = self.is_congested()
+            && self.writes.front().is_some_and(is_standing)
+            && self.uncommitted.time_for(self.bytes) > write.half_timeout().min(WAIT_MAX);
+        is_slow || self.bytes + write.bytes() > BYTES_MAX
+    }
+
+    /// Whether the first write has waited for too long, or would not be committed by its deadline
+    /// behind `ahead` bytes.
+    fn is_too_late_for(&self, write: &HeldWrite, ahead: usize, now: Instant) -> bool {
+        // It shares a sync with the writes behind it that fit into the window.
+        let with_batch = (ahead + self.bytes).min(self.uncommitted.limit());
+        let commit = self.uncommitted.time_for(with_batch.max(ahead + write.bytes()));
+        let commit = commit.max(self.uncommitted.age());
+
+        let waited = now.saturating_duration_since(write.arrived);
+        waited > write.half_timeout().min(WAIT_MAX + commit)
+            || now + commit * 3 / 2 > write.deadline
+    }
+}
+
+impl Driver {
+    /// Holds a write for a later batch, unless it would wait for too long or the disk has no space
+    /// for it. A node that is not the writer needs none to redirect it.
+    pub(super) fn hold(&mut self, request: RequestId, operation: Operation) {
+        let waiting = &self.waiting[&request];
+        let write = HeldWrite {
+            request,
+            operation,
+            arrived: waiting.arrived(),
+            deadline: waiting.deadline,
+        };
+
+        if self.backlog.is_too_long_for(&write) {
+            self.perform_reply(request, Outcome::Fail(Refusal::Busy));
+        } else if self.replica.role_of().is_none() || self.claim_space(&write.operation) {
+            self.backlog.bytes += write.bytes();
+            self.backlog.writes.push_back(write);
+        } else {
+            self.perform_reply(request, Outcome::Fail(Refusal::DiskFull));
+        }
+    }
+
+    /// Proposes the held writes that fit into the window as one batch, unless the log is being
+    /// synced. A node that is not the writer refuses them all at once.
+    pub(super) fn put_held(&mut self) -> Result<(), NodeError> {
+        // A batch whose conditions fail takes no room, and no sync would start the next one.
+        while !self.backlog.writes.is_empty() {
+            let batch = if self.replica.role_of().is_some() {
+                self.take_admitted()
+            } else {
+                self.backlog.bytes = 0;
+                self.backlog.writes.drain(..).collect()
+            };
+            if batch.is_empty() {
+                break;
+            }
+            self.propose(
+                batch.into_iter().map(|write| (write.request, write.operation)).collect(),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Removes the writes that may enter the log now, and refuses those for which it is too late.
+    fn take_admitted(&mut self) -> Vec<HeldWrite> {
+        let now = Instant::now();
+        let is_stalled = self.is_shard_stalled();
+        let is_congested = self.backlog.is_congested();
+        let mut ahead = self.backlog.uncommitted.bytes();
+        let mut batch = Vec::new();
+
+        while let Some(write) = self.backlog.writes.front() {
+            if is_congested && self.backlog.is_too_late_for(write, ahead, now) {
+                self.refuse_held(0);
+                continue;
+            }
+
+            // The window is rounded to whole writes, and has room for at least one.
+            let fits = ahead == 0 || ahead + write.bytes() / 2 <= self.backlog.uncommitted.limit();
+            if is_stalled || !fits {
+                self.backlog.congested_at = Some(now);
+                break;
+            }
+            if !self.unsynced.is_empty() {
+                break;
+            }
+
+            ahead += write.bytes();
+            batch.push(self.backlog.remove(0));
+        }
+        batch
+    }
+
+    /// Refuses a held write. It was never proposed, so it has not happened and will not.
+    pub(super) fn refuse_held(&mut self, index: usize) {
+        let request = self.backlog.remove(index).request;
+        let why = if self.backlog.is_congested() { Refusal::Busy } else { Refusal::NotReady };
+        self.perform_reply(request, Outcome::Fail(why));
+    }
+
+    /// Whether the memtable is full, and waits for the running job.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.jobs.is_busy && self.store.is_full()
+    }
+
+    /// Whether this writer is stalled, or needs a replica that is.
+    pub(super) fn is_shard_stalled(&self) -> bool {
+        let lasts = 2 * self.config.timing.heartbeat_interval;
+        let is_stalled =
+            |replica| self.backlog.stalled.get(&replica).is_some_and(|at| at.elapsed() < lasts);
+        let needs_stalled = self.backlog.stalled.keys().copied().any(is_stalled)
+            && !self.has_quorum_of(|voter| self.is_responsive(voter) && !is_stalled(voter));
+        self.is_stalled() || needs_stalled
+    }
+
+    pub(super) fn on_stalled(&mut self, replica: NodeId) {
+        self.backlog.stalled.insert(replica, Instant::now());
+    }
+
+    /// Tells the writer if this replica is stalled. Returns whether it has no memory for the
+    /// entries of a message, which the writer then sends again.
+    pub(super) fn has_no_memory_for(&mut self, from: NodeId, message: &PeerMessage) -> bool {
+        let PeerMessage::Protocol(Message { epoch, body: Body::Prepare { entries, .. } }) = message
+        else {
+            return false;
+        };
+        if !self.is_stalled() {
+            self.backlog.accepted_in_stall = 0;
+            return false;
+        }
+        self.transport.send(from, PeerMessage::Stalled { epoch: *epoch });
+
+        // The writes that are in the writer's log by now must commit. If more follow, the writer
+        // has a quorum without this replica.
+        self.backlog.accepted_in_stall += bytes_of(entries);
+        !entries.is_empty() && self.backlog.accepted_in_stall > 2 * window::BYTES_MAX
+    }
+}

@@ -1,0 +1,182 @@
+//! Flow control toward each follower (R45).
+//!
+//! The replica decides which entries a follower gets, and knows nothing of their size. The driver
+//! sends them as fast as the follower acknowledges them. To the protocol, that is a slow link.
+//!
+//! ```text
+//!   log:  ───────────┬─────────────────┬──────────────────────┬──────
+//!      acknowledged  │    in flight    │  waits in the outbox │
+//!                 matched             sent                 wanted
+//! ```
+//!
+//! No timeout sends entries again, since they may only be slow. A heartbeat travels behind them on
+//! the same connection, and the follower rejects it if they were lost (R4).
+
+use kv_core::limits::BATCH_ENTRIES_MAX;
+use kv_core::{Body, Entry, Epoch, Message, NodeId, Offset, Version};
+
+use super::Driver;
+use super::window::Inflights;
+use crate::error::NodeError;
+use crate::wal::operation_bytes;
+
+/// Maximum number of `Prepare`s with entries in flight. The queue of a link has room for them.
+const PREPARES_MAX: usize = 128;
+
+/// Maximum size of the entries in a probe, in bytes. Each heartbeat repeats it.
+const PROBE_BYTES_MAX: usize = 1024;
+
+/// The entries on their way to one follower.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    /// The last entry that was passed to the transport.
+    sent: Offset,
+    /// The last entry that the replica wants to be sent.
+    wanted: Offset,
+    pub(super) inflights: Inflights,
+    /// Whether only one `Prepare` may be in flight, until it is acknowledged. A follower without
+    /// disk space accepts an empty probe, and then drops the entries.
+    is_cautious: bool,
+}
+
+impl Outbox {
+    /// Continues after this entry. What is in flight was lost, or no longer matters.
+    pub(super) fn restart(&mut self, after: Offset) {
+        self.sent = after;
+        self.wanted = after;
+        self.inflights.clear();
+    }
+
+    fn may_send(&self) -> bool {
+        let prepares_max = if self.is_cautious { 1 } else { PREPARES_MAX };
+        self.sent < self.wanted
+            && self.inflights.len() < prepares_max
+            && self.inflights.bytes() < self.inflights.limit()
+    }
+}
+
+impl Driver {
+    /// Sends the entries after `prev` up to `last`, now or when the follower has room for them.
+    /// Sends a heartbeat if there are none. If the log no longer has them, offers a snapshot.
+    pub(super) fn perform_send_entries(
+        &mut self,
+        to: NodeId,
+        epoch: Epoch,
+        prev: Version,
+        last: Offset,
+        is_probe: bool,
+        committed: Offset,
+    ) -> Result<(), NodeError> {
+        let outbox = self.outboxes.entry(to).or_default();
+        if is_probe || prev.offset != outbox.wanted {
+            outbox.restart(prev.offset);
+        }
+
+        if prev.offset == last {
+            self.send_heartbeat(to, epoch, prev, committed);
+        } else if prev.offset.next() < self.log.first() {
+            if self.is_responsive(to) {
+                self.offer_snapshot(to, epoch);
+            } else {
+                // A snapshot, and the log after it, would wait on the disk for a member that may
+                // never return. A heartbeat shows when it is back.
+                self.send_heartbeat(to, epoch, prev, committed);
+            }
+        } else if is_probe {
+            let mut entries = self.log.read(prev.offset.next(), last, PROBE_BYTES_MAX)?;
+            outbox.is_cautious = bytes_of(&entries) > PROBE_BYTES_MAX;
+            if outbox.is_cautious {
+                entries.clear();
+            }
+            let body = Body::Prepare { prev, entries, committed };
+            self.transport.send(to, Message { epoch, body }.into());
+        } else {
+            outbox.wanted = last;
+            self.flush_outbox(to, epoch, committed)?;
+        }
+        Ok(())
+    }
+
+    /// Sends an empty `Prepare` behind the entries in flight. `prev` is the last one that is
+    /// wanted.
+    fn send_heartbeat(&self, to: NodeId, epoch: Epoch, prev: Version, committed: Offset) {
+        let outbox = &self.outboxes[&to];
+        let prev = if outbox.sent < prev.offset { self.version_at(outbox.sent) } else { prev };
+        let body = Body::Prepare { prev, entries: Vec::new(), committed };
+        self.transport.send(to, Message { epoch, body }.into());
+
+        // A `Commit` overtakes the data, and its reply shows that the follower is alive (R17).
+        let is_delayed = outbox.inflights.age() >= self.config.timing.heartbeat_interval;
+        if is_delayed && outbox.inflights.bytes() > PROBE_BYTES_MAX {
+            let body = Body::Commit { upto: committed };
+            self.transport.send(to, Message { epoch, body }.into());
+        }
+    }
+
+    /// Notes what a follower has acknowledged, and sends the entries for which that makes room.
+    pub(super) fn on_acknowledged(&mut self, follower: NodeId) -> Result<(), NodeError> {
+        let known = self.replica.followers_known().find(|(node, ..)| *node == follower);
+        if let Some((_, matched, _)) = known
+            && let Some(epoch) = self.replica.role_of()
+            && let Some(outbox) = self.outboxes.get_mut(&follower)
+            && outbox.inflights.acknowledge(matched)
+        {
+            outbox.is_cautious = false;
+            outbox.sent = matched.clamp(outbox.sent, outbox.wanted);
+            self.flush_outbox(follower, epoch, self.replica.committed())?;
+        }
+        Ok(())
+    }
+
+    /// Sends waiting entries to a follower until its window is full.
+    fn flush_outbox(
+        &mut self,
+        to: NodeId,
+        epoch: Epoch,
+        committed: Offset,
+    ) -> Result<(), NodeError> {
+        while let Some(outbox) = self.outboxes.get_mut(&to).filter(|outbox| outbox.may_send()) {
+            let after = outbox.sent;
+            if after.next() < self.log.first() {
+                // The follower rejects the next heartbeat, and is then offered a snapshot.
+                outbox.restart(outbox.wanted);
+                break;
+            }
+
+            let last = outbox.wanted.min(Offset(after.0 + BATCH_ENTRIES_MAX));
+            let bytes_max = self.config.store.part_bytes.min(outbox.inflights.limit());
+            let entries = self.log.read(after.next(), last, bytes_max)?;
+            outbox.sent = entries.last().expect("the log has the wanted entries").version.offset;
+            outbox.inflights.push(outbox.sent, entries.len(), bytes_of(&entries));
+
+            let body = Body::Prepare { prev: self.version_at(after), entries, committed };
+            self.transport.send(to, Message { epoch, body }.into());
+        }
+        Ok(())
+    }
+
+    /// The last entry of the slowest follower that is catching up, among those for which the log
+    /// is smaller than a snapshot. Without that log, it would need one snapshot after another.
+    pub(super) fn catching_up_from(&self) -> Option<Offset> {
+        let catches_up = |(follower, matched, _): &(NodeId, Offset, Offset)| {
+            self.outboxes.get(follower).is_some_and(|outbox| !outbox.inflights.is_empty())
+                && self.is_responsive(*follower)
+                && !self.is_low_on_space(*follower)
+                && matched.next() >= self.log.first()
+        };
+        let matched =
+            self.replica.followers_known().filter(catches_up).map(|(_, matched, _)| matched);
+        let bytes_max = self.engine_bytes + super::window::BYTES_MAX as u64;
+        matched.filter(|matched| self.log.bytes_from(matched.next()) <= bytes_max).min()
+    }
+
+    fn version_at(&self, offset: Offset) -> Version {
+        let epoch = self.log.epoch_at(offset).expect("a truncation empties the outboxes");
+        Version::new(epoch, offset)
+    }
+}
+
+/// The size that entries count for.
+pub(super) fn bytes_of(entries: &[Entry]) -> usize {
+    entries.iter().map(|entry| operation_bytes(&entry.operation)).sum()
+}
