@@ -42,6 +42,8 @@ pub enum AdmissionResult {
     ProtocolError,
     /// Connection closed: a certificate has expired.
     CertificateExpired,
+    /// Connection not served, or closed: the node does not trust the caller's certificate.
+    CertificateRefused,
     /// Request refused: the caller did not authenticate.
     Unauthenticated,
     /// Request refused: the caller has no permission.

@@ -195,6 +195,11 @@ impl Client {
         self.pool.caller.join(cluster)
     }
 
+    /// Updates the routes with a cluster map that the caller already has.
+    pub(crate) fn merge_map(&mut self, map: ClusterMap) {
+        self.routes.merge(map);
+    }
+
     /// Sets the timeout of later operations.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.config.timeout = timeout;

@@ -6,12 +6,18 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Endpoint;
 
 /// Name of the metadata that carries the caller's cluster id: 16 hexadecimal digits.
 pub const CLUSTER_HEADER: &str = "kv-cluster";
+
+/// Name of the metadata that marks a call as [`direct`], with the value `true`.
+const DIRECT_HEADER: &str = "kv-direct";
 
 /// Error for a text that [`parse_cluster`] refuses.
 pub const MALFORMED_CLUSTER: &str = "a cluster id has 16 hexadecimal digits; `kv info` shows it";
@@ -36,6 +42,17 @@ pub fn for_cluster<T>(mut request: tonic::Request<T>, cluster: Option<u64>) -> t
         request.metadata_mut().insert(CLUSTER_HEADER, name);
     }
     request
+}
+
+/// Marks a call as direct: the node does not forward it, and puts every outcome into the reply.
+pub fn direct<T>(mut request: tonic::Request<T>) -> tonic::Request<T> {
+    request.metadata_mut().insert(DIRECT_HEADER, MetadataValue::from_static("true"));
+    request
+}
+
+/// Whether a call is marked as [`direct`].
+pub(crate) fn is_direct<T>(request: &tonic::Request<T>) -> bool {
+    request.metadata().get(DIRECT_HEADER).is_some_and(|value| value == "true")
 }
 
 /// Formats an error with all its causes.
@@ -73,8 +90,7 @@ pub trait Connector: Send + Sync {
 /// Credentials and connector of a client, or of a node that calls another one.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    /// Token that is sent with each request.
-    pub token: Option<MetadataValue<Ascii>>,
+    renewable: Arc<Renewable>,
     /// Whether the token may be sent in plain text beyond this machine. Set on nodes whose operator
     /// allows it (`auth.insecure`).
     pub allows_plain_token: bool,
@@ -82,17 +98,62 @@ pub struct Credentials {
     pub connector: Option<Arc<dyn Connector>>,
 }
 
+/// The part of [`Credentials`] that changes for all their clones.
+#[derive(Default)]
+struct Renewable {
+    /// Token that is sent with each request.
+    token: Mutex<Option<MetadataValue<Ascii>>>,
+    generation: AtomicU64,
+    renewed: Notify,
+}
+
 impl fmt::Debug for Credentials {
     /// Omits the token, which is secret.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Credentials")
             .field("encrypted", &self.is_encrypted())
-            .field("token", &self.token.is_some())
+            .field("token", &self.token().is_some())
             .finish()
     }
 }
 
 impl Credentials {
+    /// Creates credentials without TLS. `token` is the value of the `authorization` header.
+    #[must_use]
+    pub fn with_token(token: Option<MetadataValue<Ascii>>) -> Self {
+        let renewable = Renewable { token: Mutex::new(token), ..Renewable::default() };
+        Self { renewable: Arc::new(renewable), ..Self::default() }
+    }
+
+    /// Sets the token of all clones, and makes their users reconnect. Call it also after the
+    /// certificate or the CA of the connector has changed.
+    pub fn renew(&self, token: Option<MetadataValue<Ascii>>) {
+        *self.renewable.token.lock() = token;
+        self.renewable.generation.fetch_add(1, Ordering::SeqCst);
+        self.renewable.renewed.notify_waiters();
+    }
+
+    /// Number of renewals so far.
+    pub(crate) fn generation(&self) -> u64 {
+        self.renewable.generation.load(Ordering::SeqCst)
+    }
+
+    /// Completes at the first renewal after this call, even one before the future is polled.
+    pub(crate) fn renewed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let access = self.clone();
+        let generation = self.generation();
+        async move {
+            let woken = access.renewable.renewed.notified();
+            if access.generation() == generation {
+                woken.await;
+            }
+        }
+    }
+
+    fn token(&self) -> Option<MetadataValue<Ascii>> {
+        self.renewable.token.lock().clone()
+    }
+
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
         let connector = self.connector.as_ref();
@@ -102,7 +163,7 @@ impl Credentials {
     /// Whether a request to an address would send the token in plain text over the network.
     pub(crate) fn would_leak_token(&self, address: &str) -> bool {
         let is_allowed = self.is_encrypted() || self.allows_plain_token || is_loopback(address);
-        self.token.is_some() && !is_allowed
+        self.token().is_some() && !is_allowed
     }
 
     /// Returns the endpoint for an address, `HOST:PORT`.
@@ -125,9 +186,9 @@ impl Credentials {
     /// Wraps a message in a request, with the token if there is one.
     pub fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
-        if let Some(token) = &self.token {
+        if let Some(token) = self.token() {
             let metadata = request.metadata_mut();
-            metadata.insert("authorization", token.clone());
+            metadata.insert("authorization", token);
         }
         request
     }
@@ -150,10 +211,7 @@ mod tests {
 
     #[test]
     fn token_stays_on_this_machine_without_tls() {
-        let access = Credentials {
-            token: Some(MetadataValue::from_static("Bearer secret")),
-            ..Credentials::default()
-        };
+        let access = Credentials::with_token(Some(MetadataValue::from_static("Bearer secret")));
         assert!(access.would_leak_token("10.0.0.1:7001"));
         assert!(!access.would_leak_token("127.0.0.1:7001"));
         assert!(!Credentials::default().would_leak_token("10.0.0.1:7001"));

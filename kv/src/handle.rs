@@ -95,7 +95,7 @@ pub struct NodeHandle {
     is_leaving: Arc<AtomicBool>,
     /// Id of the node's cluster, once it is known.
     cluster_id: watch::Receiver<Option<u64>>,
-    limiter: RequestLimiter,
+    pub(crate) limiter: RequestLimiter,
     /// Allows one digest computation at a time.
     digest: Arc<Semaphore>,
     /// Allows [`PAGES_MAX`] pages at a time.

@@ -47,6 +47,7 @@
 //! | `metrics.rs` | Prometheus metrics |
 //! | `operator.rs`, `stored_records.rs` | operator commands; the node's copy of the cluster's records |
 //! | `client.rs` | slot map, redirects, retries, sessions, outcomes |
+//! | `forward.rs` | forwards a request to the node that serves its key |
 //! | `units.rs` | durations and byte sizes with units, for config files |
 //! | `handle.rs`, `request.rs`, `status.rs` | the interface of a running node; requests of clients; status reports |
 //! | `scan.rs` | pages of keys, and the cursors between them |
@@ -66,6 +67,7 @@ pub mod engine;
 pub mod environment;
 pub mod error;
 pub mod events;
+pub mod forward;
 pub mod fs;
 pub mod handle;
 pub mod integrity;

@@ -11,9 +11,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::mpsc;
 
-use crate::credentials::{CLUSTER_HEADER, MALFORMED_CLUSTER, parse_cluster};
+use crate::client::{Client, ClientConfig};
+use crate::credentials::{CLUSTER_HEADER, Credentials, MALFORMED_CLUSTER, parse_cluster};
 use crate::environment::MessageHandler;
 use crate::error::{OtherCluster, ServerError};
+use crate::forward::Forwarder;
 use crate::handle::NodeHandle;
 
 mod kv;
@@ -21,6 +23,7 @@ mod peer;
 mod pipeline;
 mod plain;
 mod shutdown;
+mod statuses;
 
 #[cfg(test)]
 pub(crate) mod mock;
@@ -31,6 +34,7 @@ pub use kv::KvService;
 pub use peer::PeerService;
 pub use plain::PlainServer;
 pub use shutdown::Shutdown;
+pub use statuses::busy;
 
 /// Timeout of a request whose client does not set one.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(5);
@@ -118,6 +122,11 @@ pub trait GrpcServer: Send + Sync {
         listen: &str,
         services: Services,
     ) -> Result<(SocketAddr, Serving), ServerError>;
+
+    /// Credentials with which the node forwards requests. Default: none.
+    fn access(&self) -> Credentials {
+        Credentials::default()
+    }
 }
 
 /// Starts a node's server on `listen` (`HOST:PORT`). Clients' requests go to `handle`, members'
@@ -137,7 +146,9 @@ pub async fn serve(
     let shutdown = Shutdown::default();
     let (ended, ends) = mpsc::channel(2);
     let peer = PeerService::new(handle.clone(), deliver, shutdown.clone());
-    let kv = KvService::new(handle.clone(), allow_kill, ended.clone(), shutdown.clone());
+    let config = ClientConfig { access: server.access(), ..ClientConfig::default() };
+    let forwarder = Forwarder::new(handle.clone(), Client::new(Vec::new(), config));
+    let kv = KvService::new(handle.clone(), forwarder, allow_kill, ended.clone(), shutdown.clone());
     let services = Services { kv, peer, node: handle, shutdown: shutdown.clone() };
     let (address, serving) = server.serve(address, listen, services).await?;
     let listen = listen.to_owned();

@@ -162,7 +162,7 @@ impl Transport for GrpcTransport {
 
 /// Reason why a link's connection ended.
 enum LinkEnd {
-    /// The peer has another address. Reconnect at once.
+    /// The peer has another address, or this node has other credentials. Reconnect at once.
     Moved,
     /// The connection failed, with this error if there was one. Reconnect after a wait.
     Lost(Option<String>),
@@ -189,11 +189,16 @@ impl Link {
         let mut backoff = Backoff::new(first, max);
         loop {
             let address = self.address.borrow_and_update().clone();
+            let renewed = self.access.renewed();
             let end = match self.connect(&address).await {
                 Ok(peer) => {
                     tracing::debug!(to = %self.to, %address, "connected to another node");
                     backoff.reset();
-                    self.forward(peer).await
+                    tokio::select! {
+                        biased;
+                        () = renewed => LinkEnd::Moved,
+                        end = self.forward(peer) => end,
+                    }
                 }
                 Err(error) => LinkEnd::Lost(Some(error)),
             };

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv::admission::{REQUEST_BYTES_MAX, REQUESTS_MAX, RequestLimiter};
+use kv::credentials::Credentials;
 use kv::units::{ByteSize, HumanDuration};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +35,8 @@ pub struct Limits {
     pub handshakes: usize,
     /// Timeout for the TLS handshake and the protocol preface.
     pub handshake_timeout: HumanDuration,
+    /// Time for which a client's HTTP/1.1 connection stays open without a request.
+    pub http_idle_timeout: HumanDuration,
     /// Maximum requests in flight on one connection.
     pub requests_per_connection: u32,
     /// Maximum requests of clients in flight. Further ones are refused with `Busy`.
@@ -50,6 +53,8 @@ impl Default for Limits {
             unauthenticated_connections: 128,
             handshakes: 1024,
             handshake_timeout: HumanDuration(Duration::from_secs(5)),
+            // Load balancers commonly reuse a connection that has been idle for up to 60 s.
+            http_idle_timeout: HumanDuration(Duration::from_secs(75)),
             requests_per_connection: 256,
             requests: REQUESTS_MAX,
             request_bytes: ByteSize(REQUEST_BYTES_MAX),
@@ -62,6 +67,8 @@ impl Default for Limits {
 pub struct Admission {
     pub limits: Limits,
     pub security: Arc<Security>,
+    /// Credentials with which the node forwards the requests that it has admitted.
+    pub access: Credentials,
     /// Requests and bytes in flight, of all ports together. It also counts the results of admission
     /// control.
     pub requests: RequestLimiter,
@@ -74,6 +81,7 @@ impl Admission {
         Self {
             requests: RequestLimiter::new(limits.requests, bytes_max, Arc::default()),
             limits,
+            access: security.access(),
             security,
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::stream;
 use kv::config::NodeConfig;
+use kv::credentials::Credentials;
 use kv::environment::Environment;
 use kv::error::{NodeError, ServerError};
 use kv::node::Node;
@@ -98,5 +99,9 @@ impl GrpcServer for Admission {
             .add_service(AuthService::new(peer, self, Peers, None))
             .serve_with_incoming_shutdown(connections, stop.wait());
         Ok((address, Box::pin(serving)))
+    }
+
+    fn access(&self) -> Credentials {
+        self.access.clone()
     }
 }

@@ -15,6 +15,7 @@
 //! (`admission.rs`). `/healthz` and `/readyz` need no authentication. A request must name a host
 //! that this node is known by (`hosts.rs`). No request takes longer than its deadline.
 
+mod head_timer;
 mod health;
 mod hosts;
 mod keys;
@@ -27,7 +28,6 @@ pub use hosts::KnownHosts;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -41,16 +41,14 @@ use kv::admission::AdmissionResult;
 use kv::agent::AgentState;
 use kv::client::Client;
 use kv::credentials::{CLUSTER_HEADER, MALFORMED_CLUSTER, parse_cluster};
-use kv::error::{ClientError, OtherCluster, Outcome, ServerError};
+use kv::error::{ClientError, OtherCluster, ServerError};
+use kv::forward::Forwarder;
 use kv::handle::NodeHandle;
-use kv::request::Reply;
 use kv::server::{self, Shutdown};
-use kv_core::Refusal;
 use kv_core::limits::VALUE_BYTES_MAX;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 use tower_http::timeout::TimeoutLayer;
 
 use crate::admission::Admission;
@@ -59,44 +57,23 @@ use crate::net::{
     ConnectionInfo, Listener, Protocol, RequestBody, TOO_MANY_REQUESTS, Unfinished, admit,
     count_reply,
 };
-use crate::security::AllowedCallers;
+use crate::security::{AllowedCallers, Security};
 
 /// State that the handlers share.
 #[derive(Clone, Debug)]
 struct HttpState {
     node: NodeHandle,
     agent: watch::Receiver<AgentState>,
-    /// Connects to the other nodes. Every forwarded request has its own session.
-    client: Arc<Client>,
-    /// Number of these sessions so far.
-    sessions: Arc<AtomicU64>,
+    forwarder: Forwarder,
+    security: Arc<Security>,
     /// What the other nodes have last reported, for `/readyz`.
     outages: Arc<health::OutageCache>,
 }
 
 impl HttpState {
     /// A client's session with the rest of the cluster, for one request.
-    ///
-    /// # Errors
-    /// If the node does not join a cluster in time. Only the node can tell which one is its own.
     async fn session(&self, deadline: Duration) -> Result<Client, ClientError> {
-        let began = Instant::now();
-        let joined = tokio::time::timeout(deadline, self.node.joined()).await;
-        let cluster = joined.ok().flatten().ok_or(Refusal::NotReady)?;
-        self.client.join(cluster).expect("a node never changes its cluster");
-
-        let number = self.sessions.fetch_add(1, Ordering::Relaxed);
-        let mut client = self.client.new_session(number);
-        client.set_timeout(deadline.saturating_sub(began.elapsed()));
-        Ok(client)
-    }
-
-    /// Sends a request to the node that serves it.
-    async fn forward(&self, request: kv::request::Request, deadline: Duration) -> Outcome<Reply> {
-        match self.session(deadline).await {
-            Ok(mut client) => client.perform(request).await,
-            Err(error) => Outcome::Fail(error),
-        }
+        self.forwarder.session(deadline).await
     }
 }
 
@@ -123,22 +100,20 @@ impl HttpServer {
         hosts: KnownHosts,
     ) -> Result<Self, ServerError> {
         let state = HttpState {
+            forwarder: Forwarder::new(node.clone(), client),
+            security: Arc::clone(&admission.security),
             node,
             agent,
-            client: Arc::new(client),
-            sessions: Arc::default(),
             outages: Arc::default(),
         };
         let address = server::resolve(listen).await?;
         let listener = Listener::bind(address, Protocol::Http, admission).await;
         let listener = listener.map_err(|error| ServerError::from_io(listen, error))?;
         let address = listener.address();
-        let head_time_max = admission.limits.handshake_timeout.0;
         let routes = routes(state, admission.clone(), hosts);
         let shutdown = Shutdown::default();
         let stop = shutdown.clone();
-        let requests_max = admission.limits.requests_per_connection;
-        let serving = listener::serve(listener, head_time_max, requests_max, routes, stop);
+        let serving = listener::serve(listener, admission.clone(), routes, stop);
         let task = tokio::spawn(serving);
         Ok(Self { address, shutdown, task })
     }

@@ -6,6 +6,7 @@
 //! | `handshake.rs` | TLS, and the first bytes of the protocol |
 //! | `connection.rs` | a connection that is served |
 //! | `expiry.rs` | ends a connection when its certificate expires |
+//! | `trust.rs` | checks open connections and streams again after a reload |
 //! | `auth.rs` | admits requests to a service |
 //! | `body.rs` | counts the bytes of requests and replies |
 //!
@@ -18,6 +19,7 @@ mod connection;
 mod expiry;
 mod handshake;
 mod listener;
+mod trust;
 
 pub use auth::AuthService;
 pub(crate) use auth::{TOO_MANY_REQUESTS, admit, count_reply};

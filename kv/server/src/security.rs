@@ -9,31 +9,39 @@
 //! or a client's token. A peer may do what an operator may, and an operator what a client may.
 //!
 //! Without configured credentials, all callers have access. This is meant for addresses that only
-//! this machine can reach. All files are read once, at the start. No secret is ever part of a
-//! message, of an error, or of `Debug` output.
+//! this machine can reach. Changed files take effect while the node runs (`security/reload.rs`). No
+//! secret is ever part of a message, of an error, or of `Debug` output.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use kv::admission::{AdmissionResult, Caller};
 use kv::credentials::Credentials;
 use kv_core::NodeId;
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 
 mod certificates;
 mod client;
 mod connector;
+mod contents;
+mod monitoring;
+mod reload;
 mod tls;
 mod tokens;
 
 pub(crate) use certificates::read_file;
 pub use certificates::{NODE_URI, OPERATOR_URI, node_uri};
 pub use client::{ClientFiles, client_access};
+use connector::TlsConnector;
 pub use connector::from_source;
+use contents::Contents;
+pub use reload::Reloader;
+pub use tls::CertificateProblem;
 use tls::Server;
 use tokens::Tokens;
 
@@ -84,14 +92,30 @@ pub struct AuthFiles {
 /// Authentication and permissions of the callers of a node.
 #[derive(Default)]
 pub struct Security {
-    server: Option<Server>,
-    client_tokens: Option<Tokens>,
-    operator_tokens: Option<Tokens>,
-    peer_tokens: Option<Tokens>,
+    current: RwLock<Arc<InUse>>,
+    /// Number of times that `current` has been replaced.
+    generation: AtomicU64,
+    /// Number of files whose new content is not in use.
+    refused_files: AtomicU64,
+    /// Credentials of the node for the other nodes.
+    access: Credentials,
     /// Whether clients must authenticate.
     authenticates_clients: bool,
     /// Whether the senders of the protocol's messages must authenticate.
     authenticates_peers: bool,
+}
+
+/// The certificates and tokens in use.
+#[derive(Default)]
+struct InUse {
+    contents: Contents,
+    server: Option<Server>,
+}
+
+impl InUse {
+    fn new(contents: Contents) -> anyhow::Result<Arc<Self>> {
+        Ok(Arc::new(Self { server: contents.server()?, contents }))
+    }
 }
 
 /// Result of [`Security::load`].
@@ -100,6 +124,8 @@ pub struct Loaded {
     pub security: Arc<Security>,
     /// Credentials of the node for the other nodes.
     pub access: Credentials,
+    /// Keeps `security` and `access` up to date with the files.
+    pub reloader: Reloader,
     /// Warnings about files that work but are unsafe, one line each.
     pub warnings: Vec<String>,
 }
@@ -107,7 +133,7 @@ pub struct Loaded {
 impl fmt::Debug for Security {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Security")
-            .field("tls", &self.server.is_some())
+            .field("tls", &self.access.is_encrypted())
             .field("authenticates_clients", &self.authenticates_clients)
             .field("authenticates_peers", &self.authenticates_peers)
             .finish_non_exhaustive()
@@ -123,6 +149,8 @@ pub enum AuthError {
     NoCredentials,
     #[error("authentication failed: unknown token; check --token-file")]
     UnknownToken,
+    #[error("authentication failed: the node has refused the certificate, because {0}")]
+    Certificate(CertificateProblem),
     #[error(
         "authentication required: only members of the cluster may do this, with a node certificate or the peer token"
     )]
@@ -137,9 +165,10 @@ impl AuthError {
     /// Result as which the refusal is counted, unless it has already been counted.
     pub(crate) fn result(self) -> Option<AdmissionResult> {
         match self {
-            Self::NoCredentials | Self::UnknownToken | Self::NoPeerCredentials => {
-                Some(AdmissionResult::Unauthenticated)
-            }
+            Self::NoCredentials
+            | Self::UnknownToken
+            | Self::Certificate(_)
+            | Self::NoPeerCredentials => Some(AdmissionResult::Unauthenticated),
             Self::NotAMember => Some(AdmissionResult::Forbidden),
             Self::TooManyConnections => None,
         }
@@ -156,61 +185,76 @@ impl Security {
     pub fn load(files: &SecurityFiles, node: NodeId, alone: bool) -> anyhow::Result<Loaded> {
         let SecurityFiles { tls, auth } = files;
         let mut warnings = Vec::new();
-        let mut tokens = |file: &Option<PathBuf>| Tokens::read(file.as_deref(), &mut warnings);
-        let client_tokens = tokens(&auth.client_tokens_file)?;
-        let operator_tokens = tokens(&auth.operator_tokens_file)?;
-        let peer_tokens = tokens(&auth.peer_token_file)?;
-        let (server, mut access) = tls::load(tls, node, &mut warnings)?;
-        access.token = peer_tokens.as_ref().map(Tokens::bearer);
+        let contents = Contents::read(files, node, &mut warnings)?;
+
+        let connector = contents.client().map(TlsConnector::new);
+        let mut access = Credentials::with_token(contents.peer_token());
+        if let Some(connector) = &connector {
+            access.connector = Some(connector.clone());
+        }
         // Only `auth.insecure` lets a node speak plain text beyond this machine.
         access.allows_plain_token = true;
-        let authenticates_clients = tls.client_ca.is_some() || client_tokens.is_some();
-        let has_peer_credentials = tls.peer_ca.is_some() || peer_tokens.is_some();
+
+        let authenticates_clients = tls.client_ca.is_some() || auth.client_tokens_file.is_some();
+        let has_peer_credentials = tls.peer_ca.is_some() || auth.peer_token_file.is_some();
         let security = Arc::new(Self {
-            server,
-            client_tokens,
-            operator_tokens,
-            peer_tokens,
+            current: RwLock::new(InUse::new(contents)?),
+            access: access.clone(),
             authenticates_clients,
             authenticates_peers: has_peer_credentials || alone && authenticates_clients,
+            ..Self::default()
         });
-        Ok(Loaded { security, access, warnings })
+        let reloader = Reloader::new(Arc::clone(&security), connector, files.clone(), node);
+        Ok(Loaded { security, access, reloader, warnings })
+    }
+
+    fn current(&self) -> Arc<InUse> {
+        Arc::clone(&self.current.read())
+    }
+
+    /// A number that changes with the certificates and tokens in use. Read it before a decision: if
+    /// it differs later, the decision must be made again.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn access(&self) -> Credentials {
+        self.access.clone()
+    }
+
+    pub(crate) fn authenticates_clients(&self) -> bool {
+        self.authenticates_clients
     }
 
     /// TLS config of a port with these protocols (ALPN), or `None` for plain text. A caller may
     /// present a certificate, which [`caller`](Self::caller) identifies.
     #[must_use]
     pub fn server_config(&self, protocols: Vec<Vec<u8>>) -> Option<Arc<ServerConfig>> {
-        let mut config = self.server.as_ref()?.config.clone();
+        let mut config = self.current().server.as_ref()?.config.clone();
         config.alpn_protocols = protocols;
         Some(Arc::new(config))
     }
 
     /// Caller that the certificates of a connection identify. TLS has verified that the caller owns
-    /// them.
-    #[must_use]
-    pub fn caller(&self, shown: Option<&[CertificateDer<'_>]>) -> Caller {
-        let (Some(server), Some([own, others @ ..])) = (&self.server, shown) else {
-            return Caller::Anyone;
-        };
-        let is_of = |ca: &Option<Arc<dyn ClientCertVerifier>>| {
-            ca.as_ref()
-                .is_some_and(|ca| ca.verify_client_cert(own, others, UnixTime::now()).is_ok())
-        };
-        match certificates::node_of(own) {
-            Some(node) if is_of(&server.peers) => Caller::Peer(Some(node)),
-            None if certificates::is_operator(own) && is_of(&server.peers) => Caller::Operator,
-            _ if is_of(&server.clients) => Caller::Client,
-            _ => Caller::Anyone,
+    /// them, and nothing else.
+    ///
+    /// # Errors
+    /// If the caller has presented a certificate that the node does not trust.
+    pub fn caller(&self, shown: &[CertificateDer<'_>]) -> Result<Caller, CertificateProblem> {
+        match (&self.current().server, shown) {
+            (Some(server), [own, intermediates @ ..]) => server.caller(own, intermediates),
+            _ => Ok(Caller::Anyone),
         }
     }
 
     /// The earliest expiry, as Unix time in seconds, among the node's own certificates and those
     /// that the caller presented (`shown`).
     #[must_use]
-    pub fn expires(&self, shown: Option<&[CertificateDer<'_>]>) -> Option<u64> {
-        let own = self.server.as_ref().and_then(|server| server.expires);
-        shown.unwrap_or_default().iter().filter_map(certificates::expires).chain(own).min()
+    pub fn expires(&self, shown: &[CertificateDer<'_>]) -> Option<u64> {
+        let current = self.current();
+        let own = &current.contents.identity.as_ref()?.certificates.list;
+        let validities = shown.iter().chain(own).filter_map(certificates::validity);
+        validities.map(|validity| validity.end).min()
     }
 
     /// Authorizes a request by the connection's certificate (`shown`) and the `Authorization`
@@ -224,6 +268,7 @@ impl Security {
         shown: Caller,
         authorization: Option<&[u8]>,
     ) -> Result<Caller, AuthError> {
+        let contents = &self.current().contents;
         let token = authorization.and_then(|text| text.strip_prefix(b"Bearer "));
         let knows = |tokens: &Option<Tokens>| match (tokens, token) {
             (Some(tokens), Some(token)) => tokens.hold(token),
@@ -231,10 +276,10 @@ impl Security {
         };
         let caller = match shown {
             Caller::Peer(_) => shown,
-            _ if knows(&self.peer_tokens) => Caller::Peer(None),
+            _ if knows(&contents.peer_tokens) => Caller::Peer(None),
             Caller::Operator => shown,
-            _ if knows(&self.operator_tokens) => Caller::Operator,
-            Caller::Anyone if knows(&self.client_tokens) => Caller::Client,
+            _ if knows(&contents.operator_tokens) => Caller::Operator,
+            Caller::Anyone if knows(&contents.client_tokens) => Caller::Client,
             shown => shown,
         };
         let unknown = token.is_some().then_some(AuthError::UnknownToken);
@@ -259,7 +304,8 @@ impl Security {
     /// messages of members, any caller may make these, too.
     #[must_use]
     pub fn is_operator(&self, caller: Caller) -> bool {
-        let is_open = !self.authenticates_peers && self.operator_tokens.is_none();
+        let is_open =
+            !self.authenticates_peers && self.current().contents.operator_tokens.is_none();
         is_open || matches!(caller, Caller::Operator | Caller::Peer(_))
     }
 }

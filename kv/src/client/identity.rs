@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use tonic::Status;
 
-use crate::credentials::{Credentials, for_cluster};
+use crate::credentials::{Credentials, direct, for_cluster};
 use crate::error::{ClientError, OtherCluster};
 
 /// The identity of a client. Its clones belong to the same cluster, which never changes.
@@ -29,7 +29,7 @@ impl Identity {
     }
 
     pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
-        for_cluster(self.access.request(message), self.cluster())
+        direct(for_cluster(self.access.request(message), self.cluster()))
     }
 
     /// The error for a status with which a node of another cluster has refused a request.

@@ -63,6 +63,8 @@ struct Connection {
     identity: Arc<()>,
     /// The cluster that the client had when it connected, which the stream has named.
     cluster: Option<u64>,
+    /// The generation of the credentials with which it was opened.
+    generation: u64,
 }
 
 impl ConnectionPool {
@@ -209,6 +211,11 @@ impl ConnectionPool {
         // A stream that has named no cluster may lead to any.
         let cluster = self.caller.cluster();
         pooled.take_if(|kept| self.connect_each_time || (self.streams && kept.cluster != cluster));
+
+        // A connection keeps its certificate and CA, even when it reconnects by itself.
+        let generation = self.caller.access.generation();
+        pooled.take_if(|kept| kept.generation != generation);
+
         if let Some(connection) = &*pooled {
             return Ok(connection.clone());
         }
@@ -233,7 +240,8 @@ impl ConnectionPool {
             None
         };
 
-        let connection = Connection { client, stream, identity: Arc::default(), cluster };
+        let connection =
+            Connection { client, stream, identity: Arc::default(), cluster, generation };
         *pooled = Some(connection.clone());
         Ok(connection)
     }

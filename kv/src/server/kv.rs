@@ -11,8 +11,11 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::shutdown::stopping;
+use super::statuses::reply_or_status;
 use super::{DEADLINE_DEFAULT, DEADLINE_MAX, ServerEnd, Shutdown, check_cluster, pipeline};
 use crate::admission::{Caller, ONLY_OPERATORS, ReplyPermit};
+use crate::credentials::is_direct;
+use crate::forward::Forwarder;
 use crate::handle::NodeHandle;
 use crate::operator::CommandError;
 use crate::request::{self, Reply};
@@ -29,6 +32,7 @@ const STATUS_DEADLINE: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct KvService {
     pub(super) handle: NodeHandle,
+    forwarder: Forwarder,
     allow_kill: bool,
     ended: mpsc::Sender<ServerEnd>,
     stop: Shutdown,
@@ -56,36 +60,47 @@ impl KvService {
 
     pub(super) fn new(
         handle: NodeHandle,
+        forwarder: Forwarder,
         allow_kill: bool,
         ended: mpsc::Sender<ServerEnd>,
         stop: Shutdown,
     ) -> Self {
-        Self { handle, allow_kill, ended, stop }
+        Self { handle, forwarder, allow_kill, ended, stop }
     }
 
-    /// Passes a valid request to the node and waits for the outcome, unless the server stops first.
-    /// Also returns the slot of the key, and the permit of a large reply.
-    async fn perform(
+    /// Answers a unary call about keys, unless the server stops first.
+    ///
+    /// A direct call gets this node's outcome as its reply. Any other call is forwarded if
+    /// necessary, and gets a reply only if it succeeds: in generated code, a reply with a refusal
+    /// would look like an empty success.
+    async fn answer<M, R>(
         &self,
-        request: Result<(request::Request, Option<Duration>), WireError>,
-    ) -> Result<(Slot, Outcome<Reply>, Option<ReplyPermit>), Status> {
-        let (request, deadline) =
-            request.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        call: Request<M>,
+        decode: impl FnOnce(M) -> Result<(request::Request, Option<Duration>), WireError>,
+        encode: fn(wire::ReplyingNode<'_>, Slot, Outcome<Reply>) -> R,
+    ) -> Result<Response<R>, Status> {
+        check_cluster(&self.handle, &call)?;
+        let is_direct = is_direct(&call);
+        let (request, deadline) = decode(call.into_inner())
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let slot = request.slot();
+
+        let answered = async {
+            if is_direct {
+                let (outcome, permit) = self.handle.request(request, limited(deadline)).await;
+                return Ok(respond(encode(self.node(), slot, outcome), permit));
+            }
+
+            let (outcome, permit) = self.forwarder.perform(request, limited(deadline)).await;
+            let reply = reply_or_status(outcome)?;
+            let node = wire::ReplyingNode { id: reply.node, ..self.node() };
+            Ok(respond(encode(node, slot, Outcome::Ok(reply)), permit))
+        };
         tokio::select! {
             biased;
-            (outcome, permit) = self.handle.request(request, limited(deadline)) => Ok((slot, outcome, permit)),
+            answered = answered => answered,
             () = self.stopped() => Err(stopping()),
         }
-    }
-
-    async fn write(
-        &self,
-        request: Result<(request::Request, Option<Duration>), WireError>,
-    ) -> Result<Response<proto::WriteReply>, Status> {
-        let (slot, outcome, _) = self.perform(request).await?;
-        let reply = wire::write_reply_to_proto(self.node(), slot, outcome);
-        Ok(Response::new(reply))
     }
 
     /// Completes when the server stops.
@@ -113,44 +128,36 @@ impl Kv for KvService {
         &self,
         request: Request<proto::GetRequest>,
     ) -> Result<Response<proto::ReadReply>, Status> {
-        check_cluster(&self.handle, &request)?;
-        let (slot, outcome, permit) =
-            self.perform(wire::get_from_proto(request.into_inner())).await?;
-        Ok(respond(wire::read_reply_to_proto(self.node(), slot, outcome), permit))
+        self.answer(request, wire::get_from_proto, wire::read_reply_to_proto).await
     }
 
     async fn scan(
         &self,
         request: Request<proto::ScanRequest>,
     ) -> Result<Response<proto::ScanReply>, Status> {
-        check_cluster(&self.handle, &request)?;
-        let request = wire::scan_from_proto(request.into_inner(), self.handle.cluster_id());
-        let (slot, outcome, permit) = self.perform(request).await?;
-        Ok(respond(wire::scan_reply_to_proto(self.node(), slot, outcome), permit))
+        let decode = |scan| wire::scan_from_proto(scan, self.handle.cluster_id());
+        self.answer(request, decode, wire::scan_reply_to_proto).await
     }
 
     async fn write_if(
         &self,
         request: Request<proto::WriteIfRequest>,
     ) -> Result<Response<proto::WriteReply>, Status> {
-        check_cluster(&self.handle, &request)?;
-        self.write(wire::write_if_from_proto(request.into_inner())).await
+        self.answer(request, wire::write_if_from_proto, wire::write_reply_to_proto).await
     }
 
     async fn set(
         &self,
         request: Request<proto::SetRequest>,
     ) -> Result<Response<proto::WriteReply>, Status> {
-        check_cluster(&self.handle, &request)?;
-        self.write(wire::set_from_proto(request.into_inner())).await
+        self.answer(request, wire::set_from_proto, wire::write_reply_to_proto).await
     }
 
     async fn delete(
         &self,
         request: Request<proto::DeleteRequest>,
     ) -> Result<Response<proto::WriteReply>, Status> {
-        check_cluster(&self.handle, &request)?;
-        self.write(wire::delete_from_proto(request.into_inner())).await
+        self.answer(request, wire::delete_from_proto, wire::write_reply_to_proto).await
     }
 
     async fn change(

@@ -91,10 +91,38 @@ async fn a_write_that_the_node_leaves_unanswered_is_unknown_when_its_deadline_ha
     let node = MockNode::start(1, &address, cluster, Box::new(|_, _| None)).await;
     let mut request = set(1, 1);
     request.deadline_ms = 50;
-    let reply = client(&address).await.set(request).await.unwrap().into_inner();
+    let call = crate::credentials::direct(tonic::Request::new(request.clone()));
+    let reply = client(&address).await.set(call).await.unwrap().into_inner();
     let unknown = write_reply::Result::Unknown(proto::Unknown {});
     assert_eq!(reply.result, Some(unknown));
     assert_eq!(node.arrived_count(), 1);
+
+    // Any other call gets a status, and the write is not repeated.
+    let status = client(&address).await.set(request).await.unwrap_err();
+    assert_eq!(status.code(), Code::DeadlineExceeded);
+    assert_eq!(status.metadata().get("kv-outcome").unwrap(), "info");
+    assert_eq!(node.arrived_count(), 2);
+}
+
+#[tokio::test]
+async fn every_refusal_of_a_unary_call_is_a_definite_status() {
+    for (refusal, code) in [
+        (Refusal::NotWriter(None), Code::Aborted),
+        (Refusal::NotReady, Code::Aborted),
+        (Refusal::RolledBack, Code::Aborted),
+        (Refusal::Behind, Code::Aborted),
+        (Refusal::Unconfirmed, Code::Aborted),
+        (Refusal::Busy, Code::ResourceExhausted),
+        (Refusal::DiskFull, Code::ResourceExhausted),
+    ] {
+        let address = free_address();
+        let handler = Box::new(move |_, _: &Request| Some(Outcome::Fail(refusal)));
+        let _node = MockNode::start(1, &address, one_shard(&[&address], None, 1), handler).await;
+
+        let status = client(&address).await.set(set(1, 1)).await.unwrap_err();
+        assert_eq!(status.code(), code, "{refusal}");
+        assert_eq!(status.metadata().get("kv-outcome").unwrap(), "fail");
+    }
 }
 
 #[tokio::test]

@@ -25,6 +25,7 @@ const TOOLS: &[Tool] = &[
     Tool { name: "RocksDB", probe: "test -f /usr/include/rocksdb/c.h" },
     Tool { name: "ZooKeeper", probe: "test -f /usr/share/java/zookeeper.jar && command -v java" },
     Tool { name: "grpcio-reflection", probe: "python3 -c 'import grpc_reflection'" },
+    Tool { name: "grpcio-tools", probe: "python3 -c 'import grpc_tools'" },
     Tool {
         // With virtual time to run it in.
         name: "antithesis",

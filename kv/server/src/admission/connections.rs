@@ -196,6 +196,13 @@ impl ConnectionPermit {
         self.connections.make_room(&mut classes, class, self.number, entry)
     }
 
+    /// Whether the connection has been admitted as that of a client or a member.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        let classes = self.connections.classes.lock();
+        let authenticated = &classes[ConnectionClass::Client as usize..];
+        authenticated.iter().any(|class| class.connections.contains_key(&self.number))
+    }
+
     /// A permit for a request that needs no authentication.
     pub(crate) fn open_request(&self) -> Result<OwnedSemaphorePermit, TryAcquireError> {
         self.open_requests.clone().try_acquire_owned()

@@ -25,6 +25,7 @@ use kv_server::grpc::start_node;
 use kv_server::http::{HttpServer, KnownHosts};
 use kv_server::security::{Security, SecurityFiles, from_source};
 use kv_server::zookeeper::ZooKeeperAddress;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -64,7 +65,8 @@ cluster registered under that path. The shards are created once enough nodes for
 registered.
 
 A node keeps all its state in the data directory and recovers from it on restart. Ctrl-C or SIGTERM
-shuts the node down gracefully. To run a whole cluster in one process, use `kv cluster`.")]
+shuts the node down gracefully. It reloads certificates and tokens when their files change, and on
+SIGHUP. To run a whole cluster in one process, use `kv cluster`.")]
 pub(super) struct Serve {
     /// Read the config from this file.
     #[arg(long, value_name = "FILE")]
@@ -150,6 +152,9 @@ fn mebibytes(text: &str) -> Result<ByteSize, ParseIntError> {
 
 impl Serve {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
+        // From here on, the signal no longer ends the process.
+        let hangups = signal(SignalKind::hangup()).context("cannot handle SIGHUP")?;
+
         let is_printed = self.print_config;
         let file = self.config.clone();
         let (config, checked) = self.checked_config().map_err(|error| match &file {
@@ -170,6 +175,8 @@ impl Serve {
         for warning in &loaded.warnings {
             eprintln!("warning: {warning}");
         }
+        tokio::spawn(loaded.reloader.run(hangups));
+        let access = from_source(loaded.access, config.node.source_address);
         let service = match &zookeeper {
             None => Service::embedded(&data.join("coordination"), &node.timing)?,
             Some(servers) => {
@@ -193,8 +200,8 @@ impl Serve {
             None => None,
         };
         let process = Process {
-            access: from_source(loaded.access, config.node.source_address),
-            admission: Admission::new(config.limits, loaded.security),
+            access: access.clone(),
+            admission: Admission { access, ..Admission::new(config.limits, loaded.security) },
             client_flags: client_flags(&files),
             config: node,
             data,

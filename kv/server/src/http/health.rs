@@ -94,7 +94,7 @@ fn not_ready(why: &str) -> Response {
 /// The metrics in the format that the caller accepts: OpenMetrics, or the older text format.
 pub(super) async fn metrics(State(state): State<HttpState>, headers: HeaderMap) -> Response {
     let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    let metrics = state.node.metrics().await;
+    let metrics = state.security.metrics() + &state.node.metrics().await;
     let (kind, text) = if accepted.is_some_and(|kinds| kinds.contains("openmetrics-text")) {
         ("application/openmetrics-text; version=1.0.0; charset=utf-8", metrics)
     } else {

@@ -31,7 +31,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use kv::admission::ReplyPermit;
-use kv::error::{ClientError, Outcome, client_outcome};
+use kv::error::{ClientError, Outcome};
 use kv::request::{Reply, Request};
 use kv::wire::{WireError, check_key, check_value};
 use kv_core::limits::VALUE_BYTES_MAX;
@@ -145,11 +145,7 @@ impl HttpState {
             (Some(value), None) => Request::Set { key, value },
             (None, None) => Request::Delete { key },
         };
-        let (outcome, _) = self.node.request(request.clone(), deadline).await;
-        if !outcome.may_retry() {
-            return client_outcome(outcome);
-        }
-        self.forward(request, deadline).await
+        self.forwarder.perform(request, deadline).await.0
     }
 }
 
@@ -249,7 +245,8 @@ fn written(written: Reply) -> Response {
 
 /// Reply to a request that had no effect.
 pub(super) fn failed(error: &ClientError) -> Response {
-    let (name, message) = (error.name(), error.to_string());
+    let name = error.name();
+    let message = kv::forward::explain(error);
     match error {
         ClientError::Mismatch(present) => {
             let response = refused(StatusCode::PRECONDITION_FAILED, name, &message);

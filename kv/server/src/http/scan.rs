@@ -9,23 +9,19 @@
 //! | `limit` | the most rows; 1,000 by default |
 //! | `level`, `timeout` | as for a key; the level is `lease` or `quorum` |
 
-use std::time::Instant;
-
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
-use kv::scan::{LIMIT_DEFAULT, LIMIT_MAX, Page, Scan};
+use kv::error::Outcome;
+use kv::request::Request;
+use kv::scan::{LIMIT_DEFAULT, LIMIT_MAX, Scan};
+use kv_core::Refusal;
 use serde_json::json;
 
 use super::keys::failed;
 use super::query::{BadRequest, Parameters};
 use super::{HttpState, as_json};
-
-/// A reply joins the pages of nodes until it has this many pages or bytes. So a small store with a
-/// few shards fits into one.
-const JOINED_PAGES_MAX: usize = 16;
-const JOINED_BYTES: usize = 128 * 1024;
 
 pub(super) async fn page(
     State(state): State<HttpState>,
@@ -33,31 +29,17 @@ pub(super) async fn page(
 ) -> Result<Response, BadRequest> {
     let names = ["prefix", "cursor", "values", "limit", "level", "timeout"];
     let parameters = Parameters::of(&request, &names)?;
-    let (mut scan, deadline) = (scan_of(&parameters)?, parameters.deadline()?);
+    let (scan, deadline) = (scan_of(&parameters)?, parameters.deadline()?);
     scan.check(state.node.cluster_id())?;
-    let began = Instant::now();
-    let mut client = match state.session(deadline).await {
-        Ok(client) => client,
-        Err(error) => return Ok(failed(&error)),
+
+    let page = match state.forwarder.perform(Request::Scan(Box::new(scan)), deadline).await.0 {
+        Outcome::Ok(reply) => reply.into_page().expect("a scan returns a page"),
+        Outcome::Fail(error) => return Ok(failed(&error)),
+        Outcome::Info(_) => return Ok(failed(&Refusal::NotReady.into())), // A read has no effect.
     };
 
-    let mut joined = Page::default();
-    for pages in 0..JOINED_PAGES_MAX {
-        client.set_timeout(deadline.saturating_sub(began.elapsed()));
-        let page = match client.scan(&scan).await {
-            Ok(page) => page,
-            Err(error) if pages == 0 => return Ok(failed(&error)),
-            Err(_) => break, // The cursor leads to the page that has failed.
-        };
-        scan.limit = scan.limit.saturating_sub(page.rows.len() as u32);
-        scan.cursor = page.cursor;
-        joined.rows.extend(page.rows);
-        if scan.cursor.is_none() || scan.limit == 0 || joined.bytes() >= JOINED_BYTES {
-            break;
-        }
-    }
-    let rows: Vec<_> = joined.rows.iter().map(crate::json::row).collect();
-    let cursor = scan.cursor.map(|cursor| cursor.to_string());
+    let rows: Vec<_> = page.rows.iter().map(crate::json::row).collect();
+    let cursor = page.cursor.map(|cursor| cursor.to_string());
     Ok(as_json(StatusCode::OK, &json!({ "outcome": "ok", "rows": rows, "cursor": cursor })))
 }
 

@@ -18,6 +18,7 @@ use tonic::server::NamedService;
 
 use super::body::{ReplyBody, RequestBody, Unfinished};
 use super::connection::ConnectionInfo;
+use super::trust::Grant;
 use crate::admission::Admission;
 use crate::admission::connections::ConnectionClass;
 use crate::admission::log_limit::LogLimit;
@@ -38,12 +39,16 @@ pub(crate) fn admit(
     admission: &Admission,
     allowed: AllowedCallers,
     request: &mut http::request::Parts,
-) -> Result<(), AuthError> {
+) -> Result<Grant, AuthError> {
+    let generation = admission.security.generation();
     let info = request.extensions.get::<ConnectionInfo>();
-    let shown = info.map_or(Caller::Anyone, |info| info.caller);
-    let token = request.headers.get(http::header::AUTHORIZATION);
-    let token = token.map(http::HeaderValue::as_bytes);
-    let admitted = admission.security.admit(allowed, shown, token);
+    let authorization = request.headers.get(http::header::AUTHORIZATION).cloned();
+    let token = authorization.as_ref().map(http::HeaderValue::as_bytes);
+    let (shown, admitted) = match info.map_or(Ok(Caller::Anyone), |info| info.caller) {
+        Ok(shown) => (shown, admission.security.admit(allowed, shown, token)),
+        Err(problem) => (Caller::Anyone, Err(AuthError::Certificate(problem))),
+    };
+
     let admitted = admitted.and_then(|caller| {
         let class = match (allowed, caller) {
             (AllowedCallers::Anyone, _) => ConnectionClass::Unauthenticated,
@@ -66,7 +71,9 @@ pub(crate) fn admit(
         _ if admission.security.is_operator(caller) => Caller::Operator,
         _ => caller,
     });
-    Ok(())
+
+    let security = Arc::clone(&admission.security);
+    Ok(Grant { security, generation, allowed, shown, authorization, caller })
 }
 
 /// Counts the bytes of a reply until its connection has sent them.
@@ -143,13 +150,21 @@ where
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let (mut parts, body) = request.into_parts();
         let info = parts.extensions.get::<ConnectionInfo>().cloned();
-        if let Err(denied) = admit(&self.admission, self.allowed, &mut parts) {
-            self.log_denied(info.as_ref(), denied);
-            return std::future::ready(Ok(Status::from(denied).into_http())).boxed();
-        }
-        let Some(timeout) = self.timeout else {
-            return self.service.call(http::Request::from_parts(parts, body)).boxed();
+        let grant = match admit(&self.admission, self.allowed, &mut parts) {
+            Ok(grant) => grant,
+            Err(denied) => {
+                self.log_denied(info.as_ref(), denied);
+                return std::future::ready(Ok(Status::from(denied).into_http())).boxed();
+            }
         };
+        let body = grant.guard(body);
+
+        let Some(timeout) = self.timeout else {
+            // A snapshot is sent long after its request has ended.
+            let reply = self.service.call(http::Request::from_parts(parts, body));
+            return async move { Ok(reply.await?.map(|body| grant.guard(body))) }.boxed();
+        };
+
         // A caller that has not authenticated gets few requests at a time.
         let open = info.as_ref().filter(|_| self.allowed == AllowedCallers::Anyone);
         let open = open.map(|info| info.permit.open_request()).transpose();
@@ -193,7 +208,7 @@ impl From<AuthError> for Status {
         match denied.result() {
             Some(AdmissionResult::Forbidden) => Self::permission_denied(denied.to_string()),
             Some(_) => Self::unauthenticated(denied.to_string()),
-            None => Self::resource_exhausted(denied.to_string()),
+            None => kv::server::busy(&denied.to_string()),
         }
     }
 }

@@ -122,7 +122,7 @@ impl<B> RequestBody<B> {
 
 /// The request was refused before it was handled. `client/pool.rs` recognizes this status.
 fn busy() -> Status {
-    Status::resource_exhausted("the node has too many bytes in flight; try again later")
+    kv::server::busy("the node has too many bytes in flight; try again later")
 }
 
 impl<B> Body for RequestBody<B>

@@ -8,34 +8,35 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes};
-use kv::admission::{AdmissionResult, Caller, Counters};
+use kv::admission::{Caller, Counters};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-use super::expiry::Expiry;
+use super::trust::ConnectionTrust;
 use crate::admission::connections::ConnectionPermit;
+use crate::security::CertificateProblem;
 
 /// Bytes to and from the other end, over TCP or TLS.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Stream for T {}
 
-/// An admitted connection. It is closed when it is evicted or when a certificate expires.
+/// An admitted connection. It is closed when it is evicted or no longer trusted.
 #[derive(Debug)]
 pub struct Connection {
     pub(super) stream: Box<dyn Stream>,
     /// Bytes that the handshake has already read.
     pub(super) first: Bytes,
     pub(super) info: ConnectionInfo,
-    pub(super) expiry: Option<Expiry>,
+    pub(super) trust: ConnectionTrust,
     pub(super) counters: Arc<Counters>,
 }
 
 /// The caller of a connection. Each request has it among its extensions.
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
-    /// The caller that the certificate names.
-    pub caller: Caller,
+    /// The caller that the certificate names, or why the certificate is refused.
+    pub caller: Result<Caller, CertificateProblem>,
     pub address: SocketAddr,
     /// The address of this machine that it has connected to.
     pub local: IpAddr,
@@ -53,12 +54,11 @@ impl Connection {
         if self.info.permit.stop.poll(context) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
-        if let Some(expiry) = &mut self.expiry
-            && expiry.poll(context)
-        {
-            self.expiry = None;
+        if let Err(distrust) = self.trust.check(context) {
             self.info.permit.stop.set();
-            self.counters.add(AdmissionResult::CertificateExpired);
+            if let Some(result) = distrust.result() {
+                self.counters.add(result);
+            }
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         Ok(())

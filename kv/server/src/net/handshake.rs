@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::admission::Caller;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::connection::Stream;
+use super::trust::ConnectionTrust;
 use crate::security::Security;
 
 /// Connection preface of an HTTP/2 client (RFC 9113, section 3.4).
@@ -50,22 +50,18 @@ impl Protocol {
 pub(super) struct Handshake {
     protocol: Protocol,
     security: Arc<Security>,
-    tls: Option<TlsAcceptor>,
 }
 
 /// A connection after its handshake.
 pub(super) struct HandshakeResult {
     pub(super) stream: Box<dyn Stream>,
     pub(super) first: Bytes,
-    pub(super) caller: Caller,
-    /// Expiry of the first certificate, in seconds since 1970.
-    pub(super) expires: Option<u64>,
+    pub(super) trust: ConnectionTrust,
 }
 
 impl Handshake {
     pub(super) fn new(protocol: Protocol, security: Arc<Security>) -> Self {
-        let tls = security.server_config(protocol.names());
-        Self { protocol, tls: tls.map(TlsAcceptor::from), security }
+        Self { protocol, security }
     }
 
     /// Does a handshake. Returns nothing if the caller's bytes are invalid.
@@ -75,21 +71,21 @@ impl Handshake {
             return None;
         }
         let is_tls = first_byte == [TLS_HANDSHAKE];
-        let (mut stream, caller, expires): (Box<dyn Stream>, _, _) = match self.tls {
-            Some(acceptor) if is_tls => {
-                let tls = acceptor.accept(tcp).await.ok()?;
-                let shown = tls.get_ref().1.peer_certificates();
-                let (caller, expires) = (self.security.caller(shown), self.security.expires(shown));
-                (Box::new(tls), caller, expires)
+        let config = self.security.server_config(self.protocol.names());
+        let (mut stream, shown): (Box<dyn Stream>, _) = match config {
+            Some(config) if is_tls => {
+                let tls = TlsAcceptor::from(config).accept(tcp).await.ok()?;
+                let shown = tls.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+                (Box::new(tls), shown)
             }
-            None if !is_tls => (Box::new(tcp), Caller::Anyone, None),
+            None if !is_tls => (Box::new(tcp), Vec::new()),
             Some(_) | None => return None,
         };
         let first = match self.protocol {
             Protocol::Grpc => preface(&mut *stream).await?,
             Protocol::Http => Bytes::new(),
         };
-        Some(HandshakeResult { stream, first, caller, expires })
+        Some(HandshakeResult { stream, first, trust: ConnectionTrust::new(self.security, shown) })
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv::admission::{AdmissionResult, Caller};
@@ -13,10 +14,10 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection::{Connection, ConnectionInfo};
-use super::expiry::Expiry;
 use super::handshake::{Handshake, Protocol};
 use crate::admission::Admission;
 use crate::admission::connections::{ConnectionClass, ConnectionPermit, Connections};
+use crate::admission::log_limit::LogLimit;
 
 /// Connections that wait for the server to take them.
 const READY_MAX: usize = 16;
@@ -49,6 +50,7 @@ impl Listener {
             admission: admission.clone(),
             handshake: Handshake::new(protocol, admission.security.clone()),
             ready: sender,
+            refusals: Arc::default(),
         };
         let connections =
             Connections::new(&admission.limits, admission.requests.counters().clone());
@@ -97,6 +99,7 @@ struct Acceptor {
     admission: Admission,
     handshake: Handshake,
     ready: mpsc::Sender<Connection>,
+    refusals: Arc<LogLimit>,
 }
 
 impl Acceptor {
@@ -119,7 +122,7 @@ impl Acceptor {
             Ok(None) => return counters.add(AdmissionResult::ProtocolError),
             Err(_) => return counters.add(AdmissionResult::HandshakeTimeout),
         };
-        let class = match result.caller {
+        let class = match result.trust.caller.unwrap_or(Caller::Anyone) {
             Caller::Anyone => ConnectionClass::Unauthenticated,
             Caller::Client | Caller::Operator => ConnectionClass::Client,
             Caller::Peer(_) => ConnectionClass::Peer,
@@ -127,17 +130,27 @@ impl Acceptor {
         if !permit.request(class) {
             return;
         }
-        counters.add(AdmissionResult::Accepted);
+
+        // The connection of a refused caller is served, too: its requests fail with the reason.
+        if let Err(why) = result.trust.caller {
+            counters.add(AdmissionResult::CertificateRefused);
+            if let Some(suppressed) = self.refusals.check() {
+                tracing::warn!(from = %address, %why, suppressed, "refused a caller's certificate");
+            }
+        } else {
+            counters.add(AdmissionResult::Accepted);
+        }
+
         let connection = Connection {
             stream: result.stream,
             first: result.first,
             info: ConnectionInfo {
-                caller: result.caller,
+                caller: result.trust.caller,
                 address,
                 local: local.ip().to_canonical(),
                 permit: permit.into(),
             },
-            expiry: result.expires.map(Expiry::new),
+            trust: result.trust,
             counters,
         };
         let _ = self.ready.send(connection).await; // It is dropped if the server has ended.

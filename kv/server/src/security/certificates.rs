@@ -1,14 +1,16 @@
 //! Certificates and keys: reading them, and the identities that they contain.
 
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use kv_core::NodeId;
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tonic::transport::Identity;
+use tokio_rustls::rustls::sign::CertifiedKey;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use x509_parser::time::ASN1Time;
@@ -51,16 +53,69 @@ pub(super) fn warn_if_others_can_read(path: &Path, warnings: &mut Vec<String>) {
     }
 }
 
-/// Reads the certificates of a file, in their order: at least one. Also returns the content of the
-/// file.
-pub(super) fn read_certificates(
-    path: &Path,
-) -> anyhow::Result<(Vec<u8>, Vec<CertificateDer<'static>>)> {
-    let pem = read_file(path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    let found = found.ok().filter(|found| !found.is_empty());
-    let found = found.with_context(|| no_pem("certificate", path))?;
-    Ok((pem, found))
+/// The content of a file with certificates.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Certificates {
+    pub(super) pem: Vec<u8>,
+    /// In the order of the file; at least one.
+    pub(super) list: Vec<CertificateDer<'static>>,
+}
+
+impl Certificates {
+    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
+        let pem = read_file(path)?;
+        let list: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+
+        // The parser's error may quote the file.
+        let list = list.ok().with_context(|| {
+            format!("{} is incomplete or damaged; write it again", path.display())
+        })?;
+        ensure!(!list.is_empty(), no_pem("certificate", path));
+        Ok(Self { pem, list })
+    }
+}
+
+/// A certificate, its intermediate certificates, and its private key.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Identity {
+    pub(super) certificates: Certificates,
+    key_pem: Vec<u8>,
+}
+
+impl Identity {
+    pub(super) fn read(
+        cert: &Path,
+        key: &Path,
+        warnings: &mut Vec<String>,
+    ) -> anyhow::Result<Self> {
+        let identity = Self { certificates: Certificates::read(cert)?, key_pem: read_file(key)? };
+        warn_if_others_can_read(key, warnings);
+        Ok(identity)
+    }
+
+    /// Checks that the certificate is valid now, and that the key belongs to it.
+    pub(super) fn check(&self, cert: &Path, key: &Path) -> anyhow::Result<()> {
+        let chain = &self.certificates.list;
+        let private_key = self.private_key().with_context(|| no_pem("private key", key))?;
+        check_time(&chain[0], cert)?;
+
+        let pair = CertifiedKey::from_der(chain.clone(), private_key, &ring::default_provider());
+        pair.map(drop).with_context(|| {
+            format!(
+                "the key in {} does not belong to the certificate in {}",
+                key.display(),
+                cert.display()
+            )
+        })
+    }
+
+    pub(super) fn private_key(&self) -> Option<PrivateKeyDer<'static>> {
+        PrivateKeyDer::from_pem_slice(&self.key_pem).ok()
+    }
+
+    pub(super) fn for_client(&self) -> tonic::transport::Identity {
+        tonic::transport::Identity::from_pem(&self.certificates.pem, &self.key_pem)
+    }
 }
 
 fn no_pem(what: &str, path: &Path) -> String {
@@ -68,24 +123,8 @@ fn no_pem(what: &str, path: &Path) -> String {
     format!("{file} has no {what} in PEM format; `kv certs` creates certificates for tests")
 }
 
-/// Reads a certificate that is valid now, with its private key. Returns both in the forms of a
-/// client and of a server.
-pub(super) fn read_identity(
-    cert: &Path,
-    key: &Path,
-    warnings: &mut Vec<String>,
-) -> anyhow::Result<(Identity, Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-    let (cert_pem, chain) = read_certificates(cert)?;
-    let key_pem = read_file(key)?;
-    warn_if_others_can_read(key, warnings);
-    let private_key = PrivateKeyDer::from_pem_slice(&key_pem).ok();
-    let private_key = private_key.with_context(|| no_pem("private key", key))?;
-    check_time(&chain[0], cert)?;
-    Ok((Identity::from_pem(cert_pem, key_pem), chain, private_key))
-}
-
 /// Checks that a certificate is valid now.
-fn check_time(certificate: &CertificateDer<'_>, path: &Path) -> anyhow::Result<()> {
+pub(super) fn check_time(certificate: &CertificateDer<'_>, path: &Path) -> anyhow::Result<()> {
     let file = path.display();
     let (_, parsed) = X509Certificate::from_der(certificate)
         .ok()
@@ -98,16 +137,17 @@ fn check_time(certificate: &CertificateDer<'_>, path: &Path) -> anyhow::Result<(
     );
     ensure!(
         now <= validity.not_after,
-        "the certificate in {file} expired at {}; replace it and restart",
+        "the certificate in {file} expired at {}; replace it",
         validity.not_after
     );
     Ok(())
 }
 
-/// Expiry of a certificate, in seconds since 1970.
-pub(super) fn expires(certificate: &CertificateDer<'_>) -> Option<u64> {
+/// The time in which a certificate is valid, in seconds since 1970.
+pub(super) fn validity(certificate: &CertificateDer<'_>) -> Option<Range<u64>> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    u64::try_from(parsed.validity().not_after.timestamp()).ok()
+    let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
+    Some(seconds(parsed.validity().not_before)..seconds(parsed.validity().not_after))
 }
 
 /// The node that a certificate names, if it names exactly one.

@@ -1,12 +1,11 @@
 //! Client credentials and trusted CA.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use kv::credentials::Credentials;
 use tonic::transport::{Certificate, ClientTlsConfig};
 
-use super::certificates::{read_certificates, read_identity};
+use super::certificates::{Certificates, Identity};
 use super::connector::TlsConnector;
 use super::tokens::Tokens;
 
@@ -28,16 +27,16 @@ pub struct ClientFiles {
 pub fn client_access(files: &ClientFiles) -> anyhow::Result<(Credentials, Vec<String>)> {
     let mut warnings = Vec::new();
     let tokens = Tokens::read(files.token.as_deref(), &mut warnings)?;
-    let mut access =
-        Credentials { token: tokens.as_ref().map(Tokens::bearer), ..Credentials::default() };
+    let mut access = Credentials::with_token(tokens.as_ref().map(Tokens::bearer));
     if let Some(ca) = &files.ca {
-        let (pem, _) = read_certificates(ca)?;
+        let pem = Certificates::read(ca)?.pem;
         let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem));
         if let Some((cert, key)) = &files.identity {
-            let (identity, ..) = read_identity(cert, key, &mut warnings)?;
-            tls = tls.identity(identity);
+            let identity = Identity::read(cert, key, &mut warnings)?;
+            identity.check(cert, key)?;
+            tls = tls.identity(identity.for_client());
         }
-        access.connector = Some(Arc::new(TlsConnector(tls)));
+        access.connector = Some(TlsConnector::new(tls));
     }
     Ok((access, warnings))
 }

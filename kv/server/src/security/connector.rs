@@ -5,17 +5,29 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kv::credentials::{Connector, Credentials};
-use tokio_rustls::rustls;
+use parking_lot::Mutex;
+use tokio_rustls::rustls::{self, CertificateError};
 use tonic::transport::{ClientTlsConfig, Endpoint};
 
 /// Connects over TLS.
-pub(super) struct TlsConnector(pub(super) ClientTlsConfig);
+pub(super) struct TlsConnector(Mutex<ClientTlsConfig>);
+
+impl TlsConnector {
+    pub(super) fn new(config: ClientTlsConfig) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(config)))
+    }
+
+    /// Sets the config of further connections.
+    pub(super) fn replace(&self, config: ClientTlsConfig) {
+        *self.0.lock() = config;
+    }
+}
 
 impl Connector for TlsConnector {
     fn endpoint(&self, address: &str) -> Result<Endpoint, tonic::transport::Error> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let name = host.trim_start_matches('[').trim_end_matches(']');
-        let tls = self.0.clone().domain_name(name);
+        let tls = self.0.lock().clone().domain_name(name);
         Endpoint::from_shared(format!("https://{address}"))?.tls_config(tls)
     }
 
@@ -30,11 +42,22 @@ impl Connector for TlsConnector {
             let inner = io.and_then(std::io::Error::get_ref);
             let inner = inner.and_then(|inner| inner.downcast_ref::<rustls::Error>());
             if let Some(tls) = error.downcast_ref::<rustls::Error>().or(inner) {
-                return Some(tls.to_string());
+                return Some(describe(tls));
             }
             cause = error.source();
         }
         None
+    }
+}
+
+/// Explains an error of TLS, where `rustls` gives only its name.
+fn describe(error: &rustls::Error) -> String {
+    match error {
+        // A CA of the same name, but with another key, causes a bad signature.
+        rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        ) => format!("no trusted CA has issued its certificate ({error})"),
+        error => error.to_string(),
     }
 }
 
@@ -62,8 +85,9 @@ impl Connector for SourceConnector {
 /// The same credentials, for connections from this address of the machine. Without an address, the
 /// operating system chooses one.
 #[must_use]
-pub fn from_source(access: Credentials, source: Option<IpAddr>) -> Credentials {
+pub fn from_source(mut access: Credentials, source: Option<IpAddr>) -> Credentials {
     let Some(source) = source else { return access };
     let connector = SourceConnector { access: access.clone(), source };
-    Credentials { connector: Some(Arc::new(connector)), ..access }
+    access.connector = Some(Arc::new(connector));
+    access
 }

@@ -1,97 +1,175 @@
-//! TLS of a node: as a server, and as a client of the other nodes.
+//! TLS of a node as a server, and the verification of callers' certificates.
+//!
+//! The handshake only proves that a caller owns its certificate. [`Server::caller`] verifies the
+//! certificate before the first request, as the API server of Kubernetes does. So the node can
+//! reply with the reason for a refusal. An alert would often be lost: in TLS 1.3 it arrives after
+//! the client has finished its handshake, and libraries report it as a broken connection.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context as _, bail};
-use kv::credentials::Credentials;
-use kv_core::NodeId;
+use anyhow::Context as _;
+use kv::admission::Caller;
+use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig};
-use tonic::transport::{Certificate, ClientTlsConfig};
-
-use super::TlsFiles;
-use super::certificates::{
-    expires, node_of, node_uri, read_certificates, read_file, read_identity,
+use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use tokio_rustls::rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig,
+    SignatureScheme,
 };
-use super::connector::TlsConnector;
+
+use super::certificates::{Certificates, Identity, is_operator, node_of};
+
+/// Reason that a certificate is not trusted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CertificateProblem {
+    #[error("no trusted CA has issued it; check the node's tls.client_ca and tls.peer_ca")]
+    UnknownIssuer,
+    #[error("it has expired; renew it")]
+    Expired,
+    #[error("it is not valid yet; check the clocks")]
+    NotValidYet,
+    #[error("it is unsuitable; it must be an end-entity certificate with the usage clientAuth")]
+    Unsuitable,
+}
+
+impl From<Error> for CertificateProblem {
+    fn from(error: Error) -> Self {
+        use CertificateError::{
+            BadSignature, Expired, ExpiredContext, NotValidYet, NotValidYetContext, UnknownIssuer,
+        };
+        match error {
+            Error::InvalidCertificate(UnknownIssuer | BadSignature) => Self::UnknownIssuer,
+            Error::InvalidCertificate(Expired | ExpiredContext { .. }) => Self::Expired,
+            Error::InvalidCertificate(NotValidYet | NotValidYetContext { .. }) => Self::NotValidYet,
+            _ => Self::Unsuitable,
+        }
+    }
+}
+
+/// Verifies that one of some CAs has issued a certificate. Without CAs, it trusts none.
+pub(super) struct Verifier(Option<Arc<dyn ClientCertVerifier>>);
+
+impl Verifier {
+    pub(super) fn new<'a>(cas: impl IntoIterator<Item = &'a Certificates>) -> anyhow::Result<Self> {
+        let mut roots = RootCertStore::empty();
+        for certificate in cas.into_iter().flat_map(|ca| &ca.list) {
+            roots.add(certificate.clone())?;
+        }
+        if roots.is_empty() {
+            return Ok(Self(None));
+        }
+
+        let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
+        Ok(Self(Some(builder.build()?)))
+    }
+
+    pub(super) fn verify(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<(), CertificateProblem> {
+        let verifier = self.0.as_ref().ok_or(CertificateProblem::UnknownIssuer)?;
+        verifier.verify_client_cert(own, intermediates, UnixTime::now())?;
+        Ok(())
+    }
+}
 
 /// TLS as a server.
 pub(super) struct Server {
     pub(super) config: ServerConfig,
-    /// Expiry of the first of the node's own certificates, in seconds since 1970.
-    pub(super) expires: Option<u64>,
-    /// Verifies certificates of the peers' CA.
-    pub(super) peers: Option<Arc<dyn ClientCertVerifier>>,
-    /// Verifies certificates of the clients' CA.
-    pub(super) clients: Option<Arc<dyn ClientCertVerifier>>,
+    peers: Verifier,
+    clients: Verifier,
+    either: Verifier,
 }
 
-/// Reads the TLS files of a node. Without a certificate of its own, the node does not use TLS.
-pub(super) fn load(
-    files: &TlsFiles,
-    node: NodeId,
-    warnings: &mut Vec<String>,
-) -> anyhow::Result<(Option<Server>, Credentials)> {
-    let (Some(cert), Some(key)) = (&files.cert, &files.key) else {
-        return Ok((None, Credentials::default()));
-    };
-    let (identity, chain, private_key) = read_identity(cert, key, warnings)?;
-    let named = node_of(&chain[0]);
-    if files.peer_ca.is_some() && named != Some(node) {
-        bail!(
-            "the certificate in {} names {}, so the other nodes would refuse node {}; it needs the alternative name URI:{}",
-            cert.display(),
-            named.map_or("no node".to_owned(), |named| format!("node {}", named.0)),
-            node.0,
-            node_uri(node)
-        );
+impl Server {
+    pub(super) fn new(
+        identity: &Identity,
+        peer_ca: Option<&Certificates>,
+        client_ca: Option<&Certificates>,
+    ) -> anyhow::Result<Self> {
+        let either = Verifier::new(peer_ca.into_iter().chain(client_ca))?;
+
+        let builder = ServerConfig::builder_with_provider(provider());
+        let builder = builder.with_safe_default_protocol_versions()?;
+        let builder = match either.0.clone() {
+            Some(verifier) => builder.with_client_cert_verifier(Arc::new(OwnershipOnly(verifier))),
+            None => builder.with_no_client_auth(),
+        };
+        let key = identity.private_key().context("tls.key has no private key")?;
+        let config = builder.with_single_cert(identity.certificates.list.clone(), key)?;
+
+        Ok(Self {
+            config,
+            peers: Verifier::new(peer_ca)?,
+            clients: Verifier::new(client_ca)?,
+            either,
+        })
     }
-    let expires = chain.iter().filter_map(expires).min();
-    let builder = ServerConfig::builder_with_provider(provider());
-    let builder = builder.with_safe_default_protocol_versions()?;
-    let builder = match verifier(&[&files.peer_ca, &files.client_ca])? {
-        Some(verifier) => builder.with_client_cert_verifier(verifier),
-        None => builder.with_no_client_auth(),
-    };
-    let config = builder.with_single_cert(chain, private_key);
-    let config = config.with_context(|| {
-        let (key, cert) = (key.display(), cert.display());
-        format!("the key in {key} does not belong to the certificate in {cert}")
-    })?;
-    let server = Server {
-        config,
-        expires,
-        peers: verifier(&[&files.peer_ca])?,
-        clients: verifier(&[&files.client_ca])?,
-    };
-    let mut tls = ClientTlsConfig::new().identity(identity);
-    if let Some(ca) = &files.peer_ca {
-        tls = tls.ca_certificate(Certificate::from_pem(read_file(ca)?));
+
+    /// Verifies a certificate, and returns the caller that it identifies.
+    pub(super) fn caller(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<Caller, CertificateProblem> {
+        self.either.verify(own, intermediates)?;
+
+        let is_of = |ca: &Verifier| ca.verify(own, intermediates).is_ok();
+        Ok(match node_of(own) {
+            Some(node) if is_of(&self.peers) => Caller::Peer(Some(node)),
+            None if is_operator(own) && is_of(&self.peers) => Caller::Operator,
+            _ if is_of(&self.clients) => Caller::Client,
+            _ => Caller::Anyone,
+        })
     }
-    let access =
-        Credentials { connector: Some(Arc::new(TlsConnector(tls))), ..Credentials::default() };
-    Ok((Some(server), access))
 }
 
-/// Verifies that a CA of one of these files has issued a certificate. Returns `None` without files.
-/// A caller without a certificate can still connect, because the permissions are checked for each
-/// request.
-fn verifier(files: &[&Option<PathBuf>]) -> anyhow::Result<Option<Arc<dyn ClientCertVerifier>>> {
-    let mut roots = RootCertStore::empty();
-    for file in files.iter().copied().flatten() {
-        for certificate in read_certificates(file)?.1 {
-            let added = roots.add(certificate);
-            added.with_context(|| format!("cannot use the certificate in {}", file.display()))?;
-        }
+/// Asks for an optional certificate, and checks only that the caller has its private key.
+#[derive(Debug)]
+struct OwnershipOnly(Arc<dyn ClientCertVerifier>);
+
+impl ClientCertVerifier for OwnershipOnly {
+    fn client_auth_mandatory(&self) -> bool {
+        false
     }
-    if roots.is_empty() {
-        return Ok(None);
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
     }
-    let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
-    Ok(Some(builder.allow_unauthenticated().build()?))
+
+    fn verify_client_cert(
+        &self,
+        _own: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
 }
 
 fn provider() -> Arc<CryptoProvider> {

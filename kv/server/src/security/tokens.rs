@@ -16,9 +16,11 @@ const TOKEN_BYTES_MIN: usize = 16;
 const TOKEN_BYTES_MAX: usize = 1024;
 
 /// The tokens of a file.
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Tokens {
     tokens: Vec<Vec<u8>>,
     bearer: MetadataValue<Ascii>,
+    ends_with_newline: bool,
 }
 
 impl Tokens {
@@ -55,7 +57,14 @@ impl Tokens {
         let text = [b"Bearer ", first.as_slice()].concat();
         let mut bearer = MetadataValue::try_from(text)?;
         bearer.set_sensitive(true);
-        Ok(Some(Self { tokens, bearer }))
+        Ok(Some(Self { tokens, bearer, ends_with_newline: bytes.ends_with(b"\n") }))
+    }
+
+    /// Whether the file ends in the middle of one of the `earlier` tokens.
+    pub(super) fn is_truncated(&self, earlier: &Self) -> bool {
+        let last = self.tokens.last().expect("a file has a token");
+        let is_prefix = earlier.tokens.iter().any(|token| token.starts_with(last));
+        !self.ends_with_newline && is_prefix && !earlier.hold(last)
     }
 
     /// Whether a token is one of these, compared in constant time.

@@ -299,6 +299,7 @@ async fn overloaded_node_replies_busy_and_recovers() {
     let set = |client: &KvClient<_>| {
         let mut client = client.clone();
         let request = kv::wire::set_to_proto("k".into(), "v".into(), TIMEOUT);
+        let request = kv::credentials::direct(tonic::Request::new(request));
         tokio::spawn(async move { client.set(request).await.unwrap().into_inner().result })
     };
     let client = KvClient::connect(format!("http://{address}")).await.unwrap();

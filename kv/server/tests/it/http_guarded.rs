@@ -6,12 +6,16 @@ use std::time::Duration;
 
 use kv::admission::AdmissionResult;
 use kv::client::{Client, ClientConfig};
+use kv::units::HumanDuration;
 use kv_server::admission::Limits;
 use kv_server::http::{HttpServer, KnownHosts};
 use kv_server::security::SecurityFiles;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use crate::support::guarded::{Certs, Guarded, TIMEOUT, client, serves, start, write};
+use crate::support::served::kv;
 
 const TOKEN: &str = "a-token-of-a-client-0123456789";
 
@@ -107,6 +111,98 @@ async fn http_api_accepts_only_valid_tokens() {
     assert_eq!(get(metrics, None, None).await, Some(401));
     let health = url("http", face.address(), "/healthz");
     assert_eq!(get(health, None, None).await, Some(200));
+
+    // Regression: a standalone node sent scans to itself, and had no token for that.
+    let scan = url("http", face.address(), "/kv");
+    eventually(async || get(scan.clone(), None, Some(TOKEN)).await == Some(200)).await;
+}
+
+async fn eventually(mut is_so: impl AsyncFnMut() -> bool) {
+    let waiting = async {
+        while !is_so().await {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, waiting).await.unwrap();
+}
+
+/// Sends a request on a connection that stays open, and checks the status of the reply.
+async fn exchange(stream: &mut TcpStream, token: &str, status: &str) {
+    let request =
+        format!("HEAD /info HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {token}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap().into());
+    }
+    assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{head}");
+}
+
+async fn wait_until_closed(mut stream: TcpStream) {
+    assert!(tokio::time::timeout(TIMEOUT, stream.read_u8()).await.unwrap().is_err());
+}
+
+/// Regression: idle connections were closed after 5 s, while a load balancer still used them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_client_outlasts_slow_and_unauthenticated_callers() {
+    assert!(Limits::default().http_idle_timeout.0 > Duration::from_secs(60));
+    let tokens = tempfile::NamedTempFile::new().unwrap();
+    write(tokens.path(), TOKEN);
+    let mut files = SecurityFiles::default();
+    files.auth.client_tokens_file = Some(tokens.path().to_owned());
+    let short = HumanDuration(Duration::from_secs(2));
+    let mut nodes =
+        start(&[files], &Limits { handshake_timeout: short, ..Limits::default() }).await;
+
+    let patient = face(&nodes[0], Client::new(Vec::new(), ClientConfig::default())).await;
+    nodes[0].admission.limits.http_idle_timeout = short;
+    let impatient = face(&nodes[0], Client::new(Vec::new(), ClientConfig::default())).await;
+    let open = async |server: &HttpServer, token, status| {
+        let mut stream = TcpStream::connect(server.address()).await.unwrap();
+        exchange(&mut stream, token, status).await;
+        stream
+    };
+
+    let mut idle = open(&patient, TOKEN, "200").await;
+    let idle_too_long = open(&impatient, TOKEN, "200").await;
+    let stranger = open(&patient, "unknown", "401").await;
+    let mut slow = open(&patient, TOKEN, "200").await;
+    slow.write_all(b"GET /in").await.unwrap();
+
+    for stream in [idle_too_long, stranger, slow] {
+        wait_until_closed(stream).await;
+    }
+    exchange(&mut idle, TOKEN, "200").await;
+}
+
+/// Regression: nothing showed a member whose certificate all other members refused.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_of_another_ca_is_named_and_not_ready() {
+    let certs = Certs::make();
+    let others = Certs::make();
+    let ca = |certs: &Certs| std::fs::read_to_string(certs.path("peer-ca.pem")).unwrap();
+    write(&others.path("peer-ca.pem"), &(ca(&others) + &ca(&certs)));
+    let files = [certs.of_node(1), certs.of_node(2), others.of_node(3)];
+    let nodes = start(&files, &Limits::default()).await;
+    serves(&mut client(&nodes[..2], certs.access("client"), TIMEOUT), "key").await;
+
+    let mut status = kv();
+    status.current_dir(&certs.dir).args(["admin", "status", "--node", &nodes[0].address]);
+    status.args(["--tls-ca=peer-ca.pem", "--tls-cert=operator.pem", "--tls-key=operator.key"]);
+    eventually(async || {
+        let said = String::from_utf8(status.output().unwrap().stdout).unwrap();
+        let mut lines = said.lines().filter(|line| line.contains("certificate"));
+        lines.any(|line| line.contains("n3") && (line.contains("n1") || line.contains("n2")))
+    })
+    .await;
+
+    let face = face(&nodes[2], client(&nodes[2..], others.access("node-3"), TIMEOUT)).await;
+    for path in ["/readyz?scope=node", "/readyz"] {
+        let ready = url("https", face.address(), path);
+        eventually(async || get(ready.clone(), Some(tls(&others, None)), None).await == Some(503))
+            .await;
+    }
 }
 
 /// Sends a request about the placement. Returns the status and the reply.

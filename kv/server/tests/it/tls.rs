@@ -1,6 +1,7 @@
 //! Authentication and authorization: certificates and tokens of clients, members and unknown
 //! callers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream;
@@ -14,10 +15,11 @@ use kv::wire::proto::peer_client::PeerClient;
 use kv_core::{NodeId, ShardId};
 use kv_server::admission::Limits;
 use kv_server::security::{ClientFiles, Security, SecurityFiles, client_access};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{self, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Request, Status};
 
@@ -129,8 +131,7 @@ async fn client_needs_a_token_or_a_certificate() {
     holds(&mut known, "token").await;
 }
 
-/// A caller with an invalid certificate is refused in the handshake. The client learns this from
-/// its first request.
+/// Regression: a client whose certificate was refused got "no node answers".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn foreign_and_expired_certificates_are_refused() {
     let (certs, others) = (Certs::make(), Certs::make());
@@ -142,18 +143,20 @@ async fn foreign_and_expired_certificates_are_refused() {
     let nodes = start(&[certs.of_node(1)], &Limits::default()).await;
     let mut known = client(&nodes, certs.access("client"), TIMEOUT);
     serves(&mut known, "kept").await;
-    for name in ["expired", "foreign"] {
-        let before = nodes[0].count(AdmissionResult::ProtocolError);
-        let refused = match channel(&certs, &nodes[0], Some(name)).await {
-            Ok(channel) => {
-                KvClient::new(channel).info(proto::InfoRequest { digest: false }).await.is_err()
-            }
-            Err(_) => true,
-        };
-        assert!(refused, "{name}");
-        // The alert may reach the client before the node has counted the refusal.
-        until(name, || nodes[0].count(AdmissionResult::ProtocolError) > before).await;
+    for (name, why) in [("expired", "it has expired"), ("foreign", "no trusted CA")] {
+        let before = nodes[0].count(AdmissionResult::CertificateRefused);
+        let channel = channel(&certs, &nodes[0], Some(name)).await.unwrap();
+        let info = KvClient::new(channel.clone()).info(proto::InfoRequest { digest: false }).await;
+        for refused in [info.unwrap_err(), deliver(channel, |_| {}, 2).await] {
+            assert_eq!(refused.code(), Code::Unauthenticated, "{name}");
+            assert!(refused.message().contains(why), "{refused:?}");
+        }
+        assert!(nodes[0].count(AdmissionResult::CertificateRefused) > before);
     }
+    let outcome = client(&nodes, certs.access("foreign"), TIMEOUT).delete("kept".into()).await;
+    let Outcome::Fail(error) = outcome else { panic!("{outcome:?}") };
+    assert!(error.to_string().contains("the node has refused the certificate"), "{error}");
+
     let mut foreign = client(&nodes, others.access("client"), Duration::from_millis(600));
     let Outcome::Fail(ClientError::TlsFailed { why, .. }) = foreign.delete("kept".into()).await
     else {
@@ -161,6 +164,33 @@ async fn foreign_and_expired_certificates_are_refused() {
     };
     assert!(why.contains("certificate"), "{why}");
     holds(&mut known, "kept").await;
+}
+
+/// A certificate is public, so the handshake must demand its key.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificate_without_its_key_fails_the_handshake() {
+    let certs = Certs::make();
+    let nodes = start(&[certs.of_node(1)], &Limits::default()).await;
+    let certificate = |name| CertificateDer::from_pem_file(certs.path(name)).unwrap();
+
+    for (failures, version) in (1..).zip(rustls::ALL_VERSIONS) {
+        let provider = rustls::crypto::ring::default_provider();
+        let key = PrivateKeyDer::from_pem_file(certs.path("client.key")).unwrap();
+        let key = provider.key_provider.load_private_key(key).unwrap();
+        let stolen = CertifiedKey::new(vec![certificate("operator.pem")], key);
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(certificate("peer-ca.pem")).unwrap();
+        let config = rustls::ClientConfig::builder_with_provider(provider.into())
+            .with_protocol_versions(&[version])
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(stolen)));
+
+        let tcp = tokio::net::TcpStream::connect(&nodes[0].address).await.unwrap();
+        let connector = TlsConnector::from(Arc::new(config));
+        let _open = connector.connect("a.test".try_into().unwrap(), tcp).await;
+        until("a failure", || nodes[0].count(AdmissionResult::ProtocolError) == failures).await;
+    }
 }
 
 #[tokio::test]
@@ -180,7 +210,7 @@ async fn client_rejects_an_expired_node_certificate() {
         .unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let acceptor = TlsAcceptor::from(std::sync::Arc::new(config));
+    let acceptor = TlsAcceptor::from(Arc::new(config));
     tokio::spawn(async move {
         let (tcp, _) = listener.accept().await.unwrap();
         let _ = acceptor.accept(tcp).await;

@@ -11,6 +11,8 @@ use super::{ConfigFile, CoordinationKind};
 
 const HANDSHAKE_MIN: HumanDuration = HumanDuration(Duration::from_millis(100));
 const HANDSHAKE_MAX: HumanDuration = HumanDuration(Duration::from_secs(60));
+const IDLE_MIN: HumanDuration = HumanDuration(Duration::from_secs(1));
+const IDLE_MAX: HumanDuration = HumanDuration(Duration::from_secs(3600));
 const COUNT_MAX: usize = 1_000_000;
 /// Enough for one request of the largest size.
 const REQUEST_BYTES_MIN: ByteSize = ByteSize(2 * 1024 * 1024);
@@ -104,6 +106,7 @@ impl ConfigFile {
         }
         let (timeout, bytes) = (limits.handshake_timeout, limits.request_bytes);
         check_range("limits.handshake_timeout", timeout, HANDSHAKE_MIN, HANDSHAKE_MAX)?;
+        check_range("limits.http_idle_timeout", limits.http_idle_timeout, IDLE_MIN, IDLE_MAX)?;
         check_range("limits.request_bytes", bytes, REQUEST_BYTES_MIN, REQUEST_BYTES_MAX)
     }
 }

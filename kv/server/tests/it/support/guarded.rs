@@ -17,7 +17,7 @@ use kv_core::{Fencing, Level, NodeId};
 use kv_server::admission::{Admission, Limits};
 use kv_server::grpc::start_node;
 use kv_server::security::{
-    AuthFiles, ClientFiles, Security, SecurityFiles, TlsFiles, client_access,
+    AuthFiles, ClientFiles, Reloader, Security, SecurityFiles, TlsFiles, client_access,
 };
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use time::OffsetDateTime;
@@ -86,7 +86,8 @@ impl Certs {
         self.issue_between(ca, name, uri, (now - time::Duration::MINUTE, now + lasts));
     }
 
-    fn issue_between(
+    /// Issues another certificate from a CA, valid between these times.
+    pub(crate) fn issue_between(
         &self,
         ca: &str,
         name: &str,
@@ -120,6 +121,7 @@ pub(crate) struct Guarded {
     pub(crate) node: Node,
     pub(crate) address: String,
     pub(crate) admission: Admission,
+    pub(crate) reloader: Reloader,
 }
 
 impl Guarded {
@@ -145,7 +147,12 @@ pub(crate) async fn start(files: &[SecurityFiles], limits: &Limits) -> Vec<Guard
         let disk = Arc::new(MemoryFileSystem::default());
         let environment = super::nodes::environment(disk, number, &service, transport);
         let node = start_node(config, environment, admission.clone());
-        nodes.push(Guarded { node: node.await.unwrap(), address, admission });
+        nodes.push(Guarded {
+            node: node.await.unwrap(),
+            address,
+            admission,
+            reloader: loaded.reloader,
+        });
     }
     nodes
 }

@@ -76,6 +76,11 @@ impl Served {
         self.process.signal(Signal::SIGTERM);
     }
 
+    /// Sends SIGHUP, which requests a reload.
+    pub(crate) fn hang_up(&self) {
+        self.process.signal(Signal::SIGHUP);
+    }
+
     /// Waits for the next line on stdout.
     pub(crate) fn says(&self) -> String {
         self.says.recv_timeout(TIMEOUT).unwrap()

@@ -1,0 +1,170 @@
+//! Forwarding, for callers that do not find the node of a key themselves: those of the HTTP API,
+//! and generated gRPC clients.
+//!
+//! The node uses a [`Client`], whose calls are direct: their receiver does not forward them again,
+//! so there is no loop. They carry the node's credentials. That gives a caller no further
+//! permissions, because a [`Request`] only reads or writes keys, which every client may.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use kv_core::{Epoch, Level, Refusal};
+use tokio::time::Instant;
+
+use crate::admission::ReplyPermit;
+use crate::client::Client;
+use crate::error::{ClientError, Outcome, client_outcome};
+use crate::handle::NodeHandle;
+use crate::request::{Reply, ReplyKind, Request};
+use crate::scan::{Page, Scan};
+
+/// A reply joins the pages of nodes until it has this many pages or bytes. So a small store with a
+/// few shards fits into one.
+const JOINED_PAGES_MAX: usize = 16;
+const JOINED_BYTES: usize = 128 * 1024;
+
+/// Performs requests at a node, or else at the node that serves them. Clones share connections.
+#[derive(Clone, Debug)]
+pub struct Forwarder {
+    node: NodeHandle,
+    /// Connects to the other nodes. Every forwarded request has its own session.
+    client: Arc<Client>,
+    /// Number of these sessions so far.
+    sessions: Arc<AtomicU64>,
+}
+
+impl Forwarder {
+    /// Creates the forwarder of a node. `client` has the node's credentials.
+    #[must_use]
+    pub fn new(node: NodeHandle, client: Client) -> Self {
+        Self { node, client: Arc::new(client), sessions: Arc::default() }
+    }
+
+    /// Performs a request within the deadline. A large reply has a permit, which must be held until
+    /// the reply has been sent.
+    pub async fn perform(
+        &self,
+        request: Request,
+        deadline: Duration,
+    ) -> (Outcome<Reply>, Option<ReplyPermit>) {
+        match request {
+            Request::Scan(scan) => self.node.forward(self.join_pages(scan, deadline).await),
+            request => self.perform_one(request, deadline).await,
+        }
+    }
+
+    /// Reads consecutive pages of a scan. Returns the reply for the last one, with the rows of all.
+    async fn join_pages(&self, mut scan: Box<Scan>, deadline: Duration) -> Outcome<Reply> {
+        let began = Instant::now();
+        let mut joined = Page::default();
+        let mut permits = Vec::new();
+        let mut last = None;
+
+        for _ in 0..JOINED_PAGES_MAX {
+            let remaining = deadline.saturating_sub(began.elapsed());
+            let (outcome, permit) = self.perform_one(Request::Scan(scan.clone()), remaining).await;
+            let mut reply = match outcome {
+                Outcome::Ok(reply) => reply,
+                failed if last.is_none() => return failed,
+                _ => break, // The cursor leads to the page that has failed.
+            };
+            let ReplyKind::Page(page) = &mut reply.kind else {
+                unreachable!("a scan returns a page")
+            };
+
+            scan.limit = scan.limit.saturating_sub(page.rows.len() as u32);
+            scan.cursor = page.cursor.take();
+            joined.rows.append(&mut page.rows);
+            permits.push(permit);
+            last = Some(reply);
+            if scan.cursor.is_none() || scan.limit == 0 || joined.bytes() >= JOINED_BYTES {
+                break;
+            }
+        }
+
+        joined.cursor = scan.cursor;
+        let last = last.expect("the first page has been read");
+        Outcome::Ok(Reply { kind: ReplyKind::Page(Box::new(joined)), ..last })
+    }
+
+    async fn perform_one(
+        &self,
+        request: Request,
+        deadline: Duration,
+    ) -> (Outcome<Reply>, Option<ReplyPermit>) {
+        let began = Instant::now();
+        let (outcome, permit) = self.node.request(request.clone(), deadline).await;
+
+        let remaining = deadline.saturating_sub(began.elapsed());
+        if !is_worth_forwarding(&outcome) || remaining.is_zero() {
+            return (client_outcome(outcome), permit);
+        }
+
+        // The future is large, and a request that this node serves should not pay for it.
+        let outcome = Box::pin(self.forward(request, remaining)).await;
+        self.node.forward(outcome)
+    }
+
+    async fn forward(&self, mut request: Request, deadline: Duration) -> Outcome<Reply> {
+        // The request stays in this node's memory, so it counts against this node's limits.
+        let Some(_in_flight) = self.node.limiter.request(&request) else {
+            return Outcome::Fail(Refusal::Busy.into());
+        };
+
+        // A token does not name its shard, and the key may have moved (R30). A linearizable read
+        // satisfies every session.
+        if let Request::Get { level, token, since, .. } = &mut request
+            && *level == Level::Replica
+            && (token.is_some() || *since > Epoch(0))
+        {
+            *level = Level::Lease;
+            *token = None;
+        }
+
+        match self.session(deadline).await {
+            Ok(mut client) => client.perform(request).await,
+            Err(error) => Outcome::Fail(error),
+        }
+    }
+
+    /// A client's session with the rest of the cluster, for one request.
+    ///
+    /// # Errors
+    /// If the node does not join a cluster in time. Only the node can tell which one is its own.
+    pub async fn session(&self, deadline: Duration) -> Result<Client, ClientError> {
+        let began = Instant::now();
+        let joined = async {
+            self.node.cluster.clone().wait_for(|map| !map.nodes.is_empty()).await.ok()?;
+            self.node.joined().await
+        };
+        let joined = tokio::time::timeout(deadline, joined).await;
+        let cluster = joined.ok().flatten().ok_or(Refusal::NotReady)?;
+        self.client.join(cluster).expect("a node never changes its cluster");
+
+        let number = self.sessions.fetch_add(1, Ordering::Relaxed);
+        let mut client = self.client.new_session(number);
+        client.merge_map(self.node.cluster());
+        client.set_timeout(deadline.saturating_sub(began.elapsed()));
+        Ok(client)
+    }
+}
+
+/// The message for a caller whose request has failed.
+#[must_use]
+pub fn explain(error: &ClientError) -> String {
+    match error {
+        // These concern the credentials of this node, not those of the caller.
+        ClientError::Rejected(_) | ClientError::TlsFailed { .. } => {
+            format!("this node cannot forward the request, so try another one: {error}")
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// Whether a request had no effect, and another node may serve it. Repeating a request that was
+/// refused for lack of resources would only add to the load.
+fn is_worth_forwarding(outcome: &kv_core::Outcome<Reply>) -> bool {
+    use Refusal::{Busy, DiskFull, RolledBack};
+    outcome.may_retry() && !matches!(outcome, kv_core::Outcome::Fail(Busy | DiskFull | RolledBack))
+}
