@@ -54,8 +54,8 @@ const CONTROL_STALLED_AFTER: Duration = Duration::from_secs(2);
 /// The same for a data link, where both wait behind large messages.
 const DATA_STALLED_AFTER: Duration = Duration::from_secs(30);
 
-/// Time after which a new connection counts as working. In TLS 1.3, a peer refuses a certificate
-/// only after the handshake has seemed to succeed.
+/// Time after which a new connection counts as working. A peer refuses a certificate or a token
+/// only after the handshake.
 const ESTABLISHED_AFTER: Duration = Duration::from_millis(200);
 
 /// A peer *keeps* refusing messages while its refusals are at most this far apart.
@@ -215,7 +215,7 @@ fn printable(reason: &str) -> String {
 
 /// Reason why a link's connection ended.
 enum LinkEnd {
-    /// The peer has another address. Reconnect at once.
+    /// The peer has another address, or this node has other credentials. Reconnect at once.
     Moved,
     /// The connection failed, with this error if there was one. Reconnect after a wait.
     Lost(Option<String>),
@@ -243,14 +243,24 @@ impl Link {
         let mut backoff = Backoff::new(first, max);
         loop {
             let address = self.address.borrow_and_update().clone();
+            let renewed = self.access.renewed();
             let end = match self.connect(&address).await {
                 Ok(peer) => {
                     tracing::debug!(to = %self.to, %address, "connected to another node");
-                    backoff.reset();
+                    let connected_at = Instant::now();
                     if self.lane == Lane::Control {
-                        self.state.control.lock().connected_at = Some(Instant::now());
+                        self.state.control.lock().connected_at = Some(connected_at);
                     }
-                    self.forward(peer).await
+
+                    let end = tokio::select! {
+                        biased;
+                        () = renewed => LinkEnd::Moved,
+                        end = self.forward(peer) => end,
+                    };
+                    if connected_at.elapsed() >= ESTABLISHED_AFTER {
+                        backoff.reset();
+                    }
+                    end
                 }
                 Err(error) => LinkEnd::Lost(Some(error)),
             };
