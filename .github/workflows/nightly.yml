@@ -20,6 +20,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
+          - name: documentation and simulated lints
+            task: xtask lint
           - name: all tests
             task: xtask test --nightly --no-skip
           - name: all planted bugs

@@ -15,9 +15,20 @@ pub(crate) fn compare(root: &Path, options: &[String]) -> anyhow::Result<()> {
     let [kv, bench] = build_programs(["kv", "bench"], &[dist::BUILD, PACKAGES].concat())?;
 
     let mut bench = Command::new(bench);
-    bench.arg("--kv").arg(kv).arg("--kv-release").arg(release);
+    bench.args(["compare", "--kv"]).arg(kv).arg("--kv-release").arg(release);
     bench.arg("--dir").arg(root.join("target/bench")).args(options);
     step("bench compare", bench)
+}
+
+/// Measures the store under overload, as `cargo xtask install` builds it.
+pub(crate) fn overload(root: &Path, options: &[String]) -> anyhow::Result<()> {
+    let [kv, bench] = build_programs(["kv", "bench"], &[&["--release"], PACKAGES].concat())?;
+
+    // It limits the bandwidth of the loopback device, so it gets one of its own.
+    let mut isolated = Command::new("unshare");
+    isolated.args(["--map-root-user", "--net"]).arg(bench).args(["overload", "--kv"]).arg(kv);
+    isolated.arg("--dir").arg(root.join("target/bench")).args(options);
+    step("bench overload", isolated)
 }
 
 /// Measures the failover of the store.

@@ -1,16 +1,17 @@
 //! What CI runs on each push, and each night.
 
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use anyhow::ensure;
 use clap::ValueEnum as _;
 use grader::files::root;
 
-use crate::steps::{captured, cargo, in_parallel, simulated, step, timed, with_low_priority};
-use crate::test::{self, Part, Selection, Size};
+use crate::steps::{cargo, simulated, step};
+use crate::test::{self, Part, Selection, Size, Stage, Times};
 
 /// The cargo commands of a night.
-const NIGHTLY: [&str; 5] = [
+const NIGHTLY: [&str; 6] = [
+    "xtask lint",
     "xtask test --nightly --no-skip",
     "xtask score",
     "lab check",
@@ -21,13 +22,12 @@ const NIGHTLY: [&str; 5] = [
 /// Runs these parts of CI, or all if there are none.
 pub(crate) fn run(parts: &[Part], may_skip: bool) -> anyhow::Result<ExitCode> {
     let parts = if parts.is_empty() { Part::value_variants() } else { parts };
+    let times = Times::new();
     if parts.contains(&Part::Lint) {
-        step("format", cargo(&["fmt", "--all", "--check"]))?;
-        // The two builds have their own target directories, so they do not wait for each other.
-        in_parallel(lint_normal, lint_simulated)?;
+        times.charge(Stage::Lint, lint)?;
     }
 
-    Ok(test::run(Selection { size: Size::Long, parts, may_skip }))
+    Ok(test::run(Selection { size: Size::Long, parts, may_skip }, times))
 }
 
 /// Runs the commands of a night. A failure does not stop the others.
@@ -44,25 +44,33 @@ pub(crate) fn nightly() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn lint_normal() -> anyhow::Result<()> {
-    let mut lints = cargo(&["clippy", "--workspace", "--all-targets"]);
-    let mut docs = cargo(&["doc", "--workspace", "--no-deps"]);
-    // With the features of the tests, the native libraries are built only once.
-    if test::tools::is_there("RocksDB")? {
-        test::enable_rocksdb(&mut lints);
-        test::enable_rocksdb(&mut docs);
-    }
+fn lint() -> anyhow::Result<()> {
+    step("format", cargo(&["fmt", "--all", "--check"]))?;
 
+    let mut lints = for_workspace(&["clippy", "--all-targets"])?;
     lints.args(["--", "-Dwarnings"]);
-    docs.env("RUSTDOCFLAGS", "-Dwarnings");
-    step("lints", lints)?;
-    step("docs", docs)
+    step("lints", lints)
 }
 
-fn lint_simulated() -> anyhow::Result<()> {
+/// Runs the lints for which CI has no time, since each compiles the workspace once more.
+pub(crate) fn lint_rest() -> anyhow::Result<()> {
+    let mut docs = for_workspace(&["doc", "--no-deps"])?;
+    docs.env("RUSTDOCFLAGS", "-Dwarnings");
+    let documented = step("docs", docs);
+
     let mut lints = simulated(&root(), "clippy", &["--all-targets", "--no-deps"]);
     lints.args(["-p", "sim", "-p", "splitbrain", "--", "-Dwarnings"]);
-    timed("lints, simulated", || captured(&mut with_low_priority(&lints)).map(drop))
+    documented.and(step("lints, simulated", lints))
+}
+
+/// A cargo command with the features of the tests, so the native libraries are built only once.
+fn for_workspace(arguments: &[&str]) -> anyhow::Result<Command> {
+    let mut command = cargo(arguments);
+    command.arg("--workspace");
+    if test::tools::is_there("RocksDB")? {
+        test::enable_rocksdb(&mut command);
+    }
+    Ok(command)
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 use grader::files::root;
 use grader::programs::{Target, refuse_rustflags};
 
-use crate::test::{Part, Selection, Size};
+use crate::test::{Part, Selection, Size, Times};
 
 #[derive(Parser)]
 #[command(about = "Development tasks of Splitbrain.")]
@@ -44,7 +44,7 @@ enum Task {
         #[arg(long)]
         no_skip: bool,
     },
-    /// Run what CI runs: format, lints, API documentation and the long size of the tests.
+    /// Run what CI runs: format, lints and the long size of the tests.
     Ci {
         /// Run only these parts [default: all].
         parts: Vec<Part>,
@@ -54,6 +54,8 @@ enum Task {
     },
     /// Run what takes hours: all tests, all planted bugs, all labs, and a soak.
     Nightly,
+    /// Check the API documentation, and the lints of the simulated build.
+    Lint,
     /// Check file headers, file sizes, line widths, links and import cycles.
     Tidy,
     /// List the planted bugs, or run the simulator or the model with one of them.
@@ -103,7 +105,13 @@ enum Program {
 enum Bench {
     /// Compare the store with etcd and Redis (Debian: etcd-server, redis-server).
     Compare {
-        /// Pass these options on; `cargo run -p bench -- --help` lists them.
+        /// Pass these options on; `cargo run -p bench -- compare --help` lists them.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        options: Vec<String>,
+    },
+    /// Overload the store and etcd, and measure snapshots and moves (Debian: iproute2).
+    Overload {
+        /// Pass these options on; `cargo run -p bench -- overload --help` lists them.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<String>,
     },
@@ -140,10 +148,11 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
                 Size::Short
             };
             let parts = Part::value_variants();
-            return Ok(test::run(Selection { size, parts, may_skip: !no_skip }));
+            return Ok(test::run(Selection { size, parts, may_skip: !no_skip }, Times::new()));
         }
         Task::Ci { parts, no_skip } => return ci::run(&parts, !no_skip),
         Task::Nightly => ci::nightly()?,
+        Task::Lint => ci::lint_rest()?,
         Task::Tidy => tidy::check(&root)?,
         Task::Bug { name: None, .. } => bugs::list(&root)?,
         Task::Bug { name: Some(name), program, arguments } => {
@@ -157,6 +166,7 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
         Task::Book { source_url } => book::build(&root, source_url.as_deref())?,
         Task::Dist => dist::build(&root)?,
         Task::Bench(Bench::Compare { options }) => bench::compare(&root, &options)?,
+        Task::Bench(Bench::Overload { options }) => bench::overload(&root, &options)?,
         Task::Bench(Bench::Failover { options }) => bench::failover(&root, &options)?,
     }
     Ok(ExitCode::SUCCESS)

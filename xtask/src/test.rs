@@ -11,10 +11,13 @@
 
 mod pages;
 mod tally;
+mod times;
 pub(crate) mod tools;
 
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
+use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use grader::files::root;
@@ -22,6 +25,7 @@ use grader::programs::{Executable, PACKAGES, Programs, Target};
 use parking_lot::Mutex;
 
 use self::tally::{Tally, results};
+pub(crate) use self::times::{Stage, Times};
 use crate::steps::{build, captured, cargo, in_parallel, simulated, timed, with_low_priority};
 use crate::{bugs, tidy};
 
@@ -41,7 +45,7 @@ pub(crate) enum Size {
 /// A share of CI that can run on a machine of its own.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Part {
-    /// Format, lints, API documentation and `cargo xtask tidy`.
+    /// Format, lints and `cargo xtask tidy`.
     Lint,
     /// The store, with real processes, ZooKeeper and RocksDB.
     Store,
@@ -56,6 +60,17 @@ pub(crate) enum Part {
 }
 
 impl Part {
+    fn stage(self) -> Stage {
+        match self {
+            Self::Lint => Stage::Lint,
+            Self::Store => Stage::Store,
+            Self::Servers => Stage::Servers,
+            Self::Crates => Stage::Crates,
+            Self::Simulated => Stage::Simulated,
+            Self::Examples => Stage::Examples,
+        }
+    }
+
     /// The part that runs a package's tests in the normal build.
     fn of(package: &str) -> Self {
         if package == "splitbrain" {
@@ -77,8 +92,8 @@ pub(crate) struct Selection<'a> {
 }
 
 /// Runs the tests, and prints their numbers in the last line. A failure does not stop the others.
-pub(crate) fn run(Selection { size, parts, may_skip }: Selection<'_>) -> ExitCode {
-    let run = Run { size, parts, tally: Mutex::default() };
+pub(crate) fn run(Selection { size, parts, may_skip }: Selection<'_>, times: Times) -> ExitCode {
+    let run = Run { size, parts, times, tally: Mutex::default() };
     if run.includes(Part::Lint) {
         run.step("tidy", || tidy::check(&root()));
     }
@@ -87,6 +102,11 @@ pub(crate) fn run(Selection { size, parts, may_skip }: Selection<'_>) -> ExitCod
     } else {
         in_parallel(|| run.normal(), || run.simulated())
     };
+
+    run.times.print_slowest();
+    if size == Size::Long {
+        run.times.print_budgets();
+    }
 
     let mut tally = run.tally.into_inner();
     if let Err(error) = ended {
@@ -121,6 +141,7 @@ struct Executed {
 struct Run<'a> {
     size: Size,
     parts: &'a [Part],
+    times: Times,
     tally: Mutex<Tally>,
 }
 
@@ -139,7 +160,7 @@ impl Run<'_> {
         let programs = Programs::planted(&root(), &copy);
         in_parallel(
             || self.normal().and_then(|()| self.pages(&programs)),
-            || self.planted(&copy, &programs),
+            || self.times.charge(Stage::Simulated, || self.planted(&copy, &programs)),
         )
     }
 
@@ -166,7 +187,7 @@ impl Run<'_> {
                     continue 'pages;
                 }
             }
-            self.step(page, || pages::run(&root(), page, &programs));
+            self.example(page, || pages::run(&root(), page, &programs));
         }
         Ok(())
     }
@@ -189,16 +210,18 @@ impl Run<'_> {
             command
         };
 
-        for program in timed("build", || build_tests(test(&["--tests", "--no-run"])))? {
+        let build = || timed("build", || build_tests(test(&["--tests", "--no-run"])));
+        for program in self.times.charge(Stage::Build, build)? {
+            let part = Part::of(&program.package);
             let is_normal =
                 program.target == "unit" || !SIMULATED_ONLY.contains(&&*program.package);
-            if is_normal && self.includes(Part::of(&program.package)) {
-                self.test(&program, Build::Normal);
+            if is_normal && self.includes(part) {
+                self.times.charge(part.stage(), || self.test(&program, Build::Normal));
             }
         }
 
         if self.size >= Size::Long && self.includes(Part::Examples) {
-            self.step("examples in the documentation", || {
+            self.example("examples in the documentation", || {
                 captured(&mut test(&["--doc"])).map(drop)
             });
         }
@@ -295,6 +318,8 @@ impl Run<'_> {
         build: Build,
         arguments: &[&str],
     ) -> anyhow::Result<Executed> {
+        let threads = std::env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
+        let threads = threads.unwrap_or(std::thread::available_parallelism()?.get());
         let mut command = Command::new(&program.path);
         command.args(arguments).current_dir(&program.directory).env_remove("BUG");
         // Load cannot disturb a simulated test, but it can fail one with a real clock.
@@ -302,17 +327,32 @@ impl Run<'_> {
             command = with_low_priority(&command);
         }
 
-        let ended = command.stdin(Stdio::null()).output();
-        let ended = ended.with_context(|| format!("cannot start {command:?}"))?;
-        let output = String::from_utf8_lossy(&ended.stdout).into_owned();
+        let stderr = tempfile::NamedTempFile::new()?;
+        let began = Instant::now();
+        let child =
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr.reopen()?).spawn();
+        let mut child = child.with_context(|| format!("cannot start {command:?}"))?;
+
+        let mut output = String::new();
+        let mut ends = Vec::new();
+        for line in BufReader::new(child.stdout.take().expect("it is piped")).split(b'\n') {
+            let line = String::from_utf8_lossy(&line?).into_owned();
+            ends.extend(results(&line).map(|(test, _)| (test.to_owned(), began.elapsed())));
+            output.extend([&line, "\n"]);
+        }
+        let status = child.wait()?;
+
+        for (test, time) in times::durations(&ends, threads) {
+            self.times.add_test(format!("{}::{test}", program.package), time);
+        }
         self.tally.lock().add(&output);
-        if ended.status.success() {
+        if status.success() {
             return Ok(Executed { output, failure: None });
         }
 
         let details = output.split_once("\nfailures:\n").map_or(&*output, |(_, details)| details);
-        let stderr = String::from_utf8_lossy(&ended.stderr);
-        let failure = format!("{} ({})\n{stderr}{details}", program.path.display(), ended.status);
+        let stderr = String::from_utf8_lossy(&std::fs::read(stderr)?).into_owned();
+        let failure = format!("{} ({status})\n{stderr}{details}", program.path.display());
         Ok(Executed { output, failure: Some(failure) })
     }
 
@@ -343,9 +383,17 @@ impl Run<'_> {
         Ok(is_there)
     }
 
+    /// Runs a step of the part `examples`.
+    fn example(&self, name: &str, work: impl FnOnce() -> anyhow::Result<()>) {
+        self.times.charge(Stage::Examples, || self.step(name, work));
+    }
+
     /// Runs a step that counts as one test.
     fn step(&self, name: &str, work: impl FnOnce() -> anyhow::Result<()>) {
+        let began = Instant::now();
         let ended = timed(name, work);
+        self.times.add_test(name.to_owned(), began.elapsed());
+
         let mut tally = self.tally.lock();
         match ended {
             Ok(()) => tally.passed += 1,
