@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use hosts::servers::Servers;
 use tonic::transport::{Channel, Endpoint};
@@ -31,6 +31,8 @@ use proto::maintenance_client::MaintenanceClient;
 pub(crate) struct Etcd {
     /// The processes.
     pub(crate) members: Servers,
+    /// The number of the leader, and its address.
+    pub(crate) leader_node: u64,
     leader: String,
     /// Version of etcd, as the leader reports it.
     pub(crate) version: String,
@@ -45,10 +47,20 @@ impl Etcd {
             if let Some(status) = status(&address).await
                 && status.header.is_some_and(|header| header.member_id == status.leader)
             {
-                return Ok(Self { members, leader: address, version: status.version });
+                return Ok(Self {
+                    members,
+                    leader_node: node,
+                    leader: address,
+                    version: status.version,
+                });
             }
         }
         bail!("no member of etcd is the leader")
+    }
+
+    /// The present term of Raft.
+    pub(crate) async fn term(&self) -> anyhow::Result<u64> {
+        Ok(status(&self.leader).await.context("etcd does not answer")?.raft_term)
     }
 
     /// Clients that share `connections` connections to the leader.
@@ -80,10 +92,16 @@ async fn status(address: &str) -> Option<proto::StatusResponse> {
 #[derive(Debug)]
 pub(crate) struct EtcdClient(KvClient<Channel>);
 
+impl EtcdClient {
+    pub(crate) async fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), tonic::Status> {
+        self.0.put(proto::PutRequest { key, value }).await.map(drop)
+    }
+}
+
 impl Store for EtcdClient {
     async fn perform(&mut self, operation: Operation, key: Bytes, value: Bytes) -> bool {
         match operation {
-            Operation::Write => self.0.put(proto::PutRequest { key, value }).await.is_ok(),
+            Operation::Write => self.put(key, value).await.is_ok(),
             Operation::Read => {
                 let found = self.0.range(proto::RangeRequest { key }).await;
                 found.is_ok_and(|found| !found.get_ref().kvs.is_empty())

@@ -4,6 +4,7 @@
 mod etcd;
 mod load;
 mod machine;
+mod overload;
 mod redis;
 mod store;
 
@@ -29,9 +30,16 @@ const CLIENTS: usize = 64;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Compare three Splitbrain nodes, over streams and by unary calls, with three members of etcd and
-/// three servers of Redis.
 #[derive(Parser)]
+enum Benchmark {
+    /// Compare three Splitbrain nodes, over streams and by unary calls, with three members of etcd
+    /// and three servers of Redis.
+    Compare(Compare),
+    /// Overload the links, the disks and the processors of the store and of etcd.
+    Overload(overload::Overload),
+}
+
+#[derive(clap::Args)]
 struct Compare {
     /// Run this `kv` program, built with the profile `dist`.
     #[arg(long, value_name = "FILE")]
@@ -64,7 +72,10 @@ struct Compare {
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    Compare::parse().run().await
+    match Benchmark::parse() {
+        Benchmark::Compare(compare) => compare.run().await,
+        Benchmark::Overload(overload) => overload.run().await,
+    }
 }
 
 /// A store, and the way in which its clients talk to it.

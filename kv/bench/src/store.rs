@@ -16,23 +16,33 @@ use crate::load::{Operation, Store};
 pub(crate) struct SplitbrainCluster {
     /// The processes.
     pub(crate) nodes: Servers,
-    addresses: Vec<String>,
+    pub(crate) addresses: Vec<String>,
 }
 
 impl SplitbrainCluster {
     /// Starts the nodes, and waits until they have a writer.
     pub(crate) fn start(program: &Path, dir: &Path, shards: u64) -> anyhow::Result<Self> {
+        // The load must not make a busy node lose its session.
+        Self::start_with(program, dir, shards, &[("session_timeout", "20s")])
+    }
+
+    /// The same with these parameters of the system `kv`, and otherwise the default timeouts.
+    pub(crate) fn start_with(
+        program: &Path,
+        dir: &Path,
+        shards: u64,
+        parameters: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
         let program = std::path::absolute(program)?.display().to_string();
         let settings = [
             ("program", &*program),
             ("shards", &shards.to_string()),
             ("nodes", &(shards * NODES).to_string()),
             ("engine", "redb"),
-            ("session_timeout", "20s"), // The load must not make a busy node lose its session.
             ("recording", ""),
             ("preallocation", ""),
         ];
-        let nodes = Servers::start("kv", &settings, Some(dir))?;
+        let nodes = Servers::start("kv", &[&settings, parameters].concat(), Some(dir))?;
         let addresses =
             (1..=shards * NODES).map(|node| format!("{}:7001", nodes.ip(node))).collect();
         Ok(Self { nodes, addresses })
