@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kv_core::placement::{self, PlacementMode};
-use kv_core::{NodeId, ObservedRecord, SetResult};
+use kv_core::{Fencing, NodeId, ObservedRecord, SetResult, ShardRecord};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -117,6 +117,23 @@ pub(super) struct SessionLoop<'a> {
     next_touch: Instant,
     next_poll: Instant,
     poll_count: u32,
+}
+
+/// Releases the writer role on the newest record, after a release was refused (R17).
+///
+/// The replica would do the same, since it never resumes that epoch. But it gets a record with new
+/// members or slots only once that is stored, and a slow disk may be why it steps down (R36).
+async fn repeat_release(session: &dyn Session, refused: &ShardRecord) {
+    if refused.fencing == Fencing::Epoch
+        && let Some(node) = refused.released_by
+        && let Ok(Some((revision, mut record))) = registry::record(session, refused.shard).await
+        && record.epoch == refused.epoch
+        && record.writer.is_some_and(|writer| writer.node == node && writer.session == session.id())
+    {
+        record.writer = None;
+        record.released_by = Some(node);
+        let _ = registry::set_shard(session, revision, &record, None).await; // The replica retries.
+    }
 }
 
 impl<'a> SessionLoop<'a> {
@@ -281,11 +298,19 @@ impl<'a> SessionLoop<'a> {
             Command::Set { revision, record, ends } => {
                 let session = self.session.clone();
                 self.sets_under_way += 1;
+                // An elector also sets a record without a writer, but in a higher epoch.
+                let is_release = record.writer.is_none()
+                    && self.notified.as_ref().is_some_and(|seen| {
+                        seen.revision <= revision && seen.record.epoch == record.epoch
+                    });
                 let stored = self.channels.stored.clone();
                 self.call(async move {
                     let set =
                         registry::set_shard(session.as_ref(), revision, &record, ends.as_ref());
                     let result = set.await;
+                    if is_release && result == SetResult::Conflict {
+                        repeat_release(session.as_ref(), &record).await;
+                    }
                     if let SetResult::Done(revision) = result
                         && stored.note_own(&Revised { revision, record: *record }).await.is_err()
                     {

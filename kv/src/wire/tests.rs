@@ -15,7 +15,7 @@ use proptest::prelude::*;
 use prost::Message as _;
 
 use super::*;
-use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest, SnapshotChunk};
+use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest, Lane, SnapshotChunk};
 use crate::request::{Reply, Request};
 use crate::server::mock::one_shard;
 use crate::status::{ClusterMap, ImportProgress, NodeStats, ReplicaProgress, ShardView, Status};
@@ -163,7 +163,17 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         None => PeerMessage::Probe { epoch: Epoch(epoch), sent },
         Some((sync, commit)) => PeerMessage::ProbeReply { epoch: Epoch(epoch), sent, sync, commit },
     });
-    prop_oneof![14 => body, 1 => request, 1 => chunk, 1 => probe]
+    let flow = (0..=NUMBER_MAX, any::<u64>()).prop_flat_map(|(epoch, nonce)| {
+        let epoch = Epoch(epoch);
+        proptest::sample::select(vec![
+            PeerMessage::LowSpace { epoch },
+            PeerMessage::Stalled { epoch },
+            PeerMessage::Ping { epoch, nonce },
+            PeerMessage::Pong { epoch, nonce, lane: Lane::Control },
+            PeerMessage::Pong { epoch, nonce, lane: Lane::Data },
+        ])
+    });
+    prop_oneof![14 => body, 1 => request, 1 => chunk, 1 => probe, 2 => flow]
 }
 
 fn any_refusal() -> impl Strategy<Value = Outcome<Reply>> {

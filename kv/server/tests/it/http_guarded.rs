@@ -14,6 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
+use crate::support::eventually;
 use crate::support::guarded::{Certs, Guarded, TIMEOUT, client, serves, start, write};
 use crate::support::served::kv;
 
@@ -115,15 +116,6 @@ async fn http_api_accepts_only_valid_tokens() {
     // Regression: a standalone node sent scans to itself, and had no token for that.
     let scan = url("http", face.address(), "/kv");
     eventually(async || get(scan.clone(), None, Some(TOKEN)).await == Some(200)).await;
-}
-
-async fn eventually(mut is_so: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !is_so().await {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, waiting).await.unwrap();
 }
 
 /// Sends a request on a connection that stays open, and checks the status of the reply.

@@ -19,6 +19,7 @@ mod http;
 mod http_guarded;
 mod members;
 mod metrics;
+mod overload;
 mod reload;
 mod runbook;
 mod settings;

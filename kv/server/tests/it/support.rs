@@ -13,3 +13,15 @@ pub(crate) mod streams;
 pub(crate) mod watched;
 pub(crate) mod zookeeper;
 pub(crate) mod zookeeper_cluster;
+
+use std::time::Duration;
+
+/// Waits until a condition holds.
+pub(crate) async fn eventually(mut is_so: impl AsyncFnMut() -> bool) {
+    let waiting = async {
+        while !is_so().await {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), waiting).await.unwrap();
+}

@@ -24,6 +24,7 @@ use kv_server::grpc::start_node;
 use kv_server::repair::Source;
 
 use super::ports::free_addresses;
+use super::proxy::Proxy;
 
 pub(crate) struct TestClock(tokio::time::Instant);
 
@@ -66,13 +67,28 @@ pub(crate) struct Shard {
     pub(crate) addresses: Vec<String>,
     pub(crate) nodes: Vec<Option<Node>>,
     pub(crate) events: Vec<Recorded>,
+    /// The links toward the first nodes, if they are behind proxies.
+    pub(crate) links: Vec<Proxy>,
     kind: EngineKind,
     starts: u64,
 }
 
 impl Shard {
     pub(crate) async fn start(kind: EngineKind) -> Self {
-        let mut shard = Self {
+        Self::new(kind).start_all().await
+    }
+
+    /// Starts nodes that the others reach only through [`Self::links`].
+    pub(crate) async fn start_behind_proxies(kind: EngineKind) -> Self {
+        let mut shard = Self::new(kind);
+        for address in &shard.addresses {
+            shard.links.push(Proxy::start(address.clone()).await);
+        }
+        shard.start_all().await
+    }
+
+    fn new(kind: EngineKind) -> Self {
+        Self {
             dir: tempfile::tempdir().unwrap(),
             service: Embedded::in_memory(timing().session_timeout),
             addresses: free_addresses(3),
@@ -80,11 +96,15 @@ impl Shard {
             events: vec![Recorded::default(); 3],
             kind,
             starts: 0,
-        };
-        for index in 0..3 {
-            shard.start_node(index).await.unwrap();
+            links: Vec::new(),
         }
-        shard
+    }
+
+    async fn start_all(mut self) -> Self {
+        for index in 0..3 {
+            self.start_node(index).await.unwrap();
+        }
+        self
     }
 
     /// Starts another node, which is idle. Returns its index.
@@ -110,7 +130,7 @@ impl Shard {
         let config = NodeConfig {
             id,
             listen: address.clone(),
-            advertise: address,
+            advertise: self.links.get(index).map_or(address, Proxy::address),
             cluster: ClusterConfig::new(1, 3, 2, None, Fencing::Epoch).unwrap(),
             timing: timing(),
             wal: wal::WalConfig { segment_bytes: 8 * 1024, ..wal::WalConfig::default() },
