@@ -1,5 +1,6 @@
 //! Disk faults of simulated nodes. The disk's counters confirm that a fault took effect.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::cluster::RESERVE_BYTES;
@@ -20,6 +21,9 @@ use tokio::time::sleep;
 use super::SimCluster;
 use crate::system::{Settings, is_fenced};
 
+/// Default free space of the fault `low-space`. Below half of the reserve, a follower accepts no
+/// values either.
+const FREE_BYTES: Range<u64> = RESERVE_BYTES * 3 / 8..RESERVE_BYTES * 5 / 8;
 /// Poll interval for data in which a bit can be flipped.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Highest operation number within a checkpoint at which the power may fail. A checkpoint has about
@@ -61,8 +65,7 @@ impl SimCluster {
                     sleep(POLL_INTERVAL).await;
                 }
 
-                // Below half of the reserve, a follower accepts no values either.
-                let free = rng.random_range(RESERVE_BYTES * 3 / 8..RESERVE_BYTES * 5 / 8);
+                let free = rng.random_range(FREE_BYTES);
                 let free = Settings::of(&self.scenario).free_bytes.unwrap_or(free);
                 disk.set_reported_space(Some(free));
                 let what = format!("the node sees that {} KiB are free", free / 1024);
@@ -150,11 +153,11 @@ impl SimCluster {
 
 /// Finds a delete that was refused for lack of space. Clients could never free such a disk.
 pub(super) fn refused_delete(scenario: &Scenario, history: &[Event]) -> Option<Failure> {
-    // If another program has taken a part of the reserve, a few of the longest keys take the rest.
-    // The unfenced protocol never frees its log.
+    // If another program has taken most of the reserve, a few keys take the rest. The unfenced
+    // protocol never frees its log.
     let settings = Settings::of(scenario);
-    let has_reserve = settings.free_bytes.is_some_and(|free| free >= RESERVE_BYTES);
-    if !is_fenced(scenario) || (settings.shape.has_extreme_sizes && !has_reserve) {
+    let needed = if settings.shape.has_extreme_sizes { RESERVE_BYTES } else { FREE_BYTES.start };
+    if !is_fenced(scenario) || settings.free_bytes.unwrap_or(FREE_BYTES.start) < needed {
         return None;
     }
 

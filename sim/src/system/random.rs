@@ -9,6 +9,7 @@
 
 mod data;
 mod operator;
+mod setbacks;
 mod themes;
 
 use std::ops::RangeInclusive;
@@ -138,6 +139,16 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
     set(&mut drawn, "lease_reads", lease_reads);
     if keeps_writes && rng.random_ratio(1, 3) {
         set(&mut drawn, "every_request", true);
+    }
+
+    // The small disks of a run have no room for the pages of a tree.
+    let is_low_on_space = |scheduled: &ScheduledFault| {
+        matches!(scheduled.fault, Fault::Disk { fault: DiskFault::LowSpace, .. })
+    };
+    let has_choice = !drawn.cluster.parameters.contains_key("engine")
+        && !drawn.faults.iter().any(is_low_on_space);
+    if has_choice && rng.random_ratio(1, 16) {
+        set(&mut drawn, "engine", "redb");
     }
 
     // Tail latency finds races, but it also excuses waits of seconds.

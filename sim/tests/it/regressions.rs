@@ -78,3 +78,8 @@ fn the_checker_reports_two_processes_that_vote_as_one_node() {
             && verdict.is_violated())
     );
 }
+
+#[test]
+fn slow_writer_releases_its_role_without_its_disk() {
+    holds("slow-writer-gets-a-move.toml");
+}

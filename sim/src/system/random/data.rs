@@ -8,6 +8,7 @@ use testbed::spec::scenario::Scenario;
 use testbed::workload::settings::{Levels, Mix, WorkloadSettings};
 
 use super::set;
+use super::setbacks::Setback;
 use super::themes::{Step, Theme};
 
 /// Draws the workload, the shape of its data, and the sizes that depend on it.
@@ -22,6 +23,10 @@ pub(super) fn draw(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {
         } else {
             drawn.workload.value_bytes = one_of(&[1024, 4096, 8192], rng);
         }
+    }
+    if let Theme::Setback(_) = theme {
+        drawn.workload.keys = one_of(&[16, 40], rng);
+        drawn.workload.value_bytes = 400;
     }
     if theme == Theme::Overload {
         // Enough data for a snapshot of several parts, and a log that is soon trimmed.
@@ -43,8 +48,14 @@ pub(super) fn draw(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {
     // From less than the reserve to a small disk that the run fills.
     set(drawn, "free_bytes", one_of(&["48KiB", "80KiB", "160KiB", "400KiB", "1MiB", "6MiB"], rng));
 
+    match theme {
+        Theme::Setback(Setback::WriterWithoutSpace) => set(drawn, "free_bytes", "28KiB"),
+        Theme::Setback(Setback::SnapshotWithoutSpace) => set(drawn, "free_bytes", "80KiB"),
+        _ => {}
+    }
+
     // With the default sizes, a run has neither checkpoints nor snapshots.
-    if theme == Theme::SecondFault(Step::Snapshot) {
+    if matches!(theme, Theme::SecondFault(Step::Snapshot) | Theme::Setback(_)) {
         set(drawn, "segment_bytes", "2KiB");
         set(drawn, "checkpoint_bytes", "2KiB");
         set(drawn, "log_retain_bytes", "0B");

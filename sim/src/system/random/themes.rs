@@ -13,12 +13,16 @@ use testbed::spec::scenario::{
 use testbed::units::{Bandwidth, ByteSize};
 
 use super::operator::{admin, reshard};
+use super::setbacks::{SETBACK_MS_MIN, Setback};
 use super::{Draw, LASTS_MS_MAX, SECOND_MS, millis, when};
 use crate::system::action::{self, LOAD, LOST_MACHINE};
 use crate::system::{COORDINATION, ELECTOR};
 
 /// Time for faults that a theme needs.
 const THEME_MS_MIN: u64 = 12_000;
+
+/// Share of the seeds whose theme is a setback.
+const SETBACK_SHARE: f64 = 0.12;
 
 /// What the first faults of a seed aim at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +43,8 @@ pub(super) enum Theme {
     Overload,
     /// One fault causes a rare step, and another one hits a node that is taking it.
     SecondFault(Step),
+    /// A recovery goes wrong (`setbacks.rs`).
+    Setback(Setback),
 }
 
 /// A step that takes a few milliseconds of a run, if it occurs at all.
@@ -72,6 +78,10 @@ impl Theme {
 
     /// Draws a theme whose faults can end by `latest_ms`.
     pub(super) fn draw(is_fenced: bool, latest_ms: u64, rng: &mut StdRng) -> Self {
+        if is_fenced && latest_ms >= SETBACK_MS_MIN && rng.random_bool(SETBACK_SHARE) {
+            return Self::Setback(*Setback::ALL.choose(rng).expect("there are some"));
+        }
+
         let drawn = Self::WEIGHTS.choose_weighted(rng, |(_, weight)| *weight);
         let (theme, _) = *drawn.expect("the weights are positive");
         let has_time = latest_ms >= THEME_MS_MIN || theme == Self::Operations;
@@ -85,6 +95,7 @@ impl Theme {
                 | Self::Limits
                 | Self::LostMinority
                 | Self::Overload
+                | Self::Setback(_)
                 | Self::SecondFault(Step::MemberChange | Step::Move)
         )
     }
@@ -93,6 +104,7 @@ impl Theme {
     pub(super) fn allows(self, n: usize, q: usize) -> bool {
         match self {
             Self::None | Self::Operations => true,
+            Self::Setback(_) => (n, q) == (3, 2),
             Self::Limits | Self::SecondFault(Step::Move) => n <= 3, // These have two shards.
             Self::LostMinority | Self::SecondFault(Step::Election) => 1 < q && q < n,
             Self::OldDisks | Self::Takeover | Self::Overload | Self::SecondFault(_) => 1 < q,
@@ -100,7 +112,11 @@ impl Theme {
     }
 
     pub(super) fn shards_min(self) -> usize {
-        if matches!(self, Self::Limits | Self::SecondFault(Step::Move)) { 2 } else { 1 }
+        match self {
+            Self::Limits | Self::SecondFault(Step::Move) => 2,
+            Self::Setback(setback) if setback.has_move() => 2,
+            _ => 1,
+        }
     }
 }
 
@@ -114,6 +130,11 @@ impl Draw<'_> {
             // Only without other faults is every election or unknown outcome a defect.
             Theme::Overload if self.common.rng.random_ratio(2, 3) => return (self.overload(), 0),
             Theme::Overload => self.overload(),
+            // With more faults, these two could leave a shard without enough intact disks.
+            Theme::Setback(setback @ (Setback::AbandonedDisk | Setback::WriterWithoutSpace)) => {
+                return (self.setback(setback), 0);
+            }
+            Theme::Setback(setback) => return (self.setback(setback), count / 4),
             Theme::Limits => self.limits(),
             Theme::LostMinority => self.lost_minority(),
             Theme::SecondFault(step) => self.second_fault(step),
@@ -179,7 +200,8 @@ impl Draw<'_> {
             ..LinkConditions::default()
         };
         let links = Fault::Network { conditions, from: None, to: None };
-        let mut faults = vec![during(links, SECOND_MS, self.latest_ms)];
+        let limited_from = self.latest_ms / 4;
+        let mut faults = vec![during(links, limited_from, self.latest_ms)];
 
         // From half of what the links can carry to sixteen times as much.
         let has_burst = self.common.rng.random_ratio(2, 3);
@@ -189,7 +211,7 @@ impl Draw<'_> {
                 ("clients".to_owned(), self.common.one_of(&[8, 32, 64]).into()),
                 ("value_bytes".to_owned(), value_bytes.to_string().into()),
             ]);
-            let from = self.common.rng.random_range(2 * SECOND_MS..self.latest_ms / 3);
+            let from = self.common.rng.random_range(limited_from + 1..self.latest_ms / 2);
             let until = from + self.common.rng.random_range(SECOND_MS..self.latest_ms / 3);
             self.common.changes_ms.extend([from, until]);
             faults.push(during(action::with(LOAD, load), from, until));
@@ -202,7 +224,7 @@ impl Draw<'_> {
             } else {
                 admin(AdminAction::AddReplica(source))
             };
-            let at = self.common.rng.random_range(self.latest_ms / 4..self.latest_ms / 2);
+            let at = self.common.rng.random_range(limited_from + 1..self.latest_ms / 2);
             faults.push(self.command_at(at, command));
         }
         faults
@@ -313,18 +335,18 @@ impl Draw<'_> {
     }
 
     /// Two shards, which differ if there are several.
-    fn two_shards(&mut self) -> (u16, u16) {
+    pub(super) fn two_shards(&mut self) -> (u16, u16) {
         let first = self.common.shard();
         (first, (first + self.common.rng.random_range(1..self.shards.max(2))) % self.shards)
     }
 
     /// The first members of a shard.
-    fn members(&self, shard: u16) -> Vec<Target> {
+    pub(super) fn members(&self, shard: u16) -> Vec<Target> {
         (1..=self.n).map(|member| Target::Node(shard * self.n + member)).collect()
     }
 
     /// Moves the first slots of a shard to another one.
-    fn move_all(&self, source: u16, target: u16) -> Fault {
+    pub(super) fn move_all(&self, source: u16, target: u16) -> Fault {
         let slots =
             SlotRange::partition(self.shards).expect("there are shards")[usize::from(source)];
         reshard(Resharding::Move { slots, to: target })
@@ -345,7 +367,7 @@ impl Draw<'_> {
     }
 
     /// A fault that is left out if it cannot start in time.
-    fn optional(&self, start: Start, fault: Fault, lasts_ms: u64) -> ScheduledFault {
+    pub(super) fn optional(&self, start: Start, fault: Fault, lasts_ms: u64) -> ScheduledFault {
         let start_by = Some(Duration::from_millis(self.latest_ms - lasts_ms));
         ScheduledFault {
             start,
@@ -357,11 +379,11 @@ impl Draw<'_> {
     }
 }
 
-fn at_ms(time: u64) -> Start {
+pub(super) fn at_ms(time: u64) -> Start {
     Start::At(Duration::from_millis(time))
 }
 
-fn during(fault: Fault, from_ms: u64, until_ms: u64) -> ScheduledFault {
+pub(super) fn during(fault: Fault, from_ms: u64, until_ms: u64) -> ScheduledFault {
     let end = End::Until(Duration::from_millis(until_ms));
     ScheduledFault { start: at_ms(from_ms), point: None, start_by: None, fault, end }
 }

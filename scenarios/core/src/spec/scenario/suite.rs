@@ -90,6 +90,7 @@ const KV: &[(&str, &str)] = suite!["kv":
     "slow-writer-disk",
     "slow-writer-links",
     "slow-shard",
+    "short-outages",
     "overload",
     "overload-by-one-value",
     "transfers-over-slow-links",

@@ -1,0 +1,148 @@
+//! Faults that make a recovery fail halfway, or find something unexpected on a disk.
+//!
+//! Independent faults do not reach these paths in thousands of runs. `cargo xtask coverage` checks
+//! that the faults here still do.
+
+use std::time::Duration;
+
+use rand::Rng as _;
+use testbed::spec::scenario::{
+    BitFlipTarget, DiskFault, Fault, Group, LinkConditions, ScheduledFault, Target,
+};
+
+use super::themes::{at_ms, during};
+use super::{Draw, SECOND_MS, when};
+use crate::system::action::{self, LOST_DISKS, LOST_RECORDS};
+
+/// Time for faults that a setback needs.
+pub(super) const SETBACK_MS_MIN: u64 = 20_000;
+
+/// What goes wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Setback {
+    /// Synced bytes at the end of a log are damaged, and the node restarts again.
+    DamagedTail,
+    /// A power loss damages the fetched part of a snapshot.
+    DamagedSnapshot,
+    /// The disk of the sender or of the receiver has no space for a snapshot.
+    SnapshotWithoutSpace,
+    /// A late offer starts a snapshot that the log overtakes.
+    OvertakenSnapshot,
+    /// The source of a move trims the log that the target needs.
+    InterruptedMove,
+    /// The records are lost at a step of a move.
+    RecordsLostInMove,
+    /// A disk returns after an operator has accepted its loss.
+    AbandonedDisk,
+    /// The writer has not even space for deletes.
+    WriterWithoutSpace,
+}
+
+impl Setback {
+    pub(super) const ALL: [Self; 8] = [
+        Self::DamagedTail,
+        Self::DamagedSnapshot,
+        Self::SnapshotWithoutSpace,
+        Self::OvertakenSnapshot,
+        Self::InterruptedMove,
+        Self::RecordsLostInMove,
+        Self::AbandonedDisk,
+        Self::WriterWithoutSpace,
+    ];
+
+    pub(super) fn has_move(self) -> bool {
+        matches!(self, Self::InterruptedMove | Self::RecordsLostInMove)
+    }
+}
+
+impl Draw<'_> {
+    /// Draws the faults of a setback. They all end by [`SETBACK_MS_MIN`].
+    pub(super) fn setback(&mut self, setback: Setback) -> Vec<ScheduledFault> {
+        self.replacements_left = 0;
+        let at = self.common.rng.random_range(6 * SECOND_MS..8 * SECOND_MS);
+        let soon = at + self.common.rng.random_range(300..2 * SECOND_MS);
+        let end = SETBACK_MS_MIN;
+
+        let (shard, other) = self.two_shards();
+        let members = self.members(shard);
+        let member = self.common.one_of(&members);
+        let writer = Target::Writer(shard);
+        let only = |target| Group(vec![target]);
+        let disk = |target, fault| Fault::Disk { node: only(target), fault };
+        let delay = Duration::from_millis(self.common.rng.random_range(50..250));
+        let late_toward = |target, reorder| Fault::Network {
+            conditions: LinkConditions { delay, reorder, ..LinkConditions::default() },
+            from: None,
+            to: Some(only(target)),
+        };
+        let falls_behind = during(Fault::Kill(only(member)), SECOND_MS, at);
+
+        match setback {
+            Setback::DamagedTail => vec![
+                self.optional(
+                    at_ms(at),
+                    disk(member, DiskFault::BitFlip(BitFlipTarget::Tail)),
+                    300,
+                ),
+                during(Fault::PowerLoss(only(member)), soon, soon + 300),
+            ],
+            Setback::DamagedSnapshot => vec![
+                falls_behind,
+                during(late_toward(member, 0.0), at, end),
+                during(Fault::PowerLoss(only(member)), soon + 500, soon + 600),
+            ],
+            Setback::SnapshotWithoutSpace => {
+                // Later than the offer, the lack of space shows only while the snapshot is loaded.
+                let (node, from) = self.common.one_of(&[(writer, at - 200), (member, soon)]);
+                vec![
+                    falls_behind,
+                    self.optional(at_ms(from), disk(node, DiskFault::LowSpace), 6 * SECOND_MS),
+                ]
+            }
+            Setback::OvertakenSnapshot => vec![
+                during(late_toward(member, 0.3), SECOND_MS, end),
+                during(Fault::SlowDisk { node: only(member), delay: delay / 4 }, SECOND_MS, end),
+            ],
+            Setback::InterruptedMove => {
+                let cut = Fault::Isolate {
+                    group: only(Target::Shard(other)),
+                    from: Some(only(Target::Shard(shard))),
+                };
+                vec![
+                    during(late_toward(writer, 0.0), at, at + SECOND_MS),
+                    self.command_at(at, self.move_all(other, shard)),
+                    self.optional(when("slots(S) importing", shard), cut, 6 * SECOND_MS),
+                ]
+            }
+            Setback::RecordsLostInMove => {
+                let steps = [("slots(S) frozen", other), ("slots(S) imported", shard)];
+                let (step, of) = self.common.one_of(&steps);
+                vec![
+                    during(Fault::SlowDisk { node: only(Target::All), delay: delay / 8 }, at, end),
+                    self.command_at(at, self.move_all(other, shard)),
+                    self.optional(
+                        when(step, of),
+                        action::with(LOST_RECORDS, toml::Table::new()),
+                        SECOND_MS,
+                    ),
+                ]
+            }
+            Setback::AbandonedDisk => {
+                // The node stops when it finds out, and its next start moves the data aside.
+                let copy = disk(member, DiskFault::OldCopy(Duration::from_secs(11)));
+                vec![
+                    during(copy, 2 * SECOND_MS, 14 * SECOND_MS),
+                    during(
+                        action::on(LOST_DISKS, only(Target::Shard(shard))),
+                        3 * SECOND_MS,
+                        4 * SECOND_MS,
+                    ),
+                    during(Fault::Kill(only(member)), end - 100, end),
+                ]
+            }
+            Setback::WriterWithoutSpace => {
+                vec![self.optional(at_ms(at), disk(writer, DiskFault::LowSpace), 6 * SECOND_MS)]
+            }
+        }
+    }
+}
