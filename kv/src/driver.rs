@@ -14,6 +14,7 @@ mod jobs;
 mod pace;
 mod perform;
 mod phases;
+mod reclaim;
 mod report;
 mod requests;
 pub(crate) mod snapshots;
@@ -53,6 +54,7 @@ use jobs::Jobs;
 use pace::Pace;
 use perform::Chains;
 use phases::Phases;
+use reclaim::Reclaims;
 use requests::Waiting;
 use snapshots::Snapshots;
 use space::{Shortages, Space};
@@ -117,6 +119,7 @@ pub(crate) struct Driver {
     /// Free space of the disk at the last check.
     space: Space,
     shortages: Shortages,
+    reclaims: Reclaims,
     /// Time of the last message of each other member.
     heard_at: BTreeMap<NodeId, Instant>,
     /// Start of the last checkpoint of this process.
@@ -172,6 +175,7 @@ impl Driver {
             imports: Imports::default(),
             space: Space::UNLIMITED,
             shortages: Shortages::default(),
+            reclaims: Reclaims::default(),
             heard_at: BTreeMap::new(),
             last_checkpoint: None,
             engine_bytes: store.engine().bytes_on_disk().unwrap_or_default(),

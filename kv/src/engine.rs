@@ -45,7 +45,8 @@ pub use error::EngineError;
 /// 3. `scan` returns pairs in the byte order of their keys, and at least one pair if there is one;
 ///    an empty or reversed range has none;
 /// 4. after any `Err` the engine is poisoned: each later call fails until the engine is reopened;
-/// 5. a reopened engine has the same content as before.
+/// 5. a reopened engine has the same content as before;
+/// 6. `reclaim` does not change the content, even if a crash interrupts it; readers may continue.
 pub trait Engine: Send + Sync {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
@@ -59,8 +60,23 @@ pub trait Engine: Send + Sync {
     /// # Errors
     /// If the disk or the library fails. The engine is poisoned then.
     fn write(&self, changes: Vec<Change>) -> Result<(), EngineError>;
-    /// Total size of its files in bytes.
+    /// Gives the space of removed and replaced values back to the disk, and takes at most
+    /// `room_bytes` more meanwhile. It may read all data, and must not run beside a `write`.
+    ///
+    /// # Errors
+    /// If the disk or the library fails. The engine is poisoned then.
+    fn reclaim(&self, room_bytes: u64) -> Result<Reclaimed, EngineError>;
+    /// Disk space of its files in bytes.
     fn bytes_on_disk(&self) -> Result<u64, EngineError>;
+}
+
+/// Result of [`Engine::reclaim`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reclaimed {
+    /// The engine has freed what it can.
+    InPlace,
+    /// Only a copy of the content in a new engine frees space.
+    NeedsCopy,
 }
 
 /// A key and its value.
@@ -112,6 +128,19 @@ impl EngineKind {
     pub fn name(self) -> &'static str {
         self.into()
     }
+
+    /// Free space in bytes that an engine of this size needs in order to free any: most engines
+    /// write their live data again before they remove the old files.
+    pub(crate) fn rewrite_bytes(self, engine_bytes: u64) -> u64 {
+        /// RocksDB merges at most about 25 files of 64 MiB at a time.
+        const COMPACTION_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
+
+        match self {
+            Self::Redb => 0,
+            Self::Memory | Self::Sled => engine_bytes,
+            Self::Rocksdb => engine_bytes.min(COMPACTION_BYTES_MAX),
+        }
+    }
 }
 
 /// Parse error: unknown name of an engine.
@@ -162,7 +191,7 @@ pub fn open(
         #[cfg(feature = "rocksdb")]
         EngineKind::Rocksdb => {
             let dir = real_dir(kind, file_system.as_ref(), &file)?;
-            Arc::new(rocksdb::RocksdbEngine::open(config, &dir)?)
+            Arc::new(rocksdb::RocksdbEngine::open(config, &dir, file_system.disk_space())?)
         }
         #[cfg(not(feature = "sled"))]
         EngineKind::Sled => return Err(EngineError::NotBuilt { engine: kind }),

@@ -9,6 +9,7 @@
 //! with its first file.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -111,7 +112,8 @@ impl DiskSpace {
 /// 1. `read_at` sees every `write_at` and `set_len` that returned before it; it returns fewer bytes
 ///    than requested only at the end of the file;
 /// 2. once `sync` or `sync_now` has returned `Ok`, all earlier writes survive a crash;
-/// 3. without a sync, a crash may lose any part of the writes and tear the last one.
+/// 3. without a sync, a crash may lose any part of the writes and tear the last one;
+/// 4. `discard` changes neither the length nor any byte outside of its range.
 #[async_trait]
 pub trait File: Send + Sync {
     fn len(&self) -> io::Result<u64>;
@@ -123,6 +125,13 @@ pub trait File: Send + Sync {
     /// Writes all of `bytes` at `position`, and extends the file if needed.
     fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()>;
     fn set_len(&self, len: u64) -> io::Result<()>;
+    /// Gives the space of a range within the file back to the disk. Its content is undefined
+    /// afterwards. Fails with [`io::ErrorKind::Unsupported`] if files cannot have holes.
+    ///
+    /// A disk that only counts the lengths of files overwrites the range, as a hole would.
+    fn discard(&self, range: Range<u64>) -> io::Result<()> {
+        self.write_at(range.start, &vec![0; (range.end - range.start) as usize])
+    }
     /// Makes all earlier writes durable.
     async fn sync(&self) -> io::Result<()>;
     /// Like [`sync`](Self::sync), but blocks the calling thread.

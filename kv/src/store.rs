@@ -36,6 +36,7 @@ mod flush;
 mod generation;
 mod loading;
 mod memtable;
+mod reclaim;
 mod reserve;
 mod rows;
 mod scan;
@@ -52,6 +53,7 @@ pub use generation::{
     engine_files, fresh as fresh_generation, inspect, make_current as make_current_generation,
     migrate,
 };
+pub(crate) use reclaim::Replacement;
 pub(crate) use reserve::ENGINE_FACTOR;
 pub use reserve::Reserve;
 pub(crate) use rows::slot as slot_of_row;
@@ -339,15 +341,14 @@ impl Store {
 
     /// Upper estimate of the bytes by which the next checkpoints grow the engine's files. A tree
     /// copies a whole page for each changed row, however small, but at most all of its
-    /// `engine_bytes`.
-    pub(crate) fn checkpoint_growth(&self, engine_bytes: u64) -> u64 {
+    /// `engine_bytes`. `unapplied` is the number of further rows that are on their way.
+    pub(crate) fn checkpoint_growth(&self, engine_bytes: u64, unapplied: u64) -> u64 {
         let tables = self.frozen.iter().chain([&self.active]);
-        let rows: u64 = tables.map(|table| table.row_count()).sum();
+        let rows = unapplied + tables.map(|table| table.row_count()).sum::<u64>();
         let copied_pages = match self.generation.kind {
             EngineKind::Redb => engine_bytes.min(rows * TREE_PAGE_BYTES),
-            // Its pages have 16 rows of any size, so even a few deletes may copy everything.
-            EngineKind::Sled => engine_bytes,
-            EngineKind::Memory | EngineKind::Rocksdb => 0,
+            // The pages that sled copies fit into `EngineKind::rewrite_bytes`.
+            EngineKind::Sled | EngineKind::Memory | EngineKind::Rocksdb => 0,
         };
         ENGINE_FACTOR * self.unwritten_bytes() + copied_pages
     }

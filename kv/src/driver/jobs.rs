@@ -1,7 +1,7 @@
 //! Background work on the engine's disk.
 //!
 //! Writes to that disk are slow, so each runs as a *job* on a separate thread, one at a time: a
-//! checkpoint, a snapshot to offer, or the loading of a fetched snapshot.
+//! checkpoint, a snapshot to offer, the loading of a fetched snapshot, or the freeing of space.
 
 use std::sync::Arc;
 
@@ -10,12 +10,14 @@ use tokio::sync::mpsc;
 use crate::blocking::blocking;
 use crate::data_dir::DirLock;
 use crate::fs::FileSystem;
-use crate::store::{Generation, Position, StoreError, snapshot};
+use crate::store::{Generation, Position, Replacement, StoreError, snapshot};
 
 /// Result of a job.
 pub(crate) enum JobResult {
     /// A checkpoint is durable. Holds the size of the engine's files in bytes.
     Checkpoint(Position, u64),
+    /// The engine has freed space, or a smaller one is ready. Holds the size that remains in bytes.
+    Reclaimed(Option<Replacement>, u64),
     /// A snapshot is ready to be offered.
     Written(snapshot::Snapshot),
     /// A snapshot is loaded, next to the engine that serves requests.

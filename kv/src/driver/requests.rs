@@ -101,7 +101,9 @@ impl Driver {
     /// Holds a write for the next batch, if the disk has space for it. A node that is not the
     /// writer needs none to redirect it.
     fn hold(&mut self, request: RequestId, write: Operation) {
-        if self.replica.role_of().is_none() || self.claim_space(&write) {
+        if self.replica.role_of().is_some() && self.waits_for_job() {
+            self.perform_reply(request, Outcome::Fail(Refusal::Busy));
+        } else if self.replica.role_of().is_none() || self.claim_space(&write) {
             self.held.push((request, write));
         } else {
             self.perform_reply(request, Outcome::Fail(Refusal::DiskFull));

@@ -39,12 +39,14 @@ pub(super) struct Space {
     free: u64,
     /// Space that the engine may need for them.
     owed: u64,
+    /// Space that the engine needs in order to free any.
+    rewrite: u64,
     reserve: u64,
 }
 
 impl Space {
     /// A disk that does not report its space.
-    pub(super) const UNLIMITED: Self = Self { free: u64::MAX, owed: 0, reserve: 0 };
+    pub(super) const UNLIMITED: Self = Self { free: u64::MAX, owed: 0, rewrite: 0, reserve: 0 };
 
     /// The space after entries of this size.
     pub(super) fn after(self, bytes: u64) -> Self {
@@ -58,9 +60,9 @@ impl Space {
     /// The space that a kind of write must leave free.
     pub(super) fn kept_by(self, purpose: Purpose) -> Reserve {
         Reserve(match purpose {
-            Purpose::Background => self.owed + 2 * self.reserve,
-            Purpose::Value => self.owed + self.reserve,
-            Purpose::ReplicatedValue => self.owed + self.reserve / 2,
+            Purpose::Background => self.owed + self.rewrite + 2 * self.reserve,
+            Purpose::Value => self.owed + self.rewrite + self.reserve,
+            Purpose::ReplicatedValue => self.owed + self.rewrite + self.reserve / 2,
             Purpose::Delete => self.reserve / 4,
             Purpose::ReplicatedDelete => self.reserve / 8,
         })
@@ -86,6 +88,33 @@ impl Space {
         self.room(Purpose::ReplicatedDelete).checked_sub(2 * bytes).filter(|room| *room > 0)
     }
 
+    /// Whether the disk is nearly full even without what is set aside for the next checkpoint.
+    pub(super) fn stays_low(self) -> bool {
+        !Self { owed: 0, ..self }.allows_moves()
+    }
+
+    /// Whether half of the reserve is gone, or may be after the next checkpoint.
+    pub(super) fn is_critical(self) -> bool {
+        !self.allows(Purpose::ReplicatedValue)
+    }
+
+    /// The space that the engine leaves free while it rewrites its files.
+    pub(super) fn kept_by_reclaim(self) -> Reserve {
+        Reserve(self.reserve * 3 / 8)
+    }
+
+    /// Maximum size of the log for members that are behind. Even a full disk keeps some: a replica
+    /// that missed deletes would need a snapshot, for which neither has the space.
+    pub(super) fn retained_log_max(self) -> u64 {
+        if self.allows_moves() {
+            u64::MAX
+        } else if self.free > self.reserve / 2 {
+            self.reserve
+        } else {
+            0
+        }
+    }
+
     /// Whether a checkpoint would release enough of the space that is set aside for it.
     pub(super) fn is_worth_a_checkpoint(self) -> bool {
         self.owed >= self.reserve / 4
@@ -109,14 +138,32 @@ impl Driver {
         self.space = self.jobs.file_system.disk_space().map_or(Space::UNLIMITED, |disk| {
             let held: usize = self.held.iter().map(|(_, write)| operation_bytes(write)).sum();
             let unapplied = self.log.recent_bytes_after(self.store.applied().version.offset);
+            let applied = self.store.applied().version.offset;
+            let entries = self.replica.log().end().offset.0.saturating_sub(applied.0);
+            let rewrite = self.store.generation().kind.rewrite_bytes(self.engine_bytes);
+
             let space = Space {
                 free: disk.free.saturating_sub(self.config.wal.preallocate_bytes),
-                owed: self.store.checkpoint_growth(self.engine_bytes),
+                owed: self
+                    .store
+                    .checkpoint_growth(self.engine_bytes, entries + self.held.len() as u64),
+                rewrite: rewrite.saturating_sub(self.reclaims.taken_bytes(disk.free)),
                 reserve: self.config.store.reserve(Some(disk)).0,
             };
             space.after(held as u64 + unapplied)
         });
         self.space
+    }
+
+    /// Whether new entries must wait for the running job. Deletes may use the reserve, so their
+    /// next checkpoint has to stay small enough for it.
+    pub(super) fn waits_for_job(&self) -> bool {
+        let has_backlog = self.space.owed > self.space.room(Purpose::Delete) / 2;
+        let is_full = !self.space.allows(Purpose::Value);
+
+        // A full memtable would stop the driver until the job ends.
+        let delays_checkpoint = self.reclaims.is_running() && self.store.wants_checkpoint();
+        delays_checkpoint || (self.jobs.is_busy && is_full && has_backlog)
     }
 
     /// Sets space aside for a client's write, if there is enough by the last check.
@@ -156,7 +203,10 @@ impl Driver {
             return false;
         }
         self.shortages.falls_behind = !after.allows(purpose);
-        self.shortages.falls_behind
+
+        // Values that were allowed above have the space for their checkpoint.
+        let may_wait = matches!(purpose, Purpose::ReplicatedDelete) || self.reclaims.is_running();
+        self.shortages.falls_behind || (may_wait && self.waits_for_job())
     }
 
     /// Whether this member is a replica that has no space for what its writer sends.

@@ -28,6 +28,10 @@ impl Driver {
             return Ok(());
         }
 
+        if !self.store.is_full() && self.start_reclaim() {
+            return Ok(());
+        }
+
         // A checkpoint that does not fit would stop the node. The log keeps its entries meanwhile.
         let is_due = self.store.wants_checkpoint() || self.is_checkpoint_urgent();
         if is_due
@@ -37,6 +41,8 @@ impl Driver {
             let names = self.applied_names();
             if let Some(flush) = self.store.begin_checkpoint(names) {
                 self.events.stored(self.store.applied(), &self.store.view()?);
+                let flush =
+                    if self.wants_space() { flush.without_more_tombstones() } else { flush };
                 let engine = Arc::clone(self.store.engine());
                 self.jobs.start(move || {
                     let position = flush.within(room).run()?;
@@ -54,7 +60,7 @@ impl Driver {
         let is_worth_it = self.store.unwritten_bytes() >= self.config.store.checkpoint_bytes / 4
             || self.space.is_worth_a_checkpoint()
             || last.is_none_or(|last| last.elapsed() >= CHECKPOINT_INTERVAL);
-        !self.space.allows_moves() && self.store.has_changes() && is_worth_it
+        self.wants_space() && self.store.has_changes() && is_worth_it
     }
 
     /// Returns the log up to the last applied entry.
@@ -72,6 +78,7 @@ impl Driver {
         match done? {
             JobResult::Checkpoint(position, engine_bytes) => {
                 self.engine_bytes = engine_bytes;
+                self.reclaims.is_done = false;
                 let version = position.names.end();
                 self.store.end_checkpoint(position);
                 self.record(Event::Checkpoint(version));
@@ -79,6 +86,7 @@ impl Driver {
                 self.trim_log();
                 Ok(())
             }
+            JobResult::Reclaimed(replacement, bytes) => self.on_reclaimed(replacement, bytes).await,
             JobResult::Written(snapshot) => self.offer_written(snapshot),
             JobResult::Loaded(loaded) => self.install(loaded).await,
             JobResult::Refused(error) => self.forget_fetched(&error),
@@ -111,7 +119,7 @@ impl Driver {
     /// Returns the lowest offset after which the log fits into the size that is kept for other
     /// members. At most `durable`.
     fn retained_after(&self, durable: Offset) -> Offset {
-        let retained_max = if self.space.allows_moves() { self.config.log_retain_bytes } else { 0 };
+        let retained_max = self.config.log_retain_bytes.min(self.space.retained_log_max());
         let (mut low, mut high) = (self.log.first().previous().0, durable.0);
         while low < high {
             let middle = low + (high - low) / 2;

@@ -17,7 +17,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::changes::encoded_len;
 use super::poison::Poison;
-use super::{Change, Engine, EngineError, Page, Pair};
+use super::{Change, Engine, EngineError, Page, Pair, Reclaimed};
 use crate::fs::FileSystem;
 
 mod file;
@@ -82,10 +82,16 @@ impl MemoryEngine {
         let space = self.file_system.disk_space();
         let has_space = space.is_none_or(|space| space.free > needed);
         if disk.file.len() > 2 * disk.live_bytes + GARBAGE_BYTES_MIN && has_space {
-            // This thread is the only one that changes the map, so readers may continue.
-            let map = self.map.read();
-            disk.file = BatchFile::create(self.file_system.as_ref(), &self.name, batches(&map))?;
+            self.rewrite(disk)?;
         }
+        Ok(())
+    }
+
+    /// Replaces the file by one that has only the live data.
+    fn rewrite(&self, disk: &mut Disk) -> Result<(), EngineError> {
+        // This thread is the only one that changes the map, so readers may continue.
+        let map = self.map.read();
+        disk.file = BatchFile::create(self.file_system.as_ref(), &self.name, batches(&map))?;
         Ok(())
     }
 }
@@ -143,6 +149,16 @@ impl Engine for MemoryEngine {
 
     fn write(&self, changes: Vec<Change>) -> Result<(), EngineError> {
         self.poison.guard(|| self.append(&changes))
+    }
+
+    fn reclaim(&self, room_bytes: u64) -> Result<Reclaimed, EngineError> {
+        self.poison.guard(|| {
+            let disk = &mut *self.disk.lock();
+            if disk.live_bytes < room_bytes {
+                self.rewrite(disk)?;
+            }
+            Ok(Reclaimed::InPlace)
+        })
     }
 
     fn bytes_on_disk(&self) -> Result<u64, EngineError> {

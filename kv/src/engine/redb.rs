@@ -15,9 +15,11 @@
 //! yields a wrong value or a panic. So each read checks the blocks under redb ([`blocks`]), and a
 //! panic of redb becomes an error.
 //!
-//! **Space.** The file does not shrink when keys are deleted: later values use the space. If the
-//! disk is nearly full, opening the file compacts it. redb writes the header of such a commit
-//! together with its pages, so [`blocks`] holds it back until they are durable.
+//! **Space.** The file does not shrink when keys are deleted, and redb's compaction admits no
+//! readers. So a running engine frees space by punching holes where redb has no pages ([`census`]).
+//! If the disk is nearly full, opening the file compacts it, which needs no holes. redb writes the
+//! header of such a commit together with its pages, so [`blocks`] holds it back until they are
+//! durable.
 //!
 //! Readers share one snapshot, which is taken after each commit, so a read begins no transaction of
 //! its own.
@@ -32,13 +34,14 @@ use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
 use redb::{Database, ReadOnlyTable, ReadableDatabase, StorageBackend, TableDefinition};
 
-use self::blocks::Blocks;
+use self::blocks::{Blocks, Usage};
 use super::poison::Poison;
-use super::{Change, Engine, EngineConfig, EngineError, Page, Pair};
+use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
 use crate::fs::files::{UNFINISHED, exists};
 use crate::fs::{Context as _, DiskSpace, File, FileSystem, FsError};
 
 mod blocks;
+mod census;
 
 const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("data");
 
@@ -53,6 +56,7 @@ type Snapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
 pub(super) struct RedbEngine {
     name: String,
     file: Arc<dyn File>,
+    usage: Usage,
     poison: Poison,
     /// First error of the file.
     failure: Arc<OnceLock<String>>,
@@ -73,12 +77,14 @@ impl RedbEngine {
         if is_new {
             file.set_len(0).context("truncate an incomplete engine file")?;
         }
-        if !is_new && is_worth_compacting(file_system.as_ref(), file.as_ref()) {
+        let is_compacted = !is_new && is_worth_compacting(file_system.as_ref(), file.as_ref());
+        if is_compacted {
             compact(config, file_system, &file, name)?;
         }
 
         let blocks = attempt(name, || open_blocks(&file, is_new))?;
         let failure = blocks.failure();
+        let usage = blocks.usage();
         let database = attempt(name, || open_database(config, blocks))?;
         // Before the rename: a file with the final name always has the table.
         let snapshot = attempt(name, || first_snapshot(&database))?;
@@ -90,14 +96,22 @@ impl RedbEngine {
         // the rename.
         let synced = file_system.sync_names_now();
         synced.context("sync the name of the engine's file")?;
-        Ok(Self {
+
+        let engine = Self {
             name: name.to_owned(),
             file,
+            usage,
             poison: Poison::default(),
             failure,
             database: Some(database),
             snapshot: RwLock::new(Some(snapshot)),
-        })
+        };
+
+        // A compaction that gave up has filled holes with pages that nothing refers to.
+        if is_compacted {
+            engine.reclaim(0)?;
+        }
+        Ok(engine)
     }
 
     /// Runs `work` with redb, unless an earlier call failed.
@@ -149,6 +163,7 @@ impl RedbEngine {
         // The pages of the previous snapshot become free only after another commit. Without it, the
         // next batch could not reuse the replaced pages, and the file would have to hold three
         // copies of all data.
+        self.usage.begin_commit();
         let mut transaction = database.begin_write()?;
         transaction.set_quick_repair(true);
         Ok(transaction.commit()?)
@@ -291,8 +306,15 @@ impl Engine for RedbEngine {
         self.attempt(|| if changes.is_empty() { Ok(()) } else { self.commit(&changes) })
     }
 
+    fn reclaim(&self, _: u64) -> Result<Reclaimed, EngineError> {
+        self.attempt(|| {
+            let live = census::live_blocks(open_blocks(&self.file, false)?)?;
+            Ok(self.usage.discard_others(self.file.as_ref(), live)?)
+        })
+    }
+
     fn bytes_on_disk(&self) -> Result<u64, EngineError> {
-        self.attempt(|| Ok(self.file.len()?))
+        self.attempt(|| Ok(self.usage.bytes()))
     }
 }
 

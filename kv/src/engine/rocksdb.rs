@@ -15,7 +15,8 @@ use rocksdb::{
 };
 
 use super::poison::Poison;
-use super::{Change, Engine, EngineConfig, EngineError, Page, Pair};
+use super::{Change, Engine, EngineConfig, EngineError, EngineKind, Page, Pair, Reclaimed};
+use crate::fs::DiskSpace;
 
 /// Size in bytes at which a memtable is flushed, if the end of a write does not flush it earlier.
 /// There may be two: one is flushed while the other is filled.
@@ -28,6 +29,11 @@ const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const BACKGROUND_JOBS: i32 = 2;
 /// Maximum number of open files; it bounds the memory for their indexes.
 const OPEN_FILES_MAX: i32 = 512;
+/// A compaction allocates each of its files in full before it writes it. So a file takes about this
+/// fraction (1/256) of a small disk, within the following limits in bytes.
+const FILES_PER_DISK: u64 = 256;
+const FILE_BYTES_MIN: u64 = 256 * 1024;
+const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 pub(super) struct RocksdbEngine {
     poison: Poison,
@@ -35,7 +41,11 @@ pub(super) struct RocksdbEngine {
 }
 
 impl RocksdbEngine {
-    pub(super) fn open(config: EngineConfig, dir: &Path) -> Result<Self, EngineError> {
+    pub(super) fn open(
+        config: EngineConfig,
+        dir: &Path,
+        disk: Option<DiskSpace>,
+    ) -> Result<Self, EngineError> {
         let cache_bytes = usize::try_from(config.cache_bytes).unwrap_or(usize::MAX);
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes)?);
@@ -54,6 +64,15 @@ impl RocksdbEngine {
         tuning.set_max_open_files(OPEN_FILES_MAX);
         tuning.set_level_compaction_dynamic_level_bytes(true);
         tuning.set_keep_log_file_num(2);
+
+        let file_bytes = disk.map_or(u64::MAX, |disk| disk.total / FILES_PER_DISK);
+        let file_bytes = file_bytes.clamp(FILE_BYTES_MIN, FILE_BYTES_MAX);
+        tuning.set_target_file_size_base(file_bytes);
+        // These two grow with each flush, and no delete would shrink them.
+        tuning.set_max_log_file_size(file_bytes as usize);
+        tuning.set_max_manifest_file_size(file_bytes as usize);
+        tuning.set_manifest_preallocation_size(0);
+
         Ok(Self { poison: Poison::default(), database: DB::open(&tuning, dir)? })
     }
 }
@@ -99,6 +118,16 @@ impl Engine for RocksdbEngine {
             waiting.set_wait(true);
             Ok(self.database.flush_opt(&waiting)?)
         })
+    }
+
+    fn reclaim(&self, room_bytes: u64) -> Result<Reclaimed, EngineError> {
+        if room_bytes < EngineKind::Rocksdb.rewrite_bytes(self.bytes_on_disk()?) {
+            return Ok(Reclaimed::NeedsCopy);
+        }
+
+        // If this fails, the next write reports the error.
+        self.database.compact_range(None::<&[u8]>, None::<&[u8]>);
+        Ok(Reclaimed::InPlace)
     }
 
     fn bytes_on_disk(&self) -> Result<u64, EngineError> {

@@ -24,7 +24,7 @@ use parking_lot::RwLock;
 use sled::{Batch, Config, Db};
 
 use super::poison::Poison;
-use super::{Change, Engine, EngineConfig, EngineError, Page, Pair};
+use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
 
 /// Timeout for the end of an earlier instance's threads.
 const CLOSING_MAX: Duration = Duration::from_secs(5);
@@ -184,6 +184,11 @@ impl Engine for SledEngine {
             drop(readers);
             Ok(self.make_durable()?)
         })
+    }
+
+    /// sled has no call that compacts its files.
+    fn reclaim(&self, _: u64) -> Result<Reclaimed, EngineError> {
+        self.poison.guard(|| Ok(Reclaimed::NeedsCopy))
     }
 
     fn bytes_on_disk(&self) -> Result<u64, EngineError> {

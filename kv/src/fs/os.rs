@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{
     DirBuilderExt as _, FileExt, MetadataExt, OpenOptionsExt as _, PermissionsExt as _,
 };
@@ -257,6 +258,20 @@ impl File for OsFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.named(self.handle.set_len(len))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn discard(&self, range: Range<u64>) -> io::Result<()> {
+        use rustix::fs::{FallocateFlags, fallocate};
+
+        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        let punch = || fallocate(&self.handle, hole, range.start, range.end - range.start);
+        self.named(rustix::io::retry_on_intr(punch).map_err(io::Error::from))
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn discard(&self, _: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     async fn sync(&self) -> io::Result<()> {

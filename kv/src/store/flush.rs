@@ -1,8 +1,8 @@
 //! The write of one checkpoint: rows, tombstones and the position, in one batch.
 //!
-//! The number of tombstones is limited. Which ones are kept depends only on the log. A tombstone is
-//! removed together with its row, unless the row was written again since. Tombstones that came from
-//! another shard count as the oldest, because their offsets mean nothing here.
+//! The number of tombstones is limited, and does not grow on a full disk. The newest are kept. A
+//! tombstone is removed together with its row, unless the row was written again since. Tombstones
+//! that came from another shard count as the oldest, because their offsets mean nothing here.
 //!
 //! The rows of a slot that has moved away are *stale*. Removing all of them in one batch could
 //! block the log's disk for seconds, so each checkpoint removes some, and the position lists the
@@ -25,6 +25,9 @@ use crate::engine::{Change, Engine};
 /// new rows.
 pub(super) const STALE_BYTES: usize = 2 * 1024 * 1024;
 
+/// Number of tombstones that even a full disk keeps.
+const TOMBSTONES_MIN: u64 = 256;
+
 /// A running checkpoint.
 pub struct Flush {
     pub(super) engine: Arc<dyn Engine>,
@@ -40,6 +43,13 @@ impl Flush {
     pub(crate) fn within(self, room_bytes: u64) -> Self {
         let fitting = usize::try_from(room_bytes / super::ENGINE_FACTOR).unwrap_or(usize::MAX);
         Self { stale_bytes: fitting.clamp(1, STALE_BYTES), ..self }
+    }
+
+    /// Removes an old tombstone for each new one. A tombstone has its key twice, so deletes could
+    /// otherwise take more space than they free.
+    pub(crate) fn without_more_tombstones(self) -> Self {
+        let present = self.position.tombstones.max(TOMBSTONES_MIN);
+        Self { tombstones_max: self.tombstones_max.min(present), ..self }
     }
 
     /// Writes the checkpoint. Blocks until the engine's disk is done.

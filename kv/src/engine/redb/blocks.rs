@@ -27,9 +27,10 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use redb::StorageBackend;
 
+use crate::engine::Reclaimed;
 use crate::fs::File;
 
-const BLOCK_BYTES: u64 = 4096;
+pub(super) const BLOCK_BYTES: u64 = 4096;
 const SUM_BYTES: u64 = 4;
 /// Number of data blocks behind one block of sums.
 const GROUP: u64 = BLOCK_BYTES / SUM_BYTES;
@@ -38,10 +39,20 @@ const GROUP: u64 = BLOCK_BYTES / SUM_BYTES;
 pub(super) struct Blocks {
     file: Arc<dyn File>,
     failure: Arc<OnceLock<String>>,
-    sums: Mutex<Sums>,
+    sums: Arc<Mutex<Sums>>,
+    recent: Arc<Mutex<Vec<Range<u64>>>>,
     /// See [`Blocks::on_trial`].
     is_on_trial: Arc<AtomicBool>,
     compaction: Option<Compaction>,
+}
+
+/// The disk space of a file that redb has open.
+pub(super) struct Usage {
+    failure: Arc<OnceLock<String>>,
+    sums: Arc<Mutex<Sums>>,
+    /// The logical bytes written since the last commit began. After a commit, redb may write pages
+    /// that it needs although the header does not lead to them yet.
+    recent: Arc<Mutex<Vec<Range<u64>>>>,
 }
 
 /// The state of a file that is being compacted.
@@ -58,6 +69,8 @@ struct Sums {
     of_blocks: Vec<u32>,
     /// Groups whose sums differ from the file's.
     changed: Vec<bool>,
+    /// Number of the sums that are not zero.
+    written: u64,
 }
 
 /// Position of a logical byte in the file.
@@ -96,6 +109,71 @@ fn parts(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     })
 }
 
+/// The numbers of the blocks that a range of logical bytes touches.
+pub(super) fn numbers(range: &Range<u64>) -> Range<usize> {
+    (range.start / BLOCK_BYTES) as usize..range.end.div_ceil(BLOCK_BYTES) as usize
+}
+
+impl Usage {
+    /// Size in bytes of the blocks that were written and not discarded.
+    pub(super) fn bytes(&self) -> u64 {
+        physical_len(self.sums.lock().written * BLOCK_BYTES)
+    }
+
+    /// Notes that a durable commit follows, which covers all earlier writes.
+    pub(super) fn begin_commit(&self) {
+        self.recent.lock().clear();
+    }
+
+    /// Discards the blocks that are neither `live` in the last commit nor written since. This needs
+    /// no sync: redb writes a free block before it reads it again.
+    pub(super) fn discard_others(
+        &self,
+        file: &dyn File,
+        mut live: Vec<bool>,
+    ) -> io::Result<Reclaimed> {
+        let mut marked = 0;
+        for group in parts(BLOCK_BYTES..live.len() as u64 * BLOCK_BYTES) {
+            // A reader may evict a page from redb's write buffer. The lock delays that write.
+            let recent = self.recent.lock();
+            for number in recent[marked..].iter().flat_map(numbers) {
+                if let Some(is_live) = live.get_mut(number) {
+                    *is_live = true;
+                }
+            }
+            marked = recent.len();
+
+            let mut start = group.start;
+            for run in live[numbers(&group)].chunk_by(bool::eq) {
+                let range = start..start + run.len() as u64 * BLOCK_BYTES;
+                start = range.end;
+                if run[0] {
+                    continue;
+                }
+
+                match file.discard(physical(range.start)..physical_len(range.end)) {
+                    Ok(()) => self.sums.lock().clear(numbers(&range)),
+                    // Splitting an extent takes a block. Later holes may need none.
+                    Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
+                    Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                        return Ok(Reclaimed::NeedsCopy);
+                    }
+                    Err(error) => {
+                        let _ = self.failure.set(error.to_string());
+                        return Err(error);
+                    }
+                }
+            }
+        }
+        Ok(Reclaimed::InPlace)
+    }
+}
+
+/// The number of these sums whose blocks are written.
+fn count_written(sums: &[u32]) -> u64 {
+    sums.iter().filter(|sum| **sum != 0).count() as u64
+}
+
 impl Blocks {
     /// Reads the checksums of an existing file.
     pub(super) fn open(file: Arc<dyn File>) -> io::Result<Self> {
@@ -114,10 +192,13 @@ impl Blocks {
                 *sum = bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
             }
         }
+        sums.written = count_written(&sums.of_blocks);
+
         Ok(Self {
             file,
             failure: Arc::default(),
-            sums: Mutex::new(sums),
+            sums: Arc::new(Mutex::new(sums)),
+            recent: Arc::default(),
             is_on_trial: Arc::default(),
             compaction: None,
         })
@@ -144,6 +225,14 @@ impl Blocks {
     /// one.
     pub(super) fn failure(&self) -> Arc<OnceLock<String>> {
         Arc::clone(&self.failure)
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        Usage {
+            failure: self.failure(),
+            sums: Arc::clone(&self.sums),
+            recent: Arc::clone(&self.recent),
+        }
     }
 
     /// Runs `work` with the file, unless an earlier call failed.
@@ -187,6 +276,7 @@ impl Sums {
     fn resize(&mut self, blocks: u64) {
         let blocks = blocks as usize;
         if blocks < self.of_blocks.len() {
+            self.written -= count_written(&self.of_blocks[blocks..]);
             let group = blocks / GROUP as usize;
             self.changed.iter_mut().skip(group).for_each(|changed| *changed = true);
         }
@@ -201,9 +291,18 @@ impl Sums {
             if number >= self.of_blocks.len() {
                 self.resize(number as u64 + 1);
             }
+            self.written += u64::from(self.of_blocks[number] == 0);
             self.of_blocks[number] = sum_of(block);
             self.changed[number / GROUP as usize] = true;
         }
+    }
+
+    /// Marks some blocks of one group as never written.
+    fn clear(&mut self, numbers: Range<usize>) {
+        let written = count_written(&self.of_blocks[numbers.clone()]);
+        self.written -= written;
+        self.changed[numbers.start / GROUP as usize] |= written > 0;
+        self.of_blocks[numbers].fill(0);
     }
 
     /// Writes the sums that have changed.
@@ -287,6 +386,7 @@ impl StorageBackend for Blocks {
                 }
             }
 
+            self.recent.lock().push(offset..end);
             for part in parts(offset..end) {
                 let bytes = &data[(part.start - offset) as usize..(part.end - offset) as usize];
                 self.file.write_at(physical(part.start), bytes)?;
