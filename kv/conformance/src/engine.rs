@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use kv::engine::{Change, Engine, EngineConfig, EngineKind, Pair, open, remove};
+use kv::engine::{Change, Engine, EngineConfig, EngineKind, Pair, Reclaimed, open, remove};
 use kv::fs::FileSystem;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -36,6 +36,9 @@ pub fn check(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
     check_scans(reopen().as_ref());
 
     clear();
+    check_reclaim(&reopen);
+
+    clear();
     check_against_a_map(&reopen);
     assert!(!contents(reopen().as_ref()).is_empty(), "written data is there after reopening");
 
@@ -44,6 +47,28 @@ pub fn check(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
     clear();
     // Removing an engine that does not exist is no error.
     clear();
+}
+
+fn check_reclaim(reopen: &dyn Fn() -> Arc<dyn Engine>) {
+    let mut engine = reopen();
+    for round in 0..3 {
+        let sets = (0..40_u8).map(|key| set(&[key], &vec![round; 500 * usize::from(key)]));
+        engine.write(sets.collect()).expect("it can be written");
+        let full_bytes = engine.bytes_on_disk().expect("it has a size");
+        let removals = (0..40).filter(|key| key % 4 != round).map(|key| unset(&[key]));
+        engine.write(removals.collect()).expect("it can be written");
+        let expected = contents(engine.as_ref());
+
+        if engine.reclaim(u64::MAX).expect("it can free space") == Reclaimed::InPlace {
+            assert!(engine.bytes_on_disk().expect("it has a size") < full_bytes, "it shrinks");
+        }
+        // The first round is followed by writes of the same instance.
+        if round > 0 {
+            drop(engine);
+            engine = reopen();
+        }
+        assert!(contents(engine.as_ref()) == expected, "freeing space keeps the content");
+    }
 }
 
 /// Checks that readers on other threads see a batch completely or not at all.
@@ -78,6 +103,9 @@ pub fn check_readers(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
 
         for number in 1..=60 {
             engine.write(round(number)).expect("it can be written");
+            if number % 20 == 0 {
+                engine.reclaim(u64::MAX).expect("it can free space beside readers");
+            }
             let value = engine.get(&[49]).expect("it can be read");
             assert_eq!(value.as_deref(), Some(&number.to_be_bytes()[..]));
         }

@@ -32,7 +32,21 @@ pub async fn check(open: &(dyn Fn() -> Arc<dyn FileSystem> + Sync)) {
     assert!(!dir.describe().is_empty(), "a directory says where it is");
     check_names(dir.as_ref()).await;
     check_bytes(dir.as_ref()).await;
+    check_discard(dir.as_ref());
     check_lock(open);
+}
+
+fn check_discard(dir: &dyn FileSystem) {
+    let file = dir.open("holes").expect("a missing file is created");
+    file.write_at(0, &[7; 3 * 4096]).expect("it can be written");
+    if let Err(error) = file.discard(4096..8192) {
+        assert_eq!(error.kind(), ErrorKind::Unsupported);
+    }
+
+    let mut bytes = read(file.as_ref(), 0, 4 * 4096);
+    bytes.drain(4096..8192);
+    assert_eq!(bytes, [7; 2 * 4096], "the bytes around a hole stay");
+    dir.remove("holes").expect("a file can be removed");
 }
 
 async fn check_names(dir: &dyn FileSystem) {

@@ -101,6 +101,13 @@ fn run(engine: &dyn Engine) -> (Map, Option<Map>) {
             return (map, Some(next));
         }
         map = next;
+
+        if number == 4
+            && let Err(error) = engine.reclaim(u64::MAX)
+        {
+            assert_poisoned(engine, &error.to_string());
+            break;
+        }
     }
     (map, None)
 }
