@@ -28,9 +28,10 @@ use super::{ZooKeeper, calls};
 /// A call waits for its reply for the session timeout divided by this. The crate gives a silent
 /// connection up earlier.
 const CALLS_PER_TIMEOUT: u32 = 2;
-/// An attempt to resume the session may take the session timeout divided by this. The crate's
-/// pauses grow within an attempt.
-const ATTEMPTS_PER_TIMEOUT: u32 = 2;
+/// The attempts to resume the session may take the session timeout divided by these, in turn. Each
+/// tries the servers in a random order. Most are short, because a silent server would use up the
+/// one timeout that a new leader grants. The long one is for distant or busy servers.
+const ATTEMPTS_PER_TIMEOUT: [u32; 5] = [10, 10, 10, 5, 2];
 /// The pause after an attempt that was refused immediately is the session timeout divided by this.
 const PAUSES_PER_TIMEOUT: u32 = 20;
 
@@ -129,18 +130,23 @@ impl Link {
     /// Resumes the session with a new client, however long that takes. Returns false if a server
     /// reports that the session has expired.
     async fn resume(&self) -> bool {
+        let mut attempts = ATTEMPTS_PER_TIMEOUT;
         loop {
-            let connector = self.service.connector().with_detached();
+            // The crate would pause for 300 ms and more after it has tried each of three servers.
+            let connector = self.service.connector().with_detached().with_fail_eagerly();
             let connector = connector.with_session(self.info.clone());
+            let bound = self.timeout() / attempts[0];
+            attempts.rotate_left(1);
+
             let resuming = async {
-                let client = self.service.reach(connector).await?;
+                let reached = tokio::time::timeout(bound, self.service.reach(connector)).await;
+                let client = reached.unwrap_or(Err(zk::Error::Timeout))?;
                 // The new client does not know what this session has seen, and its server may be
                 // behind that.
                 client.sync("/").await?;
                 Ok::<zk::Client, zk::Error>(client)
             };
-            let bound = self.timeout() / ATTEMPTS_PER_TIMEOUT;
-            match tokio::time::timeout(bound, resuming).await {
+            match tokio::time::timeout(self.timeout() / CALLS_PER_TIMEOUT, resuming).await {
                 Ok(Ok(client)) => {
                     let granted = client.session_timeout();
                     *self.timeout.lock() = granted;
@@ -148,8 +154,8 @@ impl Link {
                     return true;
                 }
                 Ok(Err(zk::Error::SessionExpired)) => return false,
+                Ok(Err(zk::Error::Timeout)) | Err(_) => {}
                 Ok(Err(_)) => tokio::time::sleep(self.timeout() / PAUSES_PER_TIMEOUT).await,
-                Err(_) => {}
             }
         }
     }
