@@ -160,6 +160,8 @@ pub struct NodeConfig {
     pub listen: String,
     /// Address at which others reach the node, usually the same.
     pub advertise: String,
+    /// Label of the nodes that may fail together with this one. Default: the host of `advertise`.
+    pub failure_domain: Option<String>,
     pub cluster: ClusterConfig,
     pub timing: Timing,
     pub wal: wal::WalConfig,
@@ -181,7 +183,21 @@ pub const MIGRATION_BYTES_PER_SECOND: u64 = 64 * 1024 * 1024;
 const DISK_PARTS: u64 = 32;
 const SEGMENT_BYTES_MIN: u64 = 1024 * 1024;
 
+/// The failure domain of a node without a label: the host of its address.
+pub(crate) fn default_domain(address: &str) -> String {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).to_lowercase();
+    match host.as_str() {
+        "localhost" | "[::1]" => "127.0.0.1".to_owned(),
+        _ => host,
+    }
+}
+
 impl NodeConfig {
+    /// The failure domain in effect.
+    pub(crate) fn domain(&self) -> String {
+        self.failure_domain.clone().unwrap_or_else(|| default_domain(&self.advertise))
+    }
+
     /// Scales down the log and checkpoint sizes to fit a small disk.
     #[must_use]
     pub fn fitting(mut self, disk: Option<DiskSpace>) -> Self {

@@ -394,6 +394,7 @@ impl Cluster {
             id: node,
             listen: address.to_owned(),
             advertise: address.to_owned(),
+            failure_domain: None,
             cluster: self.config.cluster.clone(),
             timing: self.config.timing.clone(),
             wal: storage.wal,

@@ -16,6 +16,7 @@
 //! | `desired.rs` | the desired state, and its requests |
 //! | `cluster.rs` | the desired state together with the records and the nodes |
 //! | `command.rs`, `submit.rs` | the commands of operators, and the requests that they become |
+//! | `domains.rs` | which nodes share a shard, so that it survives the failure of a host |
 //! | `spread.rs` | which slots move, so that the shards have about equally many |
 //! | `reconcile.rs` | the steps towards the desired state |
 //! | `overview.rs` | what an operator sees |
@@ -23,6 +24,7 @@
 mod cluster;
 mod command;
 mod desired;
+mod domains;
 mod overview;
 mod reconcile;
 mod spread;
@@ -39,6 +41,7 @@ pub use crate::types::names;
 pub use cluster::{Cluster, LossRecord, Node};
 pub use command::{Command, Refused};
 pub use desired::{Change, Desired, PlacementMode, Request, RequestState, Setting};
+pub use domains::Domains;
 pub use overview::{Overview, ShardOverview, quorum_warning};
 pub use submit::Accepted;
 
@@ -86,8 +89,8 @@ pub fn nodes_needed(shards: u16, replication_factor: usize) -> usize {
     usize::from(shards) * replication_factor
 }
 
-/// Computes the first assignment: N nodes for each shard in the order of their ids, the slots split
-/// evenly. Remaining nodes stay idle.
+/// Computes the first assignment: N nodes for each shard from different failure domains, the slots
+/// split evenly. Remaining nodes stay idle.
 ///
 /// # Errors
 /// If there are fewer nodes than all shards need together.
@@ -96,6 +99,7 @@ pub fn nodes_needed(shards: u16, replication_factor: usize) -> usize {
 /// If `shards` is not in 1..=1024 or `replication_factor` is 0. A valid config has neither.
 pub fn first_assignment(
     nodes: &BTreeSet<NodeId>,
+    domains: &Domains,
     shards: u16,
     replication_factor: usize,
 ) -> Result<Vec<Assignment>, NotEnough> {
@@ -106,14 +110,14 @@ pub fn first_assignment(
     if have < need {
         return Err(NotEnough { have, need });
     }
-    let nodes: Vec<NodeId> = nodes.iter().copied().collect();
-    let replica_sets = nodes.chunks_exact(replication_factor);
+
+    let replica_sets = domains.member_sets(nodes, shards.into(), replication_factor);
     Ok((0..)
-        .zip(replica_sets.zip(ranges))
+        .zip(replica_sets.into_iter().zip(ranges))
         .map(|(number, (members, range))| Assignment {
             shard: ShardId(number),
-            writer: members[0],
-            voters: members.iter().copied().collect(),
+            writer: *members.first().expect("a shard has members"),
+            voters: members,
             slots: vec![range],
         })
         .collect())

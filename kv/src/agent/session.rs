@@ -24,6 +24,7 @@ use super::{
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::coordination::lock::LockPosition;
 use crate::coordination::records::Revised;
+use crate::coordination::snapshot::Snapshot;
 use crate::coordination::{CoordinationError, LeaseProof, Session, SessionEvent, lock, registry};
 use crate::data_dir;
 use crate::environment::Environment;
@@ -60,6 +61,8 @@ enum Done {
     Left(Lock, Result<(), CoordinationError>),
     Placed,
     Reconciled,
+    /// The warnings about failure domains.
+    DomainsChecked(Result<Vec<String>, CoordinationError>),
     Ended(Ended),
 }
 
@@ -112,6 +115,10 @@ pub(super) struct SessionLoop<'a> {
     reconciling: bool,
     /// Whether the cluster may have changed since it last began.
     must_reconcile: bool,
+    /// Whether the cluster has changed since its failure domains were last checked.
+    must_check_domains: bool,
+    /// The warnings of that check. Each is logged once.
+    domain_warnings: Vec<String>,
     /// The members that are not registered, and the time at which that was noticed.
     missing: BTreeMap<NodeId, Instant>,
     next_touch: Instant,
@@ -155,6 +162,8 @@ impl<'a> SessionLoop<'a> {
             coordinator: LockRequest::new(coordinator_lock, pause, timeout),
             reconciling: false,
             must_reconcile: false,
+            must_check_domains: false,
+            domain_warnings: Vec::new(),
             missing: BTreeMap::new(),
             next_touch: now,
             next_poll: now,
@@ -204,6 +213,7 @@ impl<'a> SessionLoop<'a> {
         if now >= self.next_poll {
             self.next_poll = now + timeout / POLLS_PER_TIMEOUT;
             self.poll();
+            self.check_domains();
             self.must_reconcile = true;
         }
         if self.must_reconcile && !self.reconciling {
@@ -329,6 +339,8 @@ impl<'a> SessionLoop<'a> {
                 self.write_record();
             }
             Done::Reconciled => self.reconciling = false,
+            Done::DomainsChecked(Ok(warnings)) => self.log_domain_warnings(warnings),
+            Done::DomainsChecked(Err(_)) => self.must_check_domains = true,
             Done::Ended(_) => unreachable!("it ends the loop"),
             Done::Placed => {
                 self.coordinator.release();
@@ -417,7 +429,9 @@ impl<'a> SessionLoop<'a> {
             let refused = AgentState::Refused(CoordinationError::Unreadable);
             self.channels.set_state(refused);
         }
-        self.must_reconcile |= self.cache.learn(found);
+        let has_changed = self.cache.learn(found);
+        self.must_reconcile |= has_changed;
+        self.must_check_domains |= has_changed;
         if failed {
             self.refresh_at = now + self.session.timeout() / RETRIES_PER_TIMEOUT;
         }
@@ -482,6 +496,26 @@ impl<'a> SessionLoop<'a> {
                 Done::Reconciled
             });
         }
+    }
+
+    /// Looks for shards that depend on one failure domain. Only the first node does this.
+    fn check_domains(&mut self) {
+        if !self.cache.is_first_node() || !std::mem::take(&mut self.must_check_domains) {
+            return;
+        }
+
+        let session = self.session.clone();
+        self.call(async move {
+            let snapshot = Snapshot::read(session.as_ref()).await;
+            Done::DomainsChecked(snapshot.map(|snapshot| snapshot.cluster.domain_warnings()))
+        });
+    }
+
+    fn log_domain_warnings(&mut self, warnings: Vec<String>) {
+        for warning in warnings.iter().filter(|warning| !self.domain_warnings.contains(warning)) {
+            tracing::warn!("{warning}");
+        }
+        self.domain_warnings = warnings;
     }
 
     fn touch(&mut self) {
@@ -601,7 +635,8 @@ async fn place(session: &dyn Session, config: &ClusterConfig) -> Result<(), Coor
         }
     }
     let nodes = sessions.keys().copied().collect::<BTreeSet<NodeId>>();
-    match placement::first_assignment(&nodes, config.shards, config.replication_factor) {
+    let domains = registry::domains(session, &nodes).await?;
+    match placement::first_assignment(&nodes, &domains, config.shards, config.replication_factor) {
         Ok(plan) => registry::create_shards(session, &plan, config, &sessions).await,
         Err(_) => Ok(()), // A node has left in the meantime.
     }

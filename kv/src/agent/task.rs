@@ -281,6 +281,7 @@ impl Opening<'_> {
         let mut identity = identity.map_err(|_| self.dir_failed())?;
         let node = self.config.id;
         let home = self.channels.stored.known().home;
+        let domain = registry::set_domain(session, node, &self.config.domain()).await?;
         let compared = disk::compare(session, node, identity, self.disk, home).await?;
         match compared.finding {
             Finding::Intact => {}
@@ -310,6 +311,7 @@ impl Opening<'_> {
         if let (Finding::DataLost, Some(shard)) = (compared.finding, compared.shard) {
             changes.extend(registry::replace_disk(session, shard, node, identity.id).await?);
         }
+        changes.extend(domain);
         let address = &self.config.advertise;
         let noted = data_dir::add_session(file_system, session.id());
         noted.map_err(|_| self.dir_failed())?;

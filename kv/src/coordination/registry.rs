@@ -5,6 +5,7 @@
 //! nodes/<id>        ephemeral    the node's RPC address; owned by the session under which the node is registered
 //! leases/<id>       ephemeral    written periodically by the node, and never read (R16)
 //! disks/<id>        persistent   the disk that the node used last, and the synced end of its log (R40); written with the lease
+//! domains/<id>      persistent   the failure domain in which the node ran last
 //! losses/<shard>    persistent   the data losses that operators have accepted
 //! placement         persistent   the desired state (`kv_core::placement`)
 //! outdated          persistent   exists once a node has found that the records went back in time (R34)
@@ -22,15 +23,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::future::try_join_all;
 use kv_core::migration::EndedMigration;
-use kv_core::placement::{Assignment, Desired, LossRecord, Setting};
+use kv_core::placement::{Assignment, Desired, Domains, LossRecord, Setting};
 use kv_core::{
     Fencing, Membership, NodeId, ObservedRecord, OwnedSlots, SessionId, SetResult, ShardId,
     ShardRecord, WriterRecord,
 };
 use serde::de::DeserializeOwned;
 
-use crate::config::ClusterConfig;
+use crate::config::{ClusterConfig, default_domain};
 pub use crate::coordination::records::DiskRecord;
 use crate::coordination::records::{
     NodeJson, decode, decode_desired, decode_shard, encode, encode_shard,
@@ -63,6 +65,10 @@ pub fn shard_path(shard: ShardId) -> String {
 #[must_use]
 pub fn shard_lock(shard: ShardId) -> String {
     format!("{LOCKS}/shard-{}", shard.0)
+}
+
+fn domain_path(node: NodeId) -> String {
+    format!("domains/{}", node.0)
 }
 
 fn lease_path(node: NodeId) -> String {
@@ -226,6 +232,36 @@ pub(crate) fn write(path: String, version: Option<u64>, data: Vec<u8>) -> Change
         Some(_) => Change::Set { path, data, version },
         None => Change::Create { path, data, mode: CreateMode::Persistent },
     }
+}
+
+/// The change that records a node's failure domain; `None` if it is recorded already.
+pub async fn set_domain(
+    session: &dyn Session,
+    node: NodeId,
+    domain: &str,
+) -> Result<Option<Change>, CoordinationError> {
+    let path = domain_path(node);
+    let (version, known) = read::<String>(session, &path).await?.unzip();
+    Ok((known.as_deref() != Some(domain)).then(|| write(path, version, encode(domain))))
+}
+
+/// The failure domains of some nodes.
+pub async fn domains(
+    session: &dyn Session,
+    nodes: &BTreeSet<NodeId>,
+) -> Result<Domains, CoordinationError> {
+    let found = try_join_all(nodes.iter().map(|node| domain(session, *node))).await?;
+    let known = nodes.iter().zip(found).filter_map(|(node, domain)| Some((*node, domain?)));
+    Ok(Domains(known.collect()))
+}
+
+async fn domain(session: &dyn Session, node: NodeId) -> Result<Option<String>, CoordinationError> {
+    if let Some((_, domain)) = read(session, &domain_path(node)).await? {
+        return Ok(Some(domain));
+    }
+
+    // Version 0.3 records no domain.
+    Ok(registration(session, node).await?.map(|found| default_domain(&found.address)))
 }
 
 /// The disk that a node used last, and the version of its record.

@@ -53,12 +53,16 @@ impl Snapshot {
             Ok::<_, CoordinationError>((id, registration, disk))
         };
         let losses = records.shards.keys().map(|shard| registry::losses(session, *shard));
-        let (nodes, losses) =
-            try_join!(try_join_all(ids.into_iter().map(node)), try_join_all(losses))?;
+        let (nodes, losses, domains) = try_join!(
+            try_join_all(ids.iter().copied().map(node)),
+            try_join_all(losses),
+            registry::domains(session, &ids)
+        )?;
         let shards = records.shards.iter().map(|(shard, it)| (*shard, it.record.clone()));
         let mut cluster = Cluster {
             desired: records.desired.clone(),
             shards: shards.collect(),
+            domains,
             ..Cluster::default()
         };
         let (mut disks, mut losses_versions) = (BTreeMap::new(), BTreeMap::new());

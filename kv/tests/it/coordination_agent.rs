@@ -79,6 +79,7 @@ impl Agent {
             id: NodeId(id),
             listen: String::new(),
             advertise: format!("node-{id}:1"),
+            failure_domain: None,
             cluster,
             timing: Timing {
                 session_timeout: SESSION_TIMEOUT,

@@ -184,6 +184,7 @@ impl Agent {
             id: NodeId(id),
             listen: String::new(),
             advertise: format!("10.0.1.{id}:1"),
+            failure_domain: None,
             cluster: cluster.unwrap(),
             timing: Timing {
                 clock_drift_ppm_max: DRIFT_PPM as u32,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Desired};
+use super::{Change, Desired, Domains};
 use crate::migration::{Migration, MigrationId};
 use crate::{NodeId, SessionId, ShardId, ShardRecord, SlotRange};
 
@@ -17,6 +17,8 @@ pub struct Cluster {
     pub shards: BTreeMap<ShardId, ShardRecord>,
     /// The nodes that have ever been registered.
     pub nodes: BTreeMap<NodeId, Node>,
+    /// The failure domain in which each node ran last.
+    pub domains: Domains,
     /// The accepted losses of each shard, oldest first.
     pub losses: BTreeMap<ShardId, Vec<LossRecord>>,
 }

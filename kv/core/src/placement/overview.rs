@@ -102,7 +102,7 @@ impl Cluster {
             placement: self.desired.mode,
             requests: self.desired.requests.clone(),
             waits_for: self.desired.pending().map(waits_for).collect(),
-            warnings: shards.iter().filter_map(warning).collect(),
+            warnings: shards.iter().filter_map(warning).chain(self.domain_warnings()).collect(),
             shards,
         }
     }

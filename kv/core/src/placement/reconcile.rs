@@ -74,7 +74,7 @@ impl Cluster {
         self.reconcile();
         // A request that is refused now is tried again at the next call.
         for node in lost {
-            if let Some(&with) = self.idle().first() {
+            if let Some(with) = self.replacement_for(node) {
                 let _ = self.request(&Command::Replace { shard: None, node, with }, None, true);
                 self.reconcile();
             }

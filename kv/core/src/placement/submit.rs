@@ -62,7 +62,7 @@ impl Cluster {
                     known.command
                 );
             }
-            return Ok(accepted(known.number, &known.changes));
+            return Ok(accepted(self, known.number, &known.changes));
         }
         if self.shards.is_empty() {
             refuse!("there are no shards yet; they are created once enough nodes are running");
@@ -75,7 +75,7 @@ impl Cluster {
         let changes = self.changes_of(command)?;
         self.refuse_if_pending(|pending| changes.iter().any(|it| it.contradicts(pending)))?;
         let number = self.desired.requests.last().map_or(0, |last| last.number) + 1;
-        let mut accepted = accepted(number, &changes);
+        let mut accepted = accepted(self, number, &changes);
         accepted.plan.extend(self.decide(command)?);
         for change in &changes {
             accepted.warnings.extend(self.side_effects(change));
@@ -116,7 +116,7 @@ impl Cluster {
             Command::Drain(node) => {
                 let Some(shard) = self.shard_with(node) else { return Ok(Vec::new()) };
                 self.refuse_if_changing(shard)?;
-                let Some(&with) = self.idle().first() else {
+                let Some(with) = self.replacement_for(node) else {
                     refuse!("no idle node can replace {node}; start one first");
                 };
                 self.members(Some(shard), Some(node), Some(with), None)?
@@ -296,12 +296,14 @@ impl Cluster {
     fn grow(&self, evens_out_all: bool) -> Result<Vec<Change>, Refused> {
         self.refuse_if_pending(|it| !matches!(it, Change::Members(..)))?;
         let like = self.record(self.shards.keys().next().copied())?;
-        let idle = Vec::from_iter(self.idle());
-        let sets = idle.chunks_exact(like.voters.len());
-        let sets = sets.take(usize::from(SLOT_COUNT).saturating_sub(self.shards.len()));
+        let idle = self.idle();
+        let count_max = usize::from(SLOT_COUNT).saturating_sub(self.shards.len());
+        let count = count_max.min(idle.len() / like.voters.len());
+        let sets = self.domains.member_sets(&idle, count, like.voters.len());
+
         let mut changes = Vec::new();
-        for (number, set) in (self.desired.next_shard.0..).zip(sets) {
-            let members = Membership { voters: set.iter().copied().collect(), ..like.membership() };
+        for (number, voters) in (self.desired.next_shard.0..).zip(sets) {
+            let members = Membership { voters, ..like.membership() };
             changes.push(Change::AddShard(ShardId(number), members));
         }
         if changes.is_empty() && !evens_out_all {
@@ -503,16 +505,18 @@ impl Cluster {
     }
 }
 
-fn accepted(request: u64, changes: &[Change]) -> Accepted {
+fn accepted(cluster: &Cluster, request: u64, changes: &[Change]) -> Accepted {
     let warning = |change: &Change| match change {
         Change::Members(shard, members) | Change::AddShard(shard, members) => {
             quorum_warning(*shard, members.voters.len(), members.write_quorum)
         }
         Change::MoveSlots(..) | Change::RemoveShard(_) => None,
     };
+    let of_domains = changes.iter().filter_map(|change| cluster.domain_warning_after(change));
+
     Accepted {
         request,
         plan: changes.iter().map(Change::to_string).collect(),
-        warnings: changes.iter().filter_map(warning).collect(),
+        warnings: changes.iter().filter_map(warning).chain(of_domains).collect(),
     }
 }

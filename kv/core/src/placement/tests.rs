@@ -13,7 +13,10 @@ use crate::{Membership, OwnedSlots, SLOT_COUNT, SessionId, ShardRecord, Slot, Wr
 fn cluster(shards: u16, nodes: u64) -> Cluster {
     let node = |id| (NodeId(id), Node { session: Some(SessionId(id)), ..Node::default() });
     let mut cluster = Cluster { nodes: (1..=nodes).map(node).collect(), ..Cluster::default() };
-    for first in first_assignment(&cluster.nodes.keys().copied().collect(), shards, 3).unwrap() {
+    for first in
+        first_assignment(&cluster.nodes.keys().copied().collect(), &Domains::default(), shards, 3)
+            .unwrap()
+    {
         for voter in &first.voters {
             cluster.nodes.get_mut(voter).unwrap().home = Some(first.shard);
         }
@@ -244,7 +247,7 @@ fn nodes(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
 
 #[test]
 fn six_nodes_make_two_shards_of_three() {
-    let plan = first_assignment(&nodes(1..=6), 2, 3).unwrap();
+    let plan = first_assignment(&nodes(1..=6), &Domains::default(), 2, 3).unwrap();
     assert_eq!(plan.len(), 2);
     assert_eq!(plan[0].shard, ShardId(0));
     assert_eq!(plan[0].writer, NodeId(1));
@@ -258,14 +261,14 @@ fn six_nodes_make_two_shards_of_three() {
 
 #[test]
 fn the_nodes_that_are_left_over_stay_idle() {
-    let plan = first_assignment(&nodes([2, 3, 5, 7, 11]), 1, 3).unwrap();
+    let plan = first_assignment(&nodes([2, 3, 5, 7, 11]), &Domains::default(), 1, 3).unwrap();
     assert_eq!(plan.len(), 1);
     assert_eq!(plan[0].voters, nodes([2, 3, 5]));
 }
 
 #[test]
 fn a_replication_factor_of_one_makes_shards_of_a_writer_alone() {
-    let plan = first_assignment(&nodes([9, 4]), 2, 1).unwrap();
+    let plan = first_assignment(&nodes([9, 4]), &Domains::default(), 2, 1).unwrap();
     assert_eq!(plan[0].writer, NodeId(4));
     assert_eq!(plan[0].voters, nodes([4]));
     assert_eq!(plan[1].writer, NodeId(9));
@@ -274,7 +277,7 @@ fn a_replication_factor_of_one_makes_shards_of_a_writer_alone() {
 
 #[test]
 fn too_few_nodes_are_counted_and_nothing_is_assigned() {
-    let refused = first_assignment(&nodes(1..=5), 2, 3).unwrap_err();
+    let refused = first_assignment(&nodes(1..=5), &Domains::default(), 2, 3).unwrap_err();
     assert_eq!(refused, NotEnough { have: 5, need: 6 });
     assert_eq!(refused.to_string(), "5 nodes are registered; the shards need 6");
 }
@@ -282,7 +285,9 @@ fn too_few_nodes_are_counted_and_nothing_is_assigned() {
 #[test]
 fn every_slot_has_one_shard_and_every_node_at_most_one() {
     for (count, shards, replication_factor) in [(1, 1, 1), (7, 7, 1), (10, 3, 3), (15, 3, 5)] {
-        let plan = first_assignment(&nodes(1..=count), shards, replication_factor).unwrap();
+        let plan =
+            first_assignment(&nodes(1..=count), &Domains::default(), shards, replication_factor)
+                .unwrap();
         assert_eq!(plan.len(), usize::from(shards));
         for number in 0..crate::SLOT_COUNT {
             let slot = Slot::new(number).unwrap();
@@ -295,5 +300,89 @@ fn every_slot_has_one_shard_and_every_node_at_most_one() {
         assert_eq!(members.len(), distinct.len());
         assert!(plan.iter().all(|s| s.voters.len() == replication_factor));
         assert!(plan.iter().all(|s| s.voters.contains(&s.writer)));
+    }
+}
+
+/// One letter for the domain of each node, from node 1 on.
+fn domains(letters: &str) -> Domains {
+    Domains((1..).map(NodeId).zip(letters.chars().map(String::from)).collect())
+}
+
+/// One shard of the nodes 1 to 3, and idle nodes.
+fn cluster_in(letters: &str) -> Cluster {
+    Cluster { domains: domains(letters), ..cluster(1, letters.len() as u64) }
+}
+
+#[test]
+fn first_assignment_spreads_over_domains() {
+    for (letters, expected) in [
+        ("aabbcc", [[1, 3, 5], [2, 4, 6]]),
+        ("aaaabbcc", [[1, 5, 7], [2, 6, 8]]),
+        ("abcabc", [[1, 2, 3], [4, 5, 6]]),
+        ("aaaaaaa", [[1, 2, 3], [4, 5, 6]]),
+        ("gfedcba", [[1, 2, 3], [4, 5, 6]]),
+    ] {
+        let all = nodes(1..=letters.len() as u64);
+        let plan = first_assignment(&all, &domains(letters), 2, 3).unwrap();
+        let voters: Vec<_> = plan.into_iter().map(|shard| shard.voters).collect();
+        assert_eq!(voters, expected.map(nodes), "{letters}");
+    }
+}
+
+#[test]
+fn new_shards_spread_over_domains() {
+    let mut cluster = cluster_in("abcaabbcc");
+    let accepted = cluster.submit(&Command::AddShards, None).unwrap();
+    assert!(accepted.warnings.is_empty(), "{accepted:?}");
+    assert_eq!(cluster.shards[&ShardId(1)].voters, nodes([4, 6, 8]));
+}
+
+#[test]
+fn replacements_avoid_the_domains_of_the_other_members() {
+    let mut drained = cluster_in("abcabc");
+    drained.submit(&Command::Drain(NodeId(3)), None).unwrap();
+
+    let mut automatic = cluster_in("abcabc");
+    automatic.nodes.get_mut(&NodeId(3)).unwrap().session = None;
+    automatic.automate(PlacementMode::Automatic, &nodes([3]));
+
+    for mut cluster in [drained, automatic] {
+        step(&mut cluster);
+        assert_eq!(cluster.shards[&ShardId(0)].voters, nodes([1, 2, 6]));
+    }
+}
+
+#[test]
+fn majority_in_one_domain_gets_a_warning_unless_there_is_no_other() {
+    for (letters, count) in [("abc", 0), ("aaa", 0), ("aab", 1), ("aaab", 1)] {
+        assert_eq!(cluster_in(letters).overview().warnings.len(), count, "{letters}");
+    }
+
+    let replace = Command::Replace { shard: None, node: NodeId(3), with: NodeId(4) };
+    let accepted = cluster_in("abca").submit(&replace, None).unwrap();
+    assert!(accepted.warnings[0].contains("failure domain a"), "{accepted:?}");
+}
+
+proptest! {
+    #[test]
+    fn no_domain_gets_a_majority_if_that_can_be_avoided(
+        letters in "[a-e]{15,20}",
+        shards in 1..=3_u16,
+        minority in 1..=2_usize,
+    ) {
+        let size = 2 * minority + 1;
+        let domains = domains(&letters);
+        let all = nodes(1..=letters.len() as u64);
+        let plan = first_assignment(&all, &domains, shards, size).unwrap();
+
+        let usable = |letter| letters.matches(letter).count().min(plan.len() * minority);
+        let is_avoidable = ('a'..='e').map(usable).sum::<usize>() >= plan.len() * size;
+        for Assignment { voters, .. } in plan {
+            prop_assert_eq!(voters.len(), size);
+            for node in &voters {
+                let shared = voters.iter().filter(|other| domains.0[other] == domains.0[node]);
+                prop_assert!(shared.count() <= minority || !is_avoidable);
+            }
+        }
     }
 }

@@ -143,6 +143,7 @@ impl Cluster {
                 id: NodeId(id),
                 listen: address.clone(),
                 advertise: address,
+                failure_domain: None,
                 cluster: cluster.clone(),
                 timing: Timing::default(),
                 wal: kv::wal::WalConfig::default(),

@@ -81,6 +81,9 @@ pub(super) struct Serve {
     /// Advertise this address to clients and other nodes [default: the listen address].
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     advertise: Option<String>,
+    /// Label the nodes that may fail together, such as a rack [default: the advertised host].
+    #[arg(long, value_name = "LABEL")]
+    failure_domain: Option<String>,
     /// Connect to other nodes from this local address [default: chosen by the OS].
     #[arg(long, value_name = "ADDRESS")]
     source_address: Option<IpAddr>,
@@ -242,6 +245,7 @@ impl Serve {
         set(&mut node.listen, self.listen);
         node.data = self.data.or(node.data.take());
         node.advertise = self.advertise.or(node.advertise.take());
+        node.failure_domain = self.failure_domain.or(node.failure_domain.take());
         node.source_address = self.source_address.or(node.source_address);
         node.allow_kill |= self.allow_kill;
         config.auth.insecure |= self.insecure;

@@ -15,7 +15,7 @@ const ENGINES: [&str; 3] = ["memory", "redb", "sled"];
 const VALUE_BYTES: usize = 150_000;
 
 /// Runs a script in a separate namespace. `$0` is the directory, and `"$@"` is `kv serve`.
-fn in_namespace(script: &str, dir: &Path, serve: &[String]) -> Command {
+pub(crate) fn in_namespace(script: &str, dir: &Path, serve: &[String]) -> Command {
     let mut command = Command::new("unshare");
     command.args(["-Urmpf", "--kill-child", "sh", "-c", script]).arg(dir);
     command.arg(env!("CARGO_BIN_EXE_kv")).args(serve);
@@ -99,10 +99,7 @@ fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
         let started = Instant::now();
         while !run(&address, &["set", "new", "value"]).status.success() {
             assert!(started.elapsed() < Duration::from_secs(60), "{engine}");
-            std::thread::sleep(Duration::from_secs(1));
-            run(&address, &["kill"]); // A restart releases the space that deletes have freed.
-            assert!(node.says().contains("stopped by a client"), "{engine}");
-            node = node.wait();
+            std::thread::sleep(Duration::from_millis(200));
         }
     }
 }

@@ -12,6 +12,8 @@ mod cli_node;
 mod cluster;
 mod crashes;
 mod disk_full;
+mod disk_reclaim;
+mod failure_domains;
 mod grpc_tools;
 mod hand_over;
 mod hostile_peers;

@@ -81,6 +81,7 @@ impl ConfigFile {
             id: NodeId(self.node.id),
             listen: self.node.listen.clone(),
             advertise,
+            failure_domain: self.checked_failure_domain()?,
             cluster,
             timing,
             wal: WalConfig {
@@ -185,6 +186,20 @@ impl ConfigFile {
             );
         }
         Ok(advertise.clone())
+    }
+
+    fn checked_failure_domain(&self) -> anyhow::Result<Option<String>> {
+        const BYTES_MAX: usize = 255;
+
+        let Some(label) = &self.node.failure_domain else { return Ok(None) };
+        let is_plain = label.bytes().all(|byte| byte.is_ascii_graphic());
+        if !is_plain || !(1..=BYTES_MAX).contains(&label.len()) {
+            bail!(
+                "node.failure_domain is {label:?}; allowed: 1 to {BYTES_MAX} ASCII characters \
+                 without spaces, such as rack-1 (--failure-domain LABEL)"
+            );
+        }
+        Ok(Some(label.clone()))
     }
 
     fn check_storage(&self) -> anyhow::Result<()> {

@@ -22,6 +22,7 @@ pub(in crate::cli) struct NodeSection {
     pub(in crate::cli) data: Option<PathBuf>,
     pub(in crate::cli) listen: String,
     pub(in crate::cli) advertise: Option<String>,
+    pub(in crate::cli) failure_domain: Option<String>,
     pub(in crate::cli) source_address: Option<IpAddr>,
     pub(in crate::cli) allow_kill: bool,
 }
@@ -33,6 +34,7 @@ impl Default for NodeSection {
             data: None,
             listen: "127.0.0.1:7001".to_owned(),
             advertise: None,
+            failure_domain: None,
             source_address: None,
             allow_kill: false,
         }

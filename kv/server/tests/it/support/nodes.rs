@@ -63,6 +63,7 @@ pub(crate) fn config(
         id: NodeId(number),
         listen: address.to_owned(),
         advertise: address.to_owned(),
+        failure_domain: None,
         cluster: cluster.clone(),
         timing,
         wal: kv::wal::WalConfig::default(),

@@ -111,6 +111,7 @@ impl Shard {
             id,
             listen: address.clone(),
             advertise: address,
+            failure_domain: None,
             cluster: ClusterConfig::new(1, 3, 2, None, Fencing::Epoch).unwrap(),
             timing: timing(),
             wal: wal::WalConfig { segment_bytes: 8 * 1024, ..wal::WalConfig::default() },

@@ -34,14 +34,19 @@ impl Server {
 
     /// Starts a server that keeps its data below `parent`, or below `TMPDIR`.
     pub(crate) fn start_in(parent: Option<&Path>, tick: Duration) -> Self {
-        Self { servers: start("1", parent, tick), node: 1 }
+        Self { servers: start("1", parent, tick, "50"), node: 1 }
     }
 
     /// Starts an ensemble of three servers, and waits until they reply.
     pub(crate) fn ensemble() -> [Self; 3] {
+        Self::ensemble_with_sync_limit("50")
+    }
+
+    /// The same, with followers that give up on a silent leader after this many ticks.
+    pub(crate) fn ensemble_with_sync_limit(ticks: &str) -> [Self; 3] {
         // On a busy machine, servers need some time to start and to elect a leader. A session must
         // survive that time.
-        let servers = start("3", memory(), TICK * 5);
+        let servers = start("3", memory(), TICK * 5, ticks);
         [1, 2, 3].map(|node| Self { servers: servers.clone(), node })
     }
 
@@ -57,6 +62,12 @@ impl Server {
 
     pub(crate) fn address(&self) -> String {
         format!("{}:{PORT}", self.servers.ip(self.node))
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        let mut connection = TcpStream::connect(self.address()).unwrap();
+        connection.write_all(b"srvr").unwrap();
+        std::io::read_to_string(connection).unwrap().contains("Mode: leader")
     }
 
     /// Sends SIGKILL. Every change for which the server has replied is in its directory.
@@ -100,9 +111,10 @@ impl Drop for Server {
     }
 }
 
-fn start(nodes: &str, parent: Option<&Path>, tick: Duration) -> Arc<Servers> {
+fn start(nodes: &str, parent: Option<&Path>, tick: Duration, sync_ticks: &str) -> Arc<Servers> {
     let tick = tick.as_millis().to_string();
-    let settings = [("nodes", nodes), ("port", PORT), ("tick_ms", &tick), ("sync_ticks", "50")];
+    let settings =
+        [("nodes", nodes), ("port", PORT), ("tick_ms", &tick), ("sync_ticks", sync_ticks)];
     Arc::new(Servers::start("zookeeper", &settings, parent).unwrap())
 }
 
