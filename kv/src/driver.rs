@@ -237,6 +237,7 @@ impl Driver {
         // Backpressure: while the memtable is full, all inputs wait for the running job.
         if self.jobs.is_busy
             && self.store.is_full()
+            && !self.reclaims.is_running()
             && let Some(done) = sources.done.recv().await
         {
             self.on_done(done).await?;

@@ -361,7 +361,12 @@ impl Store {
     /// Whether the active memtable has reached `times` the size at which a checkpoint is due.
     fn has_checkpoint_size(&self, times: u64) -> bool {
         self.active.log_bytes() >= times * self.config.checkpoint_bytes
-            || self.active.memory_bytes() >= times * MEMTABLE_BYTES_MAX
+            || self.has_memory_size(times)
+    }
+
+    /// Whether the active memtable takes `times` the memory at which a checkpoint is due.
+    pub(crate) fn has_memory_size(&self, times: u64) -> bool {
+        self.active.memory_bytes() >= times * MEMTABLE_BYTES_MAX
     }
 
     /// Begins a checkpoint, which [`Flush::run`] writes on any thread. `names` are the versions of

@@ -103,12 +103,12 @@ impl Space {
         Reserve(self.reserve * 3 / 8)
     }
 
-    /// Maximum size of the log for members that are behind. Even a full disk keeps some: a replica
+    /// Maximum size of the log for members that are behind. A full writer keeps some: a replica
     /// that missed deletes would need a snapshot, for which neither has the space.
-    pub(super) fn retained_log_max(self) -> u64 {
+    pub(super) fn retained_log_max(self, is_writer: bool) -> u64 {
         if self.allows_moves() {
             u64::MAX
-        } else if self.free > self.reserve / 2 {
+        } else if is_writer && self.free > self.reserve / 2 {
             self.reserve
         } else {
             0
@@ -158,12 +158,17 @@ impl Driver {
     /// Whether new entries must wait for the running job. Deletes may use the reserve, so their
     /// next checkpoint has to stay small enough for it.
     pub(super) fn waits_for_job(&self) -> bool {
-        let has_backlog = self.space.owed > self.space.room(Purpose::Delete) / 2;
-        let is_full = !self.space.allows(Purpose::Value);
+        // A writer stops at half of a replica's limits, since only it can tell clients to wait.
+        let is_writer = self.replica.role_of().is_some();
+        let times = if is_writer { 1 } else { 2 };
+        let values = if is_writer { Purpose::Value } else { Purpose::ReplicatedValue };
 
-        // A full memtable would stop the driver until the job ends.
-        let delays_checkpoint = self.reclaims.is_running() && self.store.wants_checkpoint();
-        delays_checkpoint || (self.jobs.is_busy && is_full && has_backlog)
+        let has_backlog = self.space.owed > self.space.room(Purpose::Delete) / 4 * times;
+        let lacks_space = self.jobs.is_busy && has_backlog && !self.space.allows(values);
+
+        // Freeing space takes too long to stop the whole driver at a full memtable.
+        let lacks_memory = self.reclaims.is_running() && self.store.has_memory_size(times);
+        lacks_space || lacks_memory
     }
 
     /// Sets space aside for a client's write, if there is enough by the last check.
@@ -204,9 +209,7 @@ impl Driver {
         }
         self.shortages.falls_behind = !after.allows(purpose);
 
-        // Values that were allowed above have the space for their checkpoint.
-        let may_wait = matches!(purpose, Purpose::ReplicatedDelete) || self.reclaims.is_running();
-        self.shortages.falls_behind || (may_wait && self.waits_for_job())
+        self.shortages.falls_behind || self.waits_for_job()
     }
 
     /// Whether this member is a replica that has no space for what its writer sends.

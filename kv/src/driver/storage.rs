@@ -119,7 +119,8 @@ impl Driver {
     /// Returns the lowest offset after which the log fits into the size that is kept for other
     /// members. At most `durable`.
     fn retained_after(&self, durable: Offset) -> Offset {
-        let retained_max = self.config.log_retain_bytes.min(self.space.retained_log_max());
+        let is_writer = self.replica.role_of().is_some();
+        let retained_max = self.config.log_retain_bytes.min(self.space.retained_log_max(is_writer));
         let (mut low, mut high) = (self.log.first().previous().0, durable.0);
         while low < high {
             let middle = low + (high - low) / 2;

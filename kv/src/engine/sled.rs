@@ -34,6 +34,10 @@ const CLOSING_MAX: Duration = Duration::from_secs(5);
 /// bytes).
 const SEGMENT_BYTES: usize = 64 * 1024;
 
+/// A tree with one value that is never read, and too small for a blob.
+const PADDING_TREE: &str = "padding";
+const PADDING_BYTES: usize = SEGMENT_BYTES / 8;
+
 /// Names in sled's directory. A blob is named after its position in the log, and never changes.
 const LOG: &str = "db";
 const CONFIG: &str = "conf";
@@ -78,6 +82,17 @@ impl SledEngine {
         self.sync_new_blobs()?;
         self.database().flush()?;
         Ok(sync(&self.dir.join(LOG))?)
+    }
+
+    /// Fills the current segment of the log. sled removes a replaced blob only after that, and one
+    /// segment can refer to thousands of them.
+    fn release_blobs(&self) -> Result<(), sled::Error> {
+        let padding = self.database().open_tree(PADDING_TREE)?;
+        for round in 0..2 * SEGMENT_BYTES / PADDING_BYTES {
+            // sled skips a write that changes nothing.
+            padding.insert([0], vec![round as u8; PADDING_BYTES])?;
+        }
+        self.make_durable()
     }
 
     fn sync_new_blobs(&self) -> io::Result<()> {
@@ -182,7 +197,13 @@ impl Engine for SledEngine {
             let readers = self.batch.write();
             self.database().apply_batch(batch)?;
             drop(readers);
-            Ok(self.make_durable()?)
+
+            let blobs_before = self.synced_blobs.load(Ordering::Relaxed);
+            self.make_durable()?;
+            if self.synced_blobs.load(Ordering::Relaxed) > blobs_before {
+                self.release_blobs()?;
+            }
+            Ok(())
         })
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::loading::{self, Loading};
-use super::{Generation, Reserve, Store, StoreError, generation, rows};
+use super::{ENGINE_FACTOR, Generation, Reserve, Store, StoreError, generation, rows};
 use crate::engine::{Engine, EngineConfig, EngineKind, Reclaimed};
 use crate::fs::FileSystem;
 
@@ -16,6 +16,16 @@ const PAIR_OVERHEAD_BYTES: u64 = 8;
 
 /// Files are written again only if that frees this fraction (1/64) of them, or the reserve.
 const GAIN_PART: u64 = 64;
+
+/// sled writes a page of this many pairs again to add one.
+const PAIRS_PER_PAGE: u64 = 16;
+
+/// The size of an engine's content.
+#[derive(Default)]
+struct LiveData {
+    bytes: u64,
+    largest_pair_bytes: u64,
+}
 
 /// The work of freeing space, for any thread.
 pub(crate) struct Reclaim {
@@ -44,11 +54,7 @@ impl Reclaim {
         let is_worth_it =
             self.generation.kind == EngineKind::Redb || self.is_worth_a_rewrite(reserve)?;
         let needs_copy = is_worth_it && self.engine.reclaim(room)? == Reclaimed::NeedsCopy;
-        let replacement = if needs_copy && self.live_bytes()? < room {
-            self.copy(file_system, reserve)?
-        } else {
-            None
-        };
+        let replacement = if needs_copy { self.copy(file_system, reserve)? } else { None };
 
         let engine = replacement.as_ref().map_or(&self.engine, |copy| &copy.engine);
         let bytes = engine.bytes_on_disk()?;
@@ -57,17 +63,19 @@ impl Reclaim {
 
     fn is_worth_a_rewrite(&self, reserve: Reserve) -> Result<bool, StoreError> {
         let bytes = self.engine.bytes_on_disk()?;
-        Ok(bytes.saturating_sub(self.live_bytes()?) > reserve.0.min(bytes / GAIN_PART))
+        Ok(bytes.saturating_sub(self.measure()?.bytes) > reserve.0.min(bytes / GAIN_PART))
     }
 
-    fn live_bytes(&self) -> Result<u64, StoreError> {
-        let mut bytes = 0;
+    fn measure(&self) -> Result<LiveData, StoreError> {
+        let mut live = LiveData::default();
         for pairs in rows::scan(self.engine.as_ref(), rows::ALL) {
             for (key, value) in pairs? {
-                bytes += PAIR_OVERHEAD_BYTES + (key.len() + value.len()) as u64;
+                let bytes = PAIR_OVERHEAD_BYTES + (key.len() + value.len()) as u64;
+                live.bytes += bytes;
+                live.largest_pair_bytes = live.largest_pair_bytes.max(bytes);
             }
         }
-        Ok(bytes)
+        Ok(live)
     }
 
     /// Copies the engine. `None` if the copy does not fit, or is no smaller.
@@ -76,6 +84,17 @@ impl Reclaim {
         file_system: &Arc<dyn FileSystem>,
         reserve: Reserve,
     ) -> Result<Option<Replacement>, StoreError> {
+        let live = self.measure()?;
+        let page_bytes = live.bytes.min(PAIRS_PER_PAGE * live.largest_pair_bytes);
+        let reserve = Reserve(reserve.0 + ENGINE_FACTOR * page_bytes);
+
+        // A new engine has an overhead too.
+        let expected = live.bytes + live.bytes / 4;
+        let fits = reserve.check(file_system.as_ref(), expected).is_ok();
+        if !fits || expected >= self.engine.bytes_on_disk()? {
+            return Ok(None);
+        }
+
         let generation = self.generation.next(self.generation.kind);
         let engine = generation.begin(file_system, self.config)?;
 

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use kv::client::{Client, ClientConfig};
+use kv::error::ClientError;
 use kv::request::Reply;
-use kv_core::{Level, Outcome};
+use kv_core::{Level, Outcome, Refusal};
 
 use crate::disk_full::in_namespace;
 use crate::support::ports::free_addresses;
@@ -61,15 +62,14 @@ impl Load {
                     refusals = 0;
                     written_at = Instant::now();
                 }
-                outcome => {
-                    let Outcome::Fail(error) = outcome else { panic!("{outcome:?}") };
-                    assert!(error.to_string().contains("disk is full"), "{error}");
-
+                // A write is rolled back if a replica frees its space later than the writer.
+                Outcome::Fail(ClientError::Refused(Refusal::DiskFull | Refusal::RolledBack)) => {
                     let count = self.keys.len();
                     assert!(written_at.elapsed() < TIMEOUT, "only {count} of {at_least} keys fit");
                     refusals += 1;
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
+                outcome => panic!("{outcome:?}"),
             }
         }
     }
@@ -142,8 +142,7 @@ async fn deletes_free_the_disk_of_rocksdb() {
 #[tokio::test]
 #[ignore = "nightly, needs user namespaces"]
 async fn deletes_of_small_values_and_long_keys_free_the_disk() {
-    check_one_node("redb", 8, 700).await;
-    check_one_node("redb", 700, 1).await;
+    check_one_node("redb", 1500, 1).await;
 }
 
 #[tokio::test]

@@ -153,8 +153,6 @@ impl Usage {
 
                 match file.discard(physical(range.start)..physical_len(range.end)) {
                     Ok(()) => self.sums.lock().clear(numbers(&range)),
-                    // Splitting an extent takes a block. Later holes may need none.
-                    Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
                     Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                         return Ok(Reclaimed::NeedsCopy);
                     }
