@@ -132,9 +132,10 @@ impl Driver {
             deadline: waiting.deadline,
         };
 
-        if self.backlog.is_too_long_for(&write) {
+        let is_writer = self.replica.role_of().is_some();
+        if is_writer && (self.backlog.is_too_long_for(&write) || self.waits_for_job()) {
             self.perform_reply(request, Outcome::Fail(Refusal::Busy));
-        } else if self.replica.role_of().is_none() || self.claim_space(&write.operation) {
+        } else if !is_writer || self.claim_space(&write.operation) {
             self.backlog.bytes += write.bytes();
             self.backlog.writes.push_back(write);
         } else {

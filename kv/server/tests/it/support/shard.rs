@@ -131,6 +131,7 @@ impl Shard {
             id,
             listen: address.clone(),
             advertise: self.links.get(index).map_or(address, Proxy::address),
+            failure_domain: None,
             cluster: ClusterConfig::new(1, 3, 2, None, Fencing::Epoch).unwrap(),
             timing: timing(),
             wal: wal::WalConfig { segment_bytes: 8 * 1024, ..wal::WalConfig::default() },
