@@ -26,6 +26,8 @@ jobs:
             task: xtask test --nightly --no-skip
           - name: all planted bugs
             task: xtask score
+          - name: coverage of recovery
+            task: xtask coverage
           - name: all labs
             task: lab check
           - name: the grader
@@ -45,6 +47,8 @@ jobs:
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - run: rustup component add llvm-tools
+        if: contains(matrix.task, 'coverage')
       - run: cargo ${{ matrix.task }}
       - name: Keep the failed runs
         if: failure()

@@ -10,10 +10,11 @@ use crate::steps::{cargo, simulated, step};
 use crate::test::{self, Part, Selection, Size, Stage, Times};
 
 /// The cargo commands of a night.
-const NIGHTLY: [&str; 6] = [
+const NIGHTLY: [&str; 7] = [
     "xtask lint",
     "xtask test --nightly --no-skip",
     "xtask score",
+    "xtask coverage",
     "lab check",
     "lab check --grader",
     "sim soak --for 1h",

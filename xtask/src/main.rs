@@ -4,6 +4,7 @@ mod bench;
 mod book;
 mod bugs;
 mod ci;
+mod coverage;
 mod cycles;
 mod dist;
 mod install;
@@ -77,6 +78,12 @@ enum Task {
         bugs: Vec<String>,
         /// Run this many seeds of every scenario for a bug that its own scenario does not find.
         #[arg(long, default_value_t = 3)]
+        seeds: u64,
+    },
+    /// List the branches of the store that `random` never enters; fail for those of recovery.
+    Coverage {
+        /// Run this many seeds.
+        #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..))]
         seeds: u64,
     },
     /// Build `docs/` as a web site in `target/book` (needs mdbook).
@@ -163,6 +170,7 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
             return bugs::run_with(&root, &name, target, &arguments);
         }
         Task::Score { bugs, seeds } => bugs::score(&root, &bugs, seeds)?,
+        Task::Coverage { seeds } => coverage::run(&root, seeds)?,
         Task::Book { source_url } => book::build(&root, source_url.as_deref())?,
         Task::Dist => dist::build(&root)?,
         Task::Bench(Bench::Compare { options }) => bench::compare(&root, &options)?,
