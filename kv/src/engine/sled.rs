@@ -88,11 +88,16 @@ impl SledEngine {
     /// segment can refer to thousands of them.
     fn release_blobs(&self) -> Result<(), sled::Error> {
         let padding = self.database().open_tree(PADDING_TREE)?;
-        for round in 0..2 * SEGMENT_BYTES / PADDING_BYTES {
-            // sled skips a write that changes nothing.
-            padding.insert([0], vec![round as u8; PADDING_BYTES])?;
+
+        // A segment is closed when the header of a later one says that it is durable.
+        for _ in 0..3 {
+            for round in 0..SEGMENT_BYTES / PADDING_BYTES {
+                // sled skips a write that changes nothing.
+                padding.insert([0], vec![round as u8; PADDING_BYTES])?;
+            }
+            self.make_durable()?;
         }
-        self.make_durable()
+        Ok(())
     }
 
     fn sync_new_blobs(&self) -> io::Result<()> {

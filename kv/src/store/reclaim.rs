@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::loading::{self, Loading};
-use super::{ENGINE_FACTOR, Generation, Reserve, Store, StoreError, generation, rows};
+use super::{Generation, Reserve, Store, StoreError, generation, rows};
 use crate::engine::{Engine, EngineConfig, EngineKind, Reclaimed};
 use crate::fs::FileSystem;
 
@@ -17,7 +17,7 @@ const PAIR_OVERHEAD_BYTES: u64 = 8;
 /// Files are written again only if that frees this fraction (1/64) of them, or the reserve.
 const GAIN_PART: u64 = 64;
 
-/// sled writes a page of this many pairs again to add one.
+/// sled writes a page of this many pairs again to add one, and once more to split it.
 const PAIRS_PER_PAGE: u64 = 16;
 
 /// The size of an engine's content.
@@ -86,7 +86,7 @@ impl Reclaim {
     ) -> Result<Option<Replacement>, StoreError> {
         let live = self.measure()?;
         let page_bytes = live.bytes.min(PAIRS_PER_PAGE * live.largest_pair_bytes);
-        let reserve = Reserve(reserve.0 + ENGINE_FACTOR * page_bytes);
+        let reserve = Reserve(reserve.0 + 2 * page_bytes);
 
         // A new engine has an overhead too.
         let expected = live.bytes + live.bytes / 4;
