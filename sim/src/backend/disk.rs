@@ -153,11 +153,12 @@ impl SimCluster {
 
 /// Finds a delete that was refused for lack of space. Clients could never free such a disk.
 pub(super) fn refused_delete(scenario: &Scenario, history: &[Event]) -> Option<Failure> {
-    // If another program has taken most of the reserve, a few keys take the rest. The unfenced
-    // protocol never frees its log.
+    // A few keys take the rest of the reserve if another program has taken most of it, or if they
+    // are of the largest size: it is 500 times smaller than a real one. The unfenced protocol never
+    // frees its log.
     let settings = Settings::of(scenario);
-    let needed = if settings.shape.has_extreme_sizes { RESERVE_BYTES } else { FREE_BYTES.start };
-    if !is_fenced(scenario) || settings.free_bytes.unwrap_or(FREE_BYTES.start) < needed {
+    let has_reserve = settings.free_bytes.is_none_or(|free| free >= FREE_BYTES.start);
+    if !has_reserve || settings.shape.has_extreme_sizes || !is_fenced(scenario) {
         return None;
     }
 

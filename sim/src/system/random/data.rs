@@ -24,10 +24,6 @@ pub(super) fn draw(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {
             drawn.workload.value_bytes = one_of(&[1024, 4096, 8192], rng);
         }
     }
-    if let Theme::Setback(_) = theme {
-        drawn.workload.keys = one_of(&[16, 40], rng);
-        drawn.workload.value_bytes = 400;
-    }
     if theme == Theme::Overload {
         // Enough data for a snapshot of several parts, and a log that is soon trimmed.
         drawn.workload.keys = 150;
@@ -48,17 +44,26 @@ pub(super) fn draw(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {
     // From less than the reserve to a small disk that the run fills.
     set(drawn, "free_bytes", one_of(&["48KiB", "80KiB", "160KiB", "400KiB", "1MiB", "6MiB"], rng));
 
-    match theme {
-        Theme::Setback(Setback::WriterWithoutSpace) => set(drawn, "free_bytes", "28KiB"),
-        Theme::Setback(Setback::SnapshotWithoutSpace) => set(drawn, "free_bytes", "80KiB"),
-        _ => {}
-    }
-
     // With the default sizes, a run has neither checkpoints nor snapshots.
     if matches!(theme, Theme::SecondFault(Step::Snapshot) | Theme::Setback(_)) {
         set(drawn, "segment_bytes", "2KiB");
         set(drawn, "checkpoint_bytes", "2KiB");
         set(drawn, "log_retain_bytes", "0B");
+    }
+
+    if let Theme::Setback(setback) = theme {
+        // A snapshot has many parts, so that a fault can hit it.
+        drawn.workload.keys = 40;
+        drawn.workload.value_bytes = 400;
+        set(drawn, "page_rows", 10_000);
+        set(drawn, "part_bytes", "600B");
+        set(drawn, "free_bytes", "48KiB");
+        match setback {
+            Setback::OvertakenSnapshot => set(drawn, "log_retain_bytes", "1MiB"),
+            Setback::TrimmedOutbox => drawn.workload.value_bytes = 2048,
+            Setback::WriterWithoutSpace => set(drawn, "free_bytes", "28KiB"),
+            _ => {}
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use testbed::spec::scenario::{
 
 use super::themes::{at_ms, during};
 use super::{Draw, SECOND_MS, when};
-use crate::system::action::{self, LOST_DISKS, LOST_RECORDS};
+use crate::system::action::{self, LOST_DISKS, LOST_RECORDS, SESSION_LOSS};
 
 /// Time for faults that a setback needs.
 pub(super) const SETBACK_MS_MIN: u64 = 20_000;
@@ -26,8 +26,10 @@ pub(super) enum Setback {
     DamagedSnapshot,
     /// The disk of the sender or of the receiver has no space for a snapshot.
     SnapshotWithoutSpace,
-    /// A late offer starts a snapshot that the log overtakes.
+    /// A new writer has more log than the old one, and that overtakes a snapshot.
     OvertakenSnapshot,
+    /// The writer trims entries that wait for the window of a paused replica.
+    TrimmedOutbox,
     /// The source of a move trims the log that the target needs.
     InterruptedMove,
     /// The records are lost at a step of a move.
@@ -39,11 +41,12 @@ pub(super) enum Setback {
 }
 
 impl Setback {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::DamagedTail,
         Self::DamagedSnapshot,
         Self::SnapshotWithoutSpace,
         Self::OvertakenSnapshot,
+        Self::TrimmedOutbox,
         Self::InterruptedMove,
         Self::RecordsLostInMove,
         Self::AbandonedDisk,
@@ -69,9 +72,9 @@ impl Draw<'_> {
         let writer = Target::Writer(shard);
         let only = |target| Group(vec![target]);
         let disk = |target, fault| Fault::Disk { node: only(target), fault };
-        let delay = Duration::from_millis(self.common.rng.random_range(50..250));
-        let late_toward = |target, reorder| Fault::Network {
-            conditions: LinkConditions { delay, reorder, ..LinkConditions::default() },
+        let delay = Duration::from_millis(self.common.rng.random_range(60..160));
+        let late_toward = |target| Fault::Network {
+            conditions: LinkConditions { delay, ..LinkConditions::default() },
             from: None,
             to: Some(only(target)),
         };
@@ -88,28 +91,35 @@ impl Draw<'_> {
             ],
             Setback::DamagedSnapshot => vec![
                 falls_behind,
-                during(late_toward(member, 0.0), at, end),
-                during(Fault::PowerLoss(only(member)), soon + 500, soon + 600),
+                during(late_toward(member), at, end),
+                during(Fault::PowerLoss(only(member)), at + 900, at + 1000),
             ],
             Setback::SnapshotWithoutSpace => {
-                // Later than the offer, the lack of space shows only while the snapshot is loaded.
-                let (node, from) = self.common.one_of(&[(writer, at - 200), (member, soon)]);
+                let (node, from) = self.common.one_of(&[(writer, at - 200), (member, at)]);
                 vec![
                     falls_behind,
                     self.optional(at_ms(from), disk(node, DiskFault::LowSpace), 6 * SECOND_MS),
                 ]
             }
             Setback::OvertakenSnapshot => vec![
-                during(late_toward(member, 0.3), SECOND_MS, end),
-                during(Fault::SlowDisk { node: only(member), delay: delay / 4 }, SECOND_MS, end),
+                falls_behind,
+                // A writer that is low on space keeps no log for others.
+                self.optional(
+                    at_ms(at - 3 * SECOND_MS),
+                    disk(writer, DiskFault::LowSpace),
+                    2 * SECOND_MS,
+                ),
+                during(late_toward(member), at, end),
+                self.command_at(at + 500, action::on(SESSION_LOSS, only(writer))),
             ],
+            Setback::TrimmedOutbox => vec![during(Fault::Pause(only(member)), SECOND_MS, 2 * at)],
             Setback::InterruptedMove => {
                 let cut = Fault::Isolate {
                     group: only(Target::Shard(other)),
                     from: Some(only(Target::Shard(shard))),
                 };
                 vec![
-                    during(late_toward(writer, 0.0), at, at + SECOND_MS),
+                    during(late_toward(writer), at, at + SECOND_MS),
                     self.command_at(at, self.move_all(other, shard)),
                     self.optional(when("slots(S) importing", shard), cut, 6 * SECOND_MS),
                 ]
