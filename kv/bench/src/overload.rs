@@ -17,13 +17,13 @@ use kv_core::NodeId;
 use tokio::time::sleep;
 
 use self::burst::{Burst, Errors, Writer};
-use self::limits::{SlowDisk, SlowLinks};
+use self::limits::{SlowDisk, SlowLink};
 use crate::NODES;
 use crate::etcd::Etcd;
 use crate::store::SplitbrainCluster;
 
-/// Bandwidth toward each follower in the case `link`, in Mbit/s.
-const LINK_MEGABITS: u64 = 100;
+/// Bandwidth from the leader to both followers in the case `link`, in Mbit/s.
+const LINK_MEGABITS: u64 = 200;
 /// Write rate of each node's disk in the case `disk`, in bytes per second.
 const DISK_BYTES_PER_SECOND: u64 = 20_000_000;
 /// Time after the start of a load that is not measured.
@@ -51,7 +51,7 @@ pub(crate) struct Overload {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Case {
-    /// Values of 256 KiB over links of 100 Mbit/s.
+    /// Values of 256 KiB over a link of 200 Mbit/s to both followers.
     Link,
     /// Values of 64 KiB on disks that write 20 MB/s; needs root.
     Disk,
@@ -81,7 +81,7 @@ impl Overload {
             match case {
                 Case::Link => self.compare(case, 8, 256 * 1024).await?,
                 Case::Disk => self.compare(case, 16, 64 * 1024).await?,
-                Case::Processor => self.compare(case, 512, 128).await?,
+                Case::Processor => self.compare(case, 2048, 128).await?,
                 Case::Snapshot => self.snapshot().await?,
                 Case::Move => self.move_slots().await?,
             }
@@ -111,9 +111,15 @@ impl Overload {
         let servers = cluster.servers();
         let processes: Vec<u32> = (1..=NODES).filter_map(|node| servers.process_id(node)).collect();
         let followers: Vec<_> = cluster.followers().await?.map(|node| servers.ip(node)).collect();
-        let _links = (case == Case::Link)
-            .then(|| SlowLinks::toward(&followers, LINK_MEGABITS))
+        let link = (case == Case::Link)
+            .then(|| SlowLink::toward(&followers, LINK_MEGABITS))
             .transpose()?;
+        if let (Some(link), Cluster::Etcd(etcd)) = (&link, &cluster) {
+            // Its followers open the connections on which the leader sends.
+            let leader = servers.ip(etcd.leader_node);
+            link.add(&format!("match ip src {leader} match ip sport 2380 0xffff"))?;
+        }
+
         let slow_disk = |process: &u32| SlowDisk::of(*process, &self.dir, DISK_BYTES_PER_SECOND);
         let _disks: Vec<_> = processes
             .iter()
@@ -167,7 +173,7 @@ impl Overload {
 
         for megabits in [100, 30, 10] {
             servers.replace_data(replica, None)?;
-            let link = SlowLinks::toward(&[servers.ip(replica)], megabits)?;
+            let link = SlowLink::toward(&[servers.ip(replica)], megabits)?;
             servers.restart(replica)?;
 
             let began = Instant::now();

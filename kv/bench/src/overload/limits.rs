@@ -18,24 +18,30 @@ pub(super) fn claim_loopback() -> anyhow::Result<()> {
     run("ip link set lo mtu 9000 up").map(drop)
 }
 
-/// A limit on the bandwidth toward some addresses. Dropping it lifts the limit.
-pub(super) struct SlowLinks;
+/// A link of limited bandwidth, which some packets share. Dropping it lifts the limit.
+pub(super) struct SlowLink;
 
-impl SlowLinks {
+impl SlowLink {
+    /// Creates the link for the packets toward some addresses.
     pub(super) fn toward(addresses: &[Ipv4Addr], megabits: u64) -> anyhow::Result<Self> {
         run("tc qdisc add dev lo root handle 1: htb")?;
-        let links = Self;
+        let link = Self;
 
-        for (class, address) in (1..).zip(addresses) {
-            let rate = format!("rate {megabits}mbit burst 64k cburst 64k quantum 9000");
-            run(&format!("tc class add dev lo parent 1: classid 1:{class} htb {rate}"))?;
-            let filter = format!("u32 match ip dst {address} flowid 1:{class}");
-            run(&format!("tc filter add dev lo parent 1: protocol ip {filter}"))?;
+        let rate = format!("rate {megabits}mbit burst 256k cburst 256k quantum 9000");
+        run(&format!("tc class add dev lo parent 1: classid 1:1 htb {rate}"))?;
+        for address in addresses {
+            link.add(&format!("match ip dst {address}"))?;
         }
-        Ok(links)
+        Ok(link)
     }
 
-    /// Bytes that the first link has carried, with all headers.
+    /// Adds the packets that match a selector of `tc-u32`.
+    pub(super) fn add(&self, selector: &str) -> anyhow::Result<()> {
+        run(&format!("tc filter add dev lo parent 1: protocol ip u32 {selector} flowid 1:1"))
+            .map(drop)
+    }
+
+    /// Bytes that the link has carried, with all headers.
     pub(super) fn bytes_sent(&self) -> anyhow::Result<u64> {
         let statistics = run("tc -s class show dev lo classid 1:1")?;
         let mut words = statistics.split_whitespace().skip_while(|word| *word != "Sent");
@@ -43,7 +49,7 @@ impl SlowLinks {
     }
 }
 
-impl Drop for SlowLinks {
+impl Drop for SlowLink {
     fn drop(&mut self) {
         let _ = run("tc qdisc del dev lo root"); // It ends with the namespace anyway.
     }

@@ -10,9 +10,11 @@ use futures::{StreamExt as _, stream};
 use kv::client::{Client, ClientConfig};
 use kv::error::ClientError;
 use kv::request::Reply;
+use kv::status::ProblemKind;
 use kv_core::{Level, Outcome, Refusal};
 
 use crate::disk_full::in_namespace;
+use crate::support::eventually;
 use crate::support::ports::free_addresses;
 use crate::support::served::Served;
 use crate::support::zookeeper::{Server, TICK};
@@ -85,10 +87,18 @@ impl Load {
         }
     }
 
+    async fn reports_full_disk(&self) -> bool {
+        let map = self.client.cluster();
+        let statuses = self.client.statuses(map).await;
+        let mut problems = statuses.values().filter_map(|status| status.problem(map));
+        problems.any(|problem| problem.kind == ProblemKind::DiskFull)
+    }
+
     /// Frees half of the disk, and then all of it.
     async fn run(&mut self) {
         self.fill(20).await;
         let capacity = self.keys.len();
+        eventually(async || self.reports_full_disk().await).await;
 
         self.delete(capacity / 2).await;
         self.fill(capacity * 3 / 4).await;
@@ -101,6 +111,7 @@ impl Load {
 
         let refilled = self.keys.len();
         self.delete(refilled).await;
+        eventually(async || !self.reports_full_disk().await).await;
         self.fill(capacity * 3 / 4).await;
         eprintln!("the disk held {capacity}, {refilled} and {} keys", self.keys.len());
     }
@@ -111,6 +122,9 @@ async fn check_one_node(engine: &str, key_bytes: usize, value_bytes: usize) {
     let addresses = free_addresses(1);
     let _node = start(&dir.path().join("disk"), &addresses[0], &format!("--engine {engine}"));
     Load::new(addresses, key_bytes, value_bytes).run().await;
+
+    let log = std::fs::read_to_string(dir.path().join("disk.log")).unwrap();
+    assert!(log.lines().any(|line| line.contains("WARN") && line.contains("disk full")), "{log}");
 }
 
 #[tokio::test]

@@ -27,6 +27,7 @@ mod runbook;
 mod settings;
 mod support;
 mod tls;
+mod upgrade;
 mod write_batching;
 mod zookeeper;
 mod zookeeper_cluster;
