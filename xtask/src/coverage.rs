@@ -74,7 +74,7 @@ pub(crate) fn run(root: &Path, seeds: u64) -> anyhow::Result<()> {
     ensure!(
         missed.is_empty(),
         "no run has entered these branches of recovery:\n{missed}widen `random` \
-         (sim/src/system/random/setbacks.rs), or give the reason in {RECOVERY}"
+         (sim/src/system/random/themes/setbacks.rs), or give the reason in {RECOVERY}"
     );
     ensure!(have_passed, "a run has failed; see above");
     Ok(())

@@ -9,7 +9,6 @@
 
 mod data;
 mod operator;
-mod setbacks;
 mod themes;
 
 use std::ops::RangeInclusive;

@@ -8,8 +8,7 @@ use testbed::spec::scenario::Scenario;
 use testbed::workload::settings::{Levels, Mix, WorkloadSettings};
 
 use super::set;
-use super::setbacks::Setback;
-use super::themes::{Step, Theme};
+use super::themes::{Setback, Step, Theme};
 
 /// Draws the workload, the shape of its data, and the sizes that depend on it.
 pub(super) fn draw(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {

@@ -1,5 +1,7 @@
 //! Faults that belong together, because each one prepares the next.
 
+mod setbacks;
+
 use std::time::Duration;
 
 use kv_core::SlotRange;
@@ -12,8 +14,9 @@ use testbed::spec::scenario::{
 };
 use testbed::units::{Bandwidth, ByteSize};
 
+use self::setbacks::SETBACK_MS_MIN;
+pub(super) use self::setbacks::Setback;
 use super::operator::{admin, reshard};
-use super::setbacks::{SETBACK_MS_MIN, Setback};
 use super::{Draw, LASTS_MS_MAX, SECOND_MS, millis, when};
 use crate::system::action::{self, LOAD, LOST_MACHINE};
 use crate::system::{COORDINATION, ELECTOR};
@@ -43,7 +46,7 @@ pub(super) enum Theme {
     Overload,
     /// One fault causes a rare step, and another one hits a node that is taking it.
     SecondFault(Step),
-    /// A recovery goes wrong (`setbacks.rs`).
+    /// A recovery goes wrong (`themes/setbacks.rs`).
     Setback(Setback),
 }
 
@@ -335,18 +338,18 @@ impl Draw<'_> {
     }
 
     /// Two shards, which differ if there are several.
-    pub(super) fn two_shards(&mut self) -> (u16, u16) {
+    fn two_shards(&mut self) -> (u16, u16) {
         let first = self.common.shard();
         (first, (first + self.common.rng.random_range(1..self.shards.max(2))) % self.shards)
     }
 
     /// The first members of a shard.
-    pub(super) fn members(&self, shard: u16) -> Vec<Target> {
+    fn members(&self, shard: u16) -> Vec<Target> {
         (1..=self.n).map(|member| Target::Node(shard * self.n + member)).collect()
     }
 
     /// Moves the first slots of a shard to another one.
-    pub(super) fn move_all(&self, source: u16, target: u16) -> Fault {
+    fn move_all(&self, source: u16, target: u16) -> Fault {
         let slots =
             SlotRange::partition(self.shards).expect("there are shards")[usize::from(source)];
         reshard(Resharding::Move { slots, to: target })
@@ -367,7 +370,7 @@ impl Draw<'_> {
     }
 
     /// A fault that is left out if it cannot start in time.
-    pub(super) fn optional(&self, start: Start, fault: Fault, lasts_ms: u64) -> ScheduledFault {
+    fn optional(&self, start: Start, fault: Fault, lasts_ms: u64) -> ScheduledFault {
         let start_by = Some(Duration::from_millis(self.latest_ms - lasts_ms));
         ScheduledFault {
             start,
@@ -379,11 +382,11 @@ impl Draw<'_> {
     }
 }
 
-pub(super) fn at_ms(time: u64) -> Start {
+fn at_ms(time: u64) -> Start {
     Start::At(Duration::from_millis(time))
 }
 
-pub(super) fn during(fault: Fault, from_ms: u64, until_ms: u64) -> ScheduledFault {
+fn during(fault: Fault, from_ms: u64, until_ms: u64) -> ScheduledFault {
     let end = End::Until(Duration::from_millis(until_ms));
     ScheduledFault { start: at_ms(from_ms), point: None, start_by: None, fault, end }
 }

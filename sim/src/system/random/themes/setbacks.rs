@@ -10,8 +10,7 @@ use testbed::spec::scenario::{
     BitFlipTarget, DiskFault, Fault, Group, LinkConditions, ScheduledFault, Target,
 };
 
-use super::themes::{at_ms, during};
-use super::{Draw, SECOND_MS, when};
+use super::{Draw, SECOND_MS, at_ms, during, when};
 use crate::system::action::{self, LOST_DISKS, LOST_RECORDS, SESSION_LOSS};
 
 /// Time for faults that a setback needs.
@@ -19,7 +18,7 @@ pub(super) const SETBACK_MS_MIN: u64 = 20_000;
 
 /// What goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Setback {
+pub(crate) enum Setback {
     /// Synced bytes at the end of a log are damaged, and the node restarts again.
     DamagedTail,
     /// A power loss damages the fetched part of a snapshot.
