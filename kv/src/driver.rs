@@ -7,7 +7,7 @@
 //! peer: the log task, the agent and the transport do.
 //!
 //! Flow control has three parts: `backlog.rs` admits writes, `outbox.rs` paces the entries for each
-//! follower, and `transfer.rs` paces snapshots and moves. All measure with `window.rs`.
+//! follower, and `transfer.rs` paces snapshots and moves. All measure with `../window.rs`.
 
 mod backlog;
 mod conditions;
@@ -26,7 +26,6 @@ pub(crate) mod snapshots;
 mod space;
 mod storage;
 mod transfer;
-mod window;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -535,12 +534,9 @@ impl Driver {
 
         while let Some((&timer, _)) = self.timers.iter().find(|(_, at)| **at <= now) {
             // R36, R45: a quorum that is alive and only slow gets more time.
-            let is_postponed = match timer {
-                Timer::Rollback => self.is_quorum_slow() || self.is_quorum_receiving(),
-                Timer::Release => self.is_quorum_slow(),
-                _ => false,
-            };
-            if is_postponed {
+            if matches!(timer, Timer::Rollback | Timer::Release)
+                && (self.is_quorum_slow() || self.is_quorum_receiving())
+            {
                 self.timers.insert(timer, now + self.config.timing.heartbeat_interval);
                 continue;
             }

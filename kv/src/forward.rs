@@ -5,13 +5,18 @@
 //! so there is no loop. They carry the node's credentials. That gives a caller no further
 //! permissions, because a [`Request`] only reads or writes keys, which every client may.
 
+mod gate;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kv_core::{Epoch, Level, Refusal};
+use kv_core::{Epoch, Level, Refusal, ShardId};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::gate::Gate;
 use crate::admission::ReplyPermit;
 use crate::client::Client;
 use crate::error::{ClientError, Outcome, client_outcome};
@@ -24,6 +29,9 @@ use crate::scan::{Page, Scan};
 const JOINED_PAGES_MAX: usize = 16;
 const JOINED_BYTES: usize = 128 * 1024;
 
+/// Longest wait of a write for the link to its shard. It waits at most a third of its timeout.
+const GATE_WAIT_MAX: Duration = Duration::from_millis(1500);
+
 /// Performs requests at a node, or else at the node that serves them. Clones share connections.
 #[derive(Clone, Debug)]
 pub struct Forwarder {
@@ -32,13 +40,14 @@ pub struct Forwarder {
     client: Arc<Client>,
     /// Number of these sessions so far.
     sessions: Arc<AtomicU64>,
+    gates: Arc<Mutex<BTreeMap<Option<ShardId>, Arc<Gate>>>>,
 }
 
 impl Forwarder {
     /// Creates the forwarder of a node. `client` has the node's credentials.
     #[must_use]
     pub fn new(node: NodeHandle, client: Client) -> Self {
-        Self { node, client: Arc::new(client), sessions: Arc::default() }
+        Self { node, client: Arc::new(client), sessions: Arc::default(), gates: Arc::default() }
     }
 
     /// Performs a request within the deadline. A large reply has a permit, which must be held until
@@ -122,6 +131,21 @@ impl Forwarder {
             *token = None;
         }
 
+        if request.is_read() {
+            return self.send(request, deadline).await;
+        }
+
+        let began = Instant::now();
+        let shard = self.node.cluster.borrow().owner(request.slot());
+        let gate = Arc::clone(self.gates.lock().entry(shard).or_default());
+        let wait_max = GATE_WAIT_MAX.min(deadline / 3);
+        match tokio::time::timeout(wait_max, gate.enter(request.bytes())).await {
+            Ok(_pass) => self.send(request, deadline.saturating_sub(began.elapsed())).await,
+            Err(_) => Outcome::Fail(Refusal::Busy.into()),
+        }
+    }
+
+    async fn send(&self, request: Request, deadline: Duration) -> Outcome<Reply> {
         match self.session(deadline).await {
             Ok(mut client) => client.perform(request).await,
             Err(error) => Outcome::Fail(error),

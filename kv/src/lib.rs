@@ -84,4 +84,5 @@ pub mod stored_records;
 pub mod transport;
 pub mod units;
 pub mod wal;
+mod window;
 pub mod wire;

@@ -56,7 +56,8 @@ pub enum PeerMessage {
         /// Epoch of the writer.
         epoch: Epoch,
     },
-    /// Receiver of a snapshot or a move to its sender, while a part is overdue (R47).
+    /// Receiver of a snapshot or a move to its sender, while a part is overdue (R47). Also writer
+    /// to replica, while entries are (R45).
     Ping {
         /// Epoch of the request for that part.
         epoch: Epoch,

@@ -279,10 +279,12 @@ async fn run(
         entries: recorded.entries,
         ..Message::default()
     });
+    let origin = Instant::now() - run.record.now();
     let mut result = run.finish(cluster.exited().await, messages.collect());
 
     result.failures.extend(operator.overload.get().cloned());
     result.failures.extend(cluster.check_overload(&result).await);
+    result.failures.extend(cluster.check_waits(&result, origin).await);
     result.failures.extend(disk::refused_delete(&cluster.scenario, &result.history));
     result
 }

@@ -201,7 +201,7 @@ impl Network {
         self.state().tail_latency = tail_latency;
     }
 
-    /// What snapshots and moves have sent over links with a capacity.
+    /// The data that was sent over links with a capacity.
     pub fn transfers(&self) -> Transfers {
         self.state().transfers.clone()
     }
@@ -254,9 +254,10 @@ impl Network {
 
         let mut conditions = state.links.get(&(from, to)).copied().unwrap_or(healthy);
         if let Some(capacity) = conditions.capacity {
-            state.transfers.count(to, message);
             let bottleneck = state.bottlenecks.entry((from, to)).or_default();
-            let wait = bottleneck.push(capacity, message.lane(), bytes.len() as u64);
+            let period = bottleneck.push(capacity, message.lane(), bytes.len() as u64);
+            let wait = period.end - Instant::now();
+            state.transfers.count(to, message, period);
             conditions.latency_min += wait;
             conditions.latency_max += wait;
         }

@@ -23,10 +23,10 @@ use tokio::time::Instant;
 
 use super::Driver;
 use super::outbox::bytes_of;
-use super::window::{self, Inflights};
 use crate::error::NodeError;
 use crate::message::PeerMessage;
 use crate::wal::operation_bytes;
+use crate::window::{self, Inflights};
 
 /// Longest wait in the backlog of a congested writer. Its queue is gone this soon after a burst.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
@@ -167,7 +167,11 @@ impl Driver {
     /// Removes the writes that may enter the log now, and refuses those for which it is too late.
     fn take_admitted(&mut self) -> Vec<HeldWrite> {
         let now = Instant::now();
-        let is_stalled = self.is_shard_stalled();
+        // While a needed replica catches up, even a small write would not commit in time.
+        let is_late = self.backlog.uncommitted.age() > self.config.timing.commit_timeout;
+        let is_stalled = self.is_shard_stalled()
+            || (is_late && self.is_quorum_receiving())
+            || self.copies.are_outpaced();
         let is_congested = self.backlog.is_congested();
         let mut ahead = self.backlog.uncommitted.bytes();
         let mut batch = Vec::new();

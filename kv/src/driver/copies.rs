@@ -10,28 +10,73 @@
 //!
 //! A snapshot needs no copy of the engine: its parts are read one after the other, and the entries
 //! since the first part repair what has changed meanwhile.
+//!
+//! Clients may write faster than the target copies, and the move would never end. So while the
+//! entries are being copied, the log may grow by only half of what was copied (R47), as in the live
+//! migration of virtual machines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv_core::migration::{Migration, MigrationId, SlotChange, SlotEntry, SlotState};
-use kv_core::{Epoch, Input, NodeId, Offset, Operation};
+use kv_core::{Entry, Epoch, Input, NodeId, Offset, Operation};
 use tokio::time::Instant;
 
 use super::Driver;
+use super::outbox::bytes_of;
 use crate::error::NodeError;
 use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest, PeerMessage};
 use crate::store::copied_entries;
+
+/// Bytes that clients may write between the last part of a move and its `Freeze`. The target copies
+/// them while the slots are frozen.
+const CREDIT_AT_END: i64 = 128 * 1024;
+/// Time after a part at which clients no longer wait for the target. It may have failed.
+const CREDIT_LASTS: Duration = Duration::from_secs(1);
+/// Size from which a value is worth a look-up, to find out whether it was overwritten.
+const LARGE_VALUE_BYTES: usize = 1024;
 
 /// The migrations that copy data of this member.
 #[derive(Default)]
 pub(super) struct Copies {
     /// The last entry that each target has, and the time of its last request.
     known: BTreeMap<MigrationId, (Offset, Instant)>,
+    /// Present while a target copies entries.
+    credit: Option<Credit>,
+}
+
+/// The bytes by which the log may grow.
+struct Credit {
+    bytes: i64,
+    granted_at: Instant,
 }
 
 impl Copies {
+    /// Whether writes have to wait, so that a target can catch up.
+    pub(super) fn are_outpaced(&self) -> bool {
+        self.credit
+            .as_ref()
+            .is_some_and(|credit| credit.bytes < 0 && credit.granted_at.elapsed() < CREDIT_LASTS)
+    }
+
+    pub(super) fn on_appended(&mut self, bytes: usize) {
+        if let Some(credit) =
+            self.credit.as_mut().filter(|credit| credit.granted_at.elapsed() < CREDIT_LASTS)
+        {
+            credit.bytes -= bytes as i64;
+        }
+    }
+
+    /// A target has got this many more bytes of the log.
+    fn grant(&mut self, copied: usize, is_caught_up: bool) {
+        let bytes = match &self.credit {
+            Some(credit) if !is_caught_up => credit.bytes + copied as i64 / 2,
+            _ => CREDIT_AT_END,
+        };
+        self.credit = Some(Credit { bytes, granted_at: Instant::now() });
+    }
+
     /// The last entry that all targets have which sent a request within `timeout`. The log after it
     /// is kept for them.
     pub(super) fn needed_from(&mut self, timeout: Duration) -> Option<Offset> {
@@ -137,6 +182,8 @@ impl Driver {
             Vec::new()
         };
         let upto = entries.last().map_or(after, |entry| entry.version.offset);
+        self.copies.grant(bytes_of(&entries), upto >= committed);
+
         let is_freeze = |operation: &Operation| match operation {
             Operation::Slots(entry) => {
                 entry.migration == migration.id && entry.change == SlotChange::Freeze
@@ -156,12 +203,33 @@ impl Driver {
             }
             _ => SlotChange::Copy { upto },
         };
+        if let SlotChange::Finish { .. } = change {
+            self.copies.credit = None;
+        }
+
+        let entries = self.without_overwritten(entries)?;
         let rows = copied_entries(&entries, &migration.slots, migration.source);
         Ok(Some(Copied {
             entry: entry_of(migration, change, rows),
             last: Bytes::new(),
             is_caught_up: upto >= committed,
         }))
+    }
+
+    /// Removes the large values that a later committed entry replaces. The target gets that entry,
+    /// too, before it serves the key (R20).
+    fn without_overwritten(&self, entries: Vec<Entry>) -> Result<Vec<Entry>, NodeError> {
+        let mut kept = Vec::with_capacity(entries.len());
+        for entry in entries {
+            if let Operation::Set { key, value } = &entry.operation
+                && value.len() >= LARGE_VALUE_BYTES
+                && self.store.get(key)?.is_some_and(|stored| stored.version > entry.version)
+            {
+                continue;
+            }
+            kept.push(entry);
+        }
+        Ok(kept)
     }
 }
 

@@ -18,7 +18,7 @@ use crate::status::{Problem, ProblemKind, Report};
 /// Interval of the checks for the log and for `kv admin status`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Time after which a disk that has not finished a sync counts as stalled. Clients give up then.
+/// Time after which a sync or a commit counts as stalled. Clients give up then.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The same for a full memtable that waits for a checkpoint.
@@ -166,7 +166,10 @@ impl Driver {
         let writer = record.writer?.node;
         let is_silent = self.health.lag.heard_at.elapsed() > self.config.timing.quorum_timeout;
         if writer == node {
-            None // It steps down if it loses its quorum (R17).
+            // It steps down if it loses its quorum (R17), but it waits for a slow one.
+            let is_stuck = self.backlog.uncommitted.age() > SYNC_TIME_MAX;
+            problem(ProblemKind::NoQuorum, "has been waiting for its replicas for seconds")
+                .filter(|_| is_stuck)
         } else if let Some(why) = self.health.failed_links.get(&writer) {
             problem(ProblemKind::CutOff, &format!("cannot reach its writer {writer}: {why}"))
         } else if is_silent && !self.is_responsive(writer) {

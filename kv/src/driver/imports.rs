@@ -203,6 +203,9 @@ impl Driver {
             return Ok(());
         }
         import.requested = None;
+        if let CopyPosition::Entries { .. } = reply.from {
+            import.unanswered = 0; // Only the writer, which is asked first, can slow its clients down.
+        }
         import.source_rate = reply.client_rate;
         let bytes = reply.copied.as_ref().map_or(0, |copied| copied.entry.rows.len());
         let took = import.transfer.on_part(bytes);

@@ -12,13 +12,17 @@
 //! No timeout sends entries again, since they may only be slow. A heartbeat travels behind them on
 //! the same connection, and the follower rejects it if they were lost (R4).
 
+use std::time::Duration;
+
 use kv_core::limits::BATCH_ENTRIES_MAX;
 use kv_core::{Body, Entry, Epoch, Message, NodeId, Offset, Version};
+use tokio::time::Instant;
 
 use super::Driver;
-use super::window::Inflights;
 use crate::error::NodeError;
+use crate::message::PeerMessage;
 use crate::wal::operation_bytes;
+use crate::window::Inflights;
 
 /// Maximum number of `Prepare`s with entries in flight. The queue of a link has room for them.
 const PREPARES_MAX: usize = 128;
@@ -37,6 +41,19 @@ pub(super) struct Outbox {
     /// Whether only one `Prepare` may be in flight, until it is acknowledged. A follower without
     /// disk space accepts an empty probe, and then drops the entries.
     is_cautious: bool,
+    /// The last progress of the follower: its matching offset, in the epoch of the reply.
+    progress: Version,
+    /// Present while entries were sent after that. It outlasts a restart, since the link still has
+    /// them.
+    awaited: Option<Awaited>,
+}
+
+/// The wait for a follower's next progress.
+#[derive(Clone, Copy, Debug)]
+struct Awaited {
+    since: Instant,
+    /// Time that a slow link needs for the entries ahead of that progress.
+    transmission: Duration,
 }
 
 impl Outbox {
@@ -45,6 +62,17 @@ impl Outbox {
         self.sent = after;
         self.wanted = after;
         self.inflights.clear();
+    }
+
+    /// Returns whether a reply has shown progress. Each epoch begins at zero, and so does a repair.
+    fn note_progress(&mut self, progress: Version) -> bool {
+        std::mem::replace(&mut self.progress, progress) != progress
+            && progress.offset > Offset::ZERO
+    }
+
+    /// Whether entries may still be on their way, with `grace` for the follower's sync.
+    fn is_transmitting(&self, grace: Duration) -> bool {
+        self.awaited.is_some_and(|awaited| awaited.since.elapsed() < awaited.transmission + grace)
     }
 
     fn may_send(&self) -> bool {
@@ -67,6 +95,10 @@ impl Driver {
         is_probe: bool,
         committed: Offset,
     ) -> Result<(), NodeError> {
+        if is_probe || prev.offset == last {
+            self.check_liveness(to, epoch);
+        }
+
         let outbox = self.outboxes.entry(to).or_default();
         if is_probe || prev.offset != outbox.wanted {
             outbox.restart(prev.offset);
@@ -104,13 +136,41 @@ impl Driver {
         let prev = if outbox.sent < prev.offset { self.version_at(outbox.sent) } else { prev };
         let body = Body::Prepare { prev, entries: Vec::new(), committed };
         self.transport.send(to, Message { epoch, body }.into());
+    }
 
-        // A `Commit` overtakes the data, and its reply shows that the follower is alive (R17).
-        let is_delayed = outbox.inflights.age() >= self.config.timing.heartbeat_interval;
-        if is_delayed && outbox.inflights.bytes() > PROBE_BYTES_MAX {
-            let body = Body::Commit { upto: committed };
-            self.transport.send(to, Message { epoch, body }.into());
+    /// Pings a follower whose heartbeats wait behind entries. The ping overtakes them.
+    fn check_liveness(&mut self, to: NodeId, epoch: Epoch) {
+        let is_responsive = self.is_responsive(to);
+        let Some(outbox) = self.outboxes.get_mut(&to) else { return };
+
+        // A follower that returns gets its time anew.
+        outbox.awaited.take_if(|_| !is_responsive);
+        let interval = self.config.timing.heartbeat_interval;
+        if outbox.is_transmitting(Duration::ZERO)
+            && outbox.awaited.is_some_and(|awaited| awaited.since.elapsed() >= interval)
+        {
+            self.transport.send(to, PeerMessage::Ping { epoch, nonce: 0 });
         }
+    }
+
+    /// R45: whether the next commit waits for voters that are alive, and to which entries are on
+    /// their way. After a rollback or an election, those entries would have to be sent again.
+    pub(super) fn is_quorum_receiving(&self) -> bool {
+        let timeout = self.config.timing.commit_timeout;
+        let next = self.replica.committed().next().min(self.log.end().offset);
+
+        let is_alive = |voter| self.heard_at.get(&voter).is_some_and(|at| at.elapsed() < timeout);
+        let has_it = |voter| {
+            self.replica
+                .followers_known()
+                .any(|(node, matched, _)| node == voter && matched >= next)
+        };
+        let receives = |voter| {
+            self.outboxes.get(&voter).is_some_and(|outbox| outbox.is_transmitting(timeout / 2))
+                && !self.is_low_on_space(voter)
+        };
+        !self.has_quorum_of(|voter| is_alive(voter) && has_it(voter))
+            && self.has_quorum_of(|voter| is_alive(voter) && (has_it(voter) || receives(voter)))
     }
 
     /// Notes what a follower has acknowledged, and sends the entries for which that makes room.
@@ -119,9 +179,10 @@ impl Driver {
         if let Some((_, matched, _)) = known
             && let Some(epoch) = self.replica.role_of()
             && let Some(outbox) = self.outboxes.get_mut(&follower)
-            && outbox.inflights.acknowledge(matched)
+            && outbox.note_progress(Version::new(epoch, matched))
         {
-            outbox.is_cautious = false;
+            outbox.awaited = None;
+            outbox.is_cautious &= !outbox.inflights.acknowledge(matched);
             outbox.sent = matched.clamp(outbox.sent, outbox.wanted);
             self.flush_outbox(follower, epoch, self.replica.committed())?;
         }
@@ -152,21 +213,32 @@ impl Driver {
             let body = Body::Prepare { prev: self.version_at(after), entries, committed };
             self.transport.send(to, Message { epoch, body }.into());
         }
+
+        let transmission = self.transmission_time();
+        if let Some(outbox) =
+            self.outboxes.get_mut(&to).filter(|outbox| !outbox.inflights.is_empty())
+        {
+            let awaited = outbox
+                .awaited
+                .get_or_insert_with(|| Awaited { since: Instant::now(), transmission });
+            awaited.transmission = awaited.transmission.max(transmission);
+        }
         Ok(())
     }
 
     /// The last entry of the slowest follower that is catching up, among those for which the log
     /// is smaller than a snapshot. Without that log, it would need one snapshot after another.
     pub(super) fn catching_up_from(&self) -> Option<Offset> {
+        let silence_max = 4 * self.config.timing.heartbeat_interval;
         let catches_up = |(follower, matched, _): &(NodeId, Offset, Offset)| {
             self.outboxes.get(follower).is_some_and(|outbox| !outbox.inflights.is_empty())
-                && self.is_responsive(*follower)
+                && self.heard_at.get(follower).is_some_and(|at| at.elapsed() < silence_max)
                 && !self.is_low_on_space(*follower)
                 && matched.next() >= self.log.first()
         };
         let matched =
             self.replica.followers_known().filter(catches_up).map(|(_, matched, _)| matched);
-        let bytes_max = self.engine_bytes + super::window::BYTES_MAX as u64;
+        let bytes_max = self.engine_bytes + crate::window::BYTES_MAX as u64;
         matched.filter(|matched| self.log.bytes_from(matched.next()) <= bytes_max).min()
     }
 

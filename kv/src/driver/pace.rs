@@ -264,17 +264,6 @@ impl Driver {
         Duration::from_secs_f64(bytes as f64 / SEND_RATE_MIN).min(TRANSMISSION_MAX)
     }
 
-    /// R45: whether the oldest uncommitted entries may still be on their way to a quorum that is
-    /// alive. A rollback would have to wait behind them.
-    pub(super) fn is_quorum_receiving(&self) -> bool {
-        let timeout = self.config.timing.commit_timeout;
-        let Some(oldest) = self.pace.appends.front() else { return false };
-
-        let is_alive = |voter| self.heard_at.get(&voter).is_some_and(|at| at.elapsed() < timeout);
-        oldest.sent_by.elapsed() < timeout * 3 / 4
-            && self.has_quorum_of(|voter| is_alive(voter) && !self.is_low_on_space(voter))
-    }
-
     /// Probes the voters other than the writer.
     fn probe(&self, epoch: Epoch) {
         let Some(record) = self.paced_record() else { return };

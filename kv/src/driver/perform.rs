@@ -100,7 +100,9 @@ impl Driver {
         let is_writer = self.replica.role_of().is_some();
         if is_writer && let Some(last) = entries.last() {
             let has_writes = last.operation.key().is_some();
-            self.backlog.uncommitted.push(last.version.offset, entries.len(), bytes_of(&entries));
+            let bytes = bytes_of(&entries);
+            self.backlog.uncommitted.push(last.version.offset, entries.len(), bytes);
+            self.copies.on_appended(bytes);
             self.pace.on_appended(last.version.offset, has_writes, self.transmission_time());
             if has_writes {
                 self.phases.on_appended(last.version.offset);
@@ -113,7 +115,7 @@ impl Driver {
     /// Forgets the entries in flight, after the log was truncated or the writer role has ended.
     fn forget_in_flight(&mut self) {
         self.phases.forget();
-        self.outboxes.clear();
+        self.outboxes.values_mut().for_each(|outbox| outbox.restart(Offset::ZERO));
         self.backlog.uncommitted.clear();
     }
 

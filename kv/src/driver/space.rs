@@ -62,7 +62,9 @@ impl Space {
         Reserve(match purpose {
             Purpose::Background => self.owed + self.rewrite + 2 * self.reserve,
             Purpose::Value => self.owed + self.rewrite + self.reserve,
-            Purpose::ReplicatedValue => self.owed + self.rewrite + self.reserve / 2,
+            // The engines of equal data differ in size. A replica that refuses a value would not
+            // get the deletes behind it either.
+            Purpose::ReplicatedValue => self.owed + (self.rewrite + self.reserve) / 2,
             Purpose::Delete => self.reserve / 4,
             Purpose::ReplicatedDelete => self.reserve / 8,
         })

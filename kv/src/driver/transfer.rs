@@ -21,9 +21,9 @@ use kv_core::{Epoch, Input, NodeId};
 use tokio::time::Instant;
 
 use super::Driver;
-use super::window::Window;
 use crate::error::NodeError;
 use crate::message::{Lane, PeerMessage};
+use crate::window::Window;
 
 /// Interval of the pings while a part is overdue.
 const PING_INTERVAL: Duration = Duration::from_millis(75);
@@ -161,8 +161,8 @@ impl Driver {
             self.transport.send(from, PeerMessage::Pong { epoch, nonce, lane });
         }
 
-        // The ping of a member is about a snapshot, and counts like its request.
-        if self.replica.accepts_from(from) {
+        // The ping of a follower is about a snapshot, and counts like its request.
+        if self.replica.accepts_from(from) && self.replica.role_of().is_some() {
             if let Some(offered) = &mut self.snapshots.offered {
                 offered.last_asked = Instant::now();
             }

@@ -36,7 +36,7 @@ pub enum ProblemKind {
     /// Its disk may have lost data (R41).
     #[strum(serialize = "repairing")]
     Repairing,
-    /// Fewer than Q voters of its shard are up.
+    /// Fewer than Q voters of its shard are up, or keep up with it.
     #[strum(serialize = "no quorum")]
     NoQuorum,
     /// Its shard has no writer.

@@ -1,18 +1,21 @@
 //! Bursts of load, and the checks that overload only slows a cluster down (R45 to R47).
 //!
-//! The checks apply to a run in which nothing fails: it has no tail latency, and its only faults
+//! Most checks apply to a run in which nothing fails: it has no tail latency, and its only faults
 //! are links with a bandwidth, one burst, a new replica and moves. In such a run:
 //!
 //! - no writer loses its role or rolls back, and no outcome is unknown;
 //! - the burst gets at least half of what the slowest link can carry;
 //! - a write is fast again soon after the burst;
 //! - a snapshot or a move sends about one copy.
+//!
+//! One more check applies with failures, too. `availability` takes a link with a bandwidth for a
+//! failed one. Here it excuses a wait only as far as it carries new data meanwhile.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use checker::node_events::{ShardEvent, Transition};
-use checker::{EventKind, NodeEventKind};
+use checker::{EventKind, Guarantee, History, NodeEventKind};
 use futures::future::join_all;
 use kv::client::Client;
 use kv::error::Outcome;
@@ -20,7 +23,7 @@ use kv_core::limits::VALUE_BYTES_MAX;
 use kv_testbed::data::PRIVATE_PREFIX;
 use kv_testbed::order::{AdminAction, Order, Resharding};
 use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{Fault, LinkConditions, Scenario};
+use testbed::spec::scenario::{Expected, Fault, LinkConditions, Scenario};
 use testbed::units::Bandwidth;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -33,6 +36,8 @@ use crate::system::{Settings, is_fenced};
 const KEYS: u32 = 8;
 /// Shortest timeout of these clients: the default of the store's client.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
+/// Shortest deadline that leaves room for the writer's window, apart from the values ahead.
+const DEADLINE_MIN: Duration = Duration::from_secs(1);
 /// Time after a burst within which its queues are gone.
 const RECOVERY: Duration = Duration::from_secs(2);
 /// Longest time of a write after that, apart from the values ahead of it.
@@ -99,6 +104,45 @@ impl SimCluster {
         Ok(())
     }
 
+    /// Finds a wait for a write that the bandwidth does not explain. The workload began at `origin`.
+    pub(super) async fn check_waits(&self, result: &RunResult, origin: Instant) -> Option<Failure> {
+        let conditions =
+            self.scenario.faults.iter().filter_map(|scheduled| match scheduled.fault {
+                Fault::Network { conditions, .. } => Some(conditions),
+                _ => None,
+            });
+        let conditions: Vec<_> = conditions.collect();
+        let is_promised = self.scenario.expected(Guarantee::Availability) == Expected::Holds;
+        if conditions.is_empty() || !conditions.iter().all(is_only_limited) || !is_promised {
+            return None;
+        }
+
+        let mut events = result.events.clone();
+        for event in &mut events {
+            if let NodeEventKind::Links { slow_links, .. } = &mut event.kind {
+                slow_links.clear();
+            }
+        }
+
+        let transfers = self.cluster.lock().await.network().transfers();
+        let timeout = self.scenario.workload.availability_timeout;
+        let at = |nanoseconds| origin + Duration::from_nanos(nanoseconds);
+        checker::gaps(&History::from_events(&result.history).ok()?, &events).iter().find_map(
+            |gap| {
+                let waited =
+                    Some(Duration::from_nanos(gap.waited_ns)).filter(|waited| *waited > timeout)?;
+                let useful = transfers.useful_time(&(at(gap.from_ns)..at(gap.to_ns)));
+                let what = format!(
+                    "from {:.3} s on, clients waited {waited:.1?} for a write to shard {}, and the \
+                 links carried new data for only {useful:.1?} of that",
+                    gap.from_ns as f64 / 1e9,
+                    gap.shard
+                );
+                (waited > timeout + 2 * useful).then_some(Failure::BrokenPromise { what })
+            },
+        )
+    }
+
     /// Checks a finished run, if nothing has failed in it.
     pub(super) async fn check_overload(&self, result: &RunResult) -> Option<Failure> {
         slowest_link_without_failures(&self.scenario)?;
@@ -155,19 +199,21 @@ pub(super) fn largest_value(scenario: &Scenario) -> u64 {
     Load::all(scenario).map(|load| load.value_bytes.0).fold(scenario.workload.value_bytes, u64::max)
 }
 
+/// Whether a link has a bandwidth and a queue that the store must cope with, and no other fault.
+fn is_only_limited(conditions: &LinkConditions) -> bool {
+    let others = LinkConditions { bandwidth: None, queue: None, ..*conditions };
+    others == LinkConditions::default()
+        && conditions.queue.unwrap_or(QUEUE) <= QUEUE_MAX
+        && conditions.bandwidth >= Some(BANDWIDTH_MIN)
+}
+
 /// The lowest bandwidth of a scenario. `None` if it has none, or if something may fail in it.
 fn slowest_link_without_failures(scenario: &Scenario) -> Option<Bandwidth> {
     let mut bandwidths = Vec::new();
     for scheduled in &scenario.faults {
         match &scheduled.fault {
-            Fault::Network { conditions, .. } => {
-                let others = LinkConditions { bandwidth: None, queue: None, ..*conditions };
-                if others != LinkConditions::default()
-                    || conditions.queue.unwrap_or(QUEUE) > QUEUE_MAX
-                {
-                    return None;
-                }
-                bandwidths.extend(conditions.bandwidth);
+            Fault::Network { conditions, .. } if is_only_limited(conditions) => {
+                bandwidths.extend(conditions.bandwidth)
             }
             Fault::Action(action) if action.name == LOAD => {}
             Fault::Action(action) => match action::order(action, 0).ok()? {
@@ -180,9 +226,9 @@ fn slowest_link_without_failures(scenario: &Scenario) -> Option<Bandwidth> {
     }
 
     // No store can answer a client whose deadline is shorter than the way of a value.
-    let slowest = bandwidths.into_iter().min().filter(|slowest| *slowest >= BANDWIDTH_MIN)?;
-    let has_time =
-        slowest.time_for(largest_value(scenario)) * VALUES_AHEAD <= scenario.workload.deadline;
+    let slowest = bandwidths.into_iter().min()?;
+    let has_time = slowest.time_for(largest_value(scenario)) * VALUES_AHEAD + DEADLINE_MIN
+        <= scenario.workload.deadline;
     let is_steady = !Settings::of(scenario).tail_latency && Load::all(scenario).count() <= 1;
     (has_time && is_steady && is_fenced(scenario)).then_some(slowest)
 }

@@ -10,6 +10,7 @@
 //! earlier ones of its own connection, but only for as much of the other one as the queue holds.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use kv::message::Lane;
@@ -40,8 +41,8 @@ pub(super) struct Bottleneck {
 }
 
 impl Bottleneck {
-    /// Adds a message. Returns the time until its last byte is sent.
-    pub(super) fn push(&mut self, capacity: Capacity, lane: Lane, bytes: u64) -> Duration {
+    /// Adds a message. Returns the period from its first byte to its last.
+    pub(super) fn push(&mut self, capacity: Capacity, lane: Lane, bytes: u64) -> Range<Instant> {
         let now = Instant::now();
         let own_time = capacity.bandwidth.time_for(bytes + HEADER_BYTES);
         let after_all = self.idle_at.map_or(now, |at| at.max(now));
@@ -53,6 +54,6 @@ impl Bottleneck {
             Lane::Control => after_all.min(now + capacity.queue).max(*sent_at),
         };
         *sent_at = begins_at + own_time;
-        *sent_at - now
+        begins_at..*sent_at
     }
 }

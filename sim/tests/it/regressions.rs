@@ -83,3 +83,10 @@ fn the_checker_reports_two_processes_that_vote_as_one_node() {
 fn slow_writer_releases_its_role_without_its_disk() {
     holds("slow-writer-gets-a-move.toml");
 }
+
+#[test]
+fn move_ends_although_clients_saturate_the_links() {
+    let (report, _) = run_seed(&SimBackend, &load("move-under-overload.toml"), 1);
+    assert_eq!(report.failures, []);
+    assert!(!report.verdicts.iter().any(|(_, verdict)| verdict.is_violated()));
+}

@@ -6,9 +6,13 @@
 
 use std::io::IsTerminal as _;
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use kv::agent::AgentState;
 use kv::events::Events;
+use kv::handle::NodeHandle;
+use kv::status::ProblemKind;
 use kv_core::migration::SlotChange;
 use kv_core::{Event, NodeId, Replica, ShardEvent};
 use serde::{Deserialize, Serialize};
@@ -158,6 +162,34 @@ fn log_event(recorded: &ShardEvent, replica: &Replica) {
         };
     }
     log_at!(ERROR WARN INFO DEBUG TRACE);
+}
+
+/// Logs when a node stops answering, until it has stopped. That takes a thread of its own: a write
+/// to a frozen file system blocks the thread that runs the node.
+pub(super) async fn follow_driver(node: NodeHandle) {
+    const INTERVAL: Duration = Duration::from_secs(1);
+    const SILENCE_MAX: Duration = Duration::from_secs(4);
+
+    let (answered, answers) = mpsc::channel();
+    std::thread::spawn(move || {
+        loop {
+            match answers.recv_timeout(SILENCE_MAX) {
+                Ok(()) => continue,
+                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+
+            let why = "it has not answered for seconds; check its disk and its processors";
+            warn!(state = ProblemKind::Unresponsive.name(), why, "the node is unhealthy");
+            if answers.recv().is_ok() {
+                info!("the node answers again");
+            }
+        }
+    });
+
+    while node.status().await.is_some() && answered.send(()).is_ok() {
+        tokio::time::sleep(INTERVAL).await;
+    }
 }
 
 /// Logs the state of a node's session with the coordination service, until the node ends.

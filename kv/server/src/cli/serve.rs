@@ -311,6 +311,7 @@ impl Process {
         }
         let mut node = start_node(config.clone(), environment, admission.clone()).await?;
         tokio::spawn(log::follow_agent(config.id, node.agent_state()));
+        tokio::spawn(log::follow_driver(node.handle().clone()));
 
         let (id, address, data) = (config.id, &config.advertise, self.data.display());
         let http = match &self.http {

@@ -46,6 +46,7 @@ impl Contents {
         warnings: &mut Vec<String>,
     ) -> Vec<anyhow::Error> {
         let SecurityFiles { tls, auth } = files;
+        let working = self.trusts_itself().then(|| (self.peer_ca.clone(), self.identity.clone()));
         let mut results = vec![
             update_tokens(&mut self.client_tokens, auth.client_tokens_file.as_deref(), warnings),
             update_tokens(
@@ -62,7 +63,25 @@ impl Contents {
         if let (Some(cert), Some(key)) = (&tls.cert, &tls.key) {
             results.push(self.update_identity(cert, key, node, warnings));
         }
+
+        if let (Some(working), Some(path)) = (working, &tls.peer_ca)
+            && !self.trusts_itself()
+        {
+            (self.peer_ca, self.identity) = working;
+            results.push(Err(anyhow::anyhow!(
+                "no CA in {} has issued this node's certificate; keep the old CA in the file until \
+                 all nodes have new certificates",
+                path.display()
+            )));
+        }
         results.into_iter().filter_map(Result::err).collect()
+    }
+
+    /// Whether nodes with these CAs would accept this node's certificate.
+    fn trusts_itself(&self) -> bool {
+        let Some(identity) = &self.identity else { return false };
+        let chain = &identity.certificates.list;
+        Verifier::new(&self.peer_ca).is_ok_and(|peers| peers.verify(&chain[0], &chain[1..]).is_ok())
     }
 
     fn update_identity(

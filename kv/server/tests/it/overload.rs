@@ -7,7 +7,8 @@ use futures::future::join_all;
 use kv::client::{Client, ClientConfig};
 use kv::engine::EngineKind;
 use kv::error::ClientError;
-use kv::request::Request;
+use kv::forward::Forwarder;
+use kv::request::{Reply, Request};
 use kv_core::{Epoch, Event, Level, Outcome, Refusal};
 
 use crate::support::eventually;
@@ -31,8 +32,13 @@ async fn burst_succeeds_or_is_refused(shard: &Shard, count: u64) {
     let value = Bytes::from(vec![0; VALUE_BYTES]);
     let write = async |seed| client.new_session(seed).set("key".into(), value.clone()).await;
 
+    are_ok_or_busy(shard, join_all((0..count).map(write)).await);
+}
+
+fn are_ok_or_busy(shard: &Shard, outcomes: Vec<kv::error::Outcome<Reply>>) {
+    let count = outcomes.len();
     let mut ok = 0;
-    for outcome in join_all((0..count).map(write)).await {
+    for outcome in outcomes {
         match outcome {
             Outcome::Ok(_) => ok += 1,
             Outcome::Fail(ClientError::Refused(Refusal::Busy)) => {}
@@ -62,17 +68,36 @@ async fn saturated_link_of_a_client_causes_no_unknown_outcome() {
     burst_succeeds_or_is_refused(&shard, 320).await;
 }
 
+/// Regression: a replica sent all writes of its HTTP and gRPC clients at once.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn saturated_link_of_a_forwarding_node_causes_no_unknown_outcome() {
+    let (shard, [writer, replica, _]) = start().await;
+    shard.links[writer].limit(1_000_000);
+    let node = shard.nodes[replica].as_ref().unwrap().handle();
+    let forwarder = Forwarder::new(node.clone(), shard.client());
+
+    let set = Request::Set { key: "key".into(), value: vec![0; VALUE_BYTES].into() };
+    let write = async |_| forwarder.perform(set.clone(), Duration::from_secs(8)).await.0;
+    are_ok_or_busy(&shard, join_all((0..160).map(write)).await);
+}
+
 /// Regression: each heartbeat asked again for the chunk that was on its way.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_over_a_slow_link_sends_one_copy() {
     const VALUES: usize = 24;
-    let (mut shard, [_, replica, _]) = start().await;
+    let (mut shard, [writer, replica, _]) = start().await;
     shard.stop_node(replica).await;
     shard.replace_disk(replica);
     let mut client = shard.client();
     for number in 0..VALUES {
         client.set(format!("big-{number}").into(), vec![0; VALUE_BYTES].into()).await.ok().unwrap();
     }
+
+    eventually(async || {
+        shard.write(&mut client, 0, 10).await;
+        shard.status(writer).await.unwrap().gauges.log_bytes < 4 * VALUE_BYTES as u64
+    })
+    .await;
 
     let before = shard.links[replica].carried();
     shard.links[replica].limit(1_000_000);

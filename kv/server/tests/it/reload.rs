@@ -190,6 +190,7 @@ async fn bad_file_is_named_and_leaves_the_old_one_in_use() {
         (vec![("client-ca.pem", text("peer-ca.pem") + &half("client-ca.pem"))], "incomplete"),
         (vec![("client-ca.pem", text("expired.pem"))], "expired at"),
         (vec![("peer-ca.pem", String::new())], "no certificate"),
+        (vec![("peer-ca.pem", text("client-ca.pem"))], "keep the old CA"),
         (vec![("tokens", String::new())], "no token"),
         (vec![("tokens", OLD_TOKEN[..20].to_owned())], "middle of a token"),
     ] {

@@ -91,6 +91,7 @@ const KV: &[(&str, &str)] = suite!["kv":
     "slow-writer-links",
     "slow-shard",
     "short-outages",
+    "slow-replica-needed",
     "overload",
     "overload-by-one-value",
     "transfers-over-slow-links",

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// Smallest window, and the first one, in bytes.
 const BYTES_MIN: usize = 32 * 1024;
 /// Largest window, in bytes.
-pub(super) const BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(crate) const BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Time that data may spend in queues, beyond the latency without any. A path with a long latency
 /// gets more, so that its window still grows quickly.
@@ -23,7 +23,7 @@ const QUEUEING_MAX: Duration = Duration::from_millis(250);
 
 /// The number of bytes that may be in flight.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Window {
+pub(crate) struct Window {
     bytes: usize,
     /// The latency without queues.
     base: Duration,
@@ -36,17 +36,17 @@ impl Default for Window {
 }
 
 impl Window {
-    pub(super) fn bytes(self) -> usize {
+    pub(crate) fn bytes(self) -> usize {
         self.bytes
     }
 
-    pub(super) fn is_smallest(self) -> bool {
+    pub(crate) fn is_smallest(self) -> bool {
         self.bytes == BYTES_MIN
     }
 
     /// Adapts to a delivery that took `latency`, with `in_flight` bytes including its own. If the
     /// sender could not have had less in flight (`is_minimal`), it caused none of that latency.
-    pub(super) fn adapt(&mut self, in_flight: usize, latency: Duration, is_minimal: bool) {
+    pub(crate) fn adapt(&mut self, in_flight: usize, latency: Duration, is_minimal: bool) {
         self.base = if is_minimal { latency } else { self.base.min(latency) };
         let target = self.base + self.base.clamp(QUEUEING_MIN, QUEUEING_MAX);
 
@@ -59,7 +59,7 @@ impl Window {
 
 /// Batches of entries that were sent and not acknowledged yet, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Inflights {
+pub(crate) struct Inflights {
     batches: VecDeque<Batch>,
     bytes: usize,
     window: Window,
@@ -80,7 +80,7 @@ struct Batch {
 
 impl Inflights {
     /// Adds a batch of `count` entries that ends at `last`.
-    pub(super) fn push(&mut self, last: Offset, count: usize, bytes: usize) {
+    pub(crate) fn push(&mut self, last: Offset, count: usize, bytes: usize) {
         let is_minimal = self.window.is_smallest() || (self.is_empty() && count == 1);
         self.bytes += bytes;
         let sent_at = Instant::now();
@@ -88,7 +88,7 @@ impl Inflights {
     }
 
     /// Removes the batches that end at or before `upto`. Returns whether there were any.
-    pub(super) fn acknowledge(&mut self, upto: Offset) -> bool {
+    pub(crate) fn acknowledge(&mut self, upto: Offset) -> bool {
         let mut newest = None;
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.last <= upto) {
             self.bytes -= batch.bytes;
@@ -105,35 +105,35 @@ impl Inflights {
     }
 
     /// Forgets all batches, and keeps what they have shown about the path.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.batches.clear();
         self.bytes = 0;
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.batches.len()
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// The number of bytes that may be in flight.
-    pub(super) fn limit(&self) -> usize {
+    pub(crate) fn limit(&self) -> usize {
         self.window.bytes()
     }
 
     /// Time for which the oldest batch has been in flight.
-    pub(super) fn age(&self) -> Duration {
+    pub(crate) fn age(&self) -> Duration {
         self.batches.front().map_or(Duration::ZERO, |batch| batch.sent_at.elapsed())
     }
 
     /// Time that this many bytes take, at the last known throughput.
-    pub(super) fn time_for(&self, bytes: usize) -> Duration {
+    pub(crate) fn time_for(&self, bytes: usize) -> Duration {
         Duration::from_secs_f64(self.seconds_per_byte * bytes as f64)
     }
 }
