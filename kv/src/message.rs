@@ -157,6 +157,8 @@ pub struct CopyReply {
     pub copied: Option<Copied>,
     /// Requests per second of the source's clients, to which the migration yields (R47).
     pub client_rate: u32,
+    /// Whether they write so much that a migration which yields would never end.
+    pub is_outpaced: bool,
 }
 
 /// Data of a migration.

@@ -11,9 +11,9 @@
 //! A snapshot needs no copy of the engine: its parts are read one after the other, and the entries
 //! since the first part repair what has changed meanwhile.
 //!
-//! Clients may write faster than the target copies, and the move would never end. So while the
-//! entries are being copied, the log may grow by only half of what was copied (R47), as in the live
-//! migration of virtual machines.
+//! Clients may write faster than the target copies, and the move would never end (R47). So the rows
+//! stop yielding to clients that outpace them. And while the entries are being copied, the log may
+//! grow by only half of what was copied, as in the live migration of virtual machines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,67 +29,85 @@ use crate::error::NodeError;
 use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest, PeerMessage};
 use crate::store::copied_entries;
 
+/// The rows no longer yield once the log has grown by this many times their size.
+const OUTPACED_FACTOR: u64 = 3;
 /// Bytes that clients may write between the last part of a move and its `Freeze`. The target copies
 /// them while the slots are frozen.
-const CREDIT_AT_END: i64 = 128 * 1024;
-/// Time after a part at which clients no longer wait for the target. It may have failed.
-const CREDIT_LASTS: Duration = Duration::from_secs(1);
+const CREDIT_AT_END: i64 = 16 * 1024;
+/// Time after a part at which clients no longer wait for the target, beyond twice what the part
+/// before has taken. The target may have failed.
+const CREDIT_LASTS: Duration = Duration::from_millis(500);
+const CREDIT_LASTS_MAX: Duration = Duration::from_secs(5);
 /// Size from which a value is worth a look-up, to find out whether it was overwritten.
 const LARGE_VALUE_BYTES: usize = 1024;
 
 /// The migrations that copy data of this member.
 #[derive(Default)]
 pub(super) struct Copies {
-    /// The last entry that each target has, and the time of its last request.
-    known: BTreeMap<MigrationId, (Offset, Instant)>,
+    known: BTreeMap<MigrationId, Export>,
     /// Present while a target copies entries.
     credit: Option<Credit>,
+}
+
+/// The progress of one target.
+struct Export {
+    /// The last entry that it has.
+    copied: Offset,
+    /// Size of the rows that it was sent, in bytes.
+    row_bytes: u64,
+    asked_at: Instant,
 }
 
 /// The bytes by which the log may grow.
 struct Credit {
     bytes: i64,
     granted_at: Instant,
+    lasts: Duration,
+}
+
+impl Credit {
+    fn applies(&self) -> bool {
+        self.granted_at.elapsed() < self.lasts
+    }
 }
 
 impl Copies {
     /// Whether writes have to wait, so that a target can catch up.
     pub(super) fn are_outpaced(&self) -> bool {
-        self.credit
-            .as_ref()
-            .is_some_and(|credit| credit.bytes < 0 && credit.granted_at.elapsed() < CREDIT_LASTS)
+        self.credit.as_ref().is_some_and(|credit| credit.bytes < 0 && credit.applies())
     }
 
     pub(super) fn on_appended(&mut self, bytes: usize) {
-        if let Some(credit) =
-            self.credit.as_mut().filter(|credit| credit.granted_at.elapsed() < CREDIT_LASTS)
-        {
+        if let Some(credit) = self.credit.as_mut().filter(|credit| credit.applies()) {
             credit.bytes -= bytes as i64;
         }
     }
 
     /// A target has got this many more bytes of the log.
     fn grant(&mut self, copied: usize, is_caught_up: bool) {
-        let bytes = match &self.credit {
-            Some(credit) if !is_caught_up => credit.bytes + copied as i64 / 2,
-            _ => CREDIT_AT_END,
-        };
-        self.credit = Some(Credit { bytes, granted_at: Instant::now() });
+        let mut credit =
+            Credit { bytes: CREDIT_AT_END, granted_at: Instant::now(), lasts: CREDIT_LASTS };
+        if let Some(last) = self.credit.take().filter(|_| !is_caught_up) {
+            credit.bytes = last.bytes + copied as i64 / 2;
+            credit.lasts = (CREDIT_LASTS + 2 * last.granted_at.elapsed()).min(CREDIT_LASTS_MAX);
+        }
+        self.credit = Some(credit);
     }
 
     /// The last entry that all targets have which sent a request within `timeout`. The log after it
     /// is kept for them.
     pub(super) fn needed_from(&mut self, timeout: Duration) -> Option<Offset> {
-        let now = Instant::now();
-        self.known.retain(|_, (_, asked)| *asked + timeout > now);
-        self.known.values().map(|(offset, _)| *offset).min()
+        self.known.retain(|_, export| export.asked_at.elapsed() < timeout);
+        self.known.values().map(|export| export.copied).min()
     }
 
-    fn note(&mut self, migration: MigrationId, copied: Option<Offset>) {
-        let known = self.known.entry(migration);
-        let (offset, asked) = known.or_insert((Offset::ZERO, Instant::now()));
-        *asked = Instant::now();
-        *offset = copied.unwrap_or(*offset);
+    fn note(&mut self, migration: MigrationId, copied: Option<Offset>) -> &mut Export {
+        let asked_at = Instant::now();
+        let new = Export { copied: Offset::ZERO, row_bytes: 0, asked_at };
+        let export = self.known.entry(migration).or_insert(new);
+        export.asked_at = asked_at;
+        export.copied = copied.unwrap_or(export.copied);
+        export
     }
 }
 
@@ -113,7 +131,12 @@ impl Driver {
             CopyPosition::Rows { after } => Some(self.copy_rows(migration, after, part_bytes)?),
             CopyPosition::Entries { after } => self.copy_entries(migration, *after, part_bytes)?,
         };
+
+        let export = &self.copies.known[&migration.id];
+        let is_outpaced =
+            self.log.bytes_from(export.copied.next()) > OUTPACED_FACTOR * export.row_bytes;
         let reply = CopyReply {
+            is_outpaced,
             migration: migration.id,
             from: request.from,
             copied,
@@ -156,7 +179,8 @@ impl Driver {
         } else {
             SlotChange::Part { at, is_last: part.is_last }
         };
-        self.copies.note(migration.id, after.is_empty().then_some(at));
+        self.copies.note(migration.id, after.is_empty().then_some(at)).row_bytes +=
+            part.rows.len() as u64;
         Ok(Copied {
             entry: entry_of(migration, change, part.rows),
             last: part.last,

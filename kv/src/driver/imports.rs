@@ -170,10 +170,7 @@ impl Driver {
             let place =
                 if import.is_caught_up { 0 } else { import.unanswered % members.len().max(1) };
             if let Some(&to) = members.get(place) {
-                // On a small part of the log, a busy source would add more than it has sent.
-                let window = import.transfer.request(to, self.rng.random());
-                let is_rows = matches!(from, CopyPosition::Rows { .. });
-                let bytes_max = if is_rows { window } else { usize::MAX };
+                let bytes_max = import.transfer.request(to, self.rng.random());
                 let request =
                     CopyRequest { migration, from, is_caught_up: import.is_caught_up, bytes_max };
                 let request = PeerMessage::CopyRequest { epoch, request };
@@ -207,7 +204,14 @@ impl Driver {
             import.unanswered = 0; // Only the writer, which is asked first, can slow its clients down.
         }
         import.source_rate = reply.client_rate;
-        let bytes = reply.copied.as_ref().map_or(0, |copied| copied.entry.rows.len());
+        let bytes = match (&reply.from, &reply.copied) {
+            // The source has read a full part of its log, whatever it has left out.
+            (CopyPosition::Entries { .. }, Some(copied)) if !copied.is_caught_up => {
+                import.transfer.part_bytes()
+            }
+            (_, copied) => copied.as_ref().map_or(0, |copied| copied.entry.rows.len()),
+        }
+        .min(self.config.store.part_bytes);
         let took = import.transfer.on_part(bytes);
         let requested_at = Instant::now() - took;
         let Some(copied) = reply.copied else {
@@ -235,7 +239,7 @@ impl Driver {
             import.must_start_over = false;
             import.last_row = Some(copied.last);
             // Only the rows yield to clients. The entries have to catch up with them.
-            import.rows_requested_at = Some(requested_at);
+            import.rows_requested_at = Some(requested_at).filter(|_| !reply.is_outpaced);
         }
         Ok(())
     }
@@ -309,6 +313,7 @@ mod tests {
                 from: CopyPosition::Entries { after: Offset(1) },
                 copied,
                 client_rate: 0,
+                is_outpaced: false,
             }
         };
         assert!(can_have_sent(source, NodeId(2), &reply(Epoch(7))));

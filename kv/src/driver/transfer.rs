@@ -77,6 +77,10 @@ impl Transfer {
         let now = Instant::now();
         self.pending = Some(Pending { sender, nonce, requested_at: now, heard_at: now });
         self.next_at = now + PING_INTERVAL;
+        self.part_bytes()
+    }
+
+    pub(super) fn part_bytes(&self) -> usize {
         self.window.bytes()
     }
 

@@ -63,6 +63,7 @@ pub(super) fn reply_to_proto(reply: &CopyReply) -> proto::CopyReply {
         migration: reply.migration.0,
         from: Some(position_to_proto(&reply.from)),
         copied,
+        outpaced: reply.is_outpaced,
         client_rate: reply.client_rate,
     }
 }
@@ -80,6 +81,7 @@ pub(super) fn reply_from_proto(reply: proto::CopyReply) -> Result<CopyReply, Wir
         migration: MigrationId(reply.migration),
         from: position_from_proto(reply.from)?,
         copied: reply.copied.map(copied).transpose()?,
+        is_outpaced: reply.outpaced,
         client_rate: reply.client_rate,
     })
 }

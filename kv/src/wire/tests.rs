@@ -109,6 +109,7 @@ fn any_copy() -> impl Strategy<Value = PeerMessage> {
                     migration: MigrationId(migration),
                     from,
                     copied,
+                    is_outpaced: true,
                     client_rate: 9
                 },
             }
