@@ -207,9 +207,13 @@ impl Rules for StoreRules {
     }
 
     /// The unfenced protocol has no checkpoints or snapshots, because even its committed entries
-    /// may be removed. A random or shrunk cluster may be too small for a network fault.
+    /// may be removed. A random or shrunk cluster may be too small for a network fault, and a shard
+    /// from which an operator has removed members may have no minority.
     fn may_miss(&self, scenario: &Scenario, fault: &Fault) -> bool {
+        let mut targets = fault.targets().into_iter().flat_map(|group| group.0);
         matches!(fault.kind(), FaultKind::Partition | FaultKind::Network)
+            || (has_operator(scenario)
+                && targets.any(|target| matches!(target, Target::Minority(_))))
             || (needs_checkpoints(fault) && !is_fenced(scenario))
     }
 

@@ -26,6 +26,8 @@ use crate::window::Inflights;
 
 /// Maximum number of `Prepare`s with entries in flight. The queue of a link has room for them.
 const PREPARES_MAX: usize = 128;
+/// The same after a probe.
+const PREPARES_AT_FIRST: usize = 4;
 
 /// Maximum size of the entries in a probe, in bytes. Each heartbeat repeats it.
 const PROBE_BYTES_MAX: usize = 1024;
@@ -38,9 +40,9 @@ pub(super) struct Outbox {
     /// The last entry that the replica wants to be sent.
     wanted: Offset,
     pub(super) inflights: Inflights,
-    /// Whether only one `Prepare` may be in flight, until it is acknowledged. A follower without
-    /// disk space accepts an empty probe, and then drops the entries.
-    is_cautious: bool,
+    /// The number of `Prepare`s that may be in flight. It doubles with each acknowledgement after a
+    /// probe, so that a link which keeps losing them does not get a whole window for each loss.
+    prepares_max: usize,
     /// The last progress of the follower: its matching offset, in the epoch of the reply.
     progress: Version,
     /// Present while entries were sent after that. It outlasts a restart, since the link still has
@@ -62,6 +64,7 @@ impl Outbox {
         self.sent = after;
         self.wanted = after;
         self.inflights.clear();
+        self.prepares_max = PREPARES_AT_FIRST;
     }
 
     /// Returns whether a reply has shown progress. Each epoch begins at zero, and so does a repair.
@@ -76,9 +79,8 @@ impl Outbox {
     }
 
     fn may_send(&self) -> bool {
-        let prepares_max = if self.is_cautious { 1 } else { PREPARES_MAX };
         self.sent < self.wanted
-            && self.inflights.len() < prepares_max
+            && self.inflights.len() < self.prepares_max
             && self.inflights.bytes() < self.inflights.limit()
     }
 }
@@ -116,8 +118,10 @@ impl Driver {
             }
         } else if is_probe {
             let mut entries = self.log.read(prev.offset.next(), last, PROBE_BYTES_MAX)?;
-            outbox.is_cautious = bytes_of(&entries) > PROBE_BYTES_MAX;
-            if outbox.is_cautious {
+            if bytes_of(&entries) > PROBE_BYTES_MAX {
+                // A follower without disk space accepts an empty probe, and drops the entries. If
+                // it rejected a second `Prepare`, that would repeat without a pause.
+                outbox.prepares_max = 1;
                 entries.clear();
             }
             let body = Body::Prepare { prev, entries, committed };
@@ -182,7 +186,9 @@ impl Driver {
             && outbox.note_progress(Version::new(epoch, matched))
         {
             outbox.awaited = None;
-            outbox.is_cautious &= !outbox.inflights.acknowledge(matched);
+            if outbox.inflights.acknowledge(matched) {
+                outbox.prepares_max = PREPARES_MAX.min(2 * outbox.prepares_max);
+            }
             outbox.sent = matched.clamp(outbox.sent, outbox.wanted);
             self.flush_outbox(follower, epoch, self.replica.committed())?;
         }

@@ -110,6 +110,10 @@ impl Actions for SimOperator {
         index: usize,
         actions: Vec<Action<Endpoint>>,
     ) -> FaultResult {
+        if actions.is_empty() {
+            return FaultResult::Fired; // Its target has no nodes, which `may_miss` has allowed.
+        }
+
         let end = match actions[0].name {
             LOAD => {
                 let load = action::argument(&actions[0]).expect("it was checked");

@@ -90,3 +90,8 @@ fn move_ends_although_clients_saturate_the_links() {
     assert_eq!(report.failures, []);
     assert!(!report.verdicts.iter().any(|(_, verdict)| verdict.is_violated()));
 }
+
+#[test]
+fn rejections_do_not_multiply_the_entries_in_flight() {
+    holds("catch-up-with-reordering.toml");
+}

@@ -122,3 +122,25 @@ mod tests {
         assert_eq!(owner(&[importing, SlotState::Absent]), None);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Membership, NodeId, ShardId};
+
+    #[test]
+    fn after_an_accepted_loss_only_the_slots_of_that_epoch_count_as_complete() {
+        let range = |start, end| SlotRange::new(start, end).unwrap();
+        let members = Membership { voters: [NodeId(1)].into(), write_quorum: 1 };
+        let mut record = ShardRecord::new(ShardId(0), members, None);
+        record.loss_epoch = Epoch(5);
+        record.slots = vec![
+            OwnedSlots { range: range(0, 100), since: record.loss_epoch },
+            OwnedSlots { range: range(100, 200), since: OwnedSlots::FIRST },
+        ];
+
+        let mut shards = [(record, SlotTable::default())];
+        assert_eq!(restore_slots(&mut shards, Epoch(9)), [range(100, SLOT_COUNT)]);
+        assert_eq!(SlotRange::joined(shards[0].0.ranges()), [range(0, 200)]);
+    }
+}

@@ -33,6 +33,8 @@ pub(crate) enum Setback {
     InterruptedMove,
     /// The records are lost at a step of a move.
     RecordsLostInMove,
+    /// A shard loses all its disks after a move, and a member restarts while that is accepted.
+    DisksLostAfterMove,
     /// A disk returns after an operator has accepted its loss.
     AbandonedDisk,
     /// The writer has not even space for deletes.
@@ -40,7 +42,7 @@ pub(crate) enum Setback {
 }
 
 impl Setback {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::DamagedTail,
         Self::DamagedSnapshot,
         Self::SnapshotWithoutSpace,
@@ -48,12 +50,13 @@ impl Setback {
         Self::TrimmedOutbox,
         Self::InterruptedMove,
         Self::RecordsLostInMove,
+        Self::DisksLostAfterMove,
         Self::AbandonedDisk,
         Self::WriterWithoutSpace,
     ];
 
     pub(super) fn has_move(self) -> bool {
-        matches!(self, Self::InterruptedMove | Self::RecordsLostInMove)
+        matches!(self, Self::InterruptedMove | Self::RecordsLostInMove | Self::DisksLostAfterMove)
     }
 }
 
@@ -109,7 +112,7 @@ impl Draw<'_> {
                     2 * SECOND_MS,
                 ),
                 during(late_toward(member), at, end),
-                self.command_at(at + 500, action::on(SESSION_LOSS, only(writer))),
+                self.command_at(soon, action::on(SESSION_LOSS, only(writer))),
             ],
             Setback::TrimmedOutbox => vec![during(Fault::Pause(only(member)), SECOND_MS, 2 * at)],
             Setback::InterruptedMove => {
@@ -126,16 +129,21 @@ impl Draw<'_> {
             Setback::RecordsLostInMove => {
                 let steps = [("slots(S) frozen", other), ("slots(S) imported", shard)];
                 let (step, of) = self.common.one_of(&steps);
+
+                // The age of the backup delays the loss, up to the flip and beyond it.
+                let age = format!("{}ms", self.common.rng.random_range(1..80));
+                let backup = toml::Table::from_iter([("backup".to_owned(), age.into())]);
                 vec![
                     during(Fault::SlowDisk { node: only(Target::All), delay: delay / 8 }, at, end),
                     self.command_at(at, self.move_all(other, shard)),
-                    self.optional(
-                        when(step, of),
-                        action::with(LOST_RECORDS, toml::Table::new()),
-                        SECOND_MS,
-                    ),
+                    self.optional(when(step, of), action::with(LOST_RECORDS, backup), SECOND_MS),
                 ]
             }
+            Setback::DisksLostAfterMove => vec![
+                self.command_at(3 * SECOND_MS, self.move_all(shard, other)),
+                during(action::on(LOST_DISKS, only(Target::Shard(shard))), at, soon),
+                self.optional(when("election(S) started", shard), Fault::Kill(only(member)), 300),
+            ],
             Setback::AbandonedDisk => {
                 // The node stops when it finds out, and its next start moves the data aside.
                 let copy = disk(member, DiskFault::OldCopy(Duration::from_secs(11)));
