@@ -94,6 +94,7 @@ pub fn last_migration(shards: &[(ShardRecord, SlotTable)]) -> MigrationId {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Membership, NodeId, ShardId};
 
     const SINCE: Epoch = Epoch(3);
 
@@ -121,12 +122,6 @@ mod tests {
         assert_eq!(owner(&[frozen(5), imported(6)]), Some((1, Epoch(9))));
         assert_eq!(owner(&[importing, SlotState::Absent]), None);
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Membership, NodeId, ShardId};
 
     #[test]
     fn after_an_accepted_loss_only_the_slots_of_that_epoch_count_as_complete() {
