@@ -225,10 +225,15 @@ async fn messages_reach_only_their_recipient() {
     });
     transport.send(NodeId(2), prepare.clone());
     transport.send(NodeId(2), commit(2));
-    tells.recv().await.unwrap();
-    tells.recv().await.unwrap();
-    let expected = vec![(NodeId(1), prepare), (NodeId(1), commit(2))];
-    assert_eq!(*heard.lock().unwrap(), expected);
+    transport.send(NodeId(2), commit(3));
+    for _ in 0..3 {
+        tells.recv().await.unwrap();
+    }
+
+    // Each lane keeps its own order.
+    let mut heard = heard.lock().unwrap().clone();
+    heard.sort_by_key(|(_, message)| message.lane());
+    assert_eq!(heard, [commit(2), commit(3), prepare].map(|message| (NodeId(1), message)));
 }
 
 #[tokio::test]
