@@ -104,7 +104,7 @@ impl SimCluster {
         Ok(())
     }
 
-    /// Finds a wait for a write that the bandwidth does not explain. The workload began at `origin`.
+    /// Finds a wait for a write that the bandwidth does not explain. The load began at `origin`.
     pub(super) async fn check_waits(&self, result: &RunResult, origin: Instant) -> Option<Failure> {
         let conditions =
             self.scenario.faults.iter().filter_map(|scheduled| match scheduled.fault {
