@@ -95,7 +95,8 @@ impl Drop for SlowDisk {
 /// `MAJOR:MINOR` of the disk that holds a directory. A partition cannot be limited.
 fn whole_device(dir: &Path) -> anyhow::Result<String> {
     let number = fs::metadata(dir)?.dev();
-    let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
+    let major = rustix::fs::major(number);
+    let minor = rustix::fs::minor(number);
     let device = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
 
     let file = if device.join("partition").exists() { "../dev" } else { "dev" };

@@ -29,7 +29,8 @@ pub(super) async fn page(
 ) -> Result<Response, BadRequest> {
     let names = ["prefix", "cursor", "values", "limit", "level", "timeout"];
     let parameters = Parameters::of(&request, &names)?;
-    let (scan, deadline) = (scan_of(&parameters)?, parameters.deadline()?);
+    let scan = scan_of(&parameters)?;
+    let deadline = parameters.deadline()?;
     scan.check(state.node.cluster_id())?;
 
     let page = match state.forwarder.perform(Request::Scan(Box::new(scan)), deadline).await.0 {
