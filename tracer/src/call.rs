@@ -23,10 +23,10 @@ use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::config::Machine;
 use crate::error::{Error, failed};
-use crate::program::descriptor::{Description, DescriptionId, Handle, Poller, Watch};
-use crate::program::thread::{Attempt, Event, Number, Thread, Wait, Woken};
-use crate::program::{Process, Program};
 use crate::sys::{self, Registers, Resume, Stop};
+use crate::tracee::descriptor::{Description, DescriptionId, Handle, Poller, Watch};
+use crate::tracee::thread::{Attempt, Event, Number, Thread, Wait, WakeReason};
+use crate::tracee::{Process, Tracee};
 
 /// Maximum number of bytes that one call transfers. It may always transfer fewer than asked.
 pub(crate) const TRANSFER_MAX: usize = 64 << 20;
@@ -87,7 +87,7 @@ pub(crate) fn unsupported<T>(what: impl Into<String>) -> Result<T, Failure> {
 
 /// One run of a handler. What must outlast a wait is in its [`Attempt`].
 pub(crate) struct Call<'a> {
-    pub(crate) program: &'a mut Program,
+    pub(crate) tracee: &'a mut Tracee,
     pub(crate) cluster: &'a mut Cluster,
     /// The thread, and its real id.
     pub(crate) number: Number,
@@ -96,17 +96,17 @@ pub(crate) struct Call<'a> {
     /// Whether the thread has moved on to the exit of the call.
     pub(crate) is_performed: bool,
     /// The file that was examined for the hook, so that the handler need not examine it again.
-    pub(crate) examined: Option<Examined>,
+    pub(crate) examined: Option<FileCopy>,
 }
 
 /// A copy of a descriptor of the caller, with the status of its file.
-pub(crate) struct Examined {
+pub(crate) struct FileCopy {
     fd: Fd,
     pub(crate) copy: OwnedFd,
     pub(crate) status: Stat,
 }
 
-impl Examined {
+impl FileCopy {
     pub(crate) fn file_type(&self) -> FileType {
         FileType::from_raw_mode(self.status.st_mode)
     }
@@ -115,24 +115,24 @@ impl Examined {
 /// The caller.
 impl Call<'_> {
     pub(crate) fn thread(&mut self) -> &mut Thread {
-        self.program.thread(self.number)
+        self.tracee.thread(self.number)
     }
 
     pub(crate) fn process(&self) -> &Process {
-        &self.program.processes[&self.program.threads[&self.number].process]
+        &self.tracee.processes[&self.tracee.threads[&self.number].process]
     }
 
     pub(crate) fn process_mut(&mut self) -> &mut Process {
         let number = self.thread().process;
-        self.program.processes.get_mut(&number).expect("the process lives")
+        self.tracee.processes.get_mut(&number).expect("the process lives")
     }
 
     pub(crate) fn machine(&mut self) -> &mut Machine {
-        &mut self.cluster.machines[self.program.machine]
+        &mut self.cluster.machines[self.tracee.machine]
     }
 
     pub(crate) fn clock(&self) -> &Clock {
-        &self.cluster.machines[self.program.machine].time
+        &self.cluster.machines[self.tracee.machine].time
     }
 
     /// Sends the thread a signal, which it receives after the call.
@@ -149,7 +149,7 @@ impl Call<'_> {
         assert!(!self.is_performed, "a thread at the exit of a call cannot make another");
         self.is_performed = true;
 
-        match self.program.resume(self.number, Resume::ToExit, self.cluster)? {
+        match self.tracee.resume(self.number, Resume::ToExit, self.cluster)? {
             Stop::Exit => {}
             Stop::Computing => return Err(Error::Loop.into()),
             _ => return Err(Failure::Gone),
@@ -314,14 +314,14 @@ impl Call<'_> {
     }
 
     /// Copies a descriptor, and gets the status of its file.
-    pub(crate) fn examine(&mut self, fd: Fd) -> Result<Examined, Failure> {
+    pub(crate) fn examine(&mut self, fd: Fd) -> Result<FileCopy, Failure> {
         if let Some(file) = self.examined.take_if(|file| file.fd == fd) {
             return Ok(file);
         }
 
         let copy = self.copy(fd)?;
         let status = fstat(&copy)?;
-        Ok(Examined { fd, copy, status })
+        Ok(FileCopy { fd, copy, status })
     }
 
     pub(crate) fn description_id(&self, fd: Fd) -> Option<DescriptionId> {
@@ -330,12 +330,12 @@ impl Call<'_> {
 
     /// The emulated file of a descriptor, if it has one.
     pub(crate) fn description(&mut self, fd: Fd) -> Option<&mut Description> {
-        self.program.descriptions.get_mut(self.description_id(fd)?)
+        self.tracee.descriptions.get_mut(self.description_id(fd)?)
     }
 
     /// Makes a new descriptor the placeholder of an emulated file.
     pub(crate) fn install(&mut self, fd: Fd, description: Description) {
-        let id = self.program.descriptions.add(description);
+        let id = self.tracee.descriptions.add(description);
         self.set_descriptor(fd, Some(id));
     }
 
@@ -347,7 +347,7 @@ impl Call<'_> {
             None => table.remove(&fd),
         };
         if let Some(replaced) = replaced {
-            self.program.descriptions.release(replaced, self.cluster.network.as_mut());
+            self.tracee.descriptions.release(replaced, self.cluster.network.as_mut());
         }
     }
 
@@ -364,7 +364,7 @@ impl Call<'_> {
     }
 
     pub(crate) fn poller(&self) -> Poller<'_> {
-        self.program.poller(&self.program.threads[&self.number], self.cluster)
+        self.tracee.poller(&self.tracee.threads[&self.number], self.cluster)
     }
 }
 
@@ -379,12 +379,12 @@ impl Call<'_> {
     }
 
     pub(crate) fn has_timed_out(&self) -> bool {
-        self.attempt.woken == Some(Woken::Deadline)
+        self.attempt.woken == Some(WakeReason::Deadline)
     }
 
     /// Notes that the thread has had input or output, so that it does not count as spinning.
     pub(crate) fn made_progress(&mut self) {
-        self.thread().spin.rest();
+        self.thread().spin.reset();
     }
 
     /// The wait of a call that has found nothing, or `None` if its timeout is over. A thread that
@@ -396,7 +396,7 @@ impl Call<'_> {
 
         if timeout == Some(0) {
             let now = self.clock().now();
-            let deadline = self.thread().spin.poll(now)?;
+            let deadline = self.thread().spin.count_poll(now)?;
             return Some(Wait::uninterruptible(event, Some(deadline)));
         }
 
@@ -418,7 +418,7 @@ impl Call<'_> {
     /// Returns the result of a call that only asks, after a delay if the thread does nothing else.
     pub(crate) fn answer(&mut self, result: i64) -> Handled {
         let now = self.clock().now();
-        Ok(match self.thread().spin.ask(now) {
+        Ok(match self.thread().spin.count_query(now) {
             Some(deadline) => Outcome::ReturnAfter(result, Wait::delay(deadline)),
             None => Outcome::Return(result),
         })

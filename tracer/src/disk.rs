@@ -7,7 +7,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `cache.rs` | changes, and the faults that they meet |
+//! | `cache.rs` | changes, and the faults that they trigger |
 //! | `durability.rs` | syncs and write-back |
 //! | `undo.rs` | the undo log of one file |
 //! | `names.rs` | the undo log of creations, renames and removals |
@@ -33,8 +33,8 @@ use parking_lot::{Mutex, MutexGuard};
 pub(crate) use self::cache::{Cache, OpenFile};
 pub use self::cache::{DiskConfig, DiskFailure};
 pub(crate) use self::durability::PendingSync;
-pub use self::loss::{BitFlip, Loss, Losses, Lost};
-pub(crate) use self::names::{NameChange, Removed};
+pub use self::loss::{BitFlip, Loss, LossKind, Losses};
+pub(crate) use self::names::{NameChange, RemovedFile};
 pub(crate) use self::undo::PAGE;
 
 /// Handle of a disk. It outlives programs and tracers, and its clones are the same disk.
@@ -81,7 +81,7 @@ impl Disk {
         self.cache().is_armed(failure)
     }
 
-    /// Whether a program has met a failure since it was armed.
+    /// Whether a program has triggered a failure since it was armed.
     #[must_use]
     pub fn has_failed(&self, failure: DiskFailure) -> bool {
         self.cache().has_failed(failure)

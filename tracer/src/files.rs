@@ -22,9 +22,9 @@ const FIRST_NUMBER: u64 = 1 << 44;
 /// MariaDB does not sync files that are on the same device as `/dev/shm`.
 const MEMORY_DEVICE: u64 = 255;
 
-/// A file that a program has met.
+/// A registered file.
 #[derive(Clone, Copy)]
-pub(crate) struct Known {
+pub(crate) struct FileInfo {
     pub(crate) id: FileId,
     /// The machine on whose disk it is.
     pub(crate) machine: Option<usize>,
@@ -39,7 +39,7 @@ pub(crate) struct Place {
 }
 
 /// The disk of a machine.
-struct Mounted {
+struct MountedDisk {
     machine: usize,
     disk: Disk,
     /// Its directory, as programs see it.
@@ -48,7 +48,7 @@ struct Mounted {
 
 /// The files of a tracer.
 pub(crate) struct Files {
-    disks: Vec<Mounted>,
+    disks: Vec<MountedDisk>,
     others: Inodes,
     /// The directory of the run, as programs see it.
     seen_directory: PathBuf,
@@ -77,7 +77,7 @@ impl Files {
             let Some(disk) = disk.clone() else { continue };
             let real = disk.cache().config.directory.clone();
             let below = real.strip_prefix(&config.directory).expect("a disk is in the directory");
-            disks.push(Mounted { machine, disk, seen: seen_directory.join(below) });
+            disks.push(MountedDisk { machine, disk, seen: seen_directory.join(below) });
         }
 
         let device = fs::metadata("/").map_or(1, |root| root.dev());
@@ -99,7 +99,7 @@ impl Files {
 
     /// The place of a path that has no symbolic links, if the faults of a disk affect it.
     pub(crate) fn place(&self, path: &Path) -> Option<Place> {
-        self.disks.iter().find_map(|Mounted { machine, disk, seen }| {
+        self.disks.iter().find_map(|MountedDisk { machine, disk, seen }| {
             let path = path.strip_prefix(seen).ok()?;
             let is_exempt = disk.cache().config.exempt.contains(path);
             (!is_exempt).then(|| Place { machine: *machine, path: path.to_owned() })
@@ -111,26 +111,30 @@ impl Files {
         self.disks.iter().any(|mounted| path.starts_with(&mounted.seen))
     }
 
-    /// Finds a file that a program has met before, and that has this number of names now.
-    pub(crate) fn find(&mut self, id: FileId, links: u64) -> Option<Known> {
+    /// Finds a registered file that has this number of names now.
+    pub(crate) fn find(&mut self, id: FileId, links: u64) -> Option<FileInfo> {
         if let Some(inode) = self.others.find(id, links) {
-            return Some(Known { id, machine: None, inode });
+            return Some(FileInfo { id, machine: None, inode });
         }
         self.disks.iter().find_map(|mounted| {
             let inode = mounted.disk.cache().inodes.find(id, links)?;
-            Some(Known { id, machine: Some(mounted.machine), inode })
+            Some(FileInfo { id, machine: Some(mounted.machine), inode })
         })
     }
 
     /// Finds a file, or adds it under its [`seen_path`].
-    pub(crate) fn meet(&mut self, metadata: &Metadata, path: impl FnOnce() -> PathBuf) -> Known {
+    pub(crate) fn register(
+        &mut self,
+        metadata: &Metadata,
+        path: impl FnOnce() -> PathBuf,
+    ) -> FileInfo {
         let id = FileId::of(metadata);
         self.find(id, metadata.nlink()).unwrap_or_else(|| self.add_existing(id, &path()))
     }
 
     /// Adds a file that no program of this tracer has created. The real clock plays no part in
     /// finding its origin, since its readings are too coarse to compare.
-    pub(crate) fn add_existing(&mut self, id: FileId, path: &Path) -> Known {
+    pub(crate) fn add_existing(&mut self, id: FileId, path: &Path) -> FileInfo {
         let mut times = Times::all(WALL.cast_signed());
 
         let origin = if path.starts_with(&self.seen_directory) {
@@ -154,7 +158,13 @@ impl Files {
     }
 
     /// Adds a file, in place of an earlier one that had its id.
-    pub(crate) fn add(&mut self, id: FileId, path: &Path, origin: Origin, times: Times) -> Known {
+    pub(crate) fn add(
+        &mut self,
+        id: FileId,
+        path: &Path,
+        origin: Origin,
+        times: Times,
+    ) -> FileInfo {
         self.others.forget(id);
         for mounted in &self.disks {
             mounted.disk.cache().inodes.forget(id);
@@ -162,15 +172,15 @@ impl Files {
 
         let machine = self.place(path).map(|place| place.machine);
         let inode = self.with_table(machine, |table| table.add(id, origin, times));
-        Known { id, machine, inode }
+        FileInfo { id, machine, inode }
     }
 
-    pub(crate) fn update(&mut self, file: Known, change: impl FnOnce(&mut Inode)) {
+    pub(crate) fn update(&mut self, file: FileInfo, change: impl FnOnce(&mut Inode)) {
         self.with_table(file.machine, |table| table.get_mut(file.id).map(change));
     }
 
     /// The numbers of the device and the inode that programs see.
-    pub(crate) fn seen_id(&self, file: Known) -> FileId {
+    pub(crate) fn seen_id(&self, file: FileInfo) -> FileId {
         if file.inode.origin == Origin::Host {
             return file.id;
         }

@@ -14,7 +14,7 @@ const SYNTHETIC: [&str; 3] = ["/proc", "/sys", "/dev"];
 #[derive(Debug, Default)]
 pub struct Footprint {
     /// The paths that their calls have named, also those that do not exist.
-    pub seen: BTreeMap<PathBuf, Look>,
+    pub seen: BTreeMap<PathBuf, Access>,
     /// The paths that they may have created, written or removed.
     pub changed: BTreeSet<PathBuf>,
     /// Whether they have left something in the private `/tmp` or `/dev/shm`.
@@ -23,7 +23,7 @@ pub struct Footprint {
 
 /// How much of a path programs have seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum Access {
     /// Whether it exists, and the content of a file.
     Named,
     /// The entries of a directory.

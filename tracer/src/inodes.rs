@@ -1,7 +1,7 @@
 //! The numbers and times that programs see of files.
 //!
 //! The kernel's inode numbers and times differ from run to run. So a file of the run is numbered
-//! when a program first meets it, and its times follow the virtual clock.
+//! when a program first uses it, and its times follow the virtual clock.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;
@@ -74,7 +74,7 @@ pub(crate) struct Inode {
     pub(crate) is_unlinked: bool,
 }
 
-/// The files that programs have met.
+/// The files that programs have used.
 #[derive(Debug, Default)]
 pub(crate) struct Inodes {
     known: BTreeMap<FileId, Inode>,

@@ -41,7 +41,7 @@
 //! | `syscall/table.rs` | what happens at each system call. Start here to add one |
 //! | `syscall/` | the handlers |
 //! | `call.rs` | a call as its handler sees it |
-//! | `program.rs` | processes, threads, descriptors and timers |
+//! | `tracee.rs` | processes, threads, descriptors and timers |
 //! | `cluster.rs`, `log.rs`, `capture.rs` | what all programs share; records of calls and packets |
 //! | `footprint.rs` | the files of the machine that programs have used, for a cache |
 //! | `launch.rs`, `config.rs` | namespaces, and `exec` |
@@ -67,21 +67,21 @@ mod inodes;
 mod launch;
 mod log;
 mod probe;
-mod program;
 mod scheduler;
 mod sys;
 mod syscall;
+mod tracee;
 mod tracer;
 mod vdso;
 mod watchdog;
 
 pub use self::clock::{UPTIME, WALL};
 pub use self::config::{Command, Config, Machine, User};
-pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, Losses, Lost};
+pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Losses};
 pub use self::error::Error;
-pub use self::footprint::{Footprint, Look};
+pub use self::footprint::{Access, Footprint};
 pub use self::hook::{Effect, Hook};
 pub use self::launch::{Isolation, MOUNT_POINT, dedicate_thread, seen_directory};
 pub use self::probe::{probe, probe_network};
-pub use self::program::Streams;
-pub use self::tracer::{ProgramId, Stopped, Tracer};
+pub use self::tracee::Streams;
+pub use self::tracer::{TraceeError, TraceeId, Tracer};

@@ -11,12 +11,12 @@ use nix::sys::ptrace;
 use crate::clock::{self, Clock, UPTIME};
 use crate::cluster::{Cluster, Recipient};
 use crate::error::Error;
-use crate::program::Program;
-use crate::program::busy_wait::{self, BusyWait, State};
-use crate::program::thread::{Attempt, Event, Number, OnSignal, Thread, Wait, Woken};
-use crate::program::timer::SignalTimer;
 use crate::sys::{self, Resume, Status, Stop};
 use crate::syscall;
+use crate::tracee::Tracee;
+use crate::tracee::busy_wait::{self, BusyWait, State};
+use crate::tracee::thread::{Attempt, Event, Number, OnSignal, Thread, Wait, WakeReason};
+use crate::tracee::timer::SignalTimer;
 
 /// Number of stops after which a thread loses its turn.
 const TURN_MAX: u32 = 1000;
@@ -29,7 +29,7 @@ const OUTPUT_MAX: usize = 16 << 20;
 const STOPS_OF_CLONE: u32 = 40;
 
 /// The state in which the scheduler leaves a program.
-pub(crate) enum Rest {
+pub(crate) enum RunState {
     /// All threads wait: for an event, or until this time on the clock of the machine.
     Idle(Option<u64>),
     /// Threads are ready, but time must pass first.
@@ -52,49 +52,49 @@ enum Repetition {
 }
 
 pub(crate) struct Scheduler<'a> {
-    pub(crate) program: &'a mut Program,
+    pub(crate) tracee: &'a mut Tracee,
     pub(crate) cluster: &'a mut Cluster,
     /// Number of stops of the program at the present time.
     pub(crate) stops: &'a mut u32,
 }
 
 impl Scheduler<'_> {
-    pub(crate) fn run(mut self) -> Result<Rest, Error> {
+    pub(crate) fn run(mut self) -> Result<RunState, Error> {
         self.fire_timers()?;
         self.end_waits();
 
-        while *self.stops < STOPS_MAX && self.program.stdio.backlog() < OUTPUT_MAX {
+        while *self.stops < STOPS_MAX && self.tracee.stdio.backlog() < OUTPUT_MAX {
             match self.next() {
                 Some(number) => self.give_turn(number)?,
-                None if self.program.stdio.feed() => {}
-                None => return Ok(Rest::Idle(self.next_deadline())),
+                None if self.tracee.stdio.feed() => {}
+                None => return Ok(RunState::Idle(self.next_deadline())),
             }
-            if self.program.is_halted() {
-                return Ok(Rest::Halted);
+            if self.tracee.is_halted() {
+                return Ok(RunState::Halted);
             }
         }
-        Ok(Rest::Busy)
+        Ok(RunState::Busy)
     }
 
     fn clock(&self) -> &Clock {
-        &self.cluster.machines[self.program.machine].time
+        &self.cluster.machines[self.tracee.machine].time
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        let waits = self.program.threads.values().filter_map(Thread::deadline);
-        let timers = self.program.processes.values().flat_map(|process| process.timers.values());
+        let waits = self.tracee.threads.values().filter_map(Thread::deadline);
+        let timers = self.tracee.processes.values().flat_map(|process| process.timers.values());
         let timers = timers.filter_map(|timer| timer.timer.deadline);
 
         // A timerfd that has fired stays so until it is read.
-        let files = self.program.descriptions.deadlines();
+        let files = self.tracee.descriptions.deadlines();
         let files = files.filter(|deadline| !self.clock().has_passed(Some(*deadline)));
         waits.chain(timers).chain(files).min().map(clock::due)
     }
 
     fn fire_timers(&mut self) -> Result<(), Error> {
-        let clock = &self.cluster.machines[self.program.machine].time;
+        let clock = &self.cluster.machines[self.tracee.machine].time;
         let mut recipients = Vec::new();
-        for process in self.program.processes.values_mut() {
+        for process in self.tracee.processes.values_mut() {
             for SignalTimer { timer, signal, value, thread } in process.timers.values_mut() {
                 if timer.take_expirations(clock) > 0 && *signal != 0 {
                     sys::queue_signal(process.pid, *thread, *signal, libc::SI_TIMER, *value);
@@ -104,26 +104,26 @@ impl Scheduler<'_> {
         }
 
         for recipient in recipients {
-            self.program.on_signal(recipient, self.cluster)?;
+            self.tracee.on_signal(recipient, self.cluster)?;
         }
         Ok(())
     }
 
     /// Ends the waits whose deadline has passed. One for files ends only if none is ready.
     fn end_waits(&mut self) {
-        let clock = &self.cluster.machines[self.program.machine].time;
-        for thread in self.program.threads.values_mut() {
+        let clock = &self.cluster.machines[self.tracee.machine].time;
+        for thread in self.tracee.threads.values_mut() {
             if clock.has_passed(thread.deadline()) && thread.watches().is_empty() {
-                thread.wake(Woken::Deadline);
+                thread.wake(WakeReason::Deadline);
             }
         }
     }
 
     /// The thread with the highest priority among those that meet a condition.
     fn first(&self, is_candidate: impl Fn(Number, &Thread) -> bool) -> Option<Number> {
-        let threads = self.program.threads.iter();
+        let threads = self.tracee.threads.iter();
         let candidates = threads.filter(|(number, thread)| is_candidate(**number, thread));
-        let priority = |number: &Number| self.program.draw((self.clock().now(), number));
+        let priority = |number: &Number| self.tracee.draw((self.clock().now(), number));
         candidates.map(|(number, _)| *number).max_by_key(priority)
     }
 
@@ -148,11 +148,11 @@ impl Scheduler<'_> {
         let mut ready = Vec::new();
         let mut of_kernel = Vec::new();
         let mut owners = Vec::new();
-        for (&number, thread) in &self.program.threads {
+        for (&number, thread) in &self.tracee.threads {
             for watch in thread.watches() {
-                if !self.program.poller(thread, self.cluster).emulated_events(watch).is_empty() {
+                if !self.tracee.poller(thread, self.cluster).emulated_events(watch).is_empty() {
                     ready.push(number);
-                } else if let Some(file) = self.program.descriptions.in_kernel(watch) {
+                } else if let Some(file) = self.tracee.descriptions.in_kernel(watch) {
                     of_kernel.push(file);
                     owners.push(number);
                 }
@@ -164,17 +164,20 @@ impl Scheduler<'_> {
         ready.extend(polled.filter(|(_, file)| !file.revents().is_empty()).map(|(owner, _)| owner));
 
         let (number, why) = if ready.is_empty() {
-            (self.first(|_, thread| self.clock().has_passed(thread.deadline()))?, Woken::Deadline)
+            (
+                self.first(|_, thread| self.clock().has_passed(thread.deadline()))?,
+                WakeReason::Deadline,
+            )
         } else {
-            (self.first(|number, _| ready.contains(&number))?, Woken::Event)
+            (self.first(|number, _| ready.contains(&number))?, WakeReason::Event)
         };
-        self.program.thread(number).wake(why);
+        self.tracee.thread(number).wake(why);
         Some(number)
     }
 
     /// Wakes one thread whose wait a pending signal ends.
     fn wake_for_signal(&mut self) -> Option<Number> {
-        for (&number, thread) in &mut self.program.threads {
+        for (&number, thread) in &mut self.tracee.threads {
             let Some(wait) = &thread.wait else { continue };
             if !thread.may_have_signal || wait.on_signal == OnSignal::Defer {
                 continue;
@@ -185,7 +188,7 @@ impl Scheduler<'_> {
             let mask = sys::read(thread.pid, wait.mask).ok();
             thread.may_have_signal = false;
             if status.pending_signals() & awaited != 0 || status.has_signal(mask) {
-                thread.wake(Woken::Signal);
+                thread.wake(WakeReason::Signal);
                 return Some(number);
             }
         }
@@ -193,7 +196,7 @@ impl Scheduler<'_> {
     }
 
     fn wake_yielded(&mut self) -> Option<Number> {
-        for thread in self.program.threads.values_mut() {
+        for thread in self.tracee.threads.values_mut() {
             // To the handler of a preempted call, this is no wait.
             thread.wait.take_if(|wait| matches!(wait.event, Event::Yield));
         }
@@ -204,11 +207,11 @@ impl Scheduler<'_> {
     fn give_turn(&mut self, number: Number) -> Result<(), Error> {
         let last_stop = *self.stops + TURN_MAX;
 
-        while !self.program.is_halted()
-            && let Some(thread) = self.program.threads.get_mut(&number)
+        while !self.tracee.is_halted()
+            && let Some(thread) = self.tracee.threads.get_mut(&number)
             && thread.wait.is_none()
         {
-            if *self.stops >= last_stop || self.program.stdio.backlog() >= OUTPUT_MAX {
+            if *self.stops >= last_stop || self.tracee.stdio.backlog() >= OUTPUT_MAX {
                 // Only the entry of a call is safe: after its handler, the kernel must follow.
                 if thread.attempt.is_some() {
                     thread.wait = Some(Wait::uninterruptible(Event::Yield, None));
@@ -224,7 +227,7 @@ impl Scheduler<'_> {
                 Some(attempt) => {
                     // A call that is woken in vain again and again must not stop the clock.
                     *self.stops += u32::from(attempt.woken.is_some());
-                    syscall::handle(self.program, self.cluster, number, attempt)?;
+                    syscall::handle(self.tracee, self.cluster, number, attempt)?;
                 }
                 None => self.run_to_stop(number)?,
             }
@@ -240,30 +243,30 @@ impl Scheduler<'_> {
             Repetition::Same => return self.pause_spinning(number),
             Repetition::Stopped(stop) => stop,
             Repetition::Left => {
-                let signal = std::mem::take(&mut self.program.thread(number).signal);
-                self.program.resume(number, Resume::With(signal), self.cluster)?
+                let signal = std::mem::take(&mut self.tracee.thread(number).signal);
+                self.tracee.resume(number, Resume::With(signal), self.cluster)?
             }
         };
 
         match stop {
             Stop::Entry => {
-                let thread = self.program.thread(number);
+                let thread = self.tracee.thread(number);
                 thread.busy_wait = None;
                 thread.attempt = ptrace::getregs(thread.pid).ok().map(Attempt::new);
             }
-            Stop::Exec => self.program.on_exec(number, self.cluster),
+            Stop::Exec => self.tracee.on_exec(number, self.cluster),
             Stop::Clone { is_vfork } => {
                 *self.stops += STOPS_OF_CLONE;
-                self.program.on_clone(number, is_vfork, self.cluster)?;
+                self.tracee.on_clone(number, is_vfork, self.cluster)?;
             }
             Stop::Signal(libc::SIGSEGV) if self.emulate_rdtsc(number) => {}
             Stop::Signal(libc::SIGSTOP) => {
                 return Err(Error::Unsupported("stops a process with SIGSTOP".to_owned()));
             }
             Stop::Signal(signal) if sys::TERMINAL_STOPS.contains(&signal) => {}
-            Stop::Signal(signal) => self.program.thread(number).signal = signal,
+            Stop::Signal(signal) => self.tracee.thread(number).signal = signal,
             // It may be waiting for another thread.
-            Stop::Computing if self.program.has_siblings(number) => {
+            Stop::Computing if self.tracee.has_siblings(number) => {
                 self.find_cycle(number)?;
                 self.pause_spinning(number)?;
             }
@@ -280,7 +283,7 @@ impl Scheduler<'_> {
         self.trace(number, round.steps_left)?;
 
         let now = self.clock().now();
-        let thread = self.program.thread(number);
+        let thread = self.tracee.thread(number);
         let since = thread.busy_wait.as_ref().map_or(now, |earlier| earlier.since);
         thread.busy_wait = Some(BusyWait { since, cycle: round.states.to_vec() });
         Ok(())
@@ -288,12 +291,12 @@ impl Scheduler<'_> {
 
     /// The states of a thread after each of its next instructions.
     fn trace(&mut self, number: Number, steps: usize) -> Result<Vec<State>, Error> {
-        let pid = self.program.thread(number).pid;
+        let pid = self.tracee.thread(number).pid;
         let mut states = Vec::with_capacity(steps);
 
         for _ in 0..steps {
             // A thread that reaches a call was not spinning, and has computed for too long.
-            if self.program.resume(number, Resume::Step, self.cluster)? != STEPPED {
+            if self.tracee.resume(number, Resume::Step, self.cluster)? != STEPPED {
                 return Err(Error::Loop);
             }
             states.push(busy_wait::state_of(pid).ok_or(Error::Loop)?);
@@ -303,7 +306,7 @@ impl Scheduler<'_> {
 
     /// Lets a thread that was spinning try another round, in single steps.
     fn repeat_round(&mut self, number: Number) -> Result<Repetition, Error> {
-        let thread = self.program.thread(number);
+        let thread = self.tracee.thread(number);
         let pid = thread.pid;
         let Some(spinning) = thread.busy_wait.as_mut().filter(|wait| !wait.cycle.is_empty()) else {
             return Ok(Repetition::Left);
@@ -312,7 +315,7 @@ impl Scheduler<'_> {
         let cycle = std::mem::take(&mut spinning.cycle);
 
         for &expected in &cycle {
-            let stop = self.program.resume(number, Resume::Step, self.cluster)?;
+            let stop = self.tracee.resume(number, Resume::Step, self.cluster)?;
             if stop != STEPPED {
                 return Ok(Repetition::Stopped(stop));
             }
@@ -321,14 +324,14 @@ impl Scheduler<'_> {
             }
         }
 
-        self.program.thread(number).busy_wait = Some(BusyWait { since, cycle });
+        self.tracee.thread(number).busy_wait = Some(BusyWait { since, cycle });
         Ok(Repetition::Same)
     }
 
     /// Takes the turn from a thread that spins.
     fn pause_spinning(&mut self, number: Number) -> Result<(), Error> {
         let now = self.clock().now();
-        let thread = self.program.thread(number);
+        let thread = self.tracee.thread(number);
         let spinning = thread.busy_wait.as_ref().expect("it has a cycle");
         thread.wait = Some(Wait::delay(spinning.next_turn(now).ok_or(Error::Loop)?));
         Ok(())
@@ -336,20 +339,20 @@ impl Scheduler<'_> {
 
     /// Gives the vDSO of a thread the present time.
     fn lend_time(&mut self, number: Number) {
-        let thread = &self.program.threads[&number];
-        let process = &self.program.processes[&thread.process];
+        let thread = &self.tracee.threads[&number];
+        let process = &self.tracee.processes[&thread.process];
 
         // If time always jumped after an even number of reads, a loop that compares two reads might
         // never see it move.
-        if let Some(first) = self.cluster.machines[self.program.machine].time.lend(process.pid) {
+        if let Some(first) = self.cluster.machines[self.tracee.machine].time.lend(process.pid) {
             let _ = sys::write(thread.pid, process.clock_word, &[first + thread.spin.waits % 2]);
         }
     }
 
     /// Performs the instruction that has caused a `SIGSEGV`, if it reads the processor's counter.
     fn emulate_rdtsc(&mut self, number: Number) -> bool {
-        let clock = &mut self.cluster.machines[self.program.machine].time;
-        let thread = self.program.thread(number);
+        let clock = &mut self.cluster.machines[self.tracee.machine].time;
+        let thread = self.tracee.thread(number);
         let Ok(mut registers) = ptrace::getregs(thread.pid) else { return false };
 
         let mut code = [0; 3];
@@ -367,7 +370,7 @@ impl Scheduler<'_> {
         let counter = UPTIME + clock.read();
         registers.rax = counter & 0xffff_ffff;
         registers.rdx = counter >> 32;
-        thread.wait = thread.spin.ask(clock.now()).map(Wait::delay);
+        thread.wait = thread.spin.count_query(clock.now()).map(Wait::delay);
         ptrace::setregs(thread.pid, registers).is_ok()
     }
 }

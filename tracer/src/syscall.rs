@@ -34,9 +34,9 @@ use crate::abi::SignalSet;
 use crate::call::{Call, Failure, Handled, Outcome, unsupported};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::program::Program;
-use crate::program::thread::{Attempt, Event, Number, OnSignal, Wait, Woken};
 use crate::sys::{self, Registers, Resume, Status, Stop};
+use crate::tracee::Tracee;
+use crate::tracee::thread::{Attempt, Event, Number, OnSignal, Wait, WakeReason};
 
 /// Results with which the kernel decides, when it delivers a signal, whether the call fails with
 /// `EINTR` or is made again. Programs never see them.
@@ -62,31 +62,31 @@ pub(crate) static FOOTPRINT_FILTER: LazyLock<BpfProgram> = LazyLock::new(|| {
 
 /// Handles the call at whose entry a thread stands.
 pub(crate) fn handle(
-    program: &mut Program,
+    tracee: &mut Tracee,
     cluster: &mut Cluster,
     number: Number,
     attempt: Attempt,
 ) -> Result<(), Error> {
     let id = attempt.registers.orig_rax;
     let rule = RULES.get(id as usize).unwrap_or(&Rule::Refuse);
-    let thread = program.thread(number);
+    let thread = tracee.thread(number);
     thread.last_call = id.cast_signed();
 
     let mut call = Call {
         pid: thread.pid,
-        program,
+        tracee,
         cluster,
         number,
         attempt,
         is_performed: false,
         examined: None,
     };
-    let hook = call.program.hook.clone().filter(|hook| hook.is_listening());
+    let hook = call.tracee.hook.clone().filter(|hook| hook.is_listening());
     if let Some(hook) = &hook
         && !effect::before(&mut call, &**hook)
     {
         // The hook has stopped the thread. Its next turn begins with this call again.
-        call.program.thread(number).attempt = Some(call.attempt);
+        call.tracee.thread(number).attempt = Some(call.attempt);
         return Ok(());
     }
 
@@ -137,7 +137,7 @@ fn finish(call: &Call, result: i64) {
 
 /// Parks a thread at the entry of its call, unless it has a signal.
 fn block(mut call: Call, wait: Wait) -> Result<(), Failure> {
-    let has_signal = call.attempt.woken == Some(Woken::Signal)
+    let has_signal = call.attempt.woken == Some(WakeReason::Signal)
         || (call.is_performed && Status::of(call.pid).has_signal(None));
     if has_signal {
         return interrupt(call, &wait);
@@ -147,7 +147,7 @@ fn block(mut call: Call, wait: Wait) -> Result<(), Failure> {
         return_to_entry(&mut call)?;
     }
 
-    let thread = call.program.thread(call.number);
+    let thread = call.tracee.thread(call.number);
     // These waits can end by a signal that was blocked until now.
     thread.may_have_signal |= !wait.mask.is_null() || matches!(wait.event, Event::Signal(_));
     thread.wait = Some(wait);
@@ -159,7 +159,7 @@ fn block(mut call: Call, wait: Wait) -> Result<(), Failure> {
 fn return_to_entry(call: &mut Call) -> Result<(), Failure> {
     rewind(call)?;
     loop {
-        match call.program.resume(call.number, Resume::With(0), call.cluster)? {
+        match call.tracee.resume(call.number, Resume::With(0), call.cluster)? {
             Stop::Entry => return Ok(()),
             Stop::Computing => return Err(Error::Loop.into()),
             Stop::Ended(_) => return Err(Failure::Gone),
@@ -202,13 +202,13 @@ fn interrupt(mut call: Call, wait: &Wait) -> Result<(), Failure> {
 
 /// An outcome, as the log has it.
 #[derive(Hash)]
-enum Logged {
+enum LoggedOutcome {
     Value(i64),
     Errno(i32),
     Other(&'static str),
 }
 
-impl fmt::Display for Logged {
+impl fmt::Display for LoggedOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Value(value) => value.fmt(f),
@@ -222,26 +222,26 @@ impl fmt::Display for Logged {
 fn record(call: &mut Call, rule: &Rule, handled: &Handled) {
     let result = match handled {
         Ok(Outcome::Return(error @ -4095..0) | Outcome::ReturnAfter(error @ -4095..0, _)) => {
-            Logged::Errno(-error as i32)
+            LoggedOutcome::Errno(-error as i32)
         }
-        Ok(Outcome::Return(value) | Outcome::ReturnAfter(value, _)) => Logged::Value(*value),
-        Ok(Outcome::Pass) => Logged::Other("passed"),
-        Ok(Outcome::Block(_)) => Logged::Other("waits"),
-        Err(Failure::Errno(errno)) => Logged::Errno(*errno as i32),
-        Err(Failure::Gone | Failure::Fatal(_)) => Logged::Other("ends"),
+        Ok(Outcome::Return(value) | Outcome::ReturnAfter(value, _)) => LoggedOutcome::Value(*value),
+        Ok(Outcome::Pass) => LoggedOutcome::Other("passed"),
+        Ok(Outcome::Block(_)) => LoggedOutcome::Other("waits"),
+        Err(Failure::Errno(errno)) => LoggedOutcome::Errno(*errno as i32),
+        Err(Failure::Gone | Failure::Fatal(_)) => LoggedOutcome::Other("ends"),
     };
 
-    let Call { program, cluster, number, attempt, .. } = call;
+    let Call { tracee, cluster, number, attempt, .. } = call;
     let id = attempt.registers.orig_rax;
     let describe = || {
         format!(
             "{:.6} {} {} {number} {}({})",
             cluster.now.as_secs_f64(),
-            cluster.machines[program.machine].name,
-            program.name,
+            cluster.machines[tracee.machine].name,
+            tracee.name,
             name(id),
             rule.describe(attempt.arguments())
         )
     };
-    cluster.log.call((cluster.now, program.machine, *number, id), result, describe);
+    cluster.log.call((cluster.now, tracee.machine, *number, id), result, describe);
 }

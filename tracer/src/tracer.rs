@@ -18,9 +18,9 @@ use crate::files::Files;
 use crate::footprint::Footprint;
 use crate::launch::{Init, Isolation, seen_directory};
 use crate::log::Log;
-use crate::program::thread::Thread;
-use crate::program::{Program, Streams};
-use crate::scheduler::{Rest, Scheduler};
+use crate::scheduler::{RunState, Scheduler};
+use crate::tracee::thread::Thread;
+use crate::tracee::{Streams, Tracee};
 use crate::watchdog::Watchdog;
 use crate::{sys, syscall};
 
@@ -30,14 +30,14 @@ const BUSY_MAX: u32 = 12;
 
 /// Names a program of a [`Tracer`]: a process with all its descendants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ProgramId(u64);
+pub struct TraceeId(u64);
 
 /// A program that cannot continue. The tracer must then be dropped.
 #[derive(Debug, thiserror::Error)]
 #[error("a program {error}")]
-pub struct Stopped {
+pub struct TraceeError {
     /// The program.
-    pub program: ProgramId,
+    pub tracee: TraceeId,
     /// The index of its machine.
     pub machine: usize,
     /// What it has done.
@@ -50,7 +50,7 @@ pub struct Stopped {
 /// [dedicated](crate::dedicate_thread), and must not have other children that exit meanwhile. A
 /// method panics if its program was removed.
 pub struct Tracer {
-    jobs: BTreeMap<ProgramId, Job>,
+    jobs: BTreeMap<TraceeId, Job>,
     spawned: u64,
     cluster: Cluster,
     init: Init,
@@ -59,10 +59,10 @@ pub struct Tracer {
 
 /// A program, and when it runs next.
 struct Job {
-    program: Program,
+    tracee: Tracee,
     is_paused: bool,
     /// Whether something has happened that a thread may be waiting for.
-    has_news: bool,
+    has_events: bool,
     /// The time on the clock of its machine at which it runs in any case.
     deadline: Option<u64>,
     /// Number of stops in the present step.
@@ -73,7 +73,7 @@ struct Job {
 
 impl Job {
     fn may_run(&self) -> bool {
-        !self.is_paused && !self.program.is_halted()
+        !self.is_paused && !self.tracee.is_halted()
     }
 
     fn is_listening(&self) -> bool {
@@ -81,20 +81,20 @@ impl Job {
     }
 
     fn is_due(&self, cluster: &Cluster) -> bool {
-        let now = cluster.machines[self.program.machine].time.now();
+        let now = cluster.machines[self.tracee.machine].time.now();
         let is_late = self.deadline.is_some_and(|deadline| deadline <= now);
-        (self.is_listening() && self.has_news) || (self.may_run() && is_late)
+        (self.is_listening() && self.has_events) || (self.may_run() && is_late)
     }
 
     fn run(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
         let input_before = if self.busy > 0 { self.input() } else { 0 };
-        self.has_news = false;
+        self.has_events = false;
 
-        let scheduler = Scheduler { program: &mut self.program, cluster, stops: &mut self.stops };
+        let scheduler = Scheduler { tracee: &mut self.tracee, cluster, stops: &mut self.stops };
         match scheduler.run()? {
-            Rest::Idle(deadline) => self.deadline = deadline,
-            Rest::Halted => self.has_news = true,
-            Rest::Busy => return self.back_off(input_before, cluster),
+            RunState::Idle(deadline) => self.deadline = deadline,
+            RunState::Halted => self.has_events = true,
+            RunState::Busy => return self.back_off(input_before, cluster),
         }
         self.busy = 0;
         Ok(())
@@ -102,7 +102,7 @@ impl Job {
 
     /// Bytes of input that the program has not read.
     fn input(&self) -> u64 {
-        self.program.stdio.unread() + self.program.stdio.streams.stdin.len() as u64
+        self.tracee.stdio.unread() + self.tracee.stdio.streams.stdin.len() as u64
     }
 
     /// Lets time pass for a program that is busy.
@@ -113,7 +113,7 @@ impl Job {
             return Err(Error::Loop);
         }
 
-        let now = cluster.machines[self.program.machine].time.now();
+        let now = cluster.machines[self.tracee.machine].time.now();
         self.deadline = Some(now + (MILLISECOND << (self.busy - 1)));
         Ok(())
     }
@@ -151,16 +151,16 @@ impl Tracer {
     ///
     /// # Errors
     /// If its `exec` fails, or the real machine has no room for it.
-    pub fn spawn(&mut self, machine: usize, command: &Command) -> Result<ProgramId, Error> {
+    pub fn spawn(&mut self, machine: usize, command: &Command) -> Result<TraceeId, Error> {
         let child = self.init.spawn(command)?;
-        let program = Program::new(child, command, machine, &mut self.cluster)?;
+        let tracee = Tracee::new(child, command, machine, &mut self.cluster)?;
         self.cluster.opened.extend(std::path::absolute(&command.program));
 
         self.spawned += 1;
         let job =
-            Job { program, is_paused: false, has_news: true, deadline: None, stops: 0, busy: 0 };
-        self.jobs.insert(ProgramId(self.spawned), job);
-        Ok(ProgramId(self.spawned))
+            Job { tracee, is_paused: false, has_events: true, deadline: None, stops: 0, busy: 0 };
+        self.jobs.insert(TraceeId(self.spawned), job);
+        Ok(TraceeId(self.spawned))
     }
 
     /// Takes one step: sets the time of the run, which must not go back, and runs the programs
@@ -169,22 +169,22 @@ impl Tracer {
     ///
     /// # Errors
     /// If a program cannot continue.
-    pub fn run(&mut self, now: Duration) -> Result<Option<Duration>, Stopped> {
+    pub fn run(&mut self, now: Duration) -> Result<Option<Duration>, TraceeError> {
         self.set_time(now);
         for job in self.jobs.values_mut() {
             job.stops = 0;
-            job.has_news |= job.program.stdio.feed();
+            job.has_events |= job.tracee.stdio.feed();
         }
 
         // Each program may wake others, so the search for a due one starts anew after each.
         loop {
-            self.spread_news()?;
+            self.deliver_events()?;
             let due = self.jobs.iter_mut().find(|(_, job)| job.is_due(&self.cluster));
-            let Some((&program, job)) = due else { return Ok(self.next_event()) };
+            let Some((&tracee, job)) = due else { return Ok(self.next_event()) };
 
-            let machine = job.program.machine;
-            job.run(&mut self.cluster).map_err(|error| Stopped { program, machine, error })?;
-            self.poll_other_programs(program);
+            let machine = job.tracee.machine;
+            job.run(&mut self.cluster).map_err(|error| TraceeError { tracee, machine, error })?;
+            self.poll_other_programs(tracee);
         }
     }
 
@@ -200,20 +200,20 @@ impl Tracer {
     }
 
     /// Tells the programs what the network and the other programs have done.
-    fn spread_news(&mut self) -> Result<(), Stopped> {
+    fn deliver_events(&mut self) -> Result<(), TraceeError> {
         while let Some(notice) = self.cluster.notices.pop_first() {
             if notice == Notice::ProcessEnded {
                 self.init.reap();
             }
 
-            for (&id, Job { program, has_news, .. }) in &mut self.jobs {
-                *has_news |= match notice {
+            for (&id, Job { tracee, has_events, .. }) in &mut self.jobs {
+                *has_events |= match notice {
                     Notice::Signal(recipient) => {
-                        program.on_signal(recipient, &mut self.cluster).map_err(|error| {
-                            Stopped { program: id, machine: program.machine, error }
+                        tracee.on_signal(recipient, &mut self.cluster).map_err(|error| {
+                            TraceeError { tracee: id, machine: tracee.machine, error }
                         })?
                     }
-                    Notice::SharedFutex => program.wake_changed_futexes(),
+                    Notice::SharedFutex => tracee.wake_changed_futexes(),
                     Notice::ProcessEnded => true,
                 };
             }
@@ -227,108 +227,108 @@ impl Tracer {
 
         let woken = network.take_woken();
         for job in self.jobs.values_mut() {
-            job.has_news |= woken.contains(&self.cluster.machines[job.program.machine].address);
+            job.has_events |= woken.contains(&self.cluster.machines[job.tracee.machine].address);
         }
         Ok(())
     }
 
     /// Finds the programs that one has reached through the kernel, as with a Unix socket.
-    fn poll_other_programs(&mut self, sender: ProgramId) {
+    fn poll_other_programs(&mut self, sender: TraceeId) {
         let mut files = Vec::new();
         let mut owners = Vec::new();
         for (&id, job) in &self.jobs {
-            if id != sender && !job.is_paused && job.busy == 0 && !job.has_news {
-                let watches = job.program.threads.values().flat_map(Thread::watches);
-                files.extend(watches.filter_map(|watch| job.program.descriptions.in_kernel(watch)));
+            if id != sender && !job.is_paused && job.busy == 0 && !job.has_events {
+                let watches = job.tracee.threads.values().flat_map(Thread::watches);
+                files.extend(watches.filter_map(|watch| job.tracee.descriptions.in_kernel(watch)));
                 owners.resize(files.len(), id);
             }
         }
 
         sys::poll(&mut files);
-        let ready: Vec<ProgramId> = owners
+        let ready: Vec<TraceeId> = owners
             .into_iter()
             .zip(files)
             .filter(|(_, file)| !file.revents().is_empty())
             .map(|(owner, _)| owner)
             .collect();
         for owner in ready {
-            self.job(owner).has_news = true;
+            self.job(owner).has_events = true;
         }
     }
 
     fn next_event(&self) -> Option<Duration> {
         let deadlines = self.jobs.values().filter(|job| job.may_run()).filter_map(|job| {
-            let clock = self.cluster.machines[job.program.machine].clock;
+            let clock = self.cluster.machines[job.tracee.machine].clock;
             clock.when(Duration::from_nanos(job.deadline?))
         });
         deadlines.chain(self.cluster.network.as_ref().and_then(Network::next_event)).min()
     }
 
-    fn job(&mut self, program: ProgramId) -> &mut Job {
-        self.jobs.get_mut(&program).expect("the program is not removed")
+    fn job(&mut self, tracee: TraceeId) -> &mut Job {
+        self.jobs.get_mut(&tracee).expect("the program is not removed")
     }
 
     /// The standard streams of a program. The caller must take the output: with 16 MiB of it, the
     /// program does not continue.
-    pub fn streams(&mut self, program: ProgramId) -> &mut Streams {
-        &mut self.job(program).program.stdio.streams
+    pub fn streams(&mut self, tracee: TraceeId) -> &mut Streams {
+        &mut self.job(tracee).tracee.stdio.streams
     }
 
     /// Number of unread bytes in the pipe of a program's stdin.
-    pub fn unread(&self, program: ProgramId) -> u64 {
-        self.jobs[&program].program.stdio.unread()
+    pub fn unread(&self, tracee: TraceeId) -> u64 {
+        self.jobs[&tracee].tracee.stdio.unread()
     }
 
     /// How the first process of a program has ended, if it has.
-    pub fn status(&self, program: ProgramId) -> Option<ExitStatus> {
-        self.jobs[&program].program.status
+    pub fn status(&self, tracee: TraceeId) -> Option<ExitStatus> {
+        self.jobs[&tracee].tracee.status
     }
 
     /// Whether a program has any process left.
-    pub fn is_alive(&self, program: ProgramId) -> bool {
-        !self.jobs[&program].program.processes.is_empty()
+    pub fn is_alive(&self, tracee: TraceeId) -> bool {
+        !self.jobs[&tracee].tracee.processes.is_empty()
     }
 
     /// Whether all threads of a program are blocked, and none waits for a file or a time.
-    pub fn is_deadlocked(&self, program: ProgramId) -> bool {
-        let job = &self.jobs[&program];
+    pub fn is_deadlocked(&self, tracee: TraceeId) -> bool {
+        let job = &self.jobs[&tracee];
         let is_stuck = |thread: &Thread| thread.wait.is_some() && thread.watches().is_empty();
-        self.is_alive(program)
+        self.is_alive(tracee)
             && job.may_run()
             && job.deadline.is_none()
-            && job.program.threads.values().all(is_stuck)
+            && job.tracee.threads.values().all(is_stuck)
     }
 
     /// Sends `SIGTERM` to the processes of a program. They receive it in the next run.
-    pub fn terminate(&mut self, program: ProgramId) {
-        let job = self.job(program);
-        for process in job.program.processes.values() {
+    pub fn terminate(&mut self, tracee: TraceeId) {
+        let job = self.job(tracee);
+        for process in job.tracee.processes.values() {
             sys::kill(process.pid, libc::SIGTERM);
         }
-        for thread in job.program.threads.values_mut() {
+        for thread in job.tracee.threads.values_mut() {
             thread.alert();
         }
-        job.has_news = true;
+        job.has_events = true;
     }
 
     /// Pauses or resumes a program. Its clock and its connections go on, as after `SIGSTOP`.
-    pub fn set_paused(&mut self, program: ProgramId, is_paused: bool) {
-        let job = self.job(program);
+    pub fn set_paused(&mut self, tracee: TraceeId, is_paused: bool) {
+        let job = self.job(tracee);
         job.is_paused = is_paused;
-        job.has_news = true;
+        job.has_events = true;
     }
 
     /// Kills the processes of a program. Its status and its streams stay.
-    pub fn kill(&mut self, program: ProgramId) {
-        let job = self.jobs.get_mut(&program).expect("the program is not removed");
-        job.program.kill(&mut self.cluster);
+    pub fn kill(&mut self, tracee: TraceeId) {
+        let job = self.jobs.get_mut(&tracee).expect("the program is not removed");
+        job.tracee.kill(&mut self.cluster);
         job.deadline = None;
     }
 
     /// Kills a program, and forgets it.
-    pub fn remove(&mut self, program: ProgramId) {
-        self.kill(program);
-        self.jobs.remove(&program);
+    pub fn remove(&mut self, tracee: TraceeId) {
+        self.kill(tracee);
+        self.jobs.remove(&tracee);
     }
 
     /// The machine with this index in [`Config::machines`].
@@ -401,7 +401,7 @@ impl Tracer {
 impl Drop for Tracer {
     fn drop(&mut self) {
         for job in self.jobs.values_mut() {
-            job.program.kill(&mut self.cluster);
+            job.tracee.kill(&mut self.cluster);
         }
         self.init.reap();
     }

@@ -39,14 +39,14 @@ enum Alarm {
 
 /// What the watchdog has seen of the present turn.
 #[derive(Default)]
-struct Seen {
+struct Observation {
     turns: u64,
     /// The processor time of the thread at the first look.
     computed: Option<u64>,
     asleep: u32,
 }
 
-static WATCHDOGS: Mutex<Vec<(Weak<Watchdog>, Seen)>> = Mutex::new(Vec::new());
+static WATCHDOGS: Mutex<Vec<(Weak<Watchdog>, Observation)>> = Mutex::new(Vec::new());
 
 /// Starts the thread that serves all watchdogs, unless it runs.
 #[expect(clippy::disallowed_methods, reason = "it watches real time")]
@@ -64,7 +64,7 @@ pub(crate) fn start() {
 impl Watchdog {
     pub(crate) fn new() -> Arc<Self> {
         let watchdog = Arc::default();
-        WATCHDOGS.lock().push((Arc::downgrade(&watchdog), Seen::default()));
+        WATCHDOGS.lock().push((Arc::downgrade(&watchdog), Observation::default()));
         watchdog
     }
 
@@ -89,11 +89,11 @@ impl Watchdog {
         }
     }
 
-    fn inspect(&self, seen: &mut Seen) {
+    fn inspect(&self, seen: &mut Observation) {
         let thread = self.thread.load(Relaxed);
         let turns = self.turns.load(Relaxed);
         if thread == 0 || turns != seen.turns {
-            *seen = Seen { turns, ..Seen::default() };
+            *seen = Observation { turns, ..Observation::default() };
             return;
         }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use hosts::stdio::Stdio;
 use testbed::run::runner::run_seed;
 use testbed::spec::scenario::Subject;
-use testbed::spec::system::{Program, System};
+use testbed::spec::system::{System, Tracee};
 
 const NODES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nodes");
 const RUST: &str = env!("CARGO_BIN_EXE_rust-node");
@@ -26,9 +26,9 @@ workload = { kind = "broadcast", clients = 3, duration = "6s", deadline = "5s", 
 /// The operations and messages of a run that passes, with their times.
 fn bytes(command: &[&str], seed: u64) -> String {
     let arguments = command[1..].iter().map(ToString::to_string).collect();
-    let program = Program {
+    let program = Tracee {
         has_private_tmp: false,
-        path: Program::locate(command[0]).unwrap(),
+        path: Tracee::locate(command[0]).unwrap(),
         arguments,
         environment: Vec::new(),
     };

@@ -14,9 +14,9 @@ use crate::inodes::FileId;
 use crate::sys;
 
 #[derive(Default)]
-pub(crate) struct PassedSockets(Vec<Passed>);
+pub(crate) struct PassedSockets(Vec<PassedSocket>);
 
-pub(crate) struct Passed {
+pub(crate) struct PassedSocket {
     pub(crate) socket: SocketId,
     /// The index of the socket's machine.
     pub(crate) machine: usize,
@@ -38,20 +38,21 @@ impl PassedSockets {
         epoll::add(&witness, placeholder, epoll::EventData::new_u64(0), epoll::EventFlags::OUT)?;
 
         let placeholder = FileId::of_status(&fstat(placeholder)?);
-        self.0.push(Passed { socket, machine, placeholder, witness });
+        self.0.push(PassedSocket { socket, machine, placeholder, witness });
         Ok(())
     }
 
     /// Gives the reference back, if a received file is a placeholder.
-    pub(crate) fn take(&mut self, file: &OwnedFd) -> Option<Passed> {
+    pub(crate) fn take(&mut self, file: &OwnedFd) -> Option<PassedSocket> {
         let received = FileId::of_status(&fstat(file).ok()?);
         self.0.extract_if(.., |passed| passed.placeholder == received).next()
     }
 
     /// Closes the sockets that nobody can receive any more, as after the end of the receiver.
     pub(crate) fn close_lost(&mut self, network: &mut Network) {
-        let is_lost =
-            |passed: &mut Passed| sys::events(passed.witness.as_fd(), PollFlags::IN).is_empty();
+        let is_lost = |passed: &mut PassedSocket| {
+            sys::events(passed.witness.as_fd(), PollFlags::IN).is_empty()
+        };
         for lost in self.0.extract_if(.., is_lost) {
             network.close(lost.socket);
         }

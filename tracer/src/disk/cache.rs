@@ -1,4 +1,4 @@
-//! The disk as programs use it: their changes, and the faults that they meet.
+//! The disk as programs use it: their changes, and the faults that they trigger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -13,7 +13,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha12Rng;
 use rustix::fs::{SeekFrom, seek};
 
-use super::names::{Entry, NameChange, NameLog, Removed};
+use super::names::{Entry, NameChange, NameLog, RemovedFile};
 use super::undo::{Change, Edit, PAGE, UndoLog, tears};
 use crate::inodes::{Inodes, Serial};
 use crate::sys::path_of;
@@ -58,10 +58,10 @@ pub enum DiskFailure {
 
 /// A failure that is not repaired yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Armed {
+pub(super) struct ArmedFailure {
     since: Duration,
-    /// The sequence number of the last change when a program met the failure.
-    pub(super) met_at: Option<u64>,
+    /// The sequence number of the last change when a program triggered the failure.
+    pub(super) triggered_at: Option<u64>,
 }
 
 /// A sync that has failed with `EIO`.
@@ -102,7 +102,7 @@ pub(crate) struct Cache {
     pub(super) is_tracking: bool,
     pub(super) delay: Duration,
     pub(super) delayed_until: Duration,
-    pub(super) armed: BTreeMap<DiskFailure, Armed>,
+    pub(super) armed: BTreeMap<DiskFailure, ArmedFailure>,
     pub(super) rng: ChaCha12Rng,
     pub(super) logs: BTreeMap<Serial, UndoLog>,
     pub(super) names: NameLog,
@@ -158,7 +158,7 @@ impl Cache {
 
     pub(super) fn arm(&mut self, failure: DiskFailure, now: Duration) {
         self.advance(now);
-        self.armed.entry(failure).or_insert(Armed { since: now, met_at: None });
+        self.armed.entry(failure).or_insert(ArmedFailure { since: now, triggered_at: None });
     }
 
     pub(crate) fn is_armed(&self, failure: DiskFailure) -> bool {
@@ -166,13 +166,13 @@ impl Cache {
     }
 
     pub(super) fn has_failed(&self, failure: DiskFailure) -> bool {
-        self.armed.get(&failure).is_some_and(|armed| armed.met_at.is_some())
+        self.armed.get(&failure).is_some_and(|armed| armed.triggered_at.is_some())
     }
 
-    /// Lets a program meet a failure. Returns `false` if it is not armed.
-    pub(crate) fn meet(&mut self, failure: DiskFailure) -> bool {
+    /// Triggers a failure. Returns `false` if it is not armed.
+    pub(crate) fn trigger(&mut self, failure: DiskFailure) -> bool {
         let Some(armed) = self.armed.get_mut(&failure) else { return false };
-        armed.met_at.get_or_insert(self.sequence);
+        armed.triggered_at.get_or_insert(self.sequence);
         true
     }
 
@@ -192,7 +192,7 @@ impl Cache {
         let hole = file.reopen().and_then(|file| seek(file, SeekFrom::Hole(start)).ok());
         let allocated = hole.unwrap_or(file.size).next_multiple_of(PAGE).max(start);
         if allocated < range.end {
-            self.meet(DiskFailure::Full);
+            self.trigger(DiskFailure::Full);
         }
         allocated.min(range.end)
     }
@@ -213,7 +213,7 @@ impl Cache {
         if let Some(armed) = self.armed.get(&DiskFailure::TornWrite)
             && (is_best_victim || self.now >= armed.since + TEAR_TIMEOUT)
         {
-            self.meet(DiskFailure::TornWrite);
+            self.trigger(DiskFailure::TornWrite);
         }
     }
 
@@ -289,11 +289,11 @@ impl Cache {
     }
 
     /// Saves what is about to be removed, if its removal can be lost.
-    pub(crate) fn before_removal(&self, path: &Path) -> Option<Removed> {
+    pub(crate) fn before_removal(&self, path: &Path) -> Option<RemovedFile> {
         if !self.tracks_names() {
             return None;
         }
-        Removed::save(&self.config.directory.join(path))
+        RemovedFile::save(&self.config.directory.join(path))
     }
 
     /// Notes that the entries of some directories have changed.

@@ -16,7 +16,7 @@ use crate::inodes::FileId;
 use crate::sys::path_of;
 
 /// A file of the disk.
-pub(super) struct Found {
+pub(super) struct DiskFile {
     /// Its path relative to the disk's directory.
     pub(super) name: PathBuf,
     /// A path at which it can be opened.
@@ -26,7 +26,7 @@ pub(super) struct Found {
 
 impl Cache {
     /// All that is below a directory of the disk, in the order of the paths.
-    fn walk(&self, dir: &Path) -> Vec<Found> {
+    fn walk(&self, dir: &Path) -> Vec<DiskFile> {
         let root = &self.config.directory;
         let entries = WalkDir::new(root.join(dir)).min_depth(1).sort_by_file_name();
         entries
@@ -34,12 +34,12 @@ impl Cache {
             .flatten()
             .filter_map(|entry| {
                 let name = entry.path().strip_prefix(root).ok()?.to_owned();
-                Some(Found { name, metadata: entry.metadata().ok()?, path: entry.into_path() })
+                Some(DiskFile { name, metadata: entry.metadata().ok()?, path: entry.into_path() })
             })
             .collect()
     }
 
-    pub(super) fn regular_files(&self) -> Vec<Found> {
+    pub(super) fn regular_files(&self) -> Vec<DiskFile> {
         let mut files = self.walk(Path::new(""));
         files.retain(|file| file.metadata.is_file() && !self.config.exempt.contains(&file.name));
         files
@@ -47,7 +47,7 @@ impl Cache {
 
     pub(super) fn lose_power(&mut self, now: Duration) -> io::Result<Losses> {
         self.advance(now);
-        let torn = self.armed.get(&DiskFailure::TornWrite).and_then(|armed| armed.met_at);
+        let torn = self.armed.get(&DiskFailure::TornWrite).and_then(|armed| armed.triggered_at);
         let survival = torn.map_or(Survival::Nothing, Survival::Torn);
 
         let mut logs = std::mem::take(&mut self.logs);
@@ -58,7 +58,7 @@ impl Cache {
         // A log knows neither a path, which may change, nor a descriptor, of which there are few.
         let mut files = self.regular_files();
         for (name, file) in names.removed_files() {
-            files.push(Found {
+            files.push(DiskFile {
                 name: name.into(),
                 path: path_of(file),
                 metadata: file.metadata()?,
@@ -70,7 +70,7 @@ impl Cache {
             has_seen_changes: self.has_seen_writes,
             ..Losses::default()
         };
-        for Found { name, path, metadata } in files {
+        for DiskFile { name, path, metadata } in files {
             let Some(inode) = self.inodes.find(FileId::of(&metadata), metadata.nlink()) else {
                 continue;
             };

@@ -126,7 +126,7 @@ impl Cache {
         PendingSync { last, began, .. }: PendingSync,
         file: Option<OpenFile<'_>>,
     ) -> Result<(), Errno> {
-        if self.meet(DiskFailure::IgnoredSyncs) {
+        if self.trigger(DiskFailure::IgnoredSyncs) {
             return Ok(());
         }
 
@@ -146,7 +146,7 @@ impl Cache {
             oldest.is_some_and(|change| change.sequence <= last) || self.is_mapped(file.serial);
         let fails = is_dirty
             && !self.has_failed(DiskFailure::FailedSync)
-            && self.meet(DiskFailure::FailedSync);
+            && self.trigger(DiskFailure::FailedSync);
 
         if let Some(log) = self.logs.get_mut(&file.serial) {
             if fails

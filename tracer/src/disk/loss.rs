@@ -25,7 +25,7 @@ pub struct Loss {
     /// Path of the file, relative to the disk's directory.
     pub file: PathBuf,
     /// The change.
-    pub what: Lost,
+    pub what: LossKind,
     /// Time of the first change.
     pub first: Duration,
     /// Time of the last change.
@@ -34,7 +34,7 @@ pub struct Loss {
 
 /// Type of a lost change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Lost {
+pub enum LossKind {
     /// These bytes were written.
     Bytes(Range<u64>),
     /// The file was truncated or extended to this size.
@@ -57,7 +57,7 @@ pub struct BitFlip {
 }
 
 impl Loss {
-    pub(super) fn new(file: impl Into<PathBuf>, what: Lost, time: Duration) -> Self {
+    pub(super) fn new(file: impl Into<PathBuf>, what: LossKind, time: Duration) -> Self {
         Self { file: file.into(), what, first: time, last: time }
     }
 }
@@ -66,11 +66,11 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let file = self.file.display();
         match &self.what {
-            Lost::Bytes(range) => write!(f, "bytes {range:?} of {file}"),
-            Lost::Resize(size) => write!(f, "the resizing of {file} to {size} bytes"),
-            Lost::Creation => write!(f, "the creation of {file}"),
-            Lost::Removal => write!(f, "the removal of {file}"),
-            Lost::Rename(to) => write!(f, "the renaming of {file} to {}", to.display()),
+            LossKind::Bytes(range) => write!(f, "bytes {range:?} of {file}"),
+            LossKind::Resize(size) => write!(f, "the resizing of {file} to {size} bytes"),
+            LossKind::Creation => write!(f, "the creation of {file}"),
+            LossKind::Removal => write!(f, "the removal of {file}"),
+            LossKind::Rename(to) => write!(f, "the renaming of {file} to {}", to.display()),
         }
     }
 }
@@ -78,13 +78,13 @@ impl fmt::Display for Loss {
 /// Sorts the losses of one file, and joins ranges that touch, and equal changes.
 pub(super) fn joined(mut losses: Vec<Loss>) -> Vec<Loss> {
     losses.sort_by_key(|loss| match &loss.what {
-        Lost::Bytes(range) => range.start,
+        LossKind::Bytes(range) => range.start,
         _ => u64::MAX,
     });
 
     losses.dedup_by(|next, kept| {
         match (&mut kept.what, &next.what) {
-            (Lost::Bytes(range), Lost::Bytes(more)) if more.start <= range.end => {
+            (LossKind::Bytes(range), LossKind::Bytes(more)) if more.start <= range.end => {
                 range.end = range.end.max(more.end);
             }
             (what, other) if what == other => {}

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, linkat};
 
-use super::loss::{Loss, Lost};
+use super::loss::{Loss, LossKind};
 use crate::inodes::{FileId, Inodes, Serial};
 use crate::sys::path_of;
 
@@ -20,13 +20,13 @@ const REMOVED_FILES_MAX: usize = 32;
 
 /// What is needed to bring back something that was removed.
 #[derive(Debug)]
-pub(crate) enum Removed {
+pub(crate) enum RemovedFile {
     File(File),
     Directory(Permissions),
     Symlink(PathBuf),
 }
 
-impl Removed {
+impl RemovedFile {
     /// Saves what is at a path. `None` if there is nothing, or a special file.
     pub(super) fn save(path: &Path) -> Option<Self> {
         let metadata = fs::symlink_metadata(path).ok()?;
@@ -61,8 +61,8 @@ impl Removed {
 #[derive(Debug)]
 pub(crate) enum NameChange {
     Create { path: PathBuf },
-    Remove { path: PathBuf, removed: Removed },
-    Rename { from: PathBuf, to: PathBuf, replaced: Option<Removed> },
+    Remove { path: PathBuf, removed: RemovedFile },
+    Rename { from: PathBuf, to: PathBuf, replaced: Option<RemovedFile> },
 }
 
 impl NameChange {
@@ -75,8 +75,8 @@ impl NameChange {
 
     fn removed_file(&self) -> Option<(&Path, &File)> {
         match self {
-            Self::Remove { path, removed: Removed::File(file) }
-            | Self::Rename { to: path, replaced: Some(Removed::File(file)), .. } => {
+            Self::Remove { path, removed: RemovedFile::File(file) }
+            | Self::Rename { to: path, replaced: Some(RemovedFile::File(file)), .. } => {
                 Some((path, file))
             }
             _ => None,
@@ -107,11 +107,11 @@ impl Entry {
                 let remove = if created.is_dir() { fs::remove_dir } else { fs::remove_file };
                 let is_removed = remove(root.join(&path)).is_ok();
                 inodes.forget(FileId::of(&created));
-                is_removed.then(|| Loss::new(path, Lost::Creation, self.time))
+                is_removed.then(|| Loss::new(path, LossKind::Creation, self.time))
             }
             NameChange::Remove { path, removed } if is_free(&path) => {
                 removed.restore(&root.join(&path))?;
-                Some(Loss::new(path, Lost::Removal, self.time))
+                Some(Loss::new(path, LossKind::Removal, self.time))
             }
             NameChange::Rename { from, to, replaced }
                 if is_free(&from) && metadata(&to).is_some() =>
@@ -120,7 +120,7 @@ impl Entry {
                 if let Some(replaced) = replaced {
                     replaced.restore(&root.join(&to))?;
                 }
-                Some(Loss::new(from, Lost::Rename(to), self.time))
+                Some(Loss::new(from, LossKind::Rename(to), self.time))
             }
             NameChange::Remove { .. } | NameChange::Rename { .. } => None,
         })

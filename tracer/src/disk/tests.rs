@@ -131,7 +131,7 @@ fn sync_covers_only_earlier_writes_and_the_report_names_the_others() {
     }
     fixture.with("log", |cache, file| cache.end_sync(sync, Some(file))).unwrap();
 
-    let loss = Loss::new("log", Lost::Bytes(1..4), Duration::from_secs(1));
+    let loss = Loss::new("log", LossKind::Bytes(1..4), Duration::from_secs(1));
     let losses = fixture.disk.lose_power(Duration::from_secs(4)).unwrap();
     assert_eq!(losses.lost, [Loss { last: Duration::from_secs(3), ..loss }]);
     assert_eq!(fixture.read("log"), b"a");
@@ -167,8 +167,7 @@ fn torn_write_keeps_whole_sectors_and_appends_have_no_gaps() {
 
         let content = fixture.read("log");
         for (offset, sector) in (0..).step_by(512).zip(content.chunks(512)) {
-            let is_reported =
-                |loss: &Loss| matches!(&loss.what, Lost::Bytes(range) if range.contains(&offset));
+            let is_reported = |loss: &Loss| matches!(&loss.what, LossKind::Bytes(range) if range.contains(&offset));
             assert_eq!(sector, [if lost.iter().any(is_reported) { 1 } else { 2 }; 512]);
         }
         has_reordered |= !content.iter().rev().is_sorted();

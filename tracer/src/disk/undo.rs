@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rand::Rng;
 
-use super::loss::{Loss, Lost, joined};
+use super::loss::{Loss, LossKind, joined};
 
 /// Bytes that a disk writes atomically.
 pub(super) const SECTOR: u64 = 512;
@@ -93,7 +93,7 @@ pub(super) fn tears(write: &Range<u64>) -> Range<u64> {
 
 /// A page whose write-back has failed. Linux marks it clean, so no later sync writes it.
 #[derive(Debug)]
-struct Unwritten {
+struct UnwrittenPage {
     on_disk: Vec<u8>,
     /// The bytes that programs had written to it.
     written: Range<u64>,
@@ -114,7 +114,7 @@ pub(super) struct UndoLog {
     /// Oldest first.
     changes: VecDeque<Change>,
     /// By their offsets.
-    unwritten: BTreeMap<u64, Unwritten>,
+    unwritten: BTreeMap<u64, UnwrittenPage>,
     /// The durable size, if a sync has failed and nothing was written back since.
     size_on_disk: Option<u64>,
 }
@@ -171,7 +171,7 @@ impl UndoLog {
                     known.written.end = known.written.end.max(written.end);
                 } else if self.unwritten.len() < UNWRITTEN_MAX {
                     let on_disk = self.before_changes(file, &page)?;
-                    let unwritten = Unwritten { on_disk, written, time: change.time };
+                    let unwritten = UnwrittenPage { on_disk, written, time: change.time };
                     self.unwritten.insert(page.start, unwritten);
                 }
             }
@@ -206,37 +206,37 @@ impl UndoLog {
         survival: Survival,
         rng: &mut impl Rng,
     ) -> io::Result<Vec<Loss>> {
-        let mut undoing = Undoing { file, name, losses: Vec::new() };
+        let mut rollback = Rollback { file, name, losses: Vec::new() };
         match survival {
-            Survival::Nothing => self.undo_from(0, &mut undoing)?,
+            Survival::Nothing => self.undo_from(0, &mut rollback)?,
             Survival::Torn(sequence) => {
                 let torn = self.changes.iter().position(|change| change.sequence == sequence);
                 let torn = torn.unwrap_or_else(|| rng.random_range(0..=self.changes.len()));
-                self.undo_from(torn + 1, &mut undoing)?;
-                self.tear(torn, &mut undoing, rng)?;
+                self.undo_from(torn + 1, &mut rollback)?;
+                self.tear(torn, &mut rollback, rng)?;
                 if rng.random() {
-                    self.undo_some_pages(&mut undoing, rng)?;
+                    self.undo_some_pages(&mut rollback, rng)?;
                 }
             }
         }
 
         // What was not undone has reached the disk.
         self.commit(u64::MAX);
-        self.undo_failed_syncs(&mut undoing)?;
-        Ok(joined(undoing.losses))
+        self.undo_failed_syncs(&mut rollback)?;
+        Ok(joined(rollback.losses))
     }
 
     /// Undoes all changes from an index on.
-    fn undo_from(&mut self, first: usize, undoing: &mut Undoing<'_>) -> io::Result<()> {
+    fn undo_from(&mut self, first: usize, rollback: &mut Rollback<'_>) -> io::Result<()> {
         for change in self.changes.drain(first.min(self.changes.len())..).rev() {
             if change.new_size() != change.old_size {
-                undoing.file.set_len(change.old_size)?;
+                rollback.file.set_len(change.old_size)?;
             }
-            change.restore(undoing.file, &(0..u64::MAX))?;
+            change.restore(rollback.file, &(0..u64::MAX))?;
 
             match change.edit {
-                Edit::Write(range) => undoing.report(Lost::Bytes(range), change.time),
-                Edit::Resize(size) => undoing.report(Lost::Resize(size), change.time),
+                Edit::Write(range) => rollback.report(LossKind::Bytes(range), change.time),
+                Edit::Resize(size) => rollback.report(LossKind::Resize(size), change.time),
             }
         }
         Ok(())
@@ -246,19 +246,19 @@ impl UndoLog {
     fn tear(
         &mut self,
         index: usize,
-        undoing: &mut Undoing<'_>,
+        rollback: &mut Rollback<'_>,
         rng: &mut impl Rng,
     ) -> io::Result<()> {
         let Some(change) = self.changes.get_mut(index) else { return Ok(()) };
         let range = match &change.edit {
             Edit::Write(range) if !tears(range).is_empty() => range.clone(),
-            _ => return self.undo_from(index, undoing),
+            _ => return self.undo_from(index, rollback),
         };
 
         let tear = rng.random_range(tears(&range)) * SECTOR;
-        change.restore(undoing.file, &(tear..range.end))?;
-        undoing.file.set_len(change.old_size.max(tear))?;
-        undoing.report(Lost::Bytes(tear..range.end), change.time);
+        change.restore(rollback.file, &(tear..range.end))?;
+        rollback.file.set_len(change.old_size.max(tear))?;
+        rollback.report(LossKind::Bytes(tear..range.end), change.time);
         change.edit = Edit::Write(range.start..tear);
         Ok(())
     }
@@ -267,7 +267,7 @@ impl UndoLog {
     ///
     /// That holds only for pages that are overwritten. A file grows after the new data is written,
     /// as on ext4 with `data=ordered`, so appended data has no gaps.
-    fn undo_some_pages(&self, undoing: &mut Undoing<'_>, rng: &mut impl Rng) -> io::Result<()> {
+    fn undo_some_pages(&self, rollback: &mut Rollback<'_>, rng: &mut impl Rng) -> io::Result<()> {
         let since_resize = self.changes.iter().rev().map_while(|change| match &change.edit {
             Edit::Write(range) => Some((change, range)),
             Edit::Resize(_) => None,
@@ -279,38 +279,38 @@ impl UndoLog {
         for (change, range) in since_resize {
             for page in pages(range).filter(|page| page.end <= size) {
                 if *is_lost.entry(page.start).or_insert_with(|| rng.random()) {
-                    change.restore(undoing.file, &page)?;
+                    change.restore(rollback.file, &page)?;
                     let lost = overlap(range, &page).expect("the write touches the page");
-                    undoing.report(Lost::Bytes(lost), change.time);
+                    rollback.report(LossKind::Bytes(lost), change.time);
                 }
             }
         }
         Ok(())
     }
 
-    fn undo_failed_syncs(self, undoing: &mut Undoing<'_>) -> io::Result<()> {
+    fn undo_failed_syncs(self, rollback: &mut Rollback<'_>) -> io::Result<()> {
         if self.unwritten.is_empty() {
             return Ok(());
         }
 
-        let size = self.size_on_disk.unwrap_or(undoing.file.metadata()?.len());
+        let size = self.size_on_disk.unwrap_or(rollback.file.metadata()?.len());
         for (start, page) in self.unwritten {
-            undoing.file.write_all_at(&page.on_disk, start)?;
-            undoing.report(Lost::Bytes(page.written), page.time);
+            rollback.file.write_all_at(&page.on_disk, start)?;
+            rollback.report(LossKind::Bytes(page.written), page.time);
         }
-        undoing.file.set_len(size)
+        rollback.file.set_len(size)
     }
 }
 
 /// A file whose changes are being undone.
-struct Undoing<'a> {
+struct Rollback<'a> {
     file: &'a File,
     name: &'a Path,
     losses: Vec<Loss>,
 }
 
-impl Undoing<'_> {
-    fn report(&mut self, what: Lost, time: Duration) {
+impl Rollback<'_> {
+    fn report(&mut self, what: LossKind, time: Duration) {
         self.losses.push(Loss::new(self.name, what, time));
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn dup(call: &mut Call, old: Fd) -> Handled {
     let new = call.perform()?;
     let description = call.description_id(old);
     if let Some(description) = description {
-        call.program.descriptions.retain(description);
+        call.tracee.descriptions.retain(description);
     }
     call.set_descriptor(new as Fd, description);
     Ok(Outcome::Return(new))

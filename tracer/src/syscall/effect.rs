@@ -12,10 +12,10 @@ use crate::abi::{Fd, IoVec, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::files::seen_path;
 use crate::hook::{Effect, Hook};
-use crate::program::descriptor::Description;
-use crate::program::stdio::Output;
-use crate::program::thread::{Announced, Announcement, Wait};
 use crate::sys;
+use crate::tracee::descriptor::Description;
+use crate::tracee::stdio::Output;
+use crate::tracee::thread::{Announcement, CallEffect, Wait};
 
 /// Maximum length of a subject in bytes.
 const SUBJECT_MAX: usize = 4096;
@@ -41,7 +41,7 @@ pub(super) fn before(call: &mut Call, hook: &dyn Hook) -> bool {
 
     call.attempt.announcement = Announcement::Done;
     call.attempt.announced = classify(call);
-    if let Some(Announced { effect, subject }) = &call.attempt.announced {
+    if let Some(CallEffect { effect, subject }) = &call.attempt.announced {
         hook.before(*effect, subject, call.cluster.now);
     }
     !hook.is_halted()
@@ -54,7 +54,7 @@ pub(super) fn after(call: &mut Call, hook: &dyn Hook, handled: Handled) -> Handl
     }
 
     match &call.attempt.announced {
-        Some(Announced { effect, subject }) => hook.after(*effect, subject, call.cluster.now),
+        Some(CallEffect { effect, subject }) => hook.after(*effect, subject, call.cluster.now),
         None if matches!(name(call), Some(Sysno::read | Sysno::recvfrom)) => {}
         None => return handled,
     }
@@ -83,7 +83,7 @@ fn name(call: &Call) -> Option<Sysno> {
 }
 
 /// The effect of a call with its subject. A call with bad arguments has none.
-fn classify(call: &mut Call) -> Option<Announced> {
+fn classify(call: &mut Call) -> Option<CallEffect> {
     use Sysno::*;
 
     let [first, second, third, fourth, ..] = call.attempt.arguments();
@@ -103,7 +103,7 @@ fn classify(call: &mut Call) -> Option<Announced> {
         truncate => of_name(call, Effect::Write, libc::AT_FDCWD, first),
 
         fsync | fdatasync => of_file(call, Effect::Sync, fd),
-        sync | syncfs | msync => Some(Announced { effect: Effect::Sync, subject: Vec::new() }),
+        sync | syncfs | msync => Some(CallEffect { effect: Effect::Sync, subject: Vec::new() }),
 
         rename => of_name(call, Effect::Rename, libc::AT_FDCWD, second),
         renameat | renameat2 => of_name(call, Effect::Rename, third as Fd, fourth),
@@ -114,13 +114,13 @@ fn classify(call: &mut Call) -> Option<Announced> {
 }
 
 /// The effect of a call that writes to any kind of descriptor.
-fn of_output(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Option<Announced> {
+fn of_output(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Option<CallEffect> {
     if let Some(Description::Socket(_)) = call.description(fd) {
         return Some(of_bytes(call, Effect::Send, buffers));
     }
 
     let file = call.examine(fd).ok()?;
-    let announced = match call.program.stdio.output_of(&file.status) {
+    let announced = match call.tracee.stdio.output_of(&file.status) {
         Some(Output::Stdout) => Some(of_bytes(call, Effect::Send, buffers)),
         Some(Output::Stderr) => Some(of_bytes(call, Effect::Log, buffers)),
         None if file.file_type() == FileType::RegularFile => {
@@ -134,28 +134,28 @@ fn of_output(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Option<Announced> {
     announced
 }
 
-fn of_file(call: &Call, effect: Effect, fd: Fd) -> Option<Announced> {
+fn of_file(call: &Call, effect: Effect, fd: Fd) -> Option<CallEffect> {
     of_path(call, effect, &seen_path(&call.copy(fd).ok()?))
 }
 
-fn of_name(call: &mut Call, effect: Effect, directory: Fd, path: u64) -> Option<Announced> {
+fn of_name(call: &mut Call, effect: Effect, directory: Fd, path: u64) -> Option<CallEffect> {
     let path = call.read_path_at(directory, Ptr::new(path)).ok()?;
     of_path(call, effect, &path)
 }
 
 /// An effect on a path. Only those on a disk count.
-fn of_path(call: &Call, effect: Effect, path: &Path) -> Option<Announced> {
+fn of_path(call: &Call, effect: Effect, path: &Path) -> Option<CallEffect> {
     let place = call.cluster.files.place(path)?;
-    Some(Announced { effect, subject: place.path.into_os_string().into_vec() })
+    Some(CallEffect { effect, subject: place.path.into_os_string().into_vec() })
 }
 
 /// An effect whose subject is the start of some buffers.
-fn of_bytes(call: &Call, effect: Effect, buffers: &[IoVec]) -> Announced {
+fn of_bytes(call: &Call, effect: Effect, buffers: &[IoVec]) -> CallEffect {
     let mut bytes = Vec::new();
     for buffer in buffers {
         let start = bytes.len();
         bytes.resize(start + buffer.length.min(SUBJECT_MAX - start), 0);
         sys::read_bytes(call.pid, buffer.base, &mut bytes[start..]);
     }
-    Announced { effect, subject: bytes }
+    CallEffect { effect, subject: bytes }
 }

@@ -9,7 +9,7 @@ use rustix::event::{PollFlags, Timespec};
 use super::poll;
 use crate::abi::{Fd, Ptr, SignalSet, TimeSpec};
 use crate::call::{Call, Failure, Handled, Outcome};
-use crate::program::descriptor::{Description, Epoll, Interest};
+use crate::tracee::descriptor::{Description, Epoll, Interest};
 
 /// Maximum number of events that one call takes from the kernel.
 const KERNEL_EVENTS_MAX: usize = 64;
@@ -53,7 +53,7 @@ pub(super) fn epoll_ctl(
     // An instance must not contain itself, neither directly nor through others.
     match call.description_id(epoll) {
         Some(outer) if outer == description => return Err(Errno::EINVAL.into()),
-        Some(outer) if call.program.descriptions.contains(description, outer) => {
+        Some(outer) if call.tracee.descriptions.contains(description, outer) => {
             return Err(Errno::ELOOP.into());
         }
         _ => {}

@@ -6,7 +6,7 @@ use nix::libc;
 use crate::abi::{Ptr, TimeSpec};
 use crate::call::{Call, Handled, Outcome, unsupported};
 use crate::cluster::Notice;
-use crate::program::thread::{Event, Futex, Thread, Wait, Woken};
+use crate::tracee::thread::{Event, Futex, Thread, Wait, WakeReason};
 
 /// The set of bits that matches any other.
 const ANY: u32 = u32::MAX;
@@ -22,13 +22,13 @@ pub(super) fn futex(
 ) -> Handled {
     // The handler runs again when its wait has ended.
     match call.attempt.woken {
-        Some(Woken::Event) => return Ok(Outcome::Return(0)),
-        Some(Woken::Deadline) => return Err(Errno::ETIMEDOUT.into()),
-        Some(Woken::Signal) | None => {}
+        Some(WakeReason::Event) => return Ok(Outcome::Return(0)),
+        Some(WakeReason::Deadline) => return Err(Errno::ETIMEDOUT.into()),
+        Some(WakeReason::Signal) | None => {}
     }
 
     let is_shared = operation & libc::FUTEX_PRIVATE_FLAG == 0;
-    let futex = Futex { word, value, bits: ANY, is_shared, turn: call.program.futex_waits };
+    let futex = Futex { word, value, bits: ANY, is_shared, turn: call.tracee.futex_waits };
     match operation & libc::FUTEX_CMD_MASK {
         libc::FUTEX_WAIT => wait(call, futex, call.read_timeout(timeout)?),
         libc::FUTEX_WAIT_BITSET => {
@@ -51,7 +51,7 @@ fn wait(call: &mut Call, futex: Futex, timeout: Option<u64>) -> Handled {
         return Err(Errno::EAGAIN.into());
     }
 
-    call.program.futex_waits += 1;
+    call.tracee.futex_waits += 1;
     call.made_progress();
     Ok(Outcome::Block(Wait::new(Event::Futex(futex), call.deadline(timeout))))
 }
@@ -65,18 +65,18 @@ fn wake(call: &mut Call, futex: &Futex, most: u32) -> Handled {
     let is_waiting =
         |thread: &&mut Thread| thread.process == process && thread.futex().is_some_and(matches);
 
-    let mut waiting: Vec<_> = call.program.threads.values_mut().filter(is_waiting).collect();
+    let mut waiting: Vec<_> = call.tracee.threads.values_mut().filter(is_waiting).collect();
     waiting.sort_by_key(|thread| thread.futex().map(|awaited| awaited.turn));
     waiting.truncate(most.max(1) as usize);
 
     let woken = waiting.len();
     for thread in waiting {
-        thread.wake(Woken::Event);
+        thread.wake(WakeReason::Event);
     }
 
     // Another process may have the word at another address.
     if futex.is_shared {
-        call.program.wake_changed_futexes();
+        call.tracee.wake_changed_futexes();
         call.cluster.notices.insert(Notice::SharedFutex);
     }
     Ok(Outcome::Return(woken as i64))

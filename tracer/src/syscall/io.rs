@@ -9,10 +9,10 @@ use rustix::fs::FileType;
 use super::{file, random, socket, timer};
 use crate::abi::{Fd, IoVec, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome, TRANSFER_MAX};
-use crate::program::descriptor::Description;
-use crate::program::stdio::Output;
-use crate::program::thread::Wait;
 use crate::sys;
+use crate::tracee::descriptor::Description;
+use crate::tracee::stdio::Output;
+use crate::tracee::thread::Wait;
 
 /// After one in this many writes to stdout, a thread is delayed, so that others overtake it.
 const DELAYED_ONE_IN: u64 = 4;
@@ -69,7 +69,7 @@ fn write_from(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
     }
 
     let target = call.examine(fd)?;
-    if let Some(output) = call.program.stdio.output_of(&target.status) {
+    if let Some(output) = call.tracee.stdio.output_of(&target.status) {
         return write_output(call, output, buffers);
     }
     match target.file_type() {
@@ -87,16 +87,16 @@ fn write_output(call: &mut Call, output: Output, buffers: &[IoVec]) -> Handled {
 
     // A debug print must change nothing else.
     if output == Output::Stderr {
-        call.program.stdio.streams.stderr.extend(bytes);
+        call.tracee.stdio.streams.stderr.extend(bytes);
         return Ok(Outcome::Return(length));
     }
 
-    call.program.stdio.streams.stdout.extend(bytes);
-    call.program.writes += 1;
+    call.tracee.stdio.streams.stdout.extend(bytes);
+    call.tracee.writes += 1;
     call.made_progress();
 
-    let draw = call.program.draw(call.program.writes);
-    let has_threads = call.program.threads.len() > call.program.processes.len();
+    let draw = call.tracee.draw(call.tracee.writes);
+    let has_threads = call.tracee.threads.len() > call.tracee.processes.len();
     if has_threads && draw.is_multiple_of(DELAYED_ONE_IN) {
         let deadline = call.clock().now() + (draw >> 32) % DELAY_MAX;
         return Ok(Outcome::ReturnAfter(length, Wait::delay(deadline)));

@@ -119,8 +119,8 @@ fn substitute(call: &mut Call, path: &Path) -> Option<String> {
         }
         // Nothing listens there, so other names fail at once.
         ["etc", "resolv.conf"] => "nameserver 127.0.0.1\n".to_owned(),
-        ["proc", "sys", "kernel", "random", "uuid"] => uuid(call.program.random.random()),
-        ["proc", "sys", "kernel", "random", "boot_id"] => uuid(call.program.machine as u128),
+        ["proc", "sys", "kernel", "random", "uuid"] => uuid(call.tracee.random.random()),
+        ["proc", "sys", "kernel", "random", "boot_id"] => uuid(call.tracee.machine as u128),
         // Java uses IPv6 only if this lists an address.
         ["proc", "net", "if_inet6"] => format!("{:032x} 01 80 10 80       lo\n", 1),
         ["proc", "sys", ..] => return None,

@@ -8,7 +8,7 @@ use syscalls::Sysno;
 
 use crate::abi::{Fd, Ptr};
 use crate::call::Call;
-use crate::footprint::Look;
+use crate::footprint::Access;
 
 /// The arguments that name a file. They are numbered from 0.
 #[derive(Clone, Copy)]
@@ -100,7 +100,7 @@ pub(super) fn record(call: &mut Call, id: u64) {
     let executable = fs::read_link(format!("/proc/{}/exe", call.pid));
     let footprint = call.cluster.footprint.as_mut().expect("it is recorded");
     for path in paths.iter().cloned().chain(executable) {
-        footprint.seen.entry(path).or_insert(Look::Named);
+        footprint.seen.entry(path).or_insert(Access::Named);
     }
 
     let arguments = call.attempt.arguments();
@@ -109,6 +109,8 @@ pub(super) fn record(call: &mut Call, id: u64) {
         Effect::Reads => {}
         Effect::Opens { flags } if arguments[flags] as i32 & writing == 0 => {}
         Effect::Opens { .. } | Effect::Changes => footprint.changed.extend(paths),
-        Effect::Lists => footprint.seen.extend(paths.into_iter().map(|path| (path, Look::Listed))),
+        Effect::Lists => {
+            footprint.seen.extend(paths.into_iter().map(|path| (path, Access::Listed)))
+        }
     }
 }

@@ -6,8 +6,8 @@ use rustix::event::PollFlags;
 
 use crate::abi::{Fd, MILLISECOND, Ptr, SignalSet, Time, TimeSpec, TimeVal};
 use crate::call::{Call, Failure, Handled, Outcome};
-use crate::program::descriptor::Watch;
-use crate::program::thread::{Event, OnSignal, Wait};
+use crate::tracee::descriptor::Watch;
+use crate::tracee::thread::{Event, OnSignal, Wait};
 
 /// Maximum number of descriptors that `select` looks at.
 const SELECTED_MAX: usize = 65_536;

@@ -7,7 +7,7 @@ use syscalls::Sysno;
 use super::time::Usage;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome, unsupported};
-use crate::program::thread::Event;
+use crate::tracee::thread::Event;
 
 /// The beginning of the `siginfo_t` of `waitid`.
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -30,7 +30,7 @@ pub(super) fn execveat(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Handled
 
 pub(super) fn exit(call: &mut Call, _status: i32) -> Handled {
     let process = call.thread().process;
-    let threads = call.program.threads.values().filter(|thread| thread.process == process);
+    let threads = call.tracee.threads.values().filter(|thread| thread.process == process);
 
     // The kernel would report its end only after theirs.
     if call.process().pid == call.pid && threads.count() > 1 {

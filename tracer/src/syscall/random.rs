@@ -40,7 +40,7 @@ pub(super) fn is_device(status: &Stat) -> bool {
 
 pub(super) fn read(call: &mut Call, buffers: &[IoVec]) -> Handled {
     let mut bytes = vec![0; IoVec::total(buffers).min(TRANSFER_MAX)];
-    call.program.random.fill_bytes(&mut bytes);
+    call.tracee.random.fill_bytes(&mut bytes);
     Ok(Outcome::Return(call.scatter(buffers, 0, &bytes)? as i64))
 }
 

@@ -6,9 +6,9 @@ use nix::errno::Errno;
 use crate::abi::{Fd, Ptr, SignalSet, TimeSpec};
 use crate::call::{Call, Handled, Outcome};
 use crate::cluster::{Notice, Recipient};
-use crate::program::descriptor::Description;
-use crate::program::thread::{Event, OnSignal, Wait};
 use crate::sys::Status;
+use crate::tracee::descriptor::Description;
+use crate::tracee::thread::{Event, OnSignal, Wait};
 
 pub(super) fn kill(call: &mut Call, process: i32, signal: i32) -> Handled {
     let recipient = if process > 0 { Recipient::Process(process) } else { Recipient::Any };
@@ -36,7 +36,7 @@ fn send(call: &mut Call, recipient: Recipient, signal: i32) -> Handled {
     }
 
     // The sender may have killed itself, along with others.
-    call.program.on_signal(recipient, call.cluster)?;
+    call.tracee.on_signal(recipient, call.cluster)?;
     call.cluster.notices.insert(Notice::Signal(recipient));
     sent.map(Outcome::Return)
 }

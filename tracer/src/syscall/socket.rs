@@ -42,7 +42,7 @@ pub(super) use self::receive::{read, recvfrom, recvmmsg, recvmsg};
 pub(super) use self::send::{sendfile, sendmmsg, sendmsg, sendto, write};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
-use crate::program::descriptor::Description;
+use crate::tracee::descriptor::Description;
 
 /// The flags that `socket` takes in its type, and `accept4` as an argument.
 const CREATION_FLAGS: i32 = libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;

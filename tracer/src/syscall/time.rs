@@ -5,7 +5,7 @@ use nix::libc::{self, clockid_t};
 use crate::abi::{MILLISECOND, Ptr, SECOND, TimeSpec, TimeVal};
 use crate::call::{Call, Handled, Outcome};
 use crate::clock::{GRID, UPTIME, WALL, origin};
-use crate::program::thread::{Event, OnSignal, Wait, Woken};
+use crate::tracee::thread::{Event, OnSignal, Wait, WakeReason};
 
 /// Minimum length of a sleep. Go's runtime would otherwise wake every 20 microseconds.
 const SLEEP_MIN: u64 = MILLISECOND;
@@ -65,7 +65,7 @@ pub(super) fn clock_nanosleep(
     let time = call.read(time)?.nanos()?;
     let length = if is_absolute { call.clock().until(clock, time) } else { time };
     let deadline = call.deadline(Some(length));
-    if call.attempt.woken == Some(Woken::Signal) && !is_absolute {
+    if call.attempt.woken == Some(WakeReason::Signal) && !is_absolute {
         let remaining = call.clock().left(deadline).min(length);
         call.write_unless_null(left, TimeSpec::from_nanos(remaining))?;
     }

@@ -8,8 +8,8 @@ use rustix::event::PollFlags;
 use crate::abi::{Fd, IoVec, MICROSECOND, Ptr, SECOND, Time};
 use crate::call::{Call, Handled, Outcome};
 use crate::clock::WAIT_MAX;
-use crate::program::descriptor::Description;
-use crate::program::timer::{SignalTimer, Timer, TimerId};
+use crate::tracee::descriptor::Description;
+use crate::tracee::timer::{SignalTimer, Timer, TimerId};
 
 /// The setting of a timer. A value of zero stops it.
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -34,22 +34,22 @@ pub(super) struct SigEvent {
 
 /// The timer that a call names.
 #[derive(Clone, Copy)]
-enum Named {
+enum TimerRef {
     OfProcess(TimerId),
     File(Fd),
 }
 
-fn find<'c>(call: &'c mut Call, named: Named) -> Result<&'c mut Timer, Errno> {
+fn find<'c>(call: &'c mut Call, named: TimerRef) -> Result<&'c mut Timer, Errno> {
     match named {
-        Named::OfProcess(TimerId::Alarm) => {
+        TimerRef::OfProcess(TimerId::Alarm) => {
             let timer = Timer::new(libc::CLOCK_MONOTONIC);
             let unset = SignalTimer { timer, signal: libc::SIGALRM, value: 0, thread: None };
             Ok(&mut call.process_mut().timers.entry(TimerId::Alarm).or_insert(unset).timer)
         }
-        Named::OfProcess(id) => {
+        TimerRef::OfProcess(id) => {
             Ok(&mut call.process_mut().timers.get_mut(&id).ok_or(Errno::EINVAL)?.timer)
         }
-        Named::File(fd) => match call.description(fd) {
+        TimerRef::File(fd) => match call.description(fd) {
             Some(Description::Timer(timer)) => Ok(timer),
             _ => Err(Errno::EINVAL),
         },
@@ -59,7 +59,7 @@ fn find<'c>(call: &'c mut Call, named: Named) -> Result<&'c mut Timer, Errno> {
 /// Stores the setting of a timer at `old`, and replaces it by `new`. Either may be null.
 fn exchange<const UNIT: u64>(
     call: &mut Call,
-    named: Named,
+    named: TimerRef,
     flags: i32,
     new: Ptr<Setting<UNIT>>,
     old: Ptr<Setting<UNIT>>,
@@ -88,7 +88,7 @@ fn exchange<const UNIT: u64>(
 pub(super) fn alarm(call: &mut Call, seconds: u32) -> Handled {
     let deadline =
         if seconds == 0 { None } else { call.clock().after(u64::from(seconds) * SECOND) };
-    let timer = find(call, Named::OfProcess(TimerId::Alarm))?;
+    let timer = find(call, TimerRef::OfProcess(TimerId::Alarm))?;
     timer.interval = 0;
     let previous = std::mem::replace(&mut timer.deadline, deadline);
 
@@ -108,7 +108,7 @@ pub(super) fn setitimer(
         call.write_unless_null(old, Setting::zeroed())?;
         return Ok(Outcome::Return(0));
     }
-    exchange(call, Named::OfProcess(TimerId::Alarm), 0, new, old)
+    exchange(call, TimerRef::OfProcess(TimerId::Alarm), 0, new, old)
 }
 
 pub(super) fn getitimer(call: &mut Call, which: i32, current: Ptr<ITimerVal>) -> Handled {
@@ -134,7 +134,7 @@ pub(super) fn timer_create(
         matches!(clock, ..0 | libc::CLOCK_PROCESS_CPUTIME_ID | libc::CLOCK_THREAD_CPUTIME_ID);
     let signal = if notify == libc::SIGEV_NONE || counts_computing { 0 } else { signal };
     let thread = if notify == libc::SIGEV_THREAD_ID {
-        call.program.threads.values().find(|other| other.inner_id == thread).map(|other| other.pid)
+        call.tracee.threads.values().find(|other| other.inner_id == thread).map(|other| other.pid)
     } else {
         None
     };
@@ -151,7 +151,7 @@ pub(super) fn timer_settime(
     new: Ptr<ITimerSpec>,
     old: Ptr<ITimerSpec>,
 ) -> Handled {
-    exchange(call, Named::OfProcess(TimerId::Posix(id)), flags, new, old)
+    exchange(call, TimerRef::OfProcess(TimerId::Posix(id)), flags, new, old)
 }
 
 pub(super) fn timer_gettime(call: &mut Call, id: i32, current: Ptr<ITimerSpec>) -> Handled {
@@ -176,7 +176,7 @@ pub(super) fn timerfd_settime(
     new: Ptr<ITimerSpec>,
     old: Ptr<ITimerSpec>,
 ) -> Handled {
-    exchange(call, Named::File(fd), flags, new, old)
+    exchange(call, TimerRef::File(fd), flags, new, old)
 }
 
 pub(super) fn timerfd_gettime(call: &mut Call, fd: Fd, current: Ptr<ITimerSpec>) -> Handled {
@@ -189,13 +189,13 @@ pub(super) fn read(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
         return Err(Errno::EINVAL.into());
     }
 
-    let mut timer = *find(call, Named::File(fd))?;
+    let mut timer = *find(call, TimerRef::File(fd))?;
     let count = timer.take_expirations(call.clock());
     if count == 0 {
         return call.block_on(fd, PollFlags::IN);
     }
 
-    *find(call, Named::File(fd))? = timer;
+    *find(call, TimerRef::File(fd))? = timer;
     call.made_progress();
     Ok(Outcome::Return(call.scatter(buffers, 0, &count.to_ne_bytes())? as i64))
 }

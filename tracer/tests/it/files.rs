@@ -9,7 +9,7 @@ use splitbrain_tracer::{
 };
 use tempfile::TempDir;
 
-use crate::harness::{Ran, native, one_machine, traced};
+use crate::harness::{Execution, native, one_machine, traced};
 
 /// Helpers for the scripts of these tests.
 const PRELUDE: &str = "
@@ -48,7 +48,7 @@ impl Site {
         config
     }
 
-    fn run(&self, script: &str) -> Ran {
+    fn run(&self, script: &str) -> Execution {
         run(self.config(), script)
     }
 
@@ -61,7 +61,7 @@ impl Site {
     }
 }
 
-fn run(config: Config, script: &str) -> Ran {
+fn run(config: Config, script: &str) -> Execution {
     let seen = seen_directory(&config, probe().unwrap());
     traced(config, &python(&format!("{PRELUDE}{script}"), &seen)).unwrap()
 }

@@ -8,7 +8,7 @@ use splitbrain_tracer::{Command, Config, Error, Machine, Tracer};
 
 /// What a program that has succeeded shows.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Ran {
+pub(crate) struct Execution {
     pub(crate) time: Duration,
     pub(crate) stdout: String,
     pub(crate) digest: u64,
@@ -25,7 +25,7 @@ pub(crate) fn one_machine() -> Config {
 }
 
 /// Runs a program on the first machine. Unless the tracer stops it, it must succeed.
-pub(crate) fn traced(config: Config, command: &Command) -> Result<Ran, Error> {
+pub(crate) fn traced(config: Config, command: &Command) -> Result<Execution, Error> {
     let mut tracer = Tracer::start(config)?;
     let program = tracer.spawn(0, command)?;
 
@@ -45,7 +45,7 @@ pub(crate) fn traced(config: Config, command: &Command) -> Result<Ran, Error> {
         command.arguments,
         String::from_utf8_lossy(&streams.stderr)
     );
-    Ok(Ran { time, stdout, digest: tracer.digest() })
+    Ok(Execution { time, stdout, digest: tracer.digest() })
 }
 
 /// Runs a program without the tracer. It must succeed. Returns its stdout.

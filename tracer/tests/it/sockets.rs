@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etherparse::{SlicedPacket, TransportSlice};
 use pcap_file::pcap::PcapReader;
-use splitbrain_tracer::{Command, Config, Error, Machine, ProgramId, Tracer};
+use splitbrain_tracer::{Command, Config, Error, Machine, TraceeId, Tracer};
 use world::Network;
 
 use crate::harness::{native, one_machine, traced};
@@ -74,8 +74,8 @@ fn ipv6_behaves_as_on_linux() {
 struct Pair {
     tracer: Tracer,
     now: Duration,
-    client: ProgramId,
-    server: ProgramId,
+    client: TraceeId,
+    server: TraceeId,
 }
 
 impl Pair {

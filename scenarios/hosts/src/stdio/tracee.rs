@@ -13,7 +13,7 @@ use testbed::run::assertions::VARIABLE;
 use testbed::run::repeat::Inputs;
 use testbed::seed::stream;
 use testbed::spec::system::Program;
-use tracer::{Command, Config, Isolation, Machine, ProgramId, Tracer};
+use tracer::{Command, Config, Isolation, Machine, TraceeId, Tracer};
 
 use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
 use crate::error::NoVirtualTime;
@@ -54,7 +54,7 @@ fn environment(program: &Program) -> Variables {
 /// A running node in virtual time: the only program of its own tracer.
 pub(super) struct Virtual {
     tracer: Tracer,
-    program: ProgramId,
+    program: TraceeId,
     inputs: Inputs,
 }
 

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use testbed::run::repeat::hash;
-use tracer::{Footprint, Look};
+use tracer::{Access, Footprint};
 
 use crate::error::Error;
 use crate::host::data;
@@ -106,7 +106,7 @@ impl<'a> Entry<'a> {
     pub(super) fn store(&self, footprint: &Footprint, result: &impl Serialize) -> io::Result<()> {
         let mut inputs = BTreeMap::new();
         for (path, look) in &footprint.seen {
-            let is_listed = *look == Look::Listed;
+            let is_listed = *look == Access::Listed;
             inputs.insert(path.clone(), Input::of(path, is_listed));
 
             // The recorded state must be the one that the setup has seen.

@@ -15,7 +15,7 @@ use testbed::cluster::messages::Printed;
 use testbed::interrupt;
 use testbed::run::result::Failure;
 use testbed::units::nanoseconds;
-use tracer::{Command, Error, ProgramId, Stopped, Tracer};
+use tracer::{Command, Error, TraceeError, TraceeId, Tracer};
 
 use super::job::Job;
 use crate::host::printed::Lines;
@@ -37,7 +37,7 @@ const COMMAND_CHARS_MAX: usize = 60;
 /// The tracer, its programs and its time.
 pub(super) struct Driver {
     pub(super) tracer: Tracer,
-    jobs: BTreeMap<ProgramId, Job>,
+    jobs: BTreeMap<TraceeId, Job>,
     /// The time up to which all events are handled.
     pub(super) now: Duration,
     /// The time of the next event.
@@ -122,7 +122,7 @@ impl Driver {
         machine: usize,
         command: &Command,
         job: Job,
-    ) -> io::Result<ProgramId> {
+    ) -> io::Result<TraceeId> {
         if self.is_over {
             return Err(io::Error::other("the run is over"));
         }
@@ -136,19 +136,19 @@ impl Driver {
     }
 
     /// Kills a program, and forgets it.
-    pub(super) fn remove(&mut self, program: ProgramId) {
+    pub(super) fn remove(&mut self, program: TraceeId) {
         self.change().remove(program);
         if let Some(mut job) = self.jobs.remove(&program) {
             job.end_line(self.now, &mut self.printed);
         }
     }
 
-    pub(super) fn job(&mut self, program: ProgramId) -> &mut Job {
+    pub(super) fn job(&mut self, program: TraceeId) -> &mut Job {
         self.jobs.get_mut(&program).expect("a program stays as long as its handle")
     }
 
     /// The programs that meet a condition.
-    pub(super) fn programs(&self, is_wanted: impl Fn(&Job) -> bool) -> Vec<ProgramId> {
+    pub(super) fn programs(&self, is_wanted: impl Fn(&Job) -> bool) -> Vec<TraceeId> {
         self.jobs.iter().filter(|(_, job)| is_wanted(job)).map(|(program, _)| *program).collect()
     }
 
@@ -183,7 +183,7 @@ impl Driver {
     }
 
     /// The failure of a run in which the tracer has stopped a program.
-    fn explain(&self, Stopped { program, error, .. }: &Stopped) -> Failure {
+    fn explain(&self, TraceeError { tracee: program, error, .. }: &TraceeError) -> Failure {
         let job = &self.jobs[program];
         let words: Vec<_> = job.script.split_whitespace().collect();
         let command = shortened(&words.join(" "), COMMAND_CHARS_MAX);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use testbed::cluster::Endpoint;
 use testbed::cluster::messages::Printed;
 use testbed::units::nanoseconds;
-use tracer::{ProgramId, Tracer};
+use tracer::{TraceeId, Tracer};
 
 use crate::host::printed::Lines;
 use crate::host::program::{Launch, Purpose};
@@ -62,7 +62,7 @@ impl Job {
     pub(super) fn collect(
         &mut self,
         tracer: &mut Tracer,
-        program: ProgramId,
+        program: TraceeId,
         now: Duration,
         printed: &mut Lines,
     ) {

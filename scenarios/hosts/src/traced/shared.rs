@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
 use testbed::run::result::Failure;
 use tokio::time::{Instant, sleep_until};
-use tracer::ProgramId;
+use tracer::TraceeId;
 
 use super::driver::Driver;
 use crate::host::program::{Log, Program, REPLY_BYTES_MAX};
@@ -77,7 +77,7 @@ impl SharedDriver {
 /// A program in virtual time.
 pub(super) struct Traced {
     pub(super) driver: SharedDriver,
-    pub(super) id: ProgramId,
+    pub(super) id: TraceeId,
     pub(super) log: Log,
 }
 

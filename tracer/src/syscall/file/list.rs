@@ -77,7 +77,7 @@ fn names_after(directory: &Target, start: u64) -> std::io::Result<Vec<OsString>>
 
 fn list(call: &mut Call, fd: Fd, buffer: Ptr<u8>, count: usize, layout: Layout) -> Handled {
     let directory = Target::of(call, fd)?;
-    if directory.known.inode.origin != Origin::Run || !directory.metadata.is_dir() {
+    if directory.info.inode.origin != Origin::Run || !directory.metadata.is_dir() {
         return Ok(Outcome::Pass);
     }
     let real = sys::path_of(&directory.file);
@@ -96,8 +96,8 @@ fn list(call: &mut Call, fd: Fd, buffer: Ptr<u8>, count: usize, layout: Layout) 
             Some(parent) if name == ".." => parent.to_owned(),
             _ => seen.join(&name),
         };
-        let known = call.cluster.files.meet(&metadata, path);
-        let inode = call.cluster.files.seen_id(known).inode;
+        let info = call.cluster.files.register(&metadata, path);
+        let inode = call.cluster.files.seen_id(info).inode;
         bytes.extend(encode(&name, inode, metadata.mode(), layout));
     }
 

@@ -7,7 +7,7 @@ use syscalls::Sysno;
 
 use crate::abi::{Fd, MILLISECOND};
 use crate::call::{Call, Failure, Handled, Outcome};
-use crate::program::thread::{Event, OnSignal, Wait};
+use crate::tracee::thread::{Event, OnSignal, Wait};
 
 const POLL_INTERVAL: u64 = 2 * MILLISECOND;
 

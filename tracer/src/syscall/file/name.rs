@@ -10,7 +10,7 @@ use nix::libc::{self, AT_FDCWD, AT_SYMLINK_NOFOLLOW};
 use super::target::{Target, file_time, resolve, with_disk};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
-use crate::disk::{Cache, DiskFailure, NameChange, Removed};
+use crate::disk::{Cache, DiskFailure, NameChange, RemovedFile};
 use crate::files::{Place, seen_path};
 use crate::inodes::{FileId, Origin, Times};
 
@@ -48,7 +48,7 @@ impl Name {
     }
 
     /// Saves what has this name, if its removal can be lost.
-    fn save(&self, call: &Call) -> Option<Removed> {
+    fn save(&self, call: &Call) -> Option<RemovedFile> {
         with_disk(call, self.machine(), |cache| cache.before_removal(&self.on_disk()?))?
     }
 
@@ -64,12 +64,12 @@ fn note_change(call: &mut Call, names: &[&Name], change: Option<NameChange>) {
         name.directory.touch(call);
     }
 
-    let own = Some(call.program.machine);
-    let is_own = |name: &&Name| name.machine() == own && name.directory.known.machine == own;
+    let own = Some(call.tracee.machine);
+    let is_own = |name: &&Name| name.machine() == own && name.directory.info.machine == own;
     if let Some(change) = change
         && names.iter().all(is_own)
     {
-        let directories = names.iter().map(|name| name.directory.known.inode.serial).collect();
+        let directories = names.iter().map(|name| name.directory.info.inode.serial).collect();
         with_disk(call, own, |cache| cache.after_name_change(directories, change));
     } else {
         for name in names {
@@ -82,7 +82,7 @@ fn note_change(call: &mut Call, names: &[&Name], change: Option<NameChange>) {
 fn note_links(call: &mut Call, target: &Target) {
     let is_unlinked = target.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0);
     let time = file_time(call);
-    call.cluster.files.update(target.known, |inode| {
+    call.cluster.files.update(target.info, |inode| {
         inode.is_unlinked = is_unlinked;
         inode.times.changed = time;
     });
@@ -93,10 +93,10 @@ pub(super) fn note_created(call: &mut Call, file: &File) -> Result<(), Failure> 
     let metadata = file.metadata()?;
     let path = seen_path(file);
     let times = Times::all(file_time(call));
-    let known = call.cluster.files.add(FileId::of(&metadata), &path, Origin::Run, times);
+    let info = call.cluster.files.add(FileId::of(&metadata), &path, Origin::Run, times);
 
     if metadata.nlink() == 0 {
-        call.cluster.files.update(known, |inode| inode.is_unlinked = true);
+        call.cluster.files.update(info, |inode| inode.is_unlinked = true);
     } else if let Some(name) = Name::new(call, &path) {
         name.note_added(call);
     }
@@ -122,7 +122,7 @@ pub(in crate::syscall) fn mkdirat(call: &mut Call, directory: Fd, path: Ptr<u8>)
     }
 
     // Unlike an empty file, a directory needs a page.
-    if with_disk(call, name.machine(), |cache| cache.meet(DiskFailure::Full)) == Some(true) {
+    if with_disk(call, name.machine(), |cache| cache.trigger(DiskFailure::Full)) == Some(true) {
         return Err(Errno::ENOSPC.into());
     }
     create(call, &name.path)
@@ -168,8 +168,8 @@ pub(in crate::syscall) fn linkat(
     // A file of `O_TMPFILE` is known as one without a name.
     if let Some(file) = resolve(call, &name.path, AT_SYMLINK_NOFOLLOW) {
         let metadata = file.metadata()?;
-        if let Some(known) = call.cluster.files.find(FileId::of(&metadata), metadata.nlink() - 1) {
-            note_links(call, &Target { file, metadata, known });
+        if let Some(info) = call.cluster.files.find(FileId::of(&metadata), metadata.nlink() - 1) {
+            note_links(call, &Target { file, metadata, info });
         }
     }
     Ok(Outcome::Return(0))
@@ -227,8 +227,8 @@ pub(in crate::syscall) fn renameat2(
     note_links(call, &moved);
 
     // Each disk has its own table of files.
-    if moved.known.machine != new.machine() {
-        call.cluster.files.add(moved.known.id, &new.path, Origin::Run, moved.known.inode.times);
+    if moved.info.machine != new.machine() {
+        call.cluster.files.add(moved.info.id, &new.path, Origin::Run, moved.info.inode.times);
     }
 
     // The log can undo neither an exchange, nor a replacement whose victim was not saved.

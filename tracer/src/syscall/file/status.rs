@@ -108,21 +108,21 @@ struct Status {
 impl Status {
     /// Replaces the kernel's values, and returns the times of the file.
     fn make_repeatable(&mut self, call: &mut Call, file: &Reference) -> Times {
-        let known = call.cluster.files.find(self.id, self.links).unwrap_or_else(|| {
+        let info = call.cluster.files.find(self.id, self.links).unwrap_or_else(|| {
             let path = file.open(call).map(|file| seen_path(&file)).unwrap_or_default();
             call.cluster.files.add_existing(self.id, &path)
         });
-        self.id = call.cluster.files.seen_id(known);
+        self.id = call.cluster.files.seen_id(info);
 
         // The size of a directory tells of its history, and its links count what is in it. One
         // link means that they are not counted, as on Btrfs.
         if self.mode & libc::S_IFMT == libc::S_IFDIR {
-            self.size = if known.inode.origin == Origin::Kernel { 0 } else { PAGE };
-            if known.inode.origin != Origin::Run {
+            self.size = if info.inode.origin == Origin::Kernel { 0 } else { PAGE };
+            if info.inode.origin != Origin::Run {
                 self.links = 1;
             }
         }
-        known.inode.times
+        info.inode.times
     }
 
     /// The real number depends on when the kernel allocates.
@@ -299,7 +299,7 @@ fn set_times(call: &mut Call, file: &Reference, access: NewTime, modification: N
     };
 
     let real = &target.metadata;
-    call.cluster.files.update(target.known, |inode| {
+    call.cluster.files.update(target.info, |inode| {
         let times = &mut inode.times;
         times.accessed = choose(access, times.accessed, real.atime(), real.atime_nsec());
         times.modified = choose(modification, times.modified, real.mtime(), real.mtime_nsec());

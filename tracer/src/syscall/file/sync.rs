@@ -8,8 +8,8 @@ use super::target::{Target, with_disk};
 use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::disk::PAGE;
-use crate::program::thread::Wait;
 use crate::syscall::random;
+use crate::tracee::thread::Wait;
 
 /// The flag that an open file has in place of `O_SYNC` or `O_DSYNC`. On a regular file it has no
 /// effect and cannot be changed, and the kernel carries it through `dup`, `fork` and `exec`.
@@ -43,7 +43,7 @@ fn wait_for_sync(call: &mut Call, machine: Option<usize>, file: Option<&Target>)
 
 /// Syncs a file. When the wait ends, the handler must begin with [`resume_sync`].
 pub(super) fn sync_file(call: &mut Call, target: Target) -> Handled {
-    let handled = wait_for_sync(call, target.known.machine, Some(&target));
+    let handled = wait_for_sync(call, target.info.machine, Some(&target));
     call.attempt.file = Some(target.file.into());
     handled
 }
@@ -68,7 +68,7 @@ pub(in crate::syscall) fn fsync(call: &mut Call, fd: Fd) -> Handled {
 }
 
 pub(in crate::syscall) fn sync(call: &mut Call) -> Handled {
-    wait_for_sync(call, Some(call.program.machine), None)
+    wait_for_sync(call, Some(call.tracee.machine), None)
 }
 
 /// To a program, all files of the run are on one file system.

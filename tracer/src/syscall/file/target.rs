@@ -13,7 +13,7 @@ use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure};
 use crate::clock::WALL;
 use crate::disk::{Cache, OpenFile};
-use crate::files::{Known, seen_path};
+use crate::files::{FileInfo, seen_path};
 use crate::inodes::Origin;
 
 /// Opens an absolute path of the caller with `O_PATH`. `flags` may have `AT_SYMLINK_NOFOLLOW`.
@@ -84,15 +84,15 @@ pub(super) fn with_disk<T>(
 pub(super) struct Target {
     pub(super) file: File,
     pub(super) metadata: Metadata,
-    pub(super) known: Known,
+    pub(super) info: FileInfo,
 }
 
 impl Target {
     pub(super) fn new(file: impl Into<File>, call: &mut Call) -> Result<Self, Failure> {
         let file = file.into();
         let metadata = file.metadata()?;
-        let known = call.cluster.files.meet(&metadata, || seen_path(&file));
-        Ok(Self { file, metadata, known })
+        let info = call.cluster.files.register(&metadata, || seen_path(&file));
+        Ok(Self { file, metadata, info })
     }
 
     pub(super) fn of(call: &mut Call, fd: Fd) -> Result<Self, Failure> {
@@ -104,7 +104,7 @@ impl Target {
     }
 
     pub(super) fn open_file(&self) -> OpenFile<'_> {
-        let serial = self.known.inode.serial;
+        let serial = self.info.inode.serial;
         OpenFile { serial, descriptor: self.file.as_fd(), size: self.metadata.len() }
     }
 
@@ -114,21 +114,21 @@ impl Target {
         call: &Call,
         work: impl FnOnce(&mut Cache, OpenFile<'_>) -> T,
     ) -> Option<T> {
-        with_disk(call, self.known.machine, |cache| work(cache, self.open_file()))
+        with_disk(call, self.info.machine, |cache| work(cache, self.open_file()))
     }
 
     /// Moves the time of the last modification.
     pub(super) fn touch(&self, call: &mut Call) {
         let time = file_time(call);
-        call.cluster.files.update(self.known, |inode| inode.times.modify(time));
+        call.cluster.files.update(self.info, |inode| inode.times.modify(time));
     }
 
     /// Announces a change of the content. One that comes from another machine, such as an
     /// operator's, does not pass through the cache of the disk: it is durable at once.
     pub(super) fn change(&self, call: &mut Call, record: impl FnOnce(&mut Cache, OpenFile<'_>)) {
         self.touch(call);
-        match self.known.machine {
-            Some(machine) if machine == call.program.machine => {
+        match self.info.machine {
+            Some(machine) if machine == call.tracee.machine => {
                 self.forget_ended_mappings(call);
                 self.on_disk(call, record);
             }
@@ -141,7 +141,7 @@ impl Target {
 
     /// Announces that the caller can change the content through a mapping.
     pub(super) fn map(&self, call: &Call) {
-        if self.known.machine.is_none() && self.metadata.is_file() {
+        if self.info.machine.is_none() && self.metadata.is_file() {
             self.note_outside(call);
         }
         self.on_disk(call, |cache, file| cache.map(file.serial, call.process().pid));
@@ -150,10 +150,10 @@ impl Target {
     /// Lets the disk follow the file again, once no process has it mapped.
     fn forget_ended_mappings(&self, call: &Call) {
         let maps_file = |process| {
-            SharedMapping::all(process).iter().any(|mapping| mapping.inode == self.known.id.inode)
+            SharedMapping::all(process).iter().any(|mapping| mapping.inode == self.info.id.inode)
         };
         // A child inherits a mapping without a call.
-        let relatives = call.program.processes.values().map(|process| process.pid);
+        let relatives = call.tracee.processes.values().map(|process| process.pid);
 
         self.on_disk(call, |cache, file| {
             if let Some(mappers) = cache.mapped.get_mut(&file.serial)
@@ -167,10 +167,10 @@ impl Target {
 
     /// Tells the disk of the caller about a change that no power loss will undo.
     fn note_outside(&self, call: &Call) {
-        if self.metadata.nlink() > 0 && self.known.inode.origin != Origin::Kernel {
+        if self.metadata.nlink() > 0 && self.info.inode.origin != Origin::Kernel {
             let path = seen_path(&self.file);
             if !call.cluster.files.is_in_a_disk(&path) {
-                with_disk(call, Some(call.program.machine), |cache| cache.note_outside(path));
+                with_disk(call, Some(call.tracee.machine), |cache| cache.note_outside(path));
             }
         }
     }

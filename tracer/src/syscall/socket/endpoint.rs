@@ -14,9 +14,9 @@ use world::{Network, SocketId};
 use crate::abi::{Fd, MILLISECOND};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::error::Error;
-use crate::program::descriptor::Description;
-use crate::program::thread::{Event, OnSignal, Wait};
 use crate::sys;
+use crate::tracee::descriptor::Description;
+use crate::tracee::thread::{Event, OnSignal, Wait};
 
 /// Time after which a call is tried again if `poll` cannot tell when it would succeed.
 const RETRY_INTERVAL: u64 = MILLISECOND;
@@ -153,7 +153,7 @@ impl Endpoint {
 }
 
 /// Ends a call that may wait no longer. Servers try many sockets in a row that are not ready, so
-/// this counts as a question, and not as a poll that has found nothing.
+/// this counts as a query, and not as a poll that has found nothing.
 fn give_up(call: &mut Call) -> Handled {
     match call.attempt.progress {
         0 => call.answer(-(Errno::EAGAIN as i64)),

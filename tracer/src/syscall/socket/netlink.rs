@@ -13,7 +13,7 @@ use super::address::leading;
 use super::interface::Interface;
 use crate::abi::Fd;
 use crate::call::Call;
-use crate::program::descriptor::Description;
+use crate::tracee::descriptor::Description;
 
 pub(super) const KERNEL_PORT: u32 = 0;
 

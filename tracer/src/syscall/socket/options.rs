@@ -42,7 +42,7 @@ struct Linger {
 }
 
 /// The type of an option that is only stored.
-enum Stored {
+enum OptionType {
     /// It is off by default.
     Flag,
     Number {
@@ -50,7 +50,7 @@ enum Stored {
     },
 }
 
-fn stored(level: i32, name: i32) -> Result<Stored, Errno> {
+fn stored(level: i32, name: i32) -> Result<OptionType, Errno> {
     use libc::*;
 
     Ok(match (level, name) {
@@ -59,24 +59,24 @@ fn stored(level: i32, name: i32) -> Result<Stored, Errno> {
         | (SOL_IP, IP_PKTINFO | IP_RECVERR | IP_RECVTOS | IP_RECVTTL)
         | (SOL_IP, IP_FREEBIND | IP_BIND_ADDRESS_NO_PORT)
         | (SOL_IPV6, IPV6_RECVPKTINFO | IPV6_RECVERR | IPV6_RECVTCLASS | IPV6_DONTFRAG) => {
-            Stored::Flag
+            OptionType::Flag
         }
 
         (SOL_SOCKET, SO_PRIORITY | SO_MARK | SO_BUSY_POLL | SO_INCOMING_CPU)
         | (SOL_TCP, TCP_DEFER_ACCEPT | TCP_FASTOPEN | TCP_NOTSENT_LOWAT | TCP_WINDOW_CLAMP)
         | (SOL_IP, IP_TOS | IP_MULTICAST_IF)
-        | (SOL_IPV6, IPV6_TCLASS | IPV6_MULTICAST_IF) => Stored::Number { default: 0 },
+        | (SOL_IPV6, IPV6_TCLASS | IPV6_MULTICAST_IF) => OptionType::Number { default: 0 },
 
         (SOL_SOCKET, SO_RCVLOWAT | SO_SNDLOWAT)
         | (SOL_TCP, TCP_QUICKACK)
         | (SOL_IP, IP_MTU_DISCOVER | IP_MULTICAST_TTL | IP_MULTICAST_ALL)
         | (SOL_IPV6, IPV6_MTU_DISCOVER | IPV6_MULTICAST_HOPS | IPV6_MULTICAST_ALL) => {
-            Stored::Number { default: 1 }
+            OptionType::Number { default: 1 }
         }
 
-        (SOL_IP, IP_TTL) | (SOL_IPV6, IPV6_UNICAST_HOPS) => Stored::Number { default: 64 },
-        (SOL_TCP, TCP_LINGER2) => Stored::Number { default: 60 },
-        (SOL_TCP, TCP_MAXSEG) => Stored::Number { default: MSS as i32 },
+        (SOL_IP, IP_TTL) | (SOL_IPV6, IPV6_UNICAST_HOPS) => OptionType::Number { default: 64 },
+        (SOL_TCP, TCP_LINGER2) => OptionType::Number { default: 60 },
+        (SOL_TCP, TCP_MAXSEG) => OptionType::Number { default: MSS as i32 },
         _ => return Err(Errno::ENOPROTOOPT),
     })
 }
@@ -175,8 +175,8 @@ fn set_number(options: &mut Options, level: i32, name: i32, value: i32) -> Resul
         (SOL_IPV6, libc::IPV6_V6ONLY) => options.is_v6_only = is_on,
         _ => {
             let value = match stored(level, name)? {
-                Stored::Flag => is_on.into(),
-                Stored::Number { .. } => value,
+                OptionType::Flag => is_on.into(),
+                OptionType::Number { .. } => value,
             };
             options.others.insert((level, name), value);
         }
@@ -268,8 +268,8 @@ fn get_number(
         (SOL_IPV6, libc::IPV6_V6ONLY) => options.is_v6_only.into(),
         _ => match (options.others.get(&(level, name)), stored(level, name)?) {
             (Some(value), _) => *value,
-            (None, Stored::Flag) => 0,
-            (None, Stored::Number { default }) => default,
+            (None, OptionType::Flag) => 0,
+            (None, OptionType::Number { default }) => default,
         },
     })
 }

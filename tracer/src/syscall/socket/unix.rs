@@ -14,7 +14,7 @@ use super::address::Address;
 use crate::abi::Fd;
 use crate::call::{Call, Failure, unsupported};
 use crate::inodes::FileId;
-use crate::program::descriptor::Description;
+use crate::tracee::descriptor::Description;
 
 /// Where the C library looks for services of names and users. It works without them.
 const OPTIONAL_SERVICES: [&str; 2] = ["/var/run/nscd", "/run/systemd"];
@@ -73,7 +73,7 @@ fn identity(call: &Call, path: &Path) -> Option<FileId> {
 pub(super) fn on_rights_sent(call: &mut Call, rights: &[Fd]) -> Result<(), Failure> {
     for &fd in rights {
         if let Some(socket) = call.inet_socket(fd) {
-            call.cluster.passed_sockets.add(&call.copy(fd)?, socket, call.program.machine)?;
+            call.cluster.passed_sockets.add(&call.copy(fd)?, socket, call.tracee.machine)?;
             call.network().retain(socket);
         } else if call.description_id(fd).is_some() {
             return unsupported(
@@ -92,7 +92,7 @@ pub(super) fn on_rights_received(
 ) -> Result<(), Failure> {
     for &fd in rights {
         let Some(passed) = call.cluster.passed_sockets.take(&call.copy(fd)?) else { continue };
-        if passed.machine != call.program.machine {
+        if passed.machine != call.tracee.machine {
             return unsupported("receives a socket of another machine over a Unix socket");
         }
 

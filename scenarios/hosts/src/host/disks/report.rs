@@ -11,7 +11,7 @@ use testbed::cluster::Cluster;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{DiskFault, Fault, Scenario};
 use testbed::units::nanoseconds;
-use tracer::{Loss, Losses, Lost};
+use tracer::{Loss, LossKind, Losses};
 
 /// Maximum number of events of one power loss. The file [`ARTIFACT`] has all losses.
 const EVENTS_MAX: usize = 10;
@@ -95,7 +95,7 @@ impl Report {
     }
 
     fn describe(&self, loss: &Loss) -> String {
-        let verb = if matches!(loss.what, Lost::Bytes(_)) { "written" } else { "done" };
+        let verb = if matches!(loss.what, LossKind::Bytes(_)) { "written" } else { "done" };
         let first = seconds(self.time(loss.first));
         let last = seconds(self.time(loss.last));
         let when =
@@ -108,7 +108,7 @@ impl Report {
             ("file", json!(loss.file.to_string_lossy())),
             ("written_ns", json!([self.time(loss.first), self.time(loss.last)])),
         ];
-        if let Lost::Bytes(range) = &loss.what {
+        if let LossKind::Bytes(range) = &loss.what {
             fields.push(("range", json!([range.start, range.end])));
         }
         fields

@@ -1,4 +1,4 @@
-//! A program: a process with all its descendants, from their creation to their end.
+//! A tracee: the process of a program with all its descendants, from their creation to their end.
 
 pub(crate) mod busy_wait;
 pub(crate) mod descriptor;
@@ -25,7 +25,7 @@ use siphasher::sip::SipHasher13;
 use self::descriptor::{DescriptionId, Descriptions, Poller};
 use self::stdio::Stdio;
 pub use self::stdio::Streams;
-use self::thread::{Event, Number, Thread, Wait, Woken};
+use self::thread::{Event, Number, Thread, Wait, WakeReason};
 use self::timer::{SignalTimer, TimerId};
 use crate::abi::{Fd, Ptr};
 use crate::cluster::{Cluster, Notice, Recipient};
@@ -42,7 +42,7 @@ const THREADS_MAX: usize = 5000;
 /// The number of the first process.
 const MAIN: Number = 1;
 
-pub(crate) struct Program {
+pub(crate) struct Tracee {
     pub(crate) name: String,
     /// The index of its machine.
     pub(crate) machine: usize,
@@ -94,7 +94,7 @@ impl Process {
     }
 }
 
-impl Program {
+impl Tracee {
     pub(crate) fn new(
         child: Child,
         command: &Command,
@@ -102,7 +102,7 @@ impl Program {
         cluster: &mut Cluster,
     ) -> Result<Self, Error> {
         let inner_id = Status::of(child.pid).inner_id();
-        let mut program = Self {
+        let mut tracee = Self {
             name: command.name.clone(),
             machine,
             threads: BTreeMap::from([(MAIN, Thread::new(child.pid, inner_id, MAIN))]),
@@ -117,8 +117,8 @@ impl Program {
             seed: command.seed,
             last_thread: MAIN,
         };
-        program.on_exec(MAIN, cluster);
-        Ok(program)
+        tracee.on_exec(MAIN, cluster);
+        Ok(tracee)
     }
 
     pub(crate) fn thread(&mut self, number: Number) -> &mut Thread {
@@ -231,7 +231,7 @@ impl Program {
         for thread in self.threads.values_mut() {
             thread.alert();
             if matches!(thread.awaited(), Some(Event::Child)) {
-                thread.wake(Woken::Event);
+                thread.wake(WakeReason::Event);
             }
         }
     }
@@ -240,7 +240,7 @@ impl Program {
     fn release_parent(&mut self, child: Number) {
         for thread in self.threads.values_mut() {
             if matches!(thread.awaited(), Some(Event::Exec(awaited)) if *awaited == child) {
-                thread.wake(Woken::Event);
+                thread.wake(WakeReason::Event);
             }
         }
     }
@@ -352,7 +352,7 @@ impl Program {
             if let Some(futex) = thread.futex().filter(|futex| futex.is_shared)
                 && sys::read(thread.pid, futex.word) != Ok(futex.value)
             {
-                thread.wake(Woken::Event);
+                thread.wake(WakeReason::Event);
                 has_woken = true;
             }
         }

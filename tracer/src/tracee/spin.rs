@@ -10,16 +10,16 @@ use crate::clock::GRID;
 const POLLS_MAX: u32 = 20;
 const POLLS_MAX_AFTER_SPIN: u32 = 4;
 
-/// Number of questions that a thread may ask without a wait: after a rest, and while it spins.
-const QUESTIONS_MAX: u32 = 400;
-const QUESTIONS_MAX_IN_SPIN: u32 = 8;
+/// Number of queries that a thread may make without a wait: after a reset, and while it spins.
+const QUERIES_MAX: u32 = 400;
+const QUERIES_MAX_IN_SPIN: u32 = 8;
 
 /// Counts the calls with which a thread has only asked. Each count returns a deadline if the thread
 /// must wait.
 #[derive(Default)]
 pub(crate) struct Spin {
     empty_polls: u32,
-    questions: u32,
+    queries: u32,
     /// Number of forced waits in a row.
     pub(crate) waits: u64,
     has_ever_waited: bool,
@@ -27,12 +27,12 @@ pub(crate) struct Spin {
 
 impl Spin {
     /// The thread has waited by itself, or has had input or output.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = Self { has_ever_waited: self.has_ever_waited, ..Self::default() };
     }
 
     /// Counts a poll that found nothing, or a yield.
-    pub(crate) fn poll(&mut self, now: u64) -> Option<u64> {
+    pub(crate) fn count_poll(&mut self, now: u64) -> Option<u64> {
         let allowed = if self.has_ever_waited { POLLS_MAX_AFTER_SPIN } else { POLLS_MAX };
         self.empty_polls += 1;
         (self.empty_polls > allowed).then(|| self.wait(now))
@@ -40,16 +40,16 @@ impl Spin {
 
     /// Counts a call that useful work makes often, too: a read of the clock, or a poll that finds a
     /// file writable.
-    pub(crate) fn ask(&mut self, now: u64) -> Option<u64> {
-        let allowed = if self.waits > 0 { QUESTIONS_MAX_IN_SPIN } else { QUESTIONS_MAX };
-        self.questions += 1;
-        (self.questions > allowed).then(|| self.wait(now))
+    pub(crate) fn count_query(&mut self, now: u64) -> Option<u64> {
+        let allowed = if self.waits > 0 { QUERIES_MAX_IN_SPIN } else { QUERIES_MAX };
+        self.queries += 1;
+        (self.queries > allowed).then(|| self.wait(now))
     }
 
     /// The waits grow from 1 to 10 milliseconds.
     fn wait(&mut self, now: u64) -> u64 {
         self.waits += 1;
-        self.questions = 0;
+        self.queries = 0;
         self.has_ever_waited = true;
 
         // A wait ends at the first point of the grid after its deadline.

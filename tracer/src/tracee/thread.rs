@@ -40,7 +40,7 @@ pub(crate) struct Thread {
 pub(crate) struct Attempt {
     pub(crate) registers: Registers,
     /// The end of its last wait. `None` until it has waited.
-    pub(crate) woken: Option<Woken>,
+    pub(crate) woken: Option<WakeReason>,
     /// The deadline of that wait.
     pub(crate) deadline: Option<u64>,
     /// The deadline of the whole call, if its waits may have earlier ones.
@@ -54,11 +54,11 @@ pub(crate) struct Attempt {
     pub(crate) file: Option<OwnedFd>,
     pub(crate) announcement: Announcement,
     /// What the hook of the program has heard of it, if anything.
-    pub(crate) announced: Option<Announced>,
+    pub(crate) announced: Option<CallEffect>,
 }
 
 /// The effect of a call, as a [`Hook`](crate::Hook) is told of it.
-pub(crate) struct Announced {
+pub(crate) struct CallEffect {
     pub(crate) effect: Effect,
     pub(crate) subject: Vec<u8>,
 }
@@ -74,7 +74,7 @@ pub(crate) enum Announcement {
 
 /// Why a wait has ended.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Woken {
+pub(crate) enum WakeReason {
     Event,
     Deadline,
     Signal,
@@ -203,7 +203,7 @@ impl Thread {
     }
 
     /// Ends its wait.
-    pub(crate) fn wake(&mut self, why: Woken) {
+    pub(crate) fn wake(&mut self, why: WakeReason) {
         if let (Some(wait), Some(attempt)) = (self.wait.take(), &mut self.attempt) {
             attempt.woken = Some(why);
             attempt.deadline = wait.deadline;

@@ -70,11 +70,11 @@ pub(crate) struct Watch {
 /// The descriptions of a program.
 #[derive(Default)]
 pub(crate) struct Descriptions {
-    open: BTreeMap<DescriptionId, Counted>,
+    open: BTreeMap<DescriptionId, SharedDescription>,
     created: u64,
 }
 
-struct Counted {
+struct SharedDescription {
     description: Description,
     descriptors: usize,
 }
@@ -83,7 +83,8 @@ impl Descriptions {
     /// Adds a description with one descriptor.
     pub(crate) fn add(&mut self, description: Description) -> DescriptionId {
         self.created += 1;
-        self.open.insert(DescriptionId(self.created), Counted { description, descriptors: 1 });
+        self.open
+            .insert(DescriptionId(self.created), SharedDescription { description, descriptors: 1 });
         DescriptionId(self.created)
     }
 
