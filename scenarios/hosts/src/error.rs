@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 pub use self::docker::DockerError;
 pub use self::not_yet::NotYet;
 pub(crate) use self::not_yet::of_host;
+pub use crate::host::confined::Escape;
 use testbed::cluster::Endpoint;
 use testbed::run::result::Failure;
 use testbed::spec::scenario::ScenarioError;
@@ -29,17 +30,15 @@ pub enum Error {
     #[error("cannot use {path}: {error}; check the free space and the permissions")]
     File { path: PathBuf, error: io::Error },
     #[error("cannot prepare its directory: {0}; set TMPDIR")]
-    Scratch(io::Error),
+    Sandbox(io::Error),
+    #[error(transparent)]
+    Escape(Escape),
     #[error("{error}, or remove the cache {cache}")]
     Cache { cache: PathBuf, error: Box<Self> },
-    #[error("{0} belongs to another user; remove it")]
-    ForeignDir(PathBuf),
-    #[error("{limit} clusters exist already; run `splitbrain down`{}", and_remove(.leftover))]
-    TooManyClusters {
-        limit: u8,
-        /// A directory that blocks a free number.
-        leftover: Option<PathBuf>,
-    },
+    #[error("{limit} clusters exist already; run `splitbrain down`")]
+    TooManyClusters { limit: u8 },
+    #[error("the data of {0} is no longer on its small disk; do not move or unmount {{dir}}/data")]
+    NoSmallDisk(Endpoint),
     #[error("this machine has no user \"{name}\"; create it, or set `user` to \"nobody\"")]
     NoSuchUser { name: String },
 
@@ -81,13 +80,12 @@ pub enum Error {
     },
 }
 
-fn and_remove(dir: &Option<PathBuf>) -> String {
-    dir.as_ref().map_or(String::new(), |dir| format!(", and remove {}", dir.display()))
-}
-
 /// Adds its path to the error of a file, as an argument of `map_err`.
 pub fn unusable(path: &Path) -> impl Fn(io::Error) -> Error {
-    move |error| Error::File { path: path.to_owned(), error }
+    move |error| match error.downcast() {
+        Ok(escape) => Error::Escape(escape),
+        Err(error) => Error::File { path: path.to_owned(), error },
+    }
 }
 
 /// The same for a host or a program that cannot be started.

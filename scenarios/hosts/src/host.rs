@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `sandbox.rs`, `layout.rs` | a cluster's directory, addresses, files and placeholders |
-//! | `scratch.rs` | a directory that no end of this program leaves behind |
+//! | `confined.rs` | changes of files that cannot leave that directory |
 //! | `program.rs` | a command that runs on a host, in real or virtual time |
 //! | `process.rs`, `strays.rs` | a process and its descendants |
 //! | `environment.rs` | the variables of programs in virtual time |
@@ -14,6 +14,7 @@
 //! | `user.rs` | the user of servers that refuse root |
 
 pub(crate) mod assertions;
+pub(crate) mod confined;
 pub(crate) mod data;
 #[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64")), path = "host/disks/absent.rs")]
 pub(crate) mod disks;
@@ -26,7 +27,6 @@ pub(crate) mod printed;
 pub(crate) mod process;
 pub(crate) mod program;
 pub mod sandbox;
-pub(crate) mod scratch;
 pub(crate) mod strays;
 pub(crate) mod user;
 

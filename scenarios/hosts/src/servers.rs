@@ -133,7 +133,7 @@ impl Servers {
     /// # Errors
     /// If a file cannot be copied.
     pub fn back_up(&self, node: u64, to: &Path) -> Result<(), Error> {
-        data::replace(to, Some(&self.data(node)))
+        data::copy(&self.data(node), to)
     }
 
     /// Kills a node, and replaces its data by a backup, or by nothing.
@@ -142,7 +142,7 @@ impl Servers {
     /// If a file cannot be removed or copied.
     pub fn replace_data(&self, node: u64, backup: Option<&Path>) -> Result<(), Error> {
         self.kill(node);
-        data::replace(&self.data(node), backup)?;
+        data::replace(self.layout.sandbox().open(), &self.data(node), backup)?;
         self.layout.write_files(Node(node))
     }
 }

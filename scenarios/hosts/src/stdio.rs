@@ -67,7 +67,7 @@ use crate::error::{Error, NoVirtualTime};
 use crate::host::data::{self, unsupported_in_virtual_time};
 use crate::host::disks::Disks;
 use crate::host::points::Points;
-use crate::host::scratch::Scratch;
+use crate::host::sandbox::Sandbox;
 
 /// Maximum number of nodes.
 const NODES_MAX: u16 = 200;
@@ -117,8 +117,7 @@ impl Stdio {
     }
 
     /// Creates the runtime and the directory of a run, and empties the log of calls.
-    fn prepare(&self) -> io::Result<(Runtime, Scratch)> {
-        let dir = Scratch::create()?;
+    fn prepare(&self) -> io::Result<Runtime> {
         if let Some(path) = &self.call_log {
             std::fs::File::create(path)?; // Each start of a node appends to it.
         }
@@ -129,7 +128,7 @@ impl Stdio {
         } else {
             runtime.enable_all()
         };
-        Ok((runtime.build()?, dir))
+        runtime.build()
     }
 
     /// Starts a node.
@@ -263,16 +262,18 @@ impl Backend for Stdio {
             tracer::dedicate_thread();
         }
 
-        let (runtime, dir) = match self.prepare() {
+        let prepared =
+            Sandbox::private().and_then(|dir| Ok((self.prepare().map_err(Error::Sandbox)?, dir)));
+        let (runtime, dir) = match prepared {
             Ok(prepared) => prepared,
-            Err(error) => return RunResult::failed(Error::Scratch(error).into()),
+            Err(error) => return RunResult::failed(error.into()),
         };
         let mut result =
-            runtime.block_on(run(self.clone(), Arc::new(scenario.clone()), dir.path(), seed));
+            runtime.block_on(run(self.clone(), Arc::new(scenario.clone()), dir.dir(), seed));
         drop(runtime);
 
         if let Some(parent) = &scenario.system().keep_data_in {
-            result.data = data::keep(parent, |copy| data::replace(copy, Some(dir.path())));
+            result.data = data::keep(parent, |copy| data::copy(dir.dir(), copy));
         }
         result
     }

@@ -25,7 +25,6 @@ use super::Alarm;
 use crate::host::Hosts;
 use crate::host::excerpt::last_lines;
 use crate::host::layout::Layout;
-use crate::host::process::open_log;
 use crate::host::program::{Launch, Program, Purpose};
 
 /// Time within which a new process must answer `init`.
@@ -117,7 +116,7 @@ impl ClientProcess {
         };
 
         let name = format!("{}-{}", self.session, self.node);
-        let log = open_log(&self.layout.log(Endpoint::Clients, Some(&name)))?;
+        let log = self.layout.sandbox().append(&self.layout.log(Endpoint::Clients, Some(&name)))?;
         let purpose = Purpose::Client { session: self.session };
         self.hosts.spawn(Endpoint::Clients, Launch { script, purpose, log })
     }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
 
+use super::confined::Dir;
 use super::layout::Layout;
 
 /// The end of the name of such a file.
@@ -19,8 +20,14 @@ pub(crate) const SUFFIX: &str = ".assertions";
 pub(crate) fn take(assertions: &mut Assertions, program: &str, path: &Path) {
     if let Ok(file) = File::open(path) {
         assertions.read(program, BufReader::new(file));
-        let _ = std::fs::remove_file(path); // To read it twice would change nothing.
+        let _ = remove(path); // To read it twice would change nothing.
     }
+}
+
+/// Removes a file from the directory of a host, which is an entry of the sandbox.
+fn remove(path: &Path) -> Option<()> {
+    let dir = path.parent()?;
+    Dir::root(dir.parent()?).ok()?.descend(dir).ok()?.remove(path.file_name()?).ok()
 }
 
 /// Prepares the start of a program whose file has this name. Returns the path of the file, as the

@@ -5,6 +5,7 @@ use std::{fs, io};
 
 use testbed::spec::scenario::DiskFault;
 
+use super::confined::Dir;
 use crate::error::{Error, unusable};
 
 /// The directories of a node.
@@ -30,13 +31,26 @@ pub(crate) fn unsupported_in_virtual_time(fault: DiskFault) -> Option<String> {
     Some(format!("only the simulator knows enough of a store for this `{name}`; use {instead}"))
 }
 
-/// Replaces the content of a directory by that of another one, or by nothing.
-pub(crate) fn replace(dir: &Path, by: Option<&Path>) -> Result<(), Error> {
-    clear(dir).map_err(unusable(dir))?;
-    if let Some(source) = by {
-        copy(source, dir).map_err(unusable(dir))?;
-    }
-    Ok(())
+/// Replaces the content of a directory beneath a root by that of another one, or by nothing. The
+/// directory itself stays: it may be a small disk.
+pub(crate) fn replace(root: io::Result<Dir>, dir: &Path, by: Option<&Path>) -> Result<(), Error> {
+    let replaced = root.and_then(|root| {
+        let dir = root.descend(dir)?;
+        dir.clear()?;
+        by.map_or(Ok(()), |source| dir.copy_from(source))
+    });
+    replaced.map_err(unusable(dir))
+}
+
+/// Copies the content of a directory into one whose path no program of the run controls.
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<(), Error> {
+    replace(fs::create_dir_all(to).and_then(|()| Dir::root(to)), to, Some(from))
+}
+
+/// Copies data that a fault will put back. If that would be refused, so is this.
+pub(crate) fn back_up(root: io::Result<Dir>, data: &Path, to: &Path) -> Result<(), Error> {
+    root.and_then(|root| root.descend(data)).map_err(unusable(data))?;
+    copy(data, to)
 }
 
 /// Keeps the data of the nodes after a run, in a new directory in `parent` that `fill` writes.
@@ -57,41 +71,6 @@ pub(crate) fn keep(
     kept.ok()
 }
 
-/// Empties a directory, or creates it. The directory itself stays: it may be a mount point.
-fn clear(dir: &Path) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())?;
-        } else {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
-}
-
-/// Copies the content of a directory, except special files such as sockets.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let kind = entry.file_type()?;
-        let to = to.join(entry.file_name());
-
-        if kind.is_dir() {
-            // The permissions come last, since they may forbid writing.
-            fs::create_dir(&to)?;
-            copy(&entry.path(), &to)?;
-            fs::set_permissions(&to, entry.metadata()?.permissions())?;
-        } else if kind.is_symlink() {
-            std::os::unix::fs::symlink(fs::read_link(entry.path())?, to)?;
-        } else if kind.is_file() {
-            fs::copy(entry.path(), to)?;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -103,15 +82,15 @@ mod tests {
         let backup = sandbox.path().join("copy");
         fs::create_dir_all(data.join("engine")).unwrap();
         fs::write(data.join("engine/rows"), "old").unwrap();
-        replace(&backup, Some(&data)).unwrap();
+        copy(&data, &backup).unwrap();
 
         fs::write(data.join("engine/rows"), "new").unwrap();
         fs::write(data.join("wal-2"), "new").unwrap();
-        replace(&data, Some(&backup)).unwrap();
+        replace(Dir::root(sandbox.path()), &data, Some(&backup)).unwrap();
         assert_eq!(fs::read(data.join("engine/rows")).unwrap(), b"old");
         assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
 
-        replace(&data, None).unwrap();
+        replace(Dir::root(sandbox.path()), &data, None).unwrap();
         assert_eq!(fs::read_dir(&data).unwrap().count(), 0);
     }
 }

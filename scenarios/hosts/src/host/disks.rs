@@ -27,7 +27,8 @@ use tokio::time::sleep;
 use tracer::{BitFlip, Disk, DiskConfig, DiskFailure, Losses};
 
 use self::report::Report;
-use super::data::{NodeDirs, replace};
+use super::confined::Dir;
+use super::data::{NodeDirs, back_up, replace};
 use crate::error::unusable;
 
 /// Poll interval for a disk that is about to fail.
@@ -57,6 +58,11 @@ fn failure(fault: DiskFault) -> Option<DiskFailure> {
         DiskFault::TornTail => Some(DiskFailure::TornWrite),
         _ => None,
     }
+}
+
+/// Opens the sandbox, of which the directory of each disk is an entry.
+fn open_sandbox(dirs: &NodeDirs) -> std::io::Result<Dir> {
+    Dir::root(dirs.root.parent().expect("a disk is in a sandbox"))
 }
 
 impl Disks {
@@ -239,7 +245,7 @@ impl Disks {
         // No program runs meanwhile, so the copy has the data of one moment.
         let dirs = &self.nodes[&node].dirs;
         let copy = dirs.root.with_file_name(format!("copy-{}", cluster.stamp()));
-        self.check(replace(&copy, Some(&dirs.data)));
+        self.check(back_up(open_sandbox(dirs), &dirs.data, &copy));
 
         sleep(age).await;
         self.replace_data(cluster, node, Some(&copy)).await
@@ -256,7 +262,7 @@ impl Disks {
 
         let NodeDisk { disk, dirs } = &self.nodes[&node];
         disk.release(&dirs.data);
-        self.check(replace(&dirs.data, by));
+        self.check(replace(open_sandbox(dirs), &dirs.data, by));
         Ok(())
     }
 

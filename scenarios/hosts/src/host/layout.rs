@@ -7,8 +7,8 @@
 //! SUBNET.254        the clients      SANDBOX/clients/ {shared}; logs of clients and observers
 //! ```
 
-use std::fs::{self, DirBuilder};
-use std::io;
+use std::fs::DirBuilder;
+use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -272,7 +272,8 @@ impl Layout {
     /// directory of the host.
     pub(crate) fn server_shell(&self, script: &str, host: Endpoint) -> io::Result<Command> {
         let Some(user) = &self.user else { return Ok(self.shell(script)) };
-        user.shell(script, self.working_dir(), &self.dir(host)).map(Self::with_environment)
+        user.shell(script, self.working_dir(), &self.sandbox, &self.dir(host))
+            .map(Self::with_environment)
     }
 
     fn with_environment(mut command: Command) -> Command {
@@ -301,8 +302,8 @@ impl Layout {
                 continue;
             }
 
-            fs::create_dir_all(path.parent().unwrap_or(&path)).map_err(unusable(&path))?;
-            fs::write(&path, self.render(template, host, &[])).map_err(unusable(&path))?;
+            let mut file = self.sandbox.append(&path).map_err(unusable(&path))?;
+            file.write_all(self.render(template, host, &[]).as_bytes()).map_err(unusable(&path))?;
         }
         Ok(())
     }

@@ -4,7 +4,6 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -49,11 +48,6 @@ impl Drop for Guard {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-/// Opens a log, to which processes append.
-pub(crate) fn open_log(path: &Path) -> io::Result<File> {
-    File::options().read(true).append(true).create(true).open(path)
 }
 
 /// The end of a file: at most `bytes_max` bytes, and none before the offset `from`. Empty if the

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::excerpt::last_lines;
 use super::layout::Layout;
-use super::process::{Process, ending, open_log, tail};
+use super::process::{Process, ending, tail};
 use super::{assertions, strays};
 use crate::error::{Error, cannot_start};
 
@@ -71,7 +71,7 @@ impl Launch {
             let log = layout.log(host, server.name.as_deref());
             launches.push(Self {
                 script: layout.render(server.run, host, &[]),
-                log: open_log(&log).map_err(cannot_start(host))?,
+                log: layout.sandbox().append(&log).map_err(cannot_start(host))?,
                 purpose: Purpose::Server { name: server.name },
             });
         }

@@ -12,7 +12,9 @@ use std::path::Path;
 use std::process::Command;
 
 use checker::text::quoted;
+use rustix::fs::{Gid, Uid};
 
+use super::sandbox::Sandbox;
 use crate::error::{Error, unusable};
 
 /// A user as whom root runs servers.
@@ -50,6 +52,7 @@ impl User {
         &self,
         script: &str,
         working_dir: &Path,
+        sandbox: &Sandbox,
         home: &Path,
     ) -> io::Result<Command> {
         let uid = self.account.uid.as_raw();
@@ -58,7 +61,7 @@ impl User {
         let mut shell = Command::new(if self.can_switch { "sh" } else { "unshare" });
         if self.can_switch {
             // Root has written the files of `[files]`, and those of a replaced disk.
-            give(home, uid, gid)?;
+            sandbox.open()?.descend(home)?.give(Uid::from_raw(uid), Gid::from_raw(gid))?;
             shell.uid(uid).gid(gid);
         } else {
             shell.args([format!("--map-user={uid}"), format!("--map-group={gid}")]).arg("sh");
@@ -68,22 +71,5 @@ impl User {
         shell.arg("-c").arg(format!("cd {working_dir} 2> /dev/null; {script}")).current_dir(home);
         shell.env("HOME", home).env("USER", &self.account.name).env("LOGNAME", &self.account.name);
         Ok(shell)
-    }
-}
-
-/// Changes the owner of a tree, without following links. Another process of the node may be
-/// removing files meanwhile.
-fn give(path: &Path, uid: u32, gid: u32) -> io::Result<()> {
-    let given = || {
-        lchown(path, Some(uid), Some(gid))?;
-        if fs::symlink_metadata(path)?.is_dir() {
-            fs::read_dir(path)?.try_for_each(|entry| give(&entry?.path(), uid, gid))?;
-        }
-        io::Result::Ok(())
-    };
-
-    match given() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
     }
 }

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use testbed::cluster::Endpoint;
 use testbed::nemesis::effect::tells_of_full_disk;
 use testbed::spec::scenario::{DiskFault, Fault, Scenario};
 
 use crate::error::{Error, unusable};
+use crate::host::layout::Layout;
 use crate::host::process::tail;
 
 /// Default size of a small disk: much more than a run writes.
@@ -37,24 +39,28 @@ pub(super) fn size(scenario: &Scenario) -> u64 {
 
 /// Small file system of one node. Dropping it unmounts it.
 #[cfg(target_os = "linux")]
-pub(super) struct SmallDisk(PathBuf);
+pub(super) struct SmallDisk(File);
 
 #[cfg(target_os = "linux")]
 impl SmallDisk {
-    pub(super) fn mount(dir: PathBuf, bytes: u64) -> Result<Self, Error> {
+    pub(super) fn mount(layout: &Layout, host: Endpoint, bytes: u64) -> Result<Self, Error> {
+        let dir = layout.data(host);
         let options = format!("size={bytes},mode=700");
         let flags = nix::mount::MsFlags::empty();
         nix::mount::mount(Some("splitbrain"), &dir, Some("tmpfs"), flags, Some(&*options))
             .map_err(io::Error::from)
+            .and_then(|()| layout.sandbox().adopt_mount(&dir))
             .map_err(unusable(&dir))?;
-        Ok(Self(dir))
+        File::open(&dir).map(Self).map_err(unusable(&dir))
     }
 }
 
 #[cfg(target_os = "linux")]
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        let _ = nix::mount::umount2(&self.0, nix::mount::MntFlags::MNT_DETACH);
+        // By now, its path may lead to another mount.
+        let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&self.0));
+        let _ = nix::mount::umount2(path.as_str(), nix::mount::MntFlags::MNT_DETACH);
     }
 }
 
@@ -62,11 +68,16 @@ impl Drop for SmallDisk {
 pub(super) struct Ballast(File);
 
 impl Ballast {
-    pub(super) fn new(dir: &Path) -> Result<Self, Error> {
-        let path = dir.join(".ballast");
-        let file = File::create(&path).map_err(unusable(&path))?;
-        fs::remove_file(&path).map_err(unusable(&path))?;
-        Ok(Self(file))
+    pub(super) fn new(layout: &Layout, host: Endpoint) -> Result<Self, Error> {
+        let data = layout.data(host);
+        let dir = layout.sandbox().open().and_then(|sandbox| sandbox.descend(&data));
+        let dir = dir.map_err(unusable(&data))?;
+
+        // Anywhere else, it would fill a disk of the user.
+        if !dir.is_on_own_device() {
+            return Err(Error::NoSmallDisk(host));
+        }
+        dir.nameless_file(".ballast").map(Self).map_err(unusable(&data))
     }
 
     /// Takes the space that is free now.

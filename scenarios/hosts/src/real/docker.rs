@@ -10,6 +10,7 @@ mod firewall;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -190,7 +191,10 @@ impl Hosts for Containers {
 
     fn write_logs(&self) {
         for host in self.layout.hosts() {
-            let _ = fs::write(self.layout.log(host, None), self.docker.log(&self.container(host)));
+            let text = self.docker.log(&self.container(host));
+            if let Ok(mut log) = self.layout.sandbox().append(&self.layout.log(host, None)) {
+                let _ = log.set_len(0).and_then(|()| log.write_all(text.as_ref()));
+            }
         }
     }
 }

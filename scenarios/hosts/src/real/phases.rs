@@ -24,7 +24,6 @@ use super::events::{self, EventTail, InvalidEvent};
 use super::probe::{Output, Prober, RETRY_AFTER, Setup};
 use crate::client::{self, Alarm};
 use crate::error::{Error, NotYet, cannot_start, of_host};
-use crate::host::process::open_log;
 use crate::host::program::{Launch, Program, Purpose};
 use crate::host::{Hosts, assertions, data};
 
@@ -157,8 +156,8 @@ impl RealCluster {
         let layout = self.layout();
         let launch = Launch {
             script: layout.render(command, Endpoint::Clients, &[]),
-            purpose: Purpose::Helper { stdout: open_log(stdout)? },
-            log: open_log(&layout.log(Endpoint::Clients, Some(name)))?,
+            purpose: Purpose::Helper { stdout: layout.sandbox().append(stdout)? },
+            log: layout.sandbox().append(&layout.log(Endpoint::Clients, Some(name)))?,
         };
         self.prober().hosts.spawn(Endpoint::Clients, launch)
     }
@@ -191,7 +190,9 @@ impl RealCluster {
         host: Endpoint,
         output: &Output,
     ) -> Result<Vec<NodeEvent>, InvalidEvent> {
-        if let Ok(mut log) = open_log(&self.layout().log(Endpoint::Clients, Some(name))) {
+        if let Ok(mut log) =
+            self.layout().sandbox().append(&self.layout().log(Endpoint::Clients, Some(name)))
+        {
             let _ = log.write_all(output.stderr.as_bytes());
         }
 

@@ -18,7 +18,7 @@ use crate::error::{Error, NotYet};
 use crate::host::Hosts;
 use crate::host::excerpt::{last_lines, last_lines_of};
 use crate::host::layout::Layout;
-use crate::host::process::{open_log, tail};
+use crate::host::process::tail;
 use crate::host::program::{Launch, Program, Purpose};
 
 /// Pause before a probe is tried again.
@@ -203,11 +203,7 @@ impl Prober<'_> {
     fn nameless_file(self) -> io::Result<File> {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let name = format!(".output-{}", NUMBER.fetch_add(1, Ordering::Relaxed));
-        let path = self.layout.sandbox().dir().join(name);
-
-        let file = open_log(&path)?;
-        std::fs::remove_file(&path)?;
-        Ok(file)
+        self.layout.sandbox().open()?.nameless_file(&name)
     }
 
     /// Runs a `ready` probe once for some hosts.

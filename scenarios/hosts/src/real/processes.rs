@@ -49,7 +49,7 @@ impl Processes {
         let mut disks = Vec::new();
         if disk::is_filled(scenario) {
             for node in layout.nodes() {
-                disks.push(disk::SmallDisk::mount(layout.data(node), disk::size(scenario))?);
+                disks.push(disk::SmallDisk::mount(&layout, node, disk::size(scenario))?);
             }
         }
 

@@ -15,6 +15,7 @@ use testbed::run::repeat::hash;
 use tracer::{Access, Footprint};
 
 use crate::error::Error;
+use crate::host::confined::remove_root;
 use crate::host::data;
 
 /// Number of entries that are kept, the newest.
@@ -90,7 +91,7 @@ impl<'a> Entry<'a> {
         }
         let Some(result) = self.valid_result() else { return Ok(None) };
 
-        data::replace(self.sandbox, Some(&self.dir.join(FILES)))
+        data::copy(&self.dir.join(FILES), self.sandbox)
             .map_err(|error| Error::Cache { cache: self.cache.clone(), error: Box::new(error) })?;
         Ok(Some(result))
     }
@@ -125,7 +126,7 @@ impl<'a> Entry<'a> {
         lock.lock()?;
 
         self.make_room()?;
-        data::replace(&self.dir.join(FILES), Some(self.sandbox)).map_err(io::Error::other)?;
+        data::copy(self.sandbox, &self.dir.join(FILES)).map_err(io::Error::other)?;
         fs::write(self.dir.join(MANIFEST), serde_json::to_vec(&Manifest { inputs, result })?)
     }
 
@@ -133,17 +134,27 @@ impl<'a> Entry<'a> {
     fn make_room(&self) -> io::Result<()> {
         let mut entries: Vec<_> =
             fs::read_dir(&self.cache)?.flatten().map(|entry| entry.path()).collect();
+
+        // The cache may be a link to a directory that has other files of the user.
+        entries.retain(|dir| is_entry(dir));
         entries.sort_by_cached_key(|dir| dir.metadata().ok().map(|dir| changed_at(&dir)));
 
         for (newer, dir) in entries.iter().rev().enumerate() {
             if *dir == self.dir || newer + 1 >= ENTRIES_MAX {
                 // An entry that is half removed must not look valid.
                 let _ = fs::remove_file(dir.join(MANIFEST));
-                fs::remove_dir_all(dir)?;
+                remove_root(dir)?;
             }
         }
         Ok(())
     }
+}
+
+/// Whether a path is a directory whose name is a hash.
+fn is_entry(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+    let is_hash = name.len() == hash(()).len() && name.iter().all(u8::is_ascii_hexdigit);
+    is_hash && path.symlink_metadata().is_ok_and(|entry| entry.is_dir())
 }
 
 /// The bytes in a tree. Fails if a copy would differ from it, as with a pipe or a hard link.

@@ -20,7 +20,6 @@ use super::{Virtual, setup};
 use crate::error::{Error, NoVirtualTime, unusable};
 use crate::host::layout::{Layout, OWN_SUBNET};
 use crate::host::sandbox::Sandbox;
-use crate::host::scratch::Scratch;
 use crate::real::clock::RunClock as _;
 use crate::real::cluster::RealCluster;
 use crate::real::probe::Setup;
@@ -34,17 +33,16 @@ pub(super) fn run(backend: &Virtual, scenario: &Scenario, seed: u64) -> Result<R
     interrupt::listen();
     tracer::dedicate_thread();
 
-    let scratch = Scratch::create().map_err(Error::Scratch)?;
-    let layout = lay_out(scenario, seed, scratch.path())?;
+    let layout = lay_out(scenario, seed)?;
 
     // The paused clock jumps to the next timer whenever all tasks wait.
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("timers need no resources").block_on(run_cluster(backend, Arc::new(layout)))
 }
 
-/// Creates the directories and the files of all hosts, in a sandbox in `parent`.
-fn lay_out(scenario: &Scenario, seed: u64, parent: &Path) -> Result<Layout, Error> {
-    let sandbox = Sandbox::claim(Some(parent))?;
+/// Creates the directories and the files of all hosts.
+fn lay_out(scenario: &Scenario, seed: u64) -> Result<Layout, Error> {
+    let sandbox = Sandbox::private()?;
     let layout =
         Layout::mounted(Arc::new(scenario.clone()), sandbox, seen_sandbox(), OWN_SUBNET, seed)?;
     layout.write_all_files()?;

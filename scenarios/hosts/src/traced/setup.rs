@@ -89,7 +89,7 @@ fn key(layout: &Layout, view: &View) -> Option<String> {
 /// Removes what a setup has made in the directories of the hosts.
 fn start_afresh(layout: &Layout) -> Result<(), Error> {
     for host in layout.hosts().chain([Endpoint::Clients]) {
-        data::replace(&layout.dir(host), None)?;
+        data::replace(layout.sandbox().open(), &layout.dir(host), None)?;
     }
     layout.create_dirs()?;
     layout.write_all_files()

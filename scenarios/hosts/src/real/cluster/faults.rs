@@ -140,7 +140,8 @@ impl RealCluster {
         };
 
         self.kill(node).await?;
-        block_in_place(|| data::replace(&self.layout.data(node), copy.as_deref()))?;
+        let sandbox = self.layout.sandbox().open();
+        block_in_place(|| data::replace(sandbox, &self.layout.data(node), copy.as_deref()))?;
         Ok(format!("the data of {node} is replaced by {what}"))
     }
 
@@ -151,7 +152,8 @@ impl RealCluster {
         // The node is paused meanwhile, so that the copy has the data of one moment.
         self.signal(node, Signal::SIGSTOP).await?;
         sleep(PAUSE_TAKES).await;
-        let copied = block_in_place(|| data::replace(&copy, Some(&self.layout.data(node))));
+        let sandbox = self.layout.sandbox().open();
+        let copied = block_in_place(|| data::back_up(sandbox, &self.layout.data(node), &copy));
 
         // It resumes even if the copy has failed, unless another fault keeps it paused.
         if !self.state().paused.contains(&node) {
@@ -164,7 +166,7 @@ impl RealCluster {
     async fn fill_disk(&self, id: u64) -> Result<String, Error> {
         let node = Endpoint::Node(id);
         let began = self.now();
-        let ballast = Arc::new(Ballast::new(&self.layout.data(node))?);
+        let ballast = Arc::new(Ballast::new(&self.layout, node)?);
         let ballast = self.state().ballast.entry(id).or_insert(ballast).clone();
         let mut witness = Witness::new(self.layout.dir(node), self.layout.data(node));
 

@@ -79,7 +79,7 @@ impl RealCluster {
         }
 
         for node in self.layout.nodes() {
-            data::replace(&to.join(node.to_string()), Some(&self.layout.data(node)))?;
+            data::copy(&self.layout.data(node), &to.join(node.to_string()))?;
         }
         Ok(())
     }
