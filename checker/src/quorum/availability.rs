@@ -20,7 +20,8 @@
 //!
 //! A fault that needs no election gets no time for one. If the event has `steady_ns`, that shorter
 //! bound applies after each write that a member of a healthy set has acknowledged, provided that
-//! the set has no lossy link, and has had the longer bound to recover from earlier faults.
+//! the set has no lossy link, and has had the longer bound to recover from earlier faults. A
+//! change of the writer is one: clients may wait at the old writer until their deadlines.
 //!
 //! A disk or a link that the `links` event lists as slow counts as failed. Other links that lose or
 //! delay messages count as up: the bound includes the cost of such faults. The verdict is `unknown`
@@ -252,6 +253,7 @@ impl<'a, 'e> Writes<'a, 'e> {
             .filter_map(|write| Some((write.completion?.time, write.node())))
             .collect();
 
+        let failovers = failovers(self.records.configurations(shard));
         let mut gaps = Vec::new();
         let periods = eras.iter().flat_map(|health| {
             health.periods().into_iter().map(move |(period, members)| (period, health, members))
@@ -264,7 +266,10 @@ impl<'a, 'e> Writes<'a, 'e> {
                     let has_recovered =
                         health.is_since_start(period) || from - period.from >= recovery_ns;
                     let writer = answered.get(&from).copied().flatten();
-                    has_recovered && writer.is_some_and(|writer| healthy.contains(&writer))
+                    let is_recent = |at: &u64| *at <= from && from - at < recovery_ns;
+                    has_recovered
+                        && !failovers.iter().any(is_recent)
+                        && writer.is_some_and(|writer| healthy.contains(&writer))
                 }
             };
 
@@ -311,6 +316,14 @@ impl<'a, 'e> Writes<'a, 'e> {
         let events = since.into_iter().chain([bound.event]);
         self.history.violation(why, events, first.into_iter().chain(last))
     }
+}
+
+/// The times at which another node became the writer of a shard.
+fn failovers(records: &[Configuration<'_>]) -> Vec<u64> {
+    let mut with_writer: Vec<_> = records.iter().filter(|record| record.writer.is_some()).collect();
+    with_writer.sort_by_key(|record| (record.epoch, record.event.time));
+    with_writer.dedup_by_key(|record| record.writer);
+    with_writer.iter().skip(1).map(|record| record.event.time).collect()
 }
 
 /// The time since which a shard owns a slot, if its newest record at a time says that it does.

@@ -42,6 +42,8 @@ pub(super) struct ActiveFaults {
     pub(super) failed_disks: Vec<Disk>,
     /// Services that have been started again, but do not answer yet.
     pub(super) starting: BTreeSet<Endpoint>,
+    /// Nodes that have been asked to stop, and may still run.
+    pub(super) stopping: BTreeSet<u64>,
     /// Processes that a fault has killed, and that have not been started since.
     pub(super) killed: BTreeSet<Endpoint>,
     /// Nodes with a flipped bit in their data.

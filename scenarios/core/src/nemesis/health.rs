@@ -42,6 +42,9 @@ impl Nemesis {
             health.add(fault);
         }
 
+        // A node that is stopping may still serve, but need not, like one with a slow disk.
+        health.slow_disks.extend(&active.stopping);
+
         for disk in &active.broken_disks {
             if disk.fault == DiskFault::LowSpace {
                 health.low_space.insert(disk.node);

@@ -28,10 +28,13 @@ impl Nemesis {
             ResolvedFault::Stop(node) => {
                 let process = Endpoint::Node(node);
                 active.killed.insert(process);
+                active.stopping.insert(node);
+                self.note_links_of(&mut active);
                 drop(active); // It may take seconds, and until then the process still works.
                 self.apply(&fault).await;
 
                 active = self.active.lock().await;
+                active.stopping.remove(&node);
                 if !active.killed.contains(&process) {
                     return; // The end of another fault has already started it again.
                 }

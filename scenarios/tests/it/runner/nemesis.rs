@@ -369,3 +369,18 @@ fn node_that_need_not_stop_after_a_disk_failure_is_down_only_while_it_is_paused(
         ]
     );
 }
+
+/// Regression: a writer that was shutting down counted as healthy, so the election of its successor
+/// was reported as an outage.
+#[test]
+fn node_is_not_healthy_once_it_is_asked_to_stop() {
+    let (_, result) = run(Flaw::Nothing, "[[fault]]\nat = '5s'\nstop = 'node(2)'\nuntil = '9s'\n");
+
+    let first_change = result.events.iter().find_map(|event| match &event.kind {
+        NodeEventKind::Links { down, slow_disks, .. } if event.time > 0 => {
+            Some((down.contains(&2), slow_disks.contains(&2)))
+        }
+        _ => None,
+    });
+    assert_eq!(first_change, Some((false, true)), "it may still serve, but need not");
+}
