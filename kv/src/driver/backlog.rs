@@ -164,13 +164,17 @@ impl Driver {
         Ok(())
     }
 
+    /// Whether the oldest uncommitted write has waited for longer than the commit timeout.
+    pub(super) fn is_commit_late(&self) -> bool {
+        self.backlog.uncommitted.age() > self.config.timing.commit_timeout
+    }
+
     /// Removes the writes that may enter the log now, and refuses those for which it is too late.
     fn take_admitted(&mut self) -> Vec<HeldWrite> {
         let now = Instant::now();
         // While a needed replica catches up, even a small write would not commit in time.
-        let is_late = self.backlog.uncommitted.age() > self.config.timing.commit_timeout;
         let is_stalled = self.is_shard_stalled()
-            || (is_late && self.is_quorum_receiving())
+            || (self.is_commit_late() && self.is_quorum_receiving())
             || self.copies.are_outpaced();
         let is_congested = self.backlog.is_congested();
         let mut ahead = self.backlog.uncommitted.bytes();

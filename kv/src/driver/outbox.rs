@@ -157,13 +157,17 @@ impl Driver {
         }
     }
 
+    fn has_heard_from(&self, peer: NodeId, within: Duration) -> bool {
+        self.heard_at.get(&peer).is_some_and(|at| at.elapsed() < within)
+    }
+
     /// R45: whether the next commit waits for voters that are alive, and to which entries are on
     /// their way. After a rollback or an election, those entries would have to be sent again.
     pub(super) fn is_quorum_receiving(&self) -> bool {
         let timeout = self.config.timing.commit_timeout;
         let next = self.replica.committed().next().min(self.log.end().offset);
 
-        let is_alive = |voter| self.heard_at.get(&voter).is_some_and(|at| at.elapsed() < timeout);
+        let is_alive = |voter| self.has_heard_from(voter, timeout);
         let has_it = |voter| {
             self.replica
                 .followers_known()
@@ -220,10 +224,9 @@ impl Driver {
             self.transport.send(to, Message { epoch, body }.into());
         }
 
-        let transmission = self.transmission_time();
-        if let Some(outbox) =
-            self.outboxes.get_mut(&to).filter(|outbox| !outbox.inflights.is_empty())
-        {
+        if self.outboxes.get(&to).is_some_and(|outbox| !outbox.inflights.is_empty()) {
+            let transmission = self.transmission_time();
+            let outbox = self.outboxes.get_mut(&to).expect("it has entries in flight");
             let awaited = outbox
                 .awaited
                 .get_or_insert_with(|| Awaited { since: Instant::now(), transmission });
@@ -238,7 +241,7 @@ impl Driver {
         let silence_max = 4 * self.config.timing.heartbeat_interval;
         let catches_up = |(follower, matched, _): &(NodeId, Offset, Offset)| {
             self.outboxes.get(follower).is_some_and(|outbox| !outbox.inflights.is_empty())
-                && self.heard_at.get(follower).is_some_and(|at| at.elapsed() < silence_max)
+                && self.has_heard_from(*follower, silence_max)
                 && !self.is_low_on_space(*follower)
                 && matched.next() >= self.log.first()
         };

@@ -144,8 +144,7 @@ impl Driver {
         self.request_rate.add(0);
 
         // The clients of a writer that commits nothing may be waiting for this very transfer.
-        let is_stuck = self.replica.role_of() != self.replica.writer_of()
-            || self.backlog.uncommitted.age() > self.config.timing.commit_timeout;
+        let is_stuck = self.replica.role_of() != self.replica.writer_of() || self.is_commit_late();
         if is_stuck {
             0
         } else if self.backlog.is_congested() {
