@@ -28,6 +28,8 @@ jobs:
             task: xtask score
           - name: coverage of recovery
             task: xtask coverage
+          - name: the model
+            task: model check --preset quick
           - name: all labs
             task: lab check
           - name: the grader

@@ -10,11 +10,12 @@ use crate::steps::{cargo, simulated, step};
 use crate::test::{self, Part, Selection, Size, Stage, Times};
 
 /// The cargo commands of a night.
-const NIGHTLY: [&str; 7] = [
+const NIGHTLY: [&str; 8] = [
     "xtask lint",
     "xtask test --nightly --no-skip",
     "xtask score",
     "xtask coverage",
+    "model check --preset quick",
     "lab check",
     "lab check --grader",
     "sim soak --for 1h",

@@ -261,13 +261,6 @@ impl Run<'_> {
         in_parallel(run_tests, || {
             self.step("labs", || grader::check::sample(&root()));
             self.step("planted bugs", || bugs::check(&root(), programs));
-            // It succeeds if it visits every state, every property holds, and every milestone is
-            // reached.
-            self.step("the model within the quick bounds", || {
-                let mut quick = Command::new(programs.build(Target::MODEL)?);
-                quick.args(["check", "--preset", "quick"]);
-                captured(&mut with_low_priority(&quick)).map(drop)
-            });
             Ok(())
         })
     }

@@ -51,6 +51,7 @@ fn every_planted_bug_of_resharding_is_found() {
 /// Raft, figure 8. Without the bug all properties hold within these bounds, too, but a complete
 /// exploration takes a minute.
 #[test]
+#[ignore = "nightly"]
 fn counting_entries_of_older_epochs_loses_committed_entries() {
     let bug = catalogue::bugs().into_iter().find(|bug| bug.name == "old-entries-counted").unwrap();
     let bounds = bug.bounds.with(Budget { lost_sessions: 3, releases: 0, ..bug.bounds.budget });
@@ -60,6 +61,7 @@ fn counting_entries_of_older_epochs_loses_committed_entries() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn without_the_bug_every_property_holds_within_the_same_bounds() {
     let mut seen: Vec<Bounds> = Vec::new();
     for bug in catalogue::bugs() {
