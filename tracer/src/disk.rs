@@ -12,9 +12,11 @@
 //! | `undo.rs` | the undo log of one file |
 //! | `names.rs` | the undo log of creations, renames and removals |
 //! | `damage.rs` | power losses and bit flips |
+//! | `confined.rs` | the refusal to damage a file outside the run |
 //! | `loss.rs` | the report of what was lost |
 
 mod cache;
+mod confined;
 mod damage;
 mod durability;
 mod loss;
@@ -38,6 +40,8 @@ pub(crate) use self::names::{NameChange, RemovedFile};
 pub(crate) use self::undo::PAGE;
 
 /// Handle of a disk. It outlives programs and tracers, and its clones are the same disk.
+///
+/// A fault that could change a file outside the run fails with [`io::ErrorKind::CrossesDevices`].
 ///
 /// Times are those of the run. Paths are relative to the disk's directory.
 #[derive(Clone, Debug)]
@@ -125,7 +129,7 @@ impl Disk {
     /// # Errors
     /// The real file is empty, or cannot be changed.
     pub fn flip_bit(&self, file: &Path, draw: u64) -> io::Result<BitFlip> {
-        damage::flip_bit(&self.cache().config.directory.join(file), draw)
+        damage::flip_bit(&self.cache().open(file)?, draw)
     }
 
     /// Announces that the caller will replace the content of a directory. Nothing that has happened

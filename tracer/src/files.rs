@@ -75,6 +75,7 @@ impl Files {
         let mut disks = Vec::new();
         for (machine, disk) in config.machines.iter().map(|machine| &machine.disk).enumerate() {
             let Some(disk) = disk.clone() else { continue };
+            disk.cache().run_directory.clone_from(&config.directory);
             let real = disk.cache().config.directory.clone();
             let below = real.strip_prefix(&config.directory).expect("a disk is in the directory");
             disks.push(MountedDisk { machine, disk, seen: seen_directory.join(below) });

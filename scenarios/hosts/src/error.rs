@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 pub use self::docker::DockerError;
 pub use self::not_yet::NotYet;
 pub(crate) use self::not_yet::of_host;
-pub use crate::host::confined::Escape;
 use testbed::cluster::Endpoint;
 use testbed::run::result::Failure;
 use testbed::spec::scenario::ScenarioError;
@@ -31,8 +30,9 @@ pub enum Error {
     File { path: PathBuf, error: io::Error },
     #[error("cannot prepare its directory: {0}; set TMPDIR")]
     Sandbox(io::Error),
+    /// A change of a file was refused, since that may be outside the run.
     #[error(transparent)]
-    Escape(Escape),
+    Escape(io::Error),
     #[error("{error}, or remove the cache {cache}")]
     Cache { cache: PathBuf, error: Box<Self> },
     #[error("{limit} clusters exist already; run `splitbrain down`")]
@@ -82,9 +82,9 @@ pub enum Error {
 
 /// Adds its path to the error of a file, as an argument of `map_err`.
 pub fn unusable(path: &Path) -> impl Fn(io::Error) -> Error {
-    move |error| match error.downcast() {
-        Ok(escape) => Error::Escape(escape),
-        Err(error) => Error::File { path: path.to_owned(), error },
+    move |error| match error.kind() {
+        io::ErrorKind::CrossesDevices => Error::Escape(error),
+        _ => Error::File { path: path.to_owned(), error },
     }
 }
 

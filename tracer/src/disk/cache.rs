@@ -98,6 +98,8 @@ impl OpenFile<'_> {
 #[derive(Debug)]
 pub(crate) struct Cache {
     pub(crate) config: DiskConfig,
+    /// The directory of the run. A file may have hard links anywhere in it.
+    pub(crate) run_directory: PathBuf,
     pub(crate) inodes: Inodes,
     pub(super) is_tracking: bool,
     pub(super) delay: Duration,
@@ -134,6 +136,7 @@ impl Cache {
     pub(super) fn new(config: DiskConfig) -> Self {
         Self {
             rng: ChaCha12Rng::seed_from_u64(config.seed),
+            run_directory: config.directory.clone(),
             config,
             inodes: Inodes::default(),
             is_tracking: false,

@@ -10,6 +10,7 @@ use rand::Rng as _;
 use walkdir::WalkDir;
 
 use super::cache::{Cache, DiskFailure};
+use super::confined::{check_links, check_root, resolve};
 use super::loss::{BitFlip, Losses};
 use super::undo::{PAGE, Survival};
 use crate::inodes::FileId;
@@ -19,8 +20,8 @@ use crate::sys::path_of;
 pub(super) struct DiskFile {
     /// Its path relative to the disk's directory.
     pub(super) name: PathBuf,
-    /// A path at which it can be opened.
-    path: PathBuf,
+    /// If that name was removed, the path of a descriptor that keeps the file.
+    kept_at: Option<PathBuf>,
     pub(super) metadata: Metadata,
 }
 
@@ -34,7 +35,7 @@ impl Cache {
             .flatten()
             .filter_map(|entry| {
                 let name = entry.path().strip_prefix(root).ok()?.to_owned();
-                Some(DiskFile { name, metadata: entry.metadata().ok()?, path: entry.into_path() })
+                Some(DiskFile { name, metadata: entry.metadata().ok()?, kept_at: None })
             })
             .collect()
     }
@@ -45,7 +46,18 @@ impl Cache {
         files
     }
 
+    /// Opens a file that is to be damaged, unless it may also be outside the run.
+    pub(super) fn open(&self, name: &Path) -> io::Result<File> {
+        let file = resolve(&self.config.directory, name)?;
+        let metadata = file.metadata()?;
+        if metadata.nlink() > 1 {
+            check_links(&self.run_directory, name, &metadata)?;
+        }
+        open_for_writing(&path_of(&file))
+    }
+
     pub(super) fn lose_power(&mut self, now: Duration) -> io::Result<Losses> {
+        check_root(&self.config.directory)?;
         self.advance(now);
         let torn = self.armed.get(&DiskFailure::TornWrite).and_then(|armed| armed.triggered_at);
         let survival = torn.map_or(Survival::Nothing, Survival::Torn);
@@ -60,7 +72,7 @@ impl Cache {
         for (name, file) in names.removed_files() {
             files.push(DiskFile {
                 name: name.into(),
-                path: path_of(file),
+                kept_at: Some(path_of(file)),
                 metadata: file.metadata()?,
             });
         }
@@ -70,7 +82,7 @@ impl Cache {
             has_seen_changes: self.has_seen_writes,
             ..Losses::default()
         };
-        for DiskFile { name, path, metadata } in files {
+        for DiskFile { name, kept_at, metadata } in files {
             let Some(inode) = self.inodes.find(FileId::of(&metadata), metadata.nlink()) else {
                 continue;
             };
@@ -80,7 +92,14 @@ impl Cache {
             if let Some(log) = logs.remove(&inode.serial)
                 && log.explains(metadata.len())
             {
-                losses.lost.extend(log.undo(&open(&path)?, &name, survival, &mut self.rng)?);
+                let file = match kept_at {
+                    Some(path) => {
+                        check_links(&self.run_directory, &name, &metadata)?;
+                        open_for_writing(&path)?
+                    }
+                    None => self.open(&name)?,
+                };
+                losses.lost.extend(log.undo(&file, &name, survival, &mut self.rng)?);
             }
         }
 
@@ -99,7 +118,7 @@ impl Cache {
 }
 
 /// Opens a file for reading and writing, even if its program has made it read-only.
-fn open(path: &Path) -> io::Result<File> {
+fn open_for_writing(path: &Path) -> io::Result<File> {
     let permissions = fs::metadata(path)?.permissions();
     fs::set_permissions(path, Permissions::from_mode(0o600))?;
     let file = File::options().read(true).write(true).open(path);
@@ -107,9 +126,8 @@ fn open(path: &Path) -> io::Result<File> {
     file
 }
 
-pub(super) fn flip_bit(path: &Path, draw: u64) -> io::Result<BitFlip> {
-    let file = open(path)?;
-    let flip = BitFlip { offset: draw / 8 % used_bytes(&file)?.max(1), bit: (draw % 8) as u8 };
+pub(super) fn flip_bit(file: &File, draw: u64) -> io::Result<BitFlip> {
+    let flip = BitFlip { offset: draw / 8 % used_bytes(file)?.max(1), bit: (draw % 8) as u8 };
 
     let mut byte = [0];
     file.read_exact_at(&mut byte, flip.offset)?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, linkat};
 
+use super::confined::resolve;
 use super::loss::{Loss, LossKind};
 use crate::inodes::{FileId, Inodes, Serial};
 use crate::sys::path_of;
@@ -97,6 +98,15 @@ pub(super) struct Entry {
 impl Entry {
     /// Undoes the change, unless somebody else has used its names since.
     fn undo(self, root: &Path, inodes: &mut Inodes) -> io::Result<Option<Loss>> {
+        // No program runs now, and no step below follows a link in the last part of a path.
+        for parent in self.change.paths().into_iter().filter_map(Path::parent) {
+            if let Err(error) = resolve(root, parent)
+                && error.kind() == io::ErrorKind::CrossesDevices
+            {
+                return Err(error);
+            }
+        }
+
         let metadata = |path: &Path| fs::symlink_metadata(root.join(path)).ok();
         let is_free =
             |path: &Path| metadata(path).is_none() && path.parent().and_then(metadata).is_some();

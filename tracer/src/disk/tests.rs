@@ -332,3 +332,37 @@ fn resizing_alone_does_not_show_the_data_of_a_program() {
     fixture.resize("log", 4096);
     assert!(!fixture.disk.lose_power(Duration::ZERO).unwrap().has_seen_changes);
 }
+
+#[test]
+fn file_with_a_name_outside_is_not_damaged() {
+    let fixture = Fixture::with_log(1, b"old");
+    fs::hard_link(fixture.path("log"), fixture.path("inside")).unwrap();
+    fixture.write("log", 0, b"new");
+    assert_eq!(fixture.lose_power().len(), 1);
+
+    let outside = tempfile::tempdir().unwrap();
+    fs::hard_link(fixture.path("log"), outside.path().join("log")).unwrap();
+    fixture.write("log", 0, b"new");
+    assert!(fixture.disk.lose_power(Duration::ZERO).is_err());
+    assert!(fixture.disk.flip_bit(Path::new("log"), 0).is_err());
+    assert_eq!(fixture.read("log"), b"new");
+}
+
+#[test]
+fn nothing_is_undone_through_a_symbolic_link() {
+    for linked in ["wal", ""] {
+        let config = DiskConfig { needs_directory_syncs: true, ..DiskConfig::default() };
+        let fixture = Fixture::new(config);
+        fs::create_dir(fixture.path("wal")).unwrap();
+        fixture.create("wal/1", "mine");
+
+        let outside = tempfile::tempdir().unwrap();
+        let link: PathBuf = fixture.path(linked).components().collect();
+        fs::rename(&link, outside.path().join("moved")).unwrap();
+        std::os::unix::fs::symlink(outside.path().join("moved"), link).unwrap();
+
+        assert!(fixture.disk.lose_power(Duration::ZERO).is_err());
+        assert!(fixture.disk.flip_bit(Path::new("wal/1"), 0).is_err());
+        assert_eq!(fixture.read("wal/1"), b"mine");
+    }
+}

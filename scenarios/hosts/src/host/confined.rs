@@ -21,7 +21,7 @@ const NO_LINK: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC);
 #[error(
     "{path} is {what}, and Splitbrain changes nothing that may be outside the run; put a copy there"
 )]
-pub struct Escape {
+struct Escape {
     /// Relative to the root, whose own name differs from run to run.
     path: PathBuf,
     what: &'static str,
@@ -212,7 +212,10 @@ impl Dir {
     }
 
     fn escape(&self, name: &OsStr, what: &'static str) -> io::Error {
-        io::Error::other(Escape { path: self.relative.join(name), what })
+        io::Error::new(
+            io::ErrorKind::CrossesDevices,
+            Escape { path: self.relative.join(name), what },
+        )
     }
 }
 
