@@ -117,15 +117,19 @@ impl<'a> Named<'a> {
 }
 
 impl Selection {
-    /// A program, without changes.
+    /// A program, without changes to its parameters.
     #[cfg(not(madsim))]
-    pub(super) fn of_program(program: ProgramFlags, arguments: Vec<String>) -> Self {
+    pub(super) fn of_program(
+        program: ProgramFlags,
+        arguments: Vec<String>,
+        workload: Option<WorkloadKind>,
+    ) -> Self {
         Self {
             system: Vec::new(),
             backend: None,
             variant: Vec::new(),
             set: Vec::new(),
-            workload: None,
+            workload,
             rate_factor: None,
             arguments,
             program,

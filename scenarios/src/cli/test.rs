@@ -178,10 +178,13 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     flags.run.junit.begin()?;
     let system = flags.program.system(&flags.arguments)?.expect("--bin is required");
 
+    // A scenario alone may not name a workload file, so the printed commands must, too.
+    let own_workload = Some(flags.workload).filter(|kind| kind.file().is_some());
+
     // The expectations depend on the checks, which only the parsed scenario knows.
     let mut text = scenario::text(&flags, &system.base().client().abilities())?;
-    let scenario =
-        Subject::new(system.leak()).parse("", "", &text).map_err(scenario::in_terms_of_flags)?;
+    let tested = Subject { workload: own_workload, ..Subject::new(system.leak()) };
+    let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?;
     text += &scenario::expectations(&flags, &scenario.checks())?;
     if flags.nemesis.iter().any(|fault| !fault.affects(scenario.cluster.nodes)) {
         eprintln!("note: a single node has no links, so network faults have no effect");
@@ -200,6 +203,6 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
         run.seeds = run.seed.take().map(|first| Seeds::counted(first, count));
     }
 
-    let selection = Selection::of_program(flags.program, flags.arguments);
+    let selection = Selection::of_program(flags.program, flags.arguments, own_workload);
     run::run(None, &[path.display().to_string()], &run::Flags::of_test(run, selection))
 }

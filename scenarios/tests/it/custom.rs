@@ -50,7 +50,7 @@ fn own_workload_takes_part_in_every_command() {
     assert!(failed.after("replay: ").contains("--workload mine.toml"), "{}", failed.text);
 
     site.write("x.toml", "name = 'x'\nworkload.kind = 'mine.toml'\nexpect.modest = 'violated'");
-    site.line(&format!("run x.toml {NODE} --seed 1 -- torn-read")).assert(0, &[]);
+    site.line(&format!("run x.toml -w mine.toml {NODE} --seed 1 -- torn-read")).assert(0, &[]);
 }
 
 #[test]
@@ -131,5 +131,5 @@ fn misspelt_expectation_is_answered_with_the_own_checks() {
     write_workload(&site, GENERATOR, CHECK);
     site.write("x.toml", "name = 'x'\nworkload.kind = 'mine.toml'\nexpect.modset = 'holds'");
 
-    site.line(&format!("run x.toml {NODE} --real-time")).assert(2, &["are modest, "]);
+    site.line(&format!("run x.toml -w mine.toml {NODE} --real-time")).assert(2, &["are modest, "]);
 }

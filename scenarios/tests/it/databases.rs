@@ -127,8 +127,10 @@ fn example_workload_finds_write_skew() {
     site.write("seats.toml", include_str!("../../../examples/workload/seats.toml"));
     site.write("rush.toml", include_str!("../../../examples/workload/rush.toml"));
 
-    site.line("run rush.toml -s postgres:repeatable-read --seeds 1..3").assert(1, &["bookings"]);
-    site.line("run rush.toml -s postgres:serializable").assert(0, &["not_overbooked"]);
+    site.line("run rush.toml -w seats.toml -s postgres:repeatable-read --seeds 1..3")
+        .assert(1, &["bookings"]);
+    site.line("run rush.toml -w seats.toml -s postgres:serializable")
+        .assert(0, &["not_overbooked"]);
 }
 
 fn gallery(arguments: &[&str]) {

@@ -19,6 +19,7 @@ mod program;
 mod project;
 mod replay;
 mod runner;
+mod safety;
 mod search;
 mod systems;
 #[path = "../../../examples/workload/tickets.rs"]

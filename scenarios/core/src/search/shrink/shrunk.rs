@@ -57,16 +57,15 @@ impl Shrunk {
         let run = command("run", &scenario, self.seed);
         let replay = command("replay", &scenario, self.seed);
 
-        format!(
-            "# Shrunk from {origin}: from {before}\n\
-             # to {after}. It still {symptom}:\n\
-             # {why}.\n\
-             #\n\
-             # {run}\n\
-             # {replay}\n\
-             {}",
-            self.scenario.to_toml()
-        )
+        let head = format!(
+            "Shrunk from {origin}: from {before}\n\
+             to {after}. It still {symptom}:\n\
+             {why}.\n\n{run}\n{replay}"
+        );
+
+        // A path or a value of `--set` may have several lines, and none may end the comment.
+        let comments = head.lines().map(|line| format!("# {line}").trim_end().to_owned() + "\n");
+        comments.collect::<String>() + &self.scenario.to_toml()
     }
 
     /// The names of its faults. Two failures with the same symptom and the same names probably

@@ -5,6 +5,7 @@ mod exercise;
 mod expect;
 mod faults;
 mod script;
+mod trust;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -46,7 +47,8 @@ fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Sc
 
     let written: file::File =
         deserialize(document).map_err(|error| faults::with_actions(subject.system, error))?;
-    if written.name.get_ref().trim().is_empty() || written.name.get_ref().contains('\n') {
+    if written.name.get_ref().trim().is_empty() || written.name.get_ref().contains(char::is_control)
+    {
         return Err(out_of_range(&written.name, "name", "one line that says what happens"));
     }
 
@@ -74,7 +76,8 @@ fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Sc
 
     let has_faults = !written.fault.is_empty();
     let gets_faults = has_faults || written.random.is_some() || written.nemesis.is_some();
-    let rest = workload::RestOfFile { has_sections, gets_faults };
+    let is_replaced = workload::is_replaced(&scenario, written.workload.as_ref());
+    let rest = workload::RestOfFile { has_sections, gets_faults, is_replaced };
     scenario.workload = workload::read(&scenario, written.workload, rest)?;
 
     if let Some(written) = written.random {
@@ -92,7 +95,7 @@ fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Sc
         subject.rules.read_sections(text, &mut scenario)?;
     }
     if let Some(expect) = expect {
-        scenario.expect = expect::all(&scenario, &expect)?;
+        scenario.expect = expect::all(&scenario, &expect, is_replaced)?;
     }
     Ok(scenario)
 }

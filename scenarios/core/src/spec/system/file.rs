@@ -283,7 +283,7 @@ pub enum Takes {
     Nodes,
     /// A target that is one node.
     Node,
-    /// Any value, which the command gets as `{argument}`.
+    /// Plain words or a number, which the command gets as `{argument}`.
     Argument,
 }
 

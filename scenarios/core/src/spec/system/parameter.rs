@@ -60,6 +60,11 @@ impl Parameter {
         self.0.default.as_ref()
     }
 
+    /// Whether the system file itself has this value: as the default, or among `values`.
+    pub(crate) fn lists(&self, value: &Value) -> bool {
+        self.0.default.iter().chain(self.0.values.iter().flatten()).any(|listed| listed == value)
+    }
+
     /// A value of the right type, if the parameter shows its type.
     fn example(&self) -> Option<&Value> {
         self.0.default.as_ref().or(self.0.min.as_ref())

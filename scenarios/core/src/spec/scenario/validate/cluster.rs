@@ -2,6 +2,7 @@
 
 use toml::{Spanned, Value};
 
+use super::trust;
 use crate::problem::{Located, Problem};
 use crate::spec::scenario::Scenario;
 use crate::spec::system::{Named, text};
@@ -39,7 +40,10 @@ fn set(scenario: &mut Scenario, name: &str, value: &Value) -> Result<(), Problem
     }
 
     match system.base().parameters.get(name) {
-        Some(parameter) => parameter.check(name, value)?,
+        Some(parameter) => {
+            parameter.check(name, value)?;
+            trust::check_parameter(system, name, value)?;
+        }
         None if name == "nodes" => {}
         None => return Err(system.no_parameter(name)),
     }

@@ -19,11 +19,16 @@ struct Line<'a> {
 }
 
 /// Reads the expectations for all variants of the scenario's system.
-pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Located<Expectations> {
+pub(super) fn all(
+    scenario: &Scenario,
+    written: &Spanned<DeValue<'_>>,
+    is_replaced: bool,
+) -> Located<Expectations> {
     let mut all = Expectations::new();
     for line in lines(scenario, written)? {
         let (check, expected) = parse(scenario, &line)?;
-        if !applies(scenario, check, expected).map_err(|problem| (line.name.span(), problem))? {
+        let at_line = |problem| (line.name.span(), problem);
+        if !applies(scenario, check, expected, is_replaced).map_err(at_line)? {
             continue;
         }
 
@@ -91,7 +96,12 @@ fn parse(scenario: &Scenario, line: &Line<'_>) -> Located<(Check, Expected)> {
 
 /// Checks that a run can give a verdict on an expectation. Returns `false` if the expectation is
 /// about the workload that `--workload` has replaced.
-fn applies(scenario: &Scenario, check: Check, expected: Expected) -> Result<bool, Problem> {
+fn applies(
+    scenario: &Scenario,
+    check: Check,
+    expected: Expected,
+    is_replaced: bool,
+) -> Result<bool, Problem> {
     let kind = scenario.workload.kind;
     let checks = scenario.checks();
 
@@ -114,7 +124,7 @@ fn applies(scenario: &Scenario, check: Check, expected: Expected) -> Result<bool
     if checks.contains(&check) || (is_level(&check) && checks.iter().any(is_level)) {
         return Ok(true);
     }
-    if scenario.subject.workload.is_some() {
+    if is_replaced {
         return Ok(false);
     }
 

@@ -7,6 +7,7 @@ mod times;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::trust;
 use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::file::fault::{self as file, FaultFields};
 use crate::spec::scenario::{
@@ -98,6 +99,9 @@ fn scheduled_fault(
         scheduled.check_age("age", age, &scenario.workload).map_err(at_fault)?;
     }
     scenario.subject.rules.check_fault(scenario, &scheduled).map_err(at_fault)?;
+    if let Fault::Action(action) = &scheduled.fault {
+        trust::check_argument(scenario.system(), action).map_err(at_fault)?;
+    }
     Ok(scheduled)
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use toml::Spanned;
 
-use super::{exercise, script};
+use super::{exercise, script, trust};
 use crate::problem::{Located, Problem, Span, contradiction, out_of_range};
 use crate::spec::scenario::{Counted, Scenario, file};
 use crate::spec::system::{Client, text};
@@ -34,6 +34,17 @@ pub(super) struct RestOfFile {
     pub(super) has_sections: bool,
     /// Whether the run has faults, scripted or drawn.
     pub(super) gets_faults: bool,
+    /// See [`is_replaced`].
+    pub(super) is_replaced: bool,
+}
+
+/// Whether `--workload` replaces the workload of the scenario. It does not if it only permits the
+/// file that the scenario names.
+pub(super) fn is_replaced(scenario: &Scenario, written: Option<&Spanned<file::Workload>>) -> bool {
+    let Some(kind) = &scenario.subject.workload else { return false };
+    let stated = written.and_then(|table| table.get_ref().kind.as_ref());
+    let dir = Path::new(&scenario.address).parent();
+    !stated.is_some_and(|name| trust::is_in_file(kind, dir, name.get_ref()))
 }
 
 /// Validates the workload of a scenario whose cluster is known.
@@ -47,7 +58,7 @@ pub(super) fn read(
     script::check_alone(&written)?;
 
     let kind = runnable_kind(scenario, &written, &table_at)?;
-    refuse_other_settings(scenario, kind, &mut written)?;
+    refuse_other_settings(scenario, kind, &mut written, rest.is_replaced)?;
 
     // Saved runs state their rate, and so keep their load.
     let mut default = WorkloadSettings { keys: kind.default_keys(), ..scenario.workload.clone() };
@@ -87,6 +98,7 @@ fn runnable_kind(
         let why = "the simulator runs no programs; use your workload with `splitbrain --system kv`";
         return Err((kind_at, Problem::invalid(why)));
     }
+    trust::check_workload(scenario, &kind).map_err(|problem| (kind_at.clone(), problem))?;
 
     let client = scenario.description().client();
     if client.builtin.is_none() && client.run.is_none() {
@@ -162,6 +174,7 @@ fn refuse_other_settings(
     scenario: &Scenario,
     kind: WorkloadKind,
     written: &mut file::Workload,
+    is_replaced: bool,
 ) -> Located<()> {
     fn take_unless<T>(is_obeyed: bool, field: &mut Option<Spanned<T>>) -> Option<Span> {
         field.take_if(|_| !is_obeyed).map(|value| value.span())
@@ -193,7 +206,6 @@ fn refuse_other_settings(
     ];
 
     let why = format!("does not apply to the workload {kind} on this system; remove it");
-    let is_replaced = scenario.subject.workload.is_some();
     for (name, span) in removed {
         if !is_replaced && let Some(span) = span {
             return Err((span, Problem::contradiction(name, why)));
