@@ -348,12 +348,12 @@ impl testbed::cluster::Cluster for SimCluster {
         Roles { shards: shards.collect(), named: wanted.iter().filter_map(elector).collect() }
     }
 
-    async fn exited(&self) -> BTreeMap<u64, String> {
+    async fn exited(&self) -> BTreeMap<Endpoint, String> {
         let cluster = self.cluster.lock().await;
         cluster
             .nodes()
             .into_iter()
-            .filter_map(|node| Some((node.0, cluster.failure(node)?)))
+            .filter_map(|node| Some((Endpoint::Node(node.0), cluster.failure(node)?)))
             .collect()
     }
 
@@ -383,13 +383,17 @@ impl testbed::cluster::Cluster for SimCluster {
                     cluster.network().cut(from, to);
                 }
             }
-            ResolvedFault::Network { conditions, from, to } => {
+            ResolvedFault::Network {
+                conditions,
+                from: Endpoint::Node(from),
+                to: Endpoint::Node(to),
+            } => {
                 let conditions = Some(simulated(conditions));
                 cluster.network().set_link_conditions(NodeId(from), NodeId(to), conditions);
             }
-            ResolvedFault::PowerLoss(node) => cluster.power_loss(NodeId(node)),
+            ResolvedFault::PowerLoss(Endpoint::Node(node)) => cluster.power_loss(NodeId(node)),
             ResolvedFault::Kill(Endpoint::Node(node)) => cluster.kill(NodeId(node)),
-            ResolvedFault::Stop(node) => {
+            ResolvedFault::Stop(Endpoint::Node(node)) => {
                 cluster.shut_down(NodeId(node));
                 drop(cluster); // Each poll below locks it again.
                 wait_for_stop(|| async { self.cluster.lock().await.is_up(NodeId(node)) }).await;
@@ -397,12 +401,12 @@ impl testbed::cluster::Cluster for SimCluster {
             ResolvedFault::Kill(Endpoint::Service(_)) => cluster.kill_coordination(),
             ResolvedFault::Pause(Endpoint::Node(node)) => cluster.pause(NodeId(node)),
             ResolvedFault::Pause(Endpoint::Service(_)) => cluster.pause_coordination(),
-            ResolvedFault::Suspend(node) => {
+            ResolvedFault::Suspend(Endpoint::Node(node)) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.stop();
                 }
             }
-            ResolvedFault::Clone(node) => cluster.start_clone(NodeId(node)),
+            ResolvedFault::Clone(Endpoint::Node(node)) => cluster.start_clone(NodeId(node)),
             ResolvedFault::Action(Action {
                 name: SESSION_LOSS,
                 target: Some(Endpoint::Node(node)),
@@ -412,7 +416,7 @@ impl testbed::cluster::Cluster for SimCluster {
                     cluster.coordination().ignore_session(session);
                 }
             }
-            ResolvedFault::Clock { node, offset, drift_ppm } => {
+            ResolvedFault::Clock { node: Endpoint::Node(node), offset, drift_ppm } => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.jump(offset);
                     clock.set_drift(
@@ -424,13 +428,20 @@ impl testbed::cluster::Cluster for SimCluster {
                 let HumanDuration(delay) = argument(action).expect("it was checked");
                 cluster.coordination().set_delay(delay);
             }
-            ResolvedFault::SlowDisk { node, delay } => {
+            ResolvedFault::SlowDisk { node: Endpoint::Node(node), delay } => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk.set_sync_latency(SYNC_MIN + delay..=SYNC_MAX + delay);
                 }
             }
             ResolvedFault::Kill(Endpoint::Clients)
             | ResolvedFault::Pause(Endpoint::Clients)
+            | ResolvedFault::Network { .. }
+            | ResolvedFault::Stop(_)
+            | ResolvedFault::PowerLoss(_)
+            | ResolvedFault::Suspend(_)
+            | ResolvedFault::Clone(_)
+            | ResolvedFault::Clock { .. }
+            | ResolvedFault::SlowDisk { .. }
             | ResolvedFault::SlowThreads { .. }
             | ResolvedFault::Action(_) => return Err(Unsupported),
         }
@@ -445,12 +456,14 @@ impl testbed::cluster::Cluster for SimCluster {
                     cluster.network().heal(from, to);
                 }
             }
-            ResolvedFault::Network { from, to, .. } => {
+            ResolvedFault::Network {
+                from: Endpoint::Node(from), to: Endpoint::Node(to), ..
+            } => {
                 cluster.network().set_link_conditions(NodeId(from), NodeId(to), None);
             }
             ResolvedFault::Kill(Endpoint::Node(node))
-            | ResolvedFault::Stop(node)
-            | ResolvedFault::PowerLoss(node) => {
+            | ResolvedFault::Stop(Endpoint::Node(node))
+            | ResolvedFault::PowerLoss(Endpoint::Node(node)) => {
                 if !cluster.is_up(NodeId(node)) {
                     cluster.restart(NodeId(node));
                 }
@@ -458,27 +471,34 @@ impl testbed::cluster::Cluster for SimCluster {
             ResolvedFault::Kill(Endpoint::Service(_)) => cluster.restart_coordination(),
             ResolvedFault::Pause(Endpoint::Node(node)) => cluster.resume(NodeId(node)),
             ResolvedFault::Pause(Endpoint::Service(_)) => cluster.resume_coordination(),
-            ResolvedFault::Suspend(node) => {
+            ResolvedFault::Suspend(Endpoint::Node(node)) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.start();
                 }
             }
-            ResolvedFault::Clock { node, .. } => {
+            ResolvedFault::Clock { node: Endpoint::Node(node), .. } => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.set_drift(0);
                 }
             }
-            ResolvedFault::Clone(node) => cluster.kill_clone(NodeId(node)),
+            ResolvedFault::Clone(Endpoint::Node(node)) => cluster.kill_clone(NodeId(node)),
             ResolvedFault::Action(Action { name: SLOW_COORDINATION, .. }) => {
                 cluster.coordination().set_delay(Duration::ZERO)
             }
-            ResolvedFault::SlowDisk { node, .. } => {
+            ResolvedFault::SlowDisk { node: Endpoint::Node(node), .. } => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk.set_sync_latency(SYNC_MIN..=SYNC_MAX);
                 }
             }
             ResolvedFault::Kill(Endpoint::Clients)
             | ResolvedFault::Pause(Endpoint::Clients)
+            | ResolvedFault::Network { .. }
+            | ResolvedFault::Stop(_)
+            | ResolvedFault::PowerLoss(_)
+            | ResolvedFault::Suspend(_)
+            | ResolvedFault::Clone(_)
+            | ResolvedFault::Clock { .. }
+            | ResolvedFault::SlowDisk { .. }
             | ResolvedFault::SlowThreads { .. }
             | ResolvedFault::Action(_) => return Err(Unsupported),
         }
@@ -487,15 +507,18 @@ impl testbed::cluster::Cluster for SimCluster {
 
     async fn break_disk(
         &self,
-        node: u64,
+        host: Endpoint,
         fault: DiskFault,
         rng: StdRng,
     ) -> Result<String, Unsupported> {
+        let node = host.node().ok_or(Unsupported)?;
         Ok(self.break_simulated_disk(NodeId(node), fault, rng).await)
     }
 
-    async fn repair_disk(&self, node: u64, fault: DiskFault) {
-        if let Some(disk) = self.cluster.lock().await.disk(NodeId(node)) {
+    async fn repair_disk(&self, host: Endpoint, fault: DiskFault) {
+        if let Some(node) = host.node()
+            && let Some(disk) = self.cluster.lock().await.disk(NodeId(node))
+        {
             disk::repair(disk, fault);
         }
     }
@@ -533,7 +556,7 @@ impl SimCluster {
             .exited()
             .await
             .into_iter()
-            .map(|(node, why)| format!("n{node} stopped: {why}"))
+            .map(|(node, why)| format!("{node} stopped: {why}"))
             .collect();
         let why = if stopped.is_empty() {
             "a shard has no serving writer".to_owned()

@@ -16,10 +16,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use checker::NodeEvent;
 use rand::rngs::StdRng;
+use serde::{Serialize, Serializer};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 pub use self::fault::{ResolvedFault, Unsupported};
+use crate::seed::stream;
 use crate::spec::scenario::{DiskFault, Point, Target};
 use crate::workload::Client;
 
@@ -78,29 +80,38 @@ pub trait Cluster: Send + Sync {
     /// [`STOP_TIMEOUT`].
     async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported>;
 
-    /// Heals a fault. After starting a service, it waits until that answers.
+    /// Heals a fault.
     async fn heal(&self, fault: &ResolvedFault) -> Result<(), Unsupported>;
 
-    /// Breaks a node's disk, waits until that has taken effect, and describes it in a sentence.
+    /// Probes a service once. Returns why it does not answer, or `None` if it does.
+    async fn why_not_ready(&self, _service: Endpoint) -> Option<String> {
+        None
+    }
+
+    /// Breaks a host's disk, waits until that has taken effect, and describes it in a sentence.
     /// `rng` decides all that the fault leaves open.
     async fn break_disk(
         &self,
-        node: u64,
+        host: Endpoint,
         fault: DiskFault,
         rng: StdRng,
     ) -> Result<String, Unsupported>;
 
     /// Repairs a disk, also after [`break_disk`](Self::break_disk) was cancelled.
-    async fn repair_disk(&self, node: u64, fault: DiskFault);
+    async fn repair_disk(&self, host: Endpoint, fault: DiskFault);
 
-    /// Waits until one of these nodes reaches a point, and returns it. All nodes are then paused
+    /// Waits until one of these hosts reaches a point, and returns it. All hosts are then paused
     /// for a millisecond, in which the caller injects its fault.
-    async fn reach(&self, _point: &Point, _nodes: BTreeSet<u64>) -> Result<u64, Unsupported> {
+    async fn reach(
+        &self,
+        _point: &Point,
+        _hosts: BTreeSet<Endpoint>,
+    ) -> Result<Endpoint, Unsupported> {
         Err(Unsupported)
     }
 
-    /// Nodes that stopped by themselves, with the reasons.
-    async fn exited(&self) -> BTreeMap<u64, String>;
+    /// Hosts that stopped by themselves, with the reasons.
+    async fn exited(&self) -> BTreeMap<Endpoint, String>;
 }
 
 /// The roles in a cluster at one moment. Nodes are named by their ids.
@@ -121,7 +132,7 @@ pub struct Shard {
     pub members: BTreeSet<u64>,
 }
 
-/// Endpoint of a network link, and target of a fault.
+/// Endpoint of a network link, and target of a fault. A *host* is a node or a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Endpoint {
     /// The node with this id.
@@ -139,6 +150,35 @@ impl Endpoint {
         match self {
             Self::Node(id) => Some(id),
             Self::Service(_) | Self::Clients => None,
+        }
+    }
+
+    /// Its own random stream for a purpose. `index` distinguishes several of one endpoint.
+    #[must_use]
+    pub fn stream(self, seed: u64, purpose: &str, index: u64) -> StdRng {
+        match self {
+            Self::Node(id) => stream(seed, purpose, index * 1000 + id),
+            Self::Service(_) | Self::Clients => stream(seed, &format!("{purpose} {self}"), index),
+        }
+    }
+}
+
+impl From<Endpoint> for Target {
+    fn from(endpoint: Endpoint) -> Self {
+        match endpoint {
+            Endpoint::Node(id) => Self::Node(id as u16),
+            Endpoint::Service(name) => Self::Service(name),
+            Endpoint::Clients => Self::Clients,
+        }
+    }
+}
+
+/// A node is written as its id, and any other endpoint as its name.
+impl Serialize for Endpoint {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.node() {
+            Some(id) => serializer.serialize_u64(id),
+            None => serializer.collect_str(self),
         }
     }
 }

@@ -14,6 +14,7 @@
 //! | `active.rs`, `inject.rs` | the active faults; injecting and healing faults that overlap |
 //! | `disk.rs` | faults of disks, which take effect only when the node uses its disk |
 //! | `clients.rs` | faults of the clients |
+//! | `services.rs` | the wait for a service that has been started again |
 //! | `health.rs` | the faulty nodes and links, for the checker |
 //! | `effect.rs` | faults that came late, or that the backend has refused |
 
@@ -24,6 +25,7 @@ pub mod effect;
 mod health;
 mod inject;
 mod resolve;
+mod services;
 mod targets;
 
 use std::sync::Arc;
@@ -92,8 +94,10 @@ pub enum FaultResult {
     NoEffect(String),
     /// The fault had to fire, but no node had the role of this target.
     Vacant(String),
-    /// The fault fired, but this node kept running although it had to stop by itself.
-    NodeKeptRunning(u64),
+    /// The fault fired, but this host kept running although it had to stop by itself.
+    NodeKeptRunning(Endpoint),
+    /// The fault fired, but a service has not answered again afterwards, as this sentence says.
+    NotRecovered(String),
     /// The fault fired, but its action did not work, for this reason.
     Failed(String),
 }
@@ -170,12 +174,13 @@ impl Nemesis {
                 if faults.is_empty() { FaultResult::Skipped } else { FaultResult::Fired }
             }
             Plan::Perform(actions) => self.actions.perform(&self, index, actions).await,
-            Plan::BreakDisks(fault, nodes) => self.break_disks(index, fault, nodes).await,
+            Plan::BreakDisks(fault, hosts) => self.break_disks(index, fault, hosts).await,
             Plan::Restart(processes) => {
                 self.restart(processes).await;
-                return FaultResult::Fired;
+                return self.wait_for_services(&targets).await.unwrap_or(FaultResult::Fired);
             }
         };
+        let result = self.wait_for_services(&targets).await.unwrap_or(result);
 
         if !scheduled.fault.is_command() {
             self.note_links().await;
@@ -236,11 +241,10 @@ impl Nemesis {
         }
     }
 
-    /// Returns the node that has reached a point.
-    async fn wait_for_point(&self, point: &Point, targets: &ResolvedTargets) -> u64 {
-        let nodes = targets.endpoints(&point.node).into_iter().filter_map(Endpoint::node);
-        match self.cluster.reach(point, nodes.collect()).await {
-            Ok(node) => node,
+    /// Returns the host that has reached a point.
+    async fn wait_for_point(&self, point: &Point, targets: &ResolvedTargets) -> Endpoint {
+        match self.cluster.reach(point, targets.endpoints(&point.node)).await {
+            Ok(host) => host,
             Err(error) => {
                 self.findings.refuse(format!("{point}: {error}"));
                 std::future::pending().await // The start timeout of the fault ends the wait.
@@ -296,7 +300,7 @@ impl Nemesis {
     /// Records that a fault has reached a phase, with the nodes that its targets stand for.
     fn note(&self, phase: Phase, index: usize, fault: &Fault, targets: &ResolvedTargets) {
         let roles: Map<String, Value> =
-            targets.roles().map(|(target, ids)| (target, json!(ids))).collect();
+            targets.roles().map(|(target, hosts)| (target, json!(hosts))).collect();
         let fields = [
             ("phase", json!(phase)),
             ("fault", json!(index + 1)),

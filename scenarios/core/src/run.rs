@@ -30,10 +30,10 @@ use futures::future::join_all;
 
 pub use self::ending::Ending;
 use self::ending::FinalPhase;
-use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
 use crate::cluster::record::{Counts, RunRecorder};
 use crate::cluster::session::Session;
+use crate::cluster::{Cluster, Endpoint};
 use crate::nemesis::{Actions, Nemesis, clients};
 use crate::run::result::{Failure, RunResult};
 use crate::spec::scenario::Scenario;
@@ -53,8 +53,8 @@ pub struct Run {
     ready: BTreeMap<u64, Box<dyn Client>>,
     /// Operations that were `ok` before the final checks.
     counts: Option<Counts>,
-    /// Nodes that may stop, because their data is damaged.
-    damaged: BTreeSet<u64>,
+    /// Hosts that may stop, because their data is damaged.
+    damaged: BTreeSet<Endpoint>,
     /// Faults that began late.
     notes: Vec<String>,
 }
@@ -161,10 +161,14 @@ impl Run {
         RunResult { stopped_at, failures: Vec::new(), ..self.finish(BTreeMap::new(), messages) }
     }
 
-    /// Ends the run. `exited` lists the nodes that stopped on their own. The times of `messages`
+    /// Ends the run. `exited` lists the hosts that stopped on their own. The times of `messages`
     /// are relative to the start of the cluster.
     #[must_use]
-    pub fn finish(mut self, exited: BTreeMap<u64, String>, messages: Vec<Message>) -> RunResult {
+    pub fn finish(
+        mut self,
+        exited: BTreeMap<Endpoint, String>,
+        messages: Vec<Message>,
+    ) -> RunResult {
         if let Some(breakdown) = self.record.shared.breakdown() {
             return RunResult::failed(breakdown.into());
         }

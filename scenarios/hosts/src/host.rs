@@ -107,11 +107,11 @@ pub(crate) trait Hardware: Sync {
     /// [`Hosts::start`].
     fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported>;
 
-    /// The disks of the nodes.
+    /// The disks of the hosts.
     fn disks(&self) -> &Disks;
 
-    /// Watches for a point. The receiver gets the node that reaches it.
-    fn reach(&self, point: &Point, nodes: BTreeSet<u64>) -> oneshot::Receiver<u64>;
+    /// Watches for a point. The receiver gets the host that reaches it.
+    fn reach(&self, point: &Point, hosts: BTreeSet<Endpoint>) -> oneshot::Receiver<Endpoint>;
 }
 
 /// State of a host.

@@ -35,10 +35,11 @@ use std::sync::Arc;
 
 use clap::ValueEnum;
 use strum::IntoStaticStr;
+use testbed::cluster::Endpoint;
 use testbed::interrupt;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario};
+use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario, Target};
 use tokio::runtime::{Builder, Runtime};
 
 use self::clock::MachineClock;
@@ -162,9 +163,12 @@ impl Backend for RealBackend {
 
     fn memory(&self, scenario: &Scenario) -> u64 {
         // A disk that can be filled is a file system in memory.
-        let may_fill = scenario.random.is_some() && scenario.description().tolerates("disk-full");
-        let disks = if may_fill || disk::is_filled(scenario) { disk::size(scenario) } else { 0 };
-        disks.saturating_mul(scenario.cluster.nodes.into())
+        let may_fill = |host: &Target| {
+            disk::is_filled(scenario, *host)
+                || (scenario.random.is_some() && scenario.description().tolerates("disk-full"))
+        };
+        let hosts = scenario.nodes().map(Endpoint::Node).chain(scenario.services());
+        disk::size(scenario).saturating_mul(hosts.map(Target::from).filter(may_fill).count() as u64)
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use checker::{EventKind, Guarantee, NodeEvent, NodeEventKind};
 use fake::{FakeBackend, Flaw};
+use testbed::cluster::Endpoint::Node;
 use testbed::output::run_dir::Reproduction;
 use testbed::output::summary::{Outcome, Summary};
 use testbed::run::fit::{MEMORY_LIMIT, fit};
@@ -169,7 +170,7 @@ fn a_panic_and_a_node_that_stops_are_reported_and_do_not_end_the_others() {
     );
 
     let (report, _) = run(Flaw::NodeStops, "");
-    let stopped = Failure::NodeStopped { node: 2, why: "the disk is full".to_owned() };
+    let stopped = Failure::NodeStopped { node: Node(2), why: "the disk is full".to_owned() };
     assert_eq!(report.failures, [stopped]);
 
     let summary = summary(Flaw::Panics, &scenario(""), 5);

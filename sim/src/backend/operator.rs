@@ -128,7 +128,7 @@ impl Actions for SimOperator {
                 return self.lose_disks(nemesis, index, nodes.collect()).await;
             }
             LOST_MACHINE => {
-                let nodes = actions.iter().filter_map(|action| action.target?.node());
+                let nodes = actions.iter().filter_map(|action| action.target);
                 let faults: Vec<_> = nodes.map(ResolvedFault::PowerLoss).collect();
                 nemesis.inject_all(index, &faults).await;
                 return FaultResult::Fired;

@@ -1,9 +1,10 @@
-//! The record of what the nodes have sent, written and logged, reduced to the kinds of their calls.
+//! The record of what the hosts have sent, written and logged, reduced to the kinds of their calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Endpoint;
 use crate::spec::scenario::{Call, CallKind};
 
 /// Maximum numbers of recorded calls, and of their kinds.
@@ -25,14 +26,14 @@ pub struct MadeCall {
     /// Time since the workload began.
     pub time: Duration,
     /// The caller.
-    pub node: u64,
+    pub host: Endpoint,
     /// What it did.
     pub kind: Arc<CallKind>,
 }
 
 impl Calls {
     /// Records a call with its message, path or line.
-    pub fn push(&mut self, time: Duration, node: u64, call: Call, subject: &str) {
+    pub fn push(&mut self, time: Duration, host: Endpoint, call: Call, subject: &str) {
         if !self.is_complete() {
             return;
         }
@@ -44,7 +45,7 @@ impl Calls {
         }
 
         let kind = self.kinds.entry(kind).or_insert_with_key(|kind| Arc::new(kind.clone()));
-        self.made.push(MadeCall { time, node, kind: kind.clone() });
+        self.made.push(MadeCall { time, host, kind: kind.clone() });
     }
 
     /// Whether no call is left out.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::Endpoint;
 use crate::spec::scenario::{Action, Fault, Holds, LinkConditions};
 
-/// A fault of one process or one link. Nodes are named by their ids.
+/// A fault of one host or one link.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ResolvedFault {
     /// No message passes in this direction. Every partition consists of such cuts.
@@ -22,9 +22,9 @@ pub enum ResolvedFault {
     /// Messages in this direction pass under worse conditions.
     Network {
         /// The sender.
-        from: u64,
+        from: Endpoint,
         /// The receiver.
-        to: u64,
+        to: Endpoint,
         /// The conditions.
         conditions: LinkConditions,
     },
@@ -32,34 +32,34 @@ pub enum ResolvedFault {
     Kill(Endpoint),
     /// The process is paused.
     Pause(Endpoint),
-    /// The node is asked to stop. It is healed as a [`Kill`](Self::Kill).
-    Stop(u64),
-    /// The node loses power. It is healed as a [`Kill`](Self::Kill).
-    PowerLoss(u64),
-    /// The clock of the node stops.
-    Suspend(u64),
+    /// The host is asked to stop. It is healed as a [`Kill`](Self::Kill).
+    Stop(Endpoint),
+    /// The host loses power. It is healed as a [`Kill`](Self::Kill).
+    PowerLoss(Endpoint),
+    /// The clock of the host stops.
+    Suspend(Endpoint),
     /// A copy of the node runs beside it.
-    Clone(u64),
-    /// The clock of a node jumps, and changes its rate.
+    Clone(Endpoint),
+    /// The clock of a host jumps, and changes its rate.
     Clock {
-        /// The node.
-        node: u64,
+        /// The host.
+        node: Endpoint,
         /// Size of the jump.
         offset: Duration,
         /// Change of the rate in parts per million.
         drift_ppm: i64,
     },
-    /// Every sync of a node takes longer.
+    /// Every sync of a host takes longer.
     SlowDisk {
-        /// The node.
-        node: u64,
+        /// The host.
+        node: Endpoint,
         /// Added delay.
         delay: Duration,
     },
-    /// Threads of a node are held back at system calls.
+    /// Threads of a host are held back at system calls.
     SlowThreads {
-        /// The node.
-        node: u64,
+        /// The host.
+        node: Endpoint,
         /// How often, and for how long.
         holds: Holds,
     },
@@ -77,8 +77,7 @@ impl ResolvedFault {
     #[must_use]
     pub fn takes_down(&self) -> Option<Endpoint> {
         match *self {
-            Self::Kill(process) => Some(process),
-            Self::Stop(node) | Self::PowerLoss(node) => Some(Endpoint::Node(node)),
+            Self::Kill(host) | Self::Stop(host) | Self::PowerLoss(host) => Some(host),
             _ => None,
         }
     }
@@ -93,24 +92,20 @@ impl ResolvedFault {
 
     /// The fault as a scenario would state it.
     fn in_scenario(&self) -> Fault<Endpoint> {
-        use Endpoint::Node;
-
         match self.clone() {
             Self::Cut { from, to } => Fault::OneWay { from, to: Some(to) },
             Self::Network { from, to, conditions } => {
-                Fault::Network { conditions, from: Some(Node(from)), to: Some(Node(to)) }
+                Fault::Network { conditions, from: Some(from), to: Some(to) }
             }
             Self::Kill(process) => Fault::Kill(process),
             Self::Pause(process) => Fault::Pause(process),
-            Self::Stop(node) => Fault::Stop(Node(node)),
-            Self::PowerLoss(node) => Fault::PowerLoss(Node(node)),
-            Self::Suspend(node) => Fault::Suspend(Node(node)),
-            Self::Clone(node) => Fault::Clone(Node(node)),
-            Self::Clock { node, offset, drift_ppm } => {
-                Fault::Clock { node: Node(node), offset, drift_ppm }
-            }
-            Self::SlowDisk { node, delay } => Fault::SlowDisk { node: Node(node), delay },
-            Self::SlowThreads { node, holds } => Fault::SlowThreads { node: Node(node), holds },
+            Self::Stop(node) => Fault::Stop(node),
+            Self::PowerLoss(node) => Fault::PowerLoss(node),
+            Self::Suspend(node) => Fault::Suspend(node),
+            Self::Clone(node) => Fault::Clone(node),
+            Self::Clock { node, offset, drift_ppm } => Fault::Clock { node, offset, drift_ppm },
+            Self::SlowDisk { node, delay } => Fault::SlowDisk { node, delay },
+            Self::SlowThreads { node, holds } => Fault::SlowThreads { node, holds },
             Self::Action(action) => Fault::Action(action),
         }
     }

@@ -14,19 +14,13 @@ struct Injected {
     fault: ResolvedFault,
 }
 
-/// Disk of a node, with its fault.
+/// Disk of a host, with its fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Disk {
     /// Index of the scheduled fault.
     pub(super) index: usize,
-    pub(super) node: u64,
+    pub(super) host: Endpoint,
     pub(super) fault: DiskFault,
-}
-
-impl Disk {
-    pub(super) fn process(self) -> Endpoint {
-        Endpoint::Node(self.node)
-    }
 }
 
 /// Active faults. The wanted state of each process and link follows from all faults on it: a link
@@ -42,12 +36,12 @@ pub(super) struct ActiveFaults {
     pub(super) failed_disks: Vec<Disk>,
     /// Services that have been started again, but do not answer yet.
     pub(super) starting: BTreeSet<Endpoint>,
-    /// Nodes that have been asked to stop, and may still run.
-    pub(super) stopping: BTreeSet<u64>,
+    /// Hosts that have been asked to stop, and may still run.
+    pub(super) stopping: BTreeSet<Endpoint>,
     /// Processes that a fault has killed, and that have not been started since.
     pub(super) killed: BTreeSet<Endpoint>,
-    /// Nodes with a flipped bit in their data.
-    pub(super) damaged: BTreeSet<u64>,
+    /// Hosts with a flipped bit in their data.
+    pub(super) damaged: BTreeSet<Endpoint>,
     /// State of nodes and links that was recorded last.
     pub(super) recorded: Option<NodeEventKind>,
 }
@@ -76,7 +70,7 @@ impl ActiveFaults {
     pub(super) fn down(&self, process: Endpoint) -> impl Iterator<Item = usize> {
         let kills =
             self.injected.iter().filter(move |kill| kill.fault.takes_down() == Some(process));
-        let disks = self.failed_disks.iter().filter(move |disk| disk.process() == process);
+        let disks = self.failed_disks.iter().filter(move |disk| disk.host == process);
         kills.map(|kill| kill.index).chain(disks.map(|disk| disk.index))
     }
 
@@ -88,19 +82,31 @@ impl ActiveFaults {
         self.faults().any(|fault| *fault == ResolvedFault::Pause(process))
     }
 
+    /// Notes that a host is about to start. A service counts as down until it answers.
+    pub(super) fn expect_answer(&mut self, host: Endpoint) {
+        if let Endpoint::Service(_) = host {
+            self.starting.insert(host);
+        }
+    }
+
+    /// Whether a service has yet to answer, and no fault keeps it from doing so.
+    pub(super) fn is_starting(&self, service: Endpoint) -> bool {
+        self.starting.contains(&service) && !self.is_down(service) && !self.is_paused(service)
+    }
+
     /// Last active fault of the same type and with the same targets.
     pub(super) fn last_like(&self, fault: &ResolvedFault) -> Option<ResolvedFault> {
         self.faults().rfind(|other| other.is_like(fault)).cloned()
     }
 
     /// Whether a node is down because an active fault has filled its disk.
-    pub(super) fn has_full_disk(&self, node: u64) -> bool {
-        self.failed_disks.iter().any(|disk| disk.node == node && disk.fault == DiskFault::Full)
+    pub(super) fn has_full_disk(&self, host: Endpoint) -> bool {
+        self.failed_disks.iter().any(|disk| disk.host == host && disk.fault == DiskFault::Full)
     }
 
     /// Lets the fault of a disk no longer keep its node down.
     pub(super) fn release(&mut self, disk: Disk) {
         self.failed_disks.retain(|other| *other != disk);
-        self.remove(disk.index, &ResolvedFault::Kill(disk.process()));
+        self.remove(disk.index, &ResolvedFault::Kill(disk.host));
     }
 }

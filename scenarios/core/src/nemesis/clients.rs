@@ -18,7 +18,7 @@ use super::Nemesis;
 use super::effect::tells_of_full_disk;
 use crate::cluster::session::Session;
 use crate::cluster::{Endpoint, ResolvedFault};
-use crate::spec::scenario::{Fault, ScheduledFault, Target};
+use crate::spec::scenario::{DiskFault, Fault, ScheduledFault, Target};
 use crate::workload::{Client, Completion, Invocation};
 
 /// Number of refused writes that the nemesis may fall behind.
@@ -59,13 +59,14 @@ impl ClientFaults {
         true
     }
 
-    /// Waits until a write is refused for lack of space, by this node or by an unknown one.
-    pub(super) async fn refusal_for_space(&self, node: u64) {
+    /// Waits until a write is refused for lack of space, by this node or by an unknown one. Any
+    /// node may pass on the refusal of a service.
+    pub(super) async fn refusal_for_space(&self, host: Endpoint) {
         let mut refusals = self.refusals.subscribe();
         loop {
             // The channel stays open, so an error only says that some refusals were missed.
             if let Ok(refuser) = refusals.recv().await
-                && refuser.is_none_or(|refuser| refuser == node)
+                && refuser.zip(host.node()).is_none_or(|(refuser, node)| refuser == node)
             {
                 return;
             }
@@ -89,7 +90,10 @@ impl Nemesis {
     ) -> Session {
         let concerns_clients = |scheduled: &ScheduledFault| match &scheduled.fault {
             Fault::Kill(group) | Fault::Pause(group) => group.0.contains(&Target::Clients),
-            Fault::Disk { fault, .. } => self.may_refuse_writes(*fault),
+            Fault::Disk { node, fault: DiskFault::Full } => {
+                !self.scenario.description().disk.stops_on_error
+                    || !node.0.iter().all(|target| target.is_node())
+            }
             _ => false,
         };
         if !self.scenario.faults.iter().any(concerns_clients) {

@@ -1,4 +1,4 @@
-//! Disk faults. They take effect only when the node uses its disk.
+//! Disk faults. They take effect only when the node uses its disk. A service is treated alike.
 //!
 //! ```text
 //!   start        the fault is armed          it fails          the fault's time passes         end
@@ -25,7 +25,6 @@ use super::active::{ActiveFaults, Disk};
 use super::{FaultResult, Nemesis, POLL_INTERVAL};
 use crate::cluster::{Endpoint, ResolvedFault, Unsupported};
 use crate::fault_event::Phase;
-use crate::seed::stream;
 use crate::spec::scenario::{BitFlipTarget, DiskFault, End, ScheduledFault};
 
 /// Time within which a node must stop after its disk has failed.
@@ -49,10 +48,10 @@ impl Nemesis {
         &self,
         index: usize,
         fault: DiskFault,
-        nodes: Vec<u64>,
+        hosts: Vec<Endpoint>,
     ) -> FaultResult {
         let scheduled = &self.scenario.faults[index];
-        let disks: Vec<Disk> = nodes.into_iter().map(|node| Disk { index, node, fault }).collect();
+        let disks: Vec<Disk> = hosts.into_iter().map(|host| Disk { index, host, fault }).collect();
 
         let start_timeout = self.start_timeout(index);
         let wait_max = match scheduled.end {
@@ -113,16 +112,17 @@ impl Nemesis {
             DiskFault::BitFlipIn(_) => Some(
                 "no file with content matches the pattern; look at the files with `replay --until`",
             ),
-            _ => self.may_refuse_writes(fault).then_some(NOT_MET),
+            DiskFault::Full if !self.scenario.description().disk.stops_on_error => Some(NOT_MET),
+            _ => None,
         }
     }
 
     /// Waits until the disk has failed, and ensures that the node is down then.
     async fn break_disk(&self, disk: Disk, wait_max: Duration) -> FaultResult {
-        let Disk { index, node, fault } = disk;
+        let Disk { index, host, fault } = disk;
         let mut active = self.active.lock().await;
         active.broken_disks.push(disk);
-        if fault == DiskFault::Full && active.has_full_disk(node) {
+        if fault == DiskFault::Full && active.has_full_disk(host) {
             active.failed_disks.push(disk);
             let what = "the disk is full already, and the node is down";
             self.note_disk(Phase::Hit, disk, what);
@@ -132,7 +132,7 @@ impl Nemesis {
 
         let failed = timeout(wait_max, self.failure_of(disk)).await;
         if let Ok(Err(error)) = failed {
-            self.findings.refuse(format!("{}: {error}", fault.describe(&disk.process())));
+            self.findings.refuse(format!("{}: {error}", fault.describe(&host)));
         }
         let Ok(Ok(what)) = failed else {
             // Repair the disk at once, or its next operation would still fail.
@@ -143,40 +143,41 @@ impl Nemesis {
 
         let mut result = FaultResult::Fired;
         match fault {
-            DiskFault::LostWrites | DiskFault::LowSpace => {} // The node keeps running.
+            DiskFault::LostWrites | DiskFault::LowSpace => {} // The host keeps running.
             DiskFault::FailedFsync | DiskFault::Full => {
                 self.active.lock().await.failed_disks.push(disk);
-                if self.scenario.description().disk.stops_on_error
-                    && timeout(EXIT_TIMEOUT, self.wait_for_exit(node)).await.is_err()
+                if self.stops_on_error(host)
+                    && timeout(EXIT_TIMEOUT, self.wait_for_exit(host)).await.is_err()
                 {
-                    result = FaultResult::NodeKeptRunning(node);
+                    result = FaultResult::NodeKeptRunning(host);
                 }
             }
             // If the power is off, this is a power loss.
-            _ => self.inject(index, ResolvedFault::Kill(disk.process())).await,
+            _ => self.inject(index, ResolvedFault::Kill(host)).await,
         }
 
         self.note_links().await;
         result
     }
 
-    /// Whether a node may meet this fault by refusing a write that it has not tried.
-    pub(super) fn may_refuse_writes(&self, fault: DiskFault) -> bool {
-        fault == DiskFault::Full && !self.scenario.description().disk.stops_on_error
+    /// Whether a host must exit after a failed write or sync. Only nodes can promise that.
+    pub(super) fn stops_on_error(&self, host: Endpoint) -> bool {
+        host.node().is_some() && self.scenario.description().disk.stops_on_error
     }
 
     /// Breaks a disk, and describes its failure once the backend or a client has seen it.
-    async fn failure_of(&self, Disk { index, node, fault }: Disk) -> Result<String, Unsupported> {
-        let rng = stream(self.seed, "disk", index as u64 * 1000 + node);
-        let breaking = self.cluster.break_disk(node, fault, rng);
-        if !self.may_refuse_writes(fault) {
+    async fn failure_of(&self, Disk { index, host, fault }: Disk) -> Result<String, Unsupported> {
+        let rng = host.stream(self.seed, "disk", index as u64);
+        let breaking = self.cluster.break_disk(host, fault, rng);
+        if fault != DiskFault::Full || self.stops_on_error(host) {
             return breaking.await;
         }
 
+        // A host may meet this fault by refusing a write that it has not tried.
         let due = self.record.now();
-        let what = match select(breaking, pin!(self.clients.refusal_for_space(node))).await {
+        let what = match select(breaking, pin!(self.clients.refusal_for_space(host))).await {
             Either::Left((what, _)) => what?,
-            Either::Right(_) => format!("the disk of n{node} is full, and a write was refused"),
+            Either::Right(_) => format!("the disk of {host} is full, and a write was refused"),
         };
         self.note_if_late(index, due, "no earlier write met the full disk");
         Ok(what)
@@ -190,18 +191,18 @@ impl Nemesis {
             ("kind", json!("disk")),
             ("what", json!(what)),
             ("roles", json!({})),
-            ("target", json!(disk.node)),
+            ("target", json!(disk.host)),
         ];
         self.record.note(None, NodeEventKind::other("fault", fields));
     }
 
     /// Waits until a node has stopped.
-    async fn wait_for_exit(&self, node: u64) -> Exit {
+    async fn wait_for_exit(&self, host: Endpoint) -> Exit {
         loop {
-            if self.cluster.exited().await.contains_key(&node) {
+            if self.cluster.exited().await.contains_key(&host) {
                 return Exit::ByItself;
             }
-            if self.active.lock().await.killed.contains(&Endpoint::Node(node)) {
+            if self.active.lock().await.killed.contains(&host) {
                 return Exit::Killed;
             }
             sleep(POLL_INTERVAL).await;
@@ -211,32 +212,31 @@ impl Nemesis {
     /// Repairs a disk, unless another active fault needs it broken in the same way.
     async fn repair(&self, disk: Disk, active: &mut ActiveFaults) {
         active.broken_disks.retain(|other| *other != disk);
-        let is_alike = |other: &Disk| other.node == disk.node && other.fault == disk.fault;
+        let is_alike = |other: &Disk| other.host == disk.host && other.fault == disk.fault;
         if !active.broken_disks.iter().any(is_alike) {
-            self.cluster.repair_disk(disk.node, disk.fault).await;
+            self.cluster.repair_disk(disk.host, disk.fault).await;
         }
     }
 
     /// Repairs a disk that has failed, and starts its node again. Returns `Fired` if the node
     /// reacts as it must.
     async fn restart_after_failure(&self, disk: Disk) -> FaultResult {
-        let Disk { index, node, fault } = disk;
-        let process = disk.process();
+        let Disk { index, host, fault } = disk;
         let mut active = self.active.lock().await;
 
         // Writes that were never made durable go missing only with a power loss.
         if fault == DiskFault::LostWrites {
-            self.apply(&ResolvedFault::PowerLoss(node)).await;
+            self.apply(&ResolvedFault::PowerLoss(host)).await;
             self.repair(disk, &mut active).await;
-            if !active.is_down(process) {
-                self.start(process, &mut active).await;
+            if !active.is_down(host) {
+                self.start(host, &mut active).await;
             }
             return FaultResult::Fired;
         }
 
         self.repair(disk, &mut active).await;
         if fault == DiskFault::LowSpace {
-            return FaultResult::Fired; // The node has kept running.
+            return FaultResult::Fired; // The host has kept running.
         }
 
         let is_damaged = matches!(
@@ -245,16 +245,16 @@ impl Nemesis {
                 | DiskFault::BitFlipIn(_)
         );
         if is_damaged {
-            active.damaged.insert(node);
+            active.damaged.insert(host);
         }
-        if active.down(process).any(|other| other != index) {
+        if active.down(host).any(|other| other != index) {
             active.release(disk);
             return FaultResult::Fired; // Another fault keeps it down.
         }
 
         // This also ends the incarnation that stopped by itself.
-        self.apply(&ResolvedFault::Kill(process)).await;
-        self.start(process, &mut active).await;
+        self.apply(&ResolvedFault::Kill(host)).await;
+        self.start(host, &mut active).await;
         active.release(disk);
         if !is_damaged {
             return FaultResult::Fired;
@@ -268,10 +268,10 @@ impl Nemesis {
 
     /// Waits to see whether a node that was started on damaged data refuses to run.
     async fn watch_damaged_start(&self, disk: Disk) -> FaultResult {
-        let exit = timeout(EXIT_TIMEOUT, self.wait_for_exit(disk.node)).await;
+        let exit = timeout(EXIT_TIMEOUT, self.wait_for_exit(disk.host)).await;
         if exit == Ok(Exit::ByItself) {
             // The disk is never released, so the node stays down.
-            let why = self.cluster.exited().await.remove(&disk.node);
+            let why = self.cluster.exited().await.remove(&disk.host);
             self.note_disk(Phase::Refusal, disk, &why.unwrap_or_default());
             return FaultResult::Fired;
         }
@@ -280,13 +280,13 @@ impl Nemesis {
         // A bit in the engine's files may be unused. Every bit of a sealed log segment is needed.
         // If another fault has killed the process first, nothing is known.
         if exit.is_err() && disk.fault == DiskFault::BitFlip(BitFlipTarget::Sealed) {
-            return FaultResult::NodeKeptRunning(disk.node);
+            return FaultResult::NodeKeptRunning(disk.host);
         }
         FaultResult::Fired
     }
 
-    /// Nodes that may refuse to start, because a bit of their data has flipped.
-    pub async fn damaged(&self) -> BTreeSet<u64> {
+    /// Hosts that may refuse to start, because a bit of their data has flipped.
+    pub async fn damaged(&self) -> BTreeSet<Endpoint> {
         self.active.lock().await.damaged.clone()
     }
 }

@@ -47,15 +47,15 @@ impl Nemesis {
 
         for disk in &active.broken_disks {
             if disk.fault == DiskFault::LowSpace {
-                health.low_space.insert(disk.node);
+                health.low_space.insert(disk.host);
             }
         }
         for disk in &active.failed_disks {
-            if self.is_dead(disk.process(), active) {
-                health.down.insert(disk.process());
+            if self.is_dead(disk.host, active) {
+                health.down.insert(disk.host);
             } else {
                 // The node may still serve. For the checker, a slow disk means just that.
-                health.slow_disks.insert(disk.node);
+                health.slow_disks.insert(disk.host);
             }
         }
 
@@ -63,10 +63,10 @@ impl Nemesis {
         // services.
         for fault in active.faults() {
             if let ResolvedFault::Clone(node) = *fault
-                && health.down.remove(&Endpoint::Node(node))
+                && health.down.remove(&node)
             {
-                for service in services(&self.scenario) {
-                    health.cut.insert((Endpoint::Node(node), service));
+                for service in self.scenario.services() {
+                    health.cut.insert((node, service));
                 }
             }
         }
@@ -80,10 +80,10 @@ struct Health {
     /// Processes that do not answer, the paused ones included.
     down: BTreeSet<Endpoint>,
     cut: BTreeSet<(Endpoint, Endpoint)>,
-    slow_links: BTreeSet<(u64, u64)>,
-    lossy_links: BTreeSet<(u64, u64)>,
-    slow_disks: BTreeSet<u64>,
-    low_space: BTreeSet<u64>,
+    slow_links: BTreeSet<(Endpoint, Endpoint)>,
+    lossy_links: BTreeSet<(Endpoint, Endpoint)>,
+    slow_disks: BTreeSet<Endpoint>,
+    low_space: BTreeSet<Endpoint>,
 }
 
 impl Health {
@@ -107,6 +107,11 @@ impl Health {
                     self.down.insert(Endpoint::Service(service.get_ref()));
                 }
             }
+            // No bound says what these cost the nodes that depend on the service.
+            ResolvedFault::SlowDisk { node: service @ Endpoint::Service(_), .. }
+            | ResolvedFault::Clock { node: service @ Endpoint::Service(_), .. } => {
+                self.slow_disks.insert(service);
+            }
             ResolvedFault::SlowDisk { node, delay } if delay > SLOW => {
                 self.slow_disks.insert(node);
             }
@@ -127,17 +132,21 @@ impl Health {
         }
     }
 
-    /// Whether a peer is down, or its link to a node is cut in either direction.
+    /// Whether a node cannot rely on a service or on the clients: the peer is down or slow, or
+    /// their link is faulty in either direction.
     fn is_without(&self, node: u64, peer: Endpoint) -> bool {
         let node = Endpoint::Node(node);
+        let has_link =
+            |links: &BTreeSet<_>| links.contains(&(node, peer)) || links.contains(&(peer, node));
+
         self.down.contains(&peer)
-            || self.cut.contains(&(node, peer))
-            || self.cut.contains(&(peer, node))
+            || self.slow_disks.contains(&peer)
+            || [&self.cut, &self.slow_links, &self.lossy_links].into_iter().any(has_link)
     }
 
     fn into_event(self, scenario: &Scenario) -> NodeEventKind {
         let lacks_service =
-            |&node: &u64| services(scenario).any(|service| self.is_without(node, service));
+            |&node: &u64| scenario.services().any(|service| self.is_without(node, service));
         let lacks_clients = |&node: &u64| self.is_without(node, Endpoint::Clients);
         let between_nodes = |(from, to): &(Endpoint, Endpoint)| Some((from.node()?, to.node()?));
 
@@ -147,14 +156,10 @@ impl Health {
             grace_ns: LINK_GRACE_NS,
             without_coordination: Some(scenario.nodes().filter(lacks_service).collect()),
             without_clients: Some(scenario.nodes().filter(lacks_clients).collect()),
-            slow_disks: self.slow_disks.into_iter().collect(),
-            slow_links: self.slow_links.into_iter().collect(),
-            lossy_links: self.lossy_links.into_iter().collect(),
-            low_space: self.low_space.into_iter().collect(),
+            slow_disks: self.slow_disks.into_iter().filter_map(Endpoint::node).collect(),
+            slow_links: self.slow_links.iter().filter_map(between_nodes).collect(),
+            lossy_links: self.lossy_links.iter().filter_map(between_nodes).collect(),
+            low_space: self.low_space.into_iter().filter_map(Endpoint::node).collect(),
         }
     }
-}
-
-fn services(scenario: &Scenario) -> impl Iterator<Item = Endpoint> {
-    scenario.description().services.names().map(Endpoint::Service)
 }

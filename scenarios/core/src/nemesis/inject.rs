@@ -1,8 +1,7 @@
 //! Injects and heals faults of single endpoints.
 //!
 //! Faults may overlap, so each step first looks at the other active faults. Most steps hold the
-//! lock on these until the cluster has changed. The two that may take seconds release it: stopping
-//! a node, and starting a service.
+//! lock on these until the cluster has changed. Stopping a host may take seconds, and releases it.
 
 use std::time::Duration;
 
@@ -25,16 +24,15 @@ impl Nemesis {
     pub async fn inject(&self, index: usize, fault: ResolvedFault) {
         let mut active = self.active.lock().await;
         match fault {
-            ResolvedFault::Stop(node) => {
-                let process = Endpoint::Node(node);
+            ResolvedFault::Stop(process) => {
                 active.killed.insert(process);
-                active.stopping.insert(node);
+                active.stopping.insert(process);
                 self.note_links_of(&mut active);
                 drop(active); // It may take seconds, and until then the process still works.
                 self.apply(&fault).await;
 
                 active = self.active.lock().await;
-                active.stopping.remove(&node);
+                active.stopping.remove(&process);
                 if !active.killed.contains(&process) {
                     return; // The end of another fault has already started it again.
                 }
@@ -54,16 +52,17 @@ impl Nemesis {
     /// Whether a process is known not to run. A node that nothing but a failed disk keeps down may
     /// still serve requests, unless the system promises to stop then.
     pub(super) fn is_dead(&self, process: Endpoint, active: &ActiveFaults) -> bool {
-        let must_stop = self.scenario.description().disk.stops_on_error;
+        let must_stop = self.stops_on_error(process);
         active.is_down(process) && (must_stop || active.killed.contains(&process))
     }
 
-    /// Starts a node, and pauses it at once if another fault still requires that.
-    pub(super) async fn start(&self, node: Endpoint, active: &mut ActiveFaults) {
-        active.killed.remove(&node);
-        self.undo(&ResolvedFault::Kill(node)).await;
-        if active.is_paused(node) {
-            self.apply(&ResolvedFault::Pause(node)).await;
+    /// Starts a host, and pauses it at once if another fault still requires that.
+    pub(super) async fn start(&self, host: Endpoint, active: &mut ActiveFaults) {
+        active.killed.remove(&host);
+        active.expect_answer(host);
+        self.undo(&ResolvedFault::Kill(host)).await;
+        if active.is_paused(host) {
+            self.apply(&ResolvedFault::Pause(host)).await;
         }
     }
 
@@ -83,13 +82,8 @@ impl Nemesis {
 
         match fault.takes_down() {
             Some(process) if active.is_down(process) => {} // Another fault keeps it down.
-            Some(service @ Endpoint::Service(_)) => {
-                active.starting.insert(service);
-                drop(active); // Other faults may begin and end meanwhile.
-                self.undo(fault).await;
-                self.active.lock().await.starting.remove(&service);
-            }
             Some(process) => {
+                active.expect_answer(process);
                 self.note_links_of(&mut active);
                 if let ResolvedFault::Stop(_) = fault {
                     self.apply(&ResolvedFault::Kill(process)).await; // It may not have stopped yet.

@@ -16,8 +16,8 @@ pub(super) enum Plan {
     Hold(Vec<ResolvedFault>),
     /// Kills these processes, and starts them again.
     Restart(Vec<Endpoint>),
-    /// Breaks the disks of these nodes.
-    BreakDisks(DiskFault, Vec<u64>),
+    /// Breaks the disks of these hosts.
+    BreakDisks(DiskFault, Vec<Endpoint>),
     /// Lets the backend perform these actions.
     Perform(Vec<Action<Endpoint>>),
 }
@@ -28,7 +28,7 @@ impl Plan {
         match self {
             Self::Hold(faults) => faults.is_empty(),
             Self::Restart(processes) => processes.is_empty(),
-            Self::BreakDisks(_, nodes) => nodes.is_empty(),
+            Self::BreakDisks(_, hosts) => hosts.is_empty(),
             Self::Perform(actions) => actions.is_empty(),
         }
     }
@@ -37,7 +37,7 @@ impl Plan {
 /// Resolves a fault to single endpoints. A partition becomes one-way cuts of single links.
 pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
     let endpoints = |group: &Group| targets.endpoints(group);
-    let nodes = |group: &Group| endpoints(group).into_iter().filter_map(Endpoint::node);
+    let hosts = |group: &Group| endpoints(group).into_iter();
     let cuts = |links: Vec<Link>| {
         links.into_iter().map(|(from, to)| ResolvedFault::Cut { from, to }).collect()
     };
@@ -55,33 +55,32 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
             network(*conditions, from.as_ref(), to.as_ref(), targets)
         }
 
-        Fault::Kill(group) => endpoints(group).into_iter().map(ResolvedFault::Kill).collect(),
-        Fault::Pause(group) => endpoints(group).into_iter().map(ResolvedFault::Pause).collect(),
-        Fault::Stop(group) => nodes(group).map(ResolvedFault::Stop).collect(),
-        Fault::PowerLoss(group) => nodes(group).map(ResolvedFault::PowerLoss).collect(),
-        Fault::Clone(group) => nodes(group).map(ResolvedFault::Clone).collect(),
+        Fault::Kill(group) => hosts(group).map(ResolvedFault::Kill).collect(),
+        Fault::Pause(group) => hosts(group).map(ResolvedFault::Pause).collect(),
+        Fault::Stop(group) => hosts(group).map(ResolvedFault::Stop).collect(),
+        Fault::PowerLoss(group) => hosts(group).map(ResolvedFault::PowerLoss).collect(),
+        Fault::Clone(group) => hosts(group).map(ResolvedFault::Clone).collect(),
         Fault::Suspend(group) => {
-            let suspend =
-                |node| [ResolvedFault::Pause(Endpoint::Node(node)), ResolvedFault::Suspend(node)];
-            nodes(group).flat_map(suspend).collect()
+            let suspend = |host| [ResolvedFault::Pause(host), ResolvedFault::Suspend(host)];
+            hosts(group).flat_map(suspend).collect()
         }
         &Fault::Clock { ref node, offset, drift_ppm } => {
-            nodes(node).map(|node| ResolvedFault::Clock { node, offset, drift_ppm }).collect()
+            hosts(node).map(|node| ResolvedFault::Clock { node, offset, drift_ppm }).collect()
         }
         &Fault::SlowDisk { ref node, delay } => {
-            nodes(node).map(|node| ResolvedFault::SlowDisk { node, delay }).collect()
+            hosts(node).map(|node| ResolvedFault::SlowDisk { node, delay }).collect()
         }
         &Fault::SlowThreads { ref node, holds } => {
-            nodes(node).map(|node| ResolvedFault::SlowThreads { node, holds }).collect()
+            hosts(node).map(|node| ResolvedFault::SlowThreads { node, holds }).collect()
         }
 
-        Fault::Restart(group) => return Plan::Restart(endpoints(group).into_iter().collect()),
-        Fault::Disk { node, fault } => return Plan::BreakDisks(*fault, nodes(node).collect()),
+        Fault::Restart(group) => return Plan::Restart(hosts(group).collect()),
+        Fault::Disk { node, fault } => return Plan::BreakDisks(*fault, hosts(node).collect()),
         Fault::Action(action) => return Plan::Perform(actions(action, targets)),
     })
 }
 
-/// Sets the conditions of the links between two groups of nodes. Each is all nodes by default.
+/// Sets the conditions of the links between two groups. Each is all nodes by default.
 fn network(
     conditions: LinkConditions,
     from: Option<&Group>,
@@ -93,13 +92,8 @@ fn network(
         None => targets.nodes.iter().copied().collect(),
     };
 
-    let mut faults = Vec::new();
-    for link in one_way(&side(from), &side(to)) {
-        if let (Endpoint::Node(from), Endpoint::Node(to)) = link {
-            faults.push(ResolvedFault::Network { from, to, conditions });
-        }
-    }
-    faults
+    let links = one_way(&side(from), &side(to));
+    links.into_iter().map(|(from, to)| ResolvedFault::Network { from, to, conditions }).collect()
 }
 
 /// One action for each endpoint of the target, or a single one if there is no target.

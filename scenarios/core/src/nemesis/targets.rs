@@ -35,7 +35,7 @@ impl ResolvedTargets {
         let mut rng = stream(seed, "roles", fault_index as u64);
         let mut targets = Self {
             nodes: scenario.nodes().map(Endpoint::Node).collect(),
-            services: scenario.description().services.names().map(Endpoint::Service).collect(),
+            services: scenario.services().collect(),
             ..Self::default()
         };
 
@@ -108,10 +108,10 @@ impl ResolvedTargets {
         })
     }
 
-    /// Notes which node has reached the point of a fault, and forgets the nodes that were only
+    /// Notes which host has reached the point of a fault, and forgets the hosts that were only
     /// watched.
-    pub(super) fn set_caller(&mut self, node: u64, fault: &Fault) {
-        self.endpoints.insert(Target::Caller, [Endpoint::Node(node)].into());
+    pub(super) fn set_caller(&mut self, host: Endpoint, fault: &Fault) {
+        self.endpoints.insert(Target::Caller, [host].into());
         let groups = fault.targets();
         self.endpoints.retain(|target, _| groups.iter().any(|group| group.0.contains(target)));
     }
@@ -121,12 +121,17 @@ impl ResolvedTargets {
         group.0.iter().filter_map(|target| self.endpoints.get(target)).flatten().copied().collect()
     }
 
-    /// Every resolved target that includes nodes, with their ids.
-    pub(super) fn roles(&self) -> impl Iterator<Item = (String, Vec<u64>)> {
-        self.endpoints.iter().filter_map(|(target, endpoints)| {
-            let ids: Vec<u64> = endpoints.iter().filter_map(|endpoint| endpoint.node()).collect();
-            (!ids.is_empty()).then(|| (target.to_string(), ids))
-        })
+    /// Whether some target stands for this endpoint.
+    pub(super) fn contains(&self, endpoint: Endpoint) -> bool {
+        self.endpoints.values().any(|endpoints| endpoints.contains(&endpoint))
+    }
+
+    /// The resolved targets with their hosts, except the names of services and of the clients.
+    pub(super) fn roles(&self) -> impl Iterator<Item = (String, &BTreeSet<Endpoint>)> {
+        self.endpoints
+            .iter()
+            .filter(|(target, hosts)| target.is_node() && !hosts.is_empty())
+            .map(|(target, hosts)| (target.to_string(), hosts))
     }
 }
 

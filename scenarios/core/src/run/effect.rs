@@ -34,6 +34,7 @@ pub(super) fn failures(
         failures.push(match result {
             FaultResult::Fired | FaultResult::Skipped => continue,
             FaultResult::Failed(why) => Failure::Operator { what: format!("{what}: {why}") },
+            FaultResult::NotRecovered(what) => Failure::Unfinished { what },
             FaultResult::Never => Failure::NeverFired { fault, what },
             FaultResult::NoEffect(why) => Failure::NoEffect { fault, what, why },
             FaultResult::Vacant(target) => {

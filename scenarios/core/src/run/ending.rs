@@ -22,9 +22,9 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::result::Failure;
-use crate::cluster::Cluster;
 use crate::cluster::record::RunRecorder;
 use crate::cluster::session::Session;
+use crate::cluster::{Cluster, Endpoint};
 use crate::seed::stream;
 use crate::spec::scenario::Scenario;
 use crate::spec::system::Serves;
@@ -65,8 +65,8 @@ pub(super) struct FinalPhase<'a> {
     pub(super) scenario: &'a Arc<Scenario>,
     pub(super) record: &'a Arc<RunRecorder>,
     pub(super) cluster: &'a dyn Cluster,
-    /// Nodes that may refuse to run, because a bit of their data has flipped.
-    pub(super) damaged: &'a BTreeSet<u64>,
+    /// Hosts that may refuse to run, because a bit of their data has flipped.
+    pub(super) damaged: &'a BTreeSet<Endpoint>,
     pub(super) seed: u64,
 }
 
@@ -152,7 +152,7 @@ impl FinalPhase<'_> {
         let exited = self.cluster.exited().await;
         let should_serve = |session: &u64| {
             let count = u64::from(self.scenario.cluster.nodes);
-            let node = self.scenario.nodes().start() + session % count;
+            let node = Endpoint::Node(self.scenario.nodes().start() + session % count);
             !(self.damaged.contains(&node) && exited.contains_key(&node))
         };
 

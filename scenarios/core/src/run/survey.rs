@@ -19,6 +19,7 @@ use checker::{Event, EventKind};
 
 use super::backend::Backend;
 use super::result::RunResult;
+use crate::cluster::Endpoint;
 use crate::cluster::calls::MadeCall;
 use crate::spec::scenario::{
     Call, CallKind, End, Fault, Random, Scenario, ScheduledFault, Start, Survey, Target,
@@ -127,9 +128,9 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
         .collect();
 
     // The nodes that make each kind of call while nothing is wrong.
-    let mut steady: BTreeMap<&CallKind, BTreeSet<u64>> = BTreeMap::new();
+    let mut steady: BTreeMap<&CallKind, BTreeSet<Endpoint>> = BTreeMap::new();
     for made in calls.iter().filter(|made| STEADY.contains(&made.time)) {
-        steady.entry(&made.kind).or_default().insert(made.node);
+        steady.entry(&made.kind).or_default().insert(made.host);
     }
 
     // Requests and their answers are random, so the short calm may have lacked some.

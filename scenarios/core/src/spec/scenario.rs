@@ -42,6 +42,7 @@ pub use self::random::{Drawn, Generator, Random, Rhythm, Survey, Varied};
 pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::subject::{Rules, Subject};
 pub use self::target::{Group, GroupTarget, ShortTarget, Target};
+use crate::cluster::Endpoint;
 use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{Abilities, WorkloadSettings};
@@ -185,6 +186,11 @@ impl Scenario {
     #[must_use]
     pub fn has_servers(&self) -> bool {
         !self.is_simulated() && !self.has_stdio_nodes()
+    }
+
+    /// The services of the system.
+    pub fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
+        self.description().services.names().map(Endpoint::Service)
     }
 
     /// A fault of the scenario that its system does not claim to survive.

@@ -15,6 +15,7 @@ mod variants;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 pub use self::client::{Builtin, Client, Isolation, Serves};
 pub use self::file::*;
@@ -23,6 +24,7 @@ pub use self::program::{LEADER_OR_ANY, NEW_LEADER, NotRunnable, Program};
 pub use self::template::Template;
 pub use crate::named::Named;
 use crate::problem::{LineError, Problem, listed};
+use crate::spec::scenario::Target;
 use crate::workload::Check;
 
 /// Name and text of the system files that come with the program.
@@ -276,6 +278,19 @@ impl Description {
     #[must_use]
     pub fn client(&self) -> &Client {
         self.client.get_ref()
+    }
+
+    /// Time within which a new cluster, or a service that starts again, must be ready.
+    #[must_use]
+    pub fn start_timeout(&self) -> Duration {
+        self.start_timeout.map_or(Duration::from_secs(30), |timeout| timeout.0)
+    }
+
+    /// The service that a target names, if it names one.
+    #[must_use]
+    pub fn service(&self, target: Target) -> Option<&Service> {
+        let Target::Service(name) = target else { return None };
+        self.services.get(name)
     }
 
     /// Whether the system claims to survive a fault of that name.

@@ -1,4 +1,4 @@
-//! The disks of nodes in virtual time, and their faults: the same for servers and for nodes on
+//! The disks of hosts in virtual time, and their faults: the same for servers and for nodes on
 //! pipes. The crate `tracer` has the model.
 
 mod report;
@@ -19,7 +19,6 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Unsupported};
 use testbed::run::result::RunResult;
-use testbed::seed::stream;
 use testbed::spec::scenario::{DiskFault, FilePattern, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::units::HumanDuration;
@@ -36,20 +35,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Poll interval for a file in which a bit can flip.
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The disks of all nodes of a cluster.
+/// The disks of all hosts of a cluster.
 pub(crate) struct Disks {
-    nodes: BTreeMap<u64, NodeDisk>,
-    /// Nodes in whose data a bit has flipped.
-    damaged: Mutex<BTreeSet<u64>>,
+    hosts: BTreeMap<Endpoint, HostDisk>,
+    /// Hosts in whose data a bit has flipped.
+    damaged: Mutex<BTreeSet<Endpoint>>,
     report: Mutex<Report>,
 }
 
-struct NodeDisk {
+struct HostDisk {
     disk: Disk,
     dirs: NodeDirs,
 }
 
-/// The way in which a disk fails under a fault that waits for the node to use it.
+/// The way in which a disk fails under a fault that waits for the host to use it.
 fn failure(fault: DiskFault) -> Option<DiskFailure> {
     match fault {
         DiskFault::FailedFsync => Some(DiskFailure::FailedSync),
@@ -66,65 +65,65 @@ fn open_sandbox(dirs: &NodeDirs) -> std::io::Result<Dir> {
 }
 
 impl Disks {
-    pub(crate) fn new(scenario: &Scenario, seed: u64, dirs: impl Fn(u64) -> NodeDirs) -> Self {
+    pub(crate) fn new(scenario: &Scenario, seed: u64, dirs: impl Fn(Endpoint) -> NodeDirs) -> Self {
         let model = scenario.disk_model.unwrap_or(scenario.description().disk.model);
-        let nodes = scenario.nodes().map(|node| {
-            let dirs = dirs(node);
+        let hosts = scenario.nodes().map(Endpoint::Node).chain(scenario.services()).map(|host| {
+            let dirs = dirs(host);
             let exempt = dirs.exempt.iter().filter_map(|file| file.strip_prefix(&dirs.root).ok());
             let disk = Disk::new(DiskConfig {
                 directory: dirs.root.clone(),
-                seed: stream(seed, "disk model", node).random(),
+                seed: host.stream(seed, "disk model", 0).random(),
                 needs_directory_syncs: model == DiskModel::Strict,
                 exempt: exempt.map(Path::to_owned).collect(),
             });
-            (node, NodeDisk { disk, dirs })
+            (host, HostDisk { disk, dirs })
         });
 
         Self {
-            nodes: nodes.collect(),
+            hosts: hosts.collect(),
             damaged: Mutex::default(),
             report: Mutex::new(Report::new(scenario)),
         }
     }
 
-    /// The disk of a node.
-    pub(crate) fn of(&self, node: u64) -> &Disk {
-        &self.nodes[&node].disk
+    /// The disk of a host.
+    pub(crate) fn of(&self, host: Endpoint) -> &Disk {
+        &self.hosts[&host].disk
     }
 
-    /// Notes that the workload begins. All that the nodes have written so far is durable.
+    /// Notes that the workload begins. All that the hosts have written so far is durable.
     pub(crate) fn begin(&self, now: Duration) {
         self.report.lock().origin = now;
-        for node in self.nodes.values() {
-            node.disk.track();
+        for host in self.hosts.values() {
+            host.disk.track();
         }
     }
 
     /// Sets the delay of a slow disk. Zero ends the fault.
-    pub(crate) fn set_delay(&self, node: u64, delay: Duration) {
-        self.of(node).set_delay(delay);
+    pub(crate) fn set_delay(&self, host: Endpoint, delay: Duration) {
+        self.of(host).set_delay(delay);
     }
 
-    /// Whether a node may be waiting for a sync that a fault has delayed.
-    pub(crate) fn is_slow(&self, node: u64, now: Duration) -> bool {
-        now < self.of(node).delayed_until()
+    /// Whether a host may be waiting for a sync that a fault has delayed.
+    pub(crate) fn is_slow(&self, host: Endpoint, now: Duration) -> bool {
+        now < self.of(host).delayed_until()
     }
 
-    /// Whether a node has a reason to exit: its disk is full, has failed, or has damaged data.
-    pub(crate) fn excuses_exit(&self, node: u64) -> bool {
-        self.of(node).is_armed(DiskFailure::Full)
-            || self.of(node).has_failed(DiskFailure::FailedSync)
-            || self.damaged.lock().contains(&node)
+    /// Whether a host has a reason to exit: its disk is full, has failed, or has damaged data.
+    pub(crate) fn excuses_exit(&self, host: Endpoint) -> bool {
+        self.of(host).is_armed(DiskFailure::Full)
+            || self.of(host).has_failed(DiskFailure::FailedSync)
+            || self.damaged.lock().contains(&host)
     }
 
-    /// Undoes what is not durable on the disk of a node whose programs are dead.
-    pub(crate) fn lose_power(&self, cluster: &dyn Cluster, node: u64) {
-        self.note_losses(cluster, node, self.of(node).lose_power(cluster.now()));
+    /// Undoes what is not durable on the disk of a host whose programs are dead.
+    pub(crate) fn lose_power(&self, cluster: &dyn Cluster, host: Endpoint) {
+        self.note_losses(cluster, host, self.of(host).lose_power(cluster.now()));
     }
 
-    fn note_losses(&self, cluster: &dyn Cluster, node: u64, losses: std::io::Result<Losses>) {
-        if let Some(losses) = self.check(losses.map_err(unusable(&self.nodes[&node].dirs.root))) {
-            self.report.lock().add(cluster, node, &losses);
+    fn note_losses(&self, cluster: &dyn Cluster, host: Endpoint, losses: std::io::Result<Losses>) {
+        if let Some(losses) = self.check(losses.map_err(unusable(&self.hosts[&host].dirs.root))) {
+            self.report.lock().add(cluster, host, &losses);
         }
     }
 
@@ -142,34 +141,34 @@ impl Disks {
     pub(crate) async fn break_disk(
         &self,
         cluster: &dyn Cluster,
-        node: u64,
+        host: Endpoint,
         fault: DiskFault,
         rng: StdRng,
     ) -> Result<String, Unsupported> {
         if let Some(failure) = failure(fault) {
-            self.wait_for(cluster, node, failure).await;
+            self.wait_for(cluster, host, failure).await;
         }
 
         Ok(match fault {
-            DiskFault::FailedFsync => format!("a sync of n{node} fails"),
-            DiskFault::Full => format!("the disk of n{node} is full, and a write found no space"),
-            DiskFault::LostWrites => format!("a sync of n{node} makes nothing durable"),
+            DiskFault::FailedFsync => format!("a sync of {host} fails"),
+            DiskFault::Full => format!("the disk of {host} is full, and a write found no space"),
+            DiskFault::LostWrites => format!("a sync of {host} makes nothing durable"),
             DiskFault::TornTail => {
-                cluster.inject(&ResolvedFault::PowerLoss(node)).await?;
-                format!("n{node} loses power during a write")
+                cluster.inject(&ResolvedFault::PowerLoss(host)).await?;
+                format!("{host} loses power during a write")
             }
             DiskFault::BitFlipIn(files) => {
-                let flipped = self.flip_bit(cluster, node, files, rng).await?;
+                let flipped = self.flip_bit(cluster, host, files, rng).await?;
                 flipped.unwrap_or_else(|| "no bit flips".to_owned())
             }
             DiskFault::Replaced => {
-                self.replace_data(cluster, node, None).await?;
-                format!("the data of n{node} is replaced by an empty directory")
+                self.replace_data(cluster, host, None).await?;
+                format!("the data of {host} is replaced by an empty directory")
             }
             DiskFault::OldCopy(age) => {
-                self.restore_copy(cluster, node, age).await?;
+                self.restore_copy(cluster, host, age).await?;
                 let age = HumanDuration(age);
-                format!("the data of n{node} is replaced by a copy that is {age} old")
+                format!("the data of {host} is replaced by a copy that is {age} old")
             }
             DiskFault::LowSpace
             | DiskFault::PowerLossInCheckpoint
@@ -178,35 +177,35 @@ impl Disks {
         })
     }
 
-    /// Arms a failure, and waits until the node has run into it.
-    async fn wait_for(&self, cluster: &dyn Cluster, node: u64, failure: DiskFailure) {
-        self.of(node).arm(failure, cluster.now());
+    /// Arms a failure, and waits until the host has run into it.
+    async fn wait_for(&self, cluster: &dyn Cluster, host: Endpoint, failure: DiskFailure) {
+        self.of(host).arm(failure, cluster.now());
 
-        // A node that watches its free space may exit before any write fails.
+        // A host that watches its free space may exit before any write fails.
         let has_exited = async {
-            while failure != DiskFailure::Full || !cluster.exited().await.contains_key(&node) {
+            while failure != DiskFailure::Full || !cluster.exited().await.contains_key(&host) {
                 sleep(POLL_INTERVAL).await;
             }
         };
 
         // This looks at every poll, also at the last one before a timeout. A failure that the
-        // nemesis missed would leave its node down.
+        // nemesis missed would leave its host down.
         let has_failed = poll_fn(|_| {
-            if self.of(node).has_failed(failure) { Poll::Ready(()) } else { Poll::Pending }
+            if self.of(host).has_failed(failure) { Poll::Ready(()) } else { Poll::Pending }
         });
         select(pin!(has_exited), has_failed).await;
     }
 
-    /// Waits for a file that matches, kills the node, and flips a random bit of such a file.
+    /// Waits for a file that matches, kills the host, and flips a random bit of such a file.
     /// Returns a sentence about the bit, or `None` after an error.
     async fn flip_bit(
         &self,
         cluster: &dyn Cluster,
-        node: u64,
+        host: Endpoint,
         pattern: FilePattern,
         mut rng: StdRng,
     ) -> Result<Option<String>, Unsupported> {
-        let disk = self.of(node);
+        let disk = self.of(host);
         let matching =
             || Vec::from_iter(disk.files().into_iter().filter(|file| pattern.matches(file)));
         while matching().is_empty() {
@@ -214,11 +213,11 @@ impl Disks {
         }
 
         // Nothing else is lost, so whatever follows is due to the bit.
-        self.reboot(cluster, node).await?;
-        self.damaged.lock().insert(node);
+        self.reboot(cluster, host).await?;
+        self.damaged.lock().insert(host);
 
         let Some(file) = matching().choose(&mut rng).cloned() else {
-            self.note_error(format!("n{node} has just removed {pattern}"));
+            self.note_error(format!("{host} has just removed {pattern}"));
             return Ok(None);
         };
         let flipped = self.check(disk.flip_bit(&file, rng.random()).map_err(unusable(&file)));
@@ -227,54 +226,59 @@ impl Disks {
         }))
     }
 
-    /// Kills a node, and lets its machine write back and drop its cache.
-    async fn reboot(&self, cluster: &dyn Cluster, node: u64) -> Result<(), Unsupported> {
-        cluster.inject(&ResolvedFault::Kill(Endpoint::Node(node))).await?;
-        let lost = self.of(node).remount(cluster.now());
-        self.note_losses(cluster, node, lost.map(|lost| Losses { lost, ..Losses::default() }));
+    /// Kills a host, and lets its machine write back and drop its cache.
+    async fn reboot(&self, cluster: &dyn Cluster, host: Endpoint) -> Result<(), Unsupported> {
+        cluster.inject(&ResolvedFault::Kill(host)).await?;
+        let lost = self.of(host).remount(cluster.now());
+        self.note_losses(cluster, host, lost.map(|lost| Losses { lost, ..Losses::default() }));
         Ok(())
     }
 
-    /// Copies the data of a node now, and puts the copy back when it has this age.
+    /// Copies the data of a host now, and puts the copy back when it has this age.
     async fn restore_copy(
         &self,
         cluster: &dyn Cluster,
-        node: u64,
+        host: Endpoint,
         age: Duration,
     ) -> Result<(), Unsupported> {
         // No program runs meanwhile, so the copy has the data of one moment.
-        let dirs = &self.nodes[&node].dirs;
+        let dirs = &self.hosts[&host].dirs;
         let copy = dirs.root.with_file_name(format!("copy-{}", cluster.stamp()));
         self.check(back_up(open_sandbox(dirs), &dirs.data, &copy));
 
         sleep(age).await;
-        self.replace_data(cluster, node, Some(&copy)).await
+        self.replace_data(cluster, host, Some(&copy)).await
     }
 
-    /// Kills a node, and replaces its data by a copy, or by nothing.
+    /// Kills a host, and replaces its data by a copy, or by nothing.
     async fn replace_data(
         &self,
         cluster: &dyn Cluster,
-        node: u64,
+        host: Endpoint,
         by: Option<&Path>,
     ) -> Result<(), Unsupported> {
-        cluster.inject(&ResolvedFault::Kill(Endpoint::Node(node))).await?;
+        cluster.inject(&ResolvedFault::Kill(host)).await?;
 
-        let NodeDisk { disk, dirs } = &self.nodes[&node];
+        let HostDisk { disk, dirs } = &self.hosts[&host];
         disk.release(&dirs.data);
         self.check(replace(open_sandbox(dirs), &dirs.data, by));
         Ok(())
     }
 
     /// Implements [`Cluster::repair_disk`].
-    pub(crate) async fn repair_disk(&self, cluster: &dyn Cluster, node: u64, fault: DiskFault) {
+    pub(crate) async fn repair_disk(
+        &self,
+        cluster: &dyn Cluster,
+        host: Endpoint,
+        fault: DiskFault,
+    ) {
         let Some(failure) = failure(fault) else { return };
 
-        // The cache hides the loss until it is dropped. The nemesis then starts the node.
-        if failure == DiskFailure::FailedSync && self.of(node).has_failed(failure) {
-            self.check(self.reboot(cluster, node).await);
+        // The cache hides the loss until it is dropped. The nemesis then starts the host.
+        if failure == DiskFailure::FailedSync && self.of(host).has_failed(failure) {
+            self.check(self.reboot(cluster, host).await);
         }
-        self.of(node).repair(failure);
+        self.of(host).repair(failure);
     }
 
     /// The events of the losses since the last call.

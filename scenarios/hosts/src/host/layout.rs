@@ -143,7 +143,7 @@ impl Layout {
     }
 
     pub(crate) fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
-        self.system().services.names().map(Endpoint::Service)
+        self.scenario.services()
     }
 
     /// All hosts, in the order in which they start: the services, and then the nodes.

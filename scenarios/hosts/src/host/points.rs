@@ -1,8 +1,8 @@
-//! The system calls of nodes in virtual time: their record, the points that faults wait for, and
+//! The system calls of hosts in virtual time: their record, the points that faults wait for, and
 //! threads that are held back. It is the same for servers and for nodes on pipes.
 //!
-//! The nemesis acts at whole milliseconds, and a call comes between two. So when a node reaches a
-//! point, all nodes are halted until the nemesis has had its turn.
+//! The nemesis acts at whole milliseconds, and a call comes between two. So when a host reaches a
+//! point, all hosts are halted until the nemesis has had its turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use testbed::cluster::Endpoint;
 use testbed::cluster::calls::Calls;
-use testbed::seed::stream;
 use testbed::spec::scenario::{Call, Holds, Point, Side};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -21,10 +21,10 @@ use tokio::time::sleep;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod hook;
 
-/// Time for which the nodes stay halted after the nemesis has heard of a point.
+/// Time for which the hosts stay halted after the nemesis has heard of a point.
 const INJECTION_TIME: Duration = Duration::from_millis(1);
 
-/// Follows the calls of all nodes of a cluster.
+/// Follows the calls of all hosts of a cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Points {
     seed: u64,
@@ -40,23 +40,23 @@ struct State {
     origin: Duration,
     calls: Calls,
     watches: Vec<Watch>,
-    slow_threads: BTreeMap<u64, SlowThreads>,
+    slow_threads: BTreeMap<Endpoint, SlowThreads>,
 }
 
 /// A point that a fault waits for.
 #[derive(Debug)]
 struct Watch {
     point: Point,
-    nodes: BTreeSet<u64>,
+    hosts: BTreeSet<Endpoint>,
     /// Number of the calls that have counted so far.
     count: u32,
-    /// Gets the node that reaches it.
-    caller: oneshot::Sender<u64>,
+    /// Gets the host that reaches it.
+    caller: oneshot::Sender<Endpoint>,
     /// Ends the halt.
     release: oneshot::Sender<()>,
 }
 
-/// The fault `slow_threads` of one node.
+/// The fault `slow_threads` of one host.
 #[derive(Debug)]
 struct SlowThreads {
     /// `None` between two faults.
@@ -75,17 +75,17 @@ impl Points {
         self.has_begun.store(true, Ordering::Relaxed);
     }
 
-    /// Implements [`Cluster::reach`](testbed::cluster::Cluster::reach). `wake` must bring the nodes
+    /// Implements [`Cluster::reach`](testbed::cluster::Cluster::reach). `wake` must bring the hosts
     /// to the present time, and then plan a turn for each.
     pub(crate) fn reach(
         self: &Arc<Self>,
         point: &Point,
-        nodes: BTreeSet<u64>,
+        hosts: BTreeSet<Endpoint>,
         wake: impl FnOnce() + Send + 'static,
-    ) -> oneshot::Receiver<u64> {
+    ) -> oneshot::Receiver<Endpoint> {
         let (caller, reached) = oneshot::channel();
         let (release, halted) = oneshot::channel();
-        let watch = Watch { point: point.clone(), nodes, count: 0, caller, release };
+        let watch = Watch { point: point.clone(), hosts, count: 0, caller, release };
         self.state.lock().watches.push(watch);
 
         // This is a task of its own, since the fault may give up at the very moment of its point.
@@ -101,13 +101,13 @@ impl Points {
     }
 
     /// Begins or ends the fault `slow_threads`.
-    pub(crate) fn set_holds(&self, node: u64, holds: Option<Holds>) {
-        let new = || SlowThreads { holds: None, rng: stream(self.seed, "holds", node) };
-        self.state.lock().slow_threads.entry(node).or_insert_with(new).holds = holds;
+    pub(crate) fn set_holds(&self, host: Endpoint, holds: Option<Holds>) {
+        let new = || SlowThreads { holds: None, rng: host.stream(self.seed, "holds", 0) };
+        self.state.lock().slow_threads.entry(host).or_insert_with(new).holds = holds;
     }
 
-    pub(crate) fn has_slow_threads(&self, node: u64) -> bool {
-        self.state.lock().slow_threads.get(&node).is_some_and(|slow| slow.holds.is_some())
+    pub(crate) fn has_slow_threads(&self, host: Endpoint) -> bool {
+        self.state.lock().slow_threads.get(&host).is_some_and(|slow| slow.holds.is_some())
     }
 
     /// Takes the record of all calls since the workload began.
@@ -115,35 +115,35 @@ impl Points {
         std::mem::take(&mut self.state.lock().calls)
     }
 
-    /// Counts one side of a call, and halts the nodes if a fault has waited for it.
-    fn pass(&self, node: u64, side: Side, call: Call, subject: &str, now: Duration) {
+    /// Counts one side of a call, and halts the hosts if a fault has waited for it.
+    fn pass(&self, host: Endpoint, side: Side, call: Call, subject: &str, now: Duration) {
         let state = &mut *self.state.lock();
         if side == Side::After {
-            state.calls.push(now.saturating_sub(state.origin), node, call, subject);
+            state.calls.push(now.saturating_sub(state.origin), host, call, subject);
         }
 
-        // A fault that has given up must not halt the nodes.
+        // A fault that has given up must not halt the hosts.
         state.watches.retain(|watch| !watch.caller.is_closed());
-        let reached = state.watches.extract_if(.., |Watch { point, nodes, count, .. }| {
+        let reached = state.watches.extract_if(.., |Watch { point, hosts, count, .. }| {
             let counts = point.side == side
                 && point.call == call
-                && nodes.contains(&node)
+                && hosts.contains(&host)
                 && point.matching.as_ref().is_none_or(|pattern| pattern.matches(subject));
             *count += u32::from(counts);
             *count == point.nth
         });
 
         for watch in reached {
-            if watch.caller.send(node).is_ok() && watch.release.send(()).is_ok() {
+            if watch.caller.send(host).is_ok() && watch.release.send(()).is_ok() {
                 self.halts.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
 
-    /// Draws whether a thread of a node is held back now, and for how long.
-    fn draw_hold(&self, node: u64) -> Option<Duration> {
+    /// Draws whether a thread of a host is held back now, and for how long.
+    fn draw_hold(&self, host: Endpoint) -> Option<Duration> {
         let mut state = self.state.lock();
-        let SlowThreads { holds, rng } = state.slow_threads.get_mut(&node)?;
+        let SlowThreads { holds, rng } = state.slow_threads.get_mut(&host)?;
         let Holds { one_in, delay } = (*holds)?;
         rng.random_ratio(1, one_in).then(|| delay.mul_f64(rng.random()))
     }

@@ -63,7 +63,7 @@ pub(super) struct State {
     /// Signals that were sent ahead of their faults, and must not be sent again.
     signalled: BTreeSet<(Endpoint, Signal)>,
     /// The files that keep the disks of nodes full.
-    ballast: BTreeMap<u64, Arc<Ballast>>,
+    ballast: BTreeMap<Endpoint, Arc<Ballast>>,
 }
 
 impl RealCluster {
@@ -151,8 +151,7 @@ impl RealCluster {
         }
     }
 
-    /// Looks for hosts that have exited without a fault. A node gives a failure, and a service
-    /// raises the alarm.
+    /// Looks for hosts that have exited without a fault.
     async fn check_hosts(&self) -> Option<Failure> {
         // A fault may begin or end while the states are read, so both moments count.
         let faulty_before = self.state().faulty.clone();
@@ -162,10 +161,8 @@ impl RealCluster {
                 continue;
             }
 
-            match host.node() {
-                Some(node) if self.disks().is_some_and(|disks| disks.excuses_exit(node)) => {}
-                Some(node) => return Some(Failure::NodeStopped { node, why }),
-                None => self.alarm.raise(format!("{host} stopped by itself: {why}")),
+            if !self.disks().is_some_and(|disks| disks.excuses_exit(host)) {
+                return Some(Failure::NodeStopped { node: host, why });
             }
         }
         None
@@ -241,7 +238,7 @@ impl Cluster for RealCluster {
             self.state().faulty.extend(fault.takes_down());
             signals.extend(match *fault {
                 ResolvedFault::Kill(host) => Some((host, Signal::SIGKILL)),
-                ResolvedFault::Stop(node) => Some((Endpoint::Node(node), Signal::SIGTERM)),
+                ResolvedFault::Stop(host) => Some((host, Signal::SIGTERM)),
                 ResolvedFault::Pause(host) => Some((host, Signal::SIGSTOP)),
                 _ => None,
             });
@@ -259,27 +256,31 @@ impl Cluster for RealCluster {
         self.change(fault, false).await
     }
 
+    async fn why_not_ready(&self, service: Endpoint) -> Option<String> {
+        self.prober().is_service_ready(service).await.err().map(|why| why.to_string())
+    }
+
     async fn break_disk(
         &self,
-        node: u64,
+        host: Endpoint,
         fault: DiskFault,
         rng: StdRng,
     ) -> Result<String, Unsupported> {
         let began = self.now();
         let mut done = match self.disks() {
-            Some(disks) => Ok(disks.break_disk(self, node, fault, rng).await?),
+            Some(disks) => Ok(disks.break_disk(self, host, fault, rng).await?),
             None if fault == DiskFault::Full || fault.replaces_data() => {
-                self.break_real_disk(node, fault).await
+                self.break_real_disk(host, fault).await
             }
             None => return Err(Unsupported),
         };
 
         // Some of the `[files]` may have been in the data directory.
         if fault.replaces_data() {
-            done = self.layout.write_files(Endpoint::Node(node)).and(done);
+            done = self.layout.write_files(host).and(done);
         }
 
-        let what = format!("inject: {}", Fault::Disk { node: Endpoint::Node(node), fault });
+        let what = format!("inject: {}", Fault::Disk { node: host, fault });
         self.fault_log.note(what, began, self.now(), done.as_ref().err());
         match done {
             Ok(what) => Ok(what),
@@ -287,28 +288,32 @@ impl Cluster for RealCluster {
         }
     }
 
-    async fn repair_disk(&self, node: u64, fault: DiskFault) {
+    async fn repair_disk(&self, host: Endpoint, fault: DiskFault) {
         // This comes first: a look at the time lets programs run, which could still meet the fault.
         if let Some(disks) = self.disks() {
-            disks.repair_disk(self, node, fault).await;
+            disks.repair_disk(self, host, fault).await;
         }
 
         let began = self.now();
         // Replaced data needs no repair.
         if fault == DiskFault::Full {
-            self.state().ballast.remove(&node);
+            self.state().ballast.remove(&host);
         }
-        let what = format!("heal: {}", Fault::Disk { node: Endpoint::Node(node), fault });
+        let what = format!("heal: {}", Fault::Disk { node: host, fault });
         self.fault_log.note(what, began, self.now(), None);
     }
 
-    async fn reach(&self, point: &Point, nodes: BTreeSet<u64>) -> Result<u64, Unsupported> {
-        let reached = self.hosts.hardware().ok_or(Unsupported)?.reach(point, nodes);
+    async fn reach(
+        &self,
+        point: &Point,
+        hosts: BTreeSet<Endpoint>,
+    ) -> Result<Endpoint, Unsupported> {
+        let reached = self.hosts.hardware().ok_or(Unsupported)?.reach(point, hosts);
         Ok(reached.await.expect("the hosts keep a watch while it is awaited"))
     }
 
-    async fn exited(&self) -> BTreeMap<u64, String> {
+    async fn exited(&self) -> BTreeMap<Endpoint, String> {
         let states = self.call(|hosts| hosts.states()).await;
-        states.into_iter().filter_map(|(host, state)| host.node().zip(state.ended)).collect()
+        states.into_iter().filter_map(|(host, state)| Some((host, state.ended?))).collect()
     }
 }

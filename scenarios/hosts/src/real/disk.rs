@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use testbed::cluster::Endpoint;
 use testbed::nemesis::effect::tells_of_full_disk;
-use testbed::spec::scenario::{DiskFault, Fault, Scenario};
+use testbed::spec::scenario::{DiskFault, Fault, Scenario, Target};
 
 use crate::error::{Error, unusable};
 use crate::host::layout::Layout;
@@ -23,15 +23,16 @@ const PIECES: [usize; 3] = [1024 * 1024, 4096, 1];
 /// Maximum number of bytes at the end of a log that are searched for a full disk.
 const LOG_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether the nodes of a scenario need small disks.
-pub(super) fn is_filled(scenario: &Scenario) -> bool {
-    scenario
-        .faults
-        .iter()
-        .any(|scheduled| matches!(scheduled.fault, Fault::Disk { fault: DiskFault::Full, .. }))
+/// Whether a host needs a small disk. A role may stand for any node, so all nodes are alike.
+pub(super) fn is_filled(scenario: &Scenario, host: Target) -> bool {
+    let may_be_host = |target: &Target| *target == host || (target.is_node() && host.is_node());
+    scenario.faults.iter().any(|scheduled| match &scheduled.fault {
+        Fault::Disk { node, fault: DiskFault::Full } => node.0.iter().any(may_be_host),
+        _ => false,
+    })
 }
 
-/// Size of each of them in bytes.
+/// Size of a small disk in bytes.
 pub(super) fn size(scenario: &Scenario) -> u64 {
     // To tmpfs, a size of 0 means no limit.
     scenario.description().disk.size.map_or(DISK_BYTES, |size| size.0.max(1))

@@ -27,8 +27,6 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 const VIRTUAL_RETRY_MAX: Duration = Duration::from_millis(2700);
 /// Time within which `ready` must end.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time within which a cluster must be ready, by default.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Least time by which the command of a role must lag behind the others to count as hanging.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(400);
 /// Maximum size of the output that is read.
@@ -223,7 +221,7 @@ impl Prober<'_> {
     }
 
     fn start_timeout(self) -> Duration {
-        self.layout.system().start_timeout.map_or(START_TIMEOUT, |timeout| timeout.0)
+        self.layout.system().start_timeout()
     }
 
     /// Repeats an attempt until it succeeds, a process exits, or the system's start timeout ends.
@@ -278,10 +276,10 @@ impl Prober<'_> {
         Some(format!("\nn1 runs{}", last_lines(&String::from_utf8_lossy(&log))))
     }
 
-    /// Waits until a service answers.
-    pub(super) async fn wait_for_service(self, name: &'static str) -> Result<(), Error> {
-        match self.layout.system().services.get(name).and_then(|service| service.ready.as_ref()) {
-            Some(ready) => self.wait(|| self.is_ready(ready, vec![Endpoint::Service(name)])).await,
+    /// Runs the `ready` probe of a service once, if it has one.
+    pub(super) async fn is_service_ready(self, host: Endpoint) -> Result<(), NotYet> {
+        match self.layout.system().service(host.into()).and_then(|service| service.ready.as_ref()) {
+            Some(ready) => self.is_ready(ready, vec![host]).await,
             None => Ok(()),
         }
     }
@@ -291,8 +289,8 @@ impl Prober<'_> {
         for service in self.layout.services() {
             self.hosts.start(service)?;
         }
-        for name in self.layout.system().services.names() {
-            self.wait_for_service(name).await?;
+        for service in self.layout.services() {
+            self.wait(|| self.is_service_ready(service)).await?;
         }
 
         if setup == Setup::Due {

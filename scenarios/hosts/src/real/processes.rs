@@ -47,10 +47,8 @@ impl Processes {
     pub(super) fn in_namespaces(layout: Arc<Layout>, seed: u64) -> Result<Self, Error> {
         let scenario = layout.scenario();
         let mut disks = Vec::new();
-        if disk::is_filled(scenario) {
-            for node in layout.nodes() {
-                disks.push(disk::SmallDisk::mount(&layout, node, disk::size(scenario))?);
-            }
+        for host in layout.hosts().filter(|host| disk::is_filled(scenario, (*host).into())) {
+            disks.push(disk::SmallDisk::mount(&layout, host, disk::size(scenario))?);
         }
 
         let hosts: Vec<_> = layout.hosts().map(|host| layout.ip(host)).collect();

@@ -185,21 +185,28 @@ impl StdioCluster {
             }
             ResolvedFault::Network { from, to, conditions } => {
                 let conditions = if is_active { conditions } else { LinkConditions::default() };
-                let link = scheduler.network.link(Address::Node(from), Address::Node(to));
-                LinkChange::Conditions(conditions).apply_to(link);
+                for from in self.addresses(from) {
+                    for to in self.addresses(to) {
+                        LinkChange::Conditions(conditions)
+                            .apply_to(scheduler.network.link(from, to));
+                    }
+                }
                 return Ok(());
             }
-            ResolvedFault::Kill(Endpoint::Node(id)) | ResolvedFault::PowerLoss(id) if is_active => {
+            ResolvedFault::Kill(Endpoint::Node(id))
+            | ResolvedFault::PowerLoss(Endpoint::Node(id))
+                if is_active =>
+            {
                 scheduler.kill(id);
                 id
             }
-            ResolvedFault::Stop(id) if is_active => {
+            ResolvedFault::Stop(Endpoint::Node(id)) if is_active => {
                 scheduler.node(id).terminate();
                 id
             }
             ResolvedFault::Kill(Endpoint::Node(id))
-            | ResolvedFault::Stop(id)
-            | ResolvedFault::PowerLoss(id) => {
+            | ResolvedFault::Stop(Endpoint::Node(id))
+            | ResolvedFault::PowerLoss(Endpoint::Node(id)) => {
                 scheduler.restart(id);
                 id
             }
@@ -207,11 +214,11 @@ impl StdioCluster {
                 scheduler.node(id).set_paused(is_active);
                 id
             }
-            ResolvedFault::Suspend(id) => {
+            ResolvedFault::Suspend(Endpoint::Node(id)) => {
                 scheduler.node(id).clock.set_stopped(now, is_active);
                 id
             }
-            ResolvedFault::Clock { node: id, offset, drift_ppm } => {
+            ResolvedFault::Clock { node: Endpoint::Node(id), offset, drift_ppm } => {
                 let clock = &mut scheduler.node(id).clock;
                 clock.jump(now, if is_active { offset } else { Duration::ZERO });
                 clock.set_drift(now, if is_active { drift_ppm } else { 0 });
@@ -226,10 +233,7 @@ impl StdioCluster {
                 scheduler.points.set_holds(node, is_active.then_some(holds));
                 return Ok(());
             }
-            ResolvedFault::Kill(Endpoint::Service(_) | Endpoint::Clients)
-            | ResolvedFault::Pause(Endpoint::Service(_) | Endpoint::Clients)
-            | ResolvedFault::Clone(_)
-            | ResolvedFault::Action(_) => return Err(Unsupported),
+            _ => return Err(Unsupported),
         };
 
         // In virtual time, a node notices a signal or a change of its clock only in a turn.
@@ -285,10 +289,10 @@ impl Cluster for StdioCluster {
     async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
         self.change(fault, true)?;
 
-        if let ResolvedFault::PowerLoss(id) = *fault {
-            self.disks()?.lose_power(self, id);
+        if let ResolvedFault::PowerLoss(Endpoint::Node(id)) = *fault {
+            self.disks()?.lose_power(self, Endpoint::Node(id));
         }
-        if let ResolvedFault::Stop(id) = *fault {
+        if let ResolvedFault::Stop(Endpoint::Node(id)) = *fault {
             wait_for_stop(|| async { self.scheduler().node(id).is_stopping() }).await;
         }
         Ok(())
@@ -300,20 +304,24 @@ impl Cluster for StdioCluster {
 
     async fn break_disk(
         &self,
-        node: u64,
+        node: Endpoint,
         fault: DiskFault,
         rng: StdRng,
     ) -> Result<String, Unsupported> {
         self.disks()?.break_disk(self, node, fault, rng).await
     }
 
-    async fn repair_disk(&self, node: u64, fault: DiskFault) {
+    async fn repair_disk(&self, node: Endpoint, fault: DiskFault) {
         if let Ok(disks) = self.disks() {
             disks.repair_disk(self, node, fault).await;
         }
     }
 
-    async fn reach(&self, point: &Point, nodes: BTreeSet<u64>) -> Result<u64, Unsupported> {
+    async fn reach(
+        &self,
+        point: &Point,
+        nodes: BTreeSet<Endpoint>,
+    ) -> Result<Endpoint, Unsupported> {
         let cluster = self.clone();
         let reached = self.scheduler().points.reach(point, nodes, move || {
             let mut scheduler = cluster.scheduler();
@@ -325,9 +333,13 @@ impl Cluster for StdioCluster {
     }
 
     /// Only those whose disk has failed. Any other ends the run at once.
-    async fn exited(&self) -> BTreeMap<u64, String> {
+    async fn exited(&self) -> BTreeMap<Endpoint, String> {
         let scheduler = self.scheduler.lock();
-        scheduler.nodes.iter().filter_map(|(id, node)| Some((*id, node.exit.clone()?))).collect()
+        scheduler
+            .nodes
+            .iter()
+            .filter_map(|(id, node)| Some((Endpoint::Node(*id), node.exit.clone()?)))
+            .collect()
     }
 }
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 use checker::text::{printable, seconds};
 use checker::{NodeEvent, NodeEventKind};
 use serde_json::json;
+use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::{Failure, RunResult};
@@ -97,8 +98,8 @@ impl Scheduler {
         let mut queue = Queue::default();
         queue.schedule(WATCH_INTERVAL, Event::Watch);
 
-        let dirs = |id| {
-            let root = dir.join(format!("n{id}"));
+        let dirs = |node: Endpoint| {
+            let root = dir.join(node.to_string());
             NodeDirs { data: root.clone(), exempt: vec![root.join(assertions::SUFFIX)], root }
         };
         Self {
@@ -390,7 +391,7 @@ impl Scheduler {
 
     /// Handles a node that has ended by itself. Only a fault of its disk excuses that.
     fn handle_exit(&mut self, id: u64, status: ExitStatus) {
-        if self.disks.as_ref().is_some_and(|disks| disks.excuses_exit(id)) {
+        if self.disks.as_ref().is_some_and(|disks| disks.excuses_exit(Endpoint::Node(id))) {
             self.kill(id);
             self.node(id).exit = Some(format!("it has ended with {}", ending(status)));
             self.note(id, NodeEventKind::other("exited", []));
@@ -434,8 +435,8 @@ impl Scheduler {
         let init_timeout = INIT_TIMEOUT.max(Duration::from_secs(self.nodes.len() as u64));
 
         // A node that waits for a slow disk, or is held back, does not hang.
-        if self.points.has_slow_threads(id)
-            || self.disks.as_ref().is_some_and(|disks| disks.is_slow(id, self.now))
+        if self.points.has_slow_threads(Endpoint::Node(id))
+            || self.disks.as_ref().is_some_and(|disks| disks.is_slow(Endpoint::Node(id), self.now))
         {
             return None;
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::Rng as _;
+use testbed::cluster::Endpoint;
 use testbed::run::assertions::VARIABLE;
 use testbed::run::repeat::Inputs;
 use testbed::seed::stream;
@@ -68,7 +69,7 @@ impl Virtual {
             .map_err(Fatal::CallLog)?;
 
         let mut machine = Machine::new(start.name, Ipv4Addr::LOCALHOST);
-        machine.disk = start.disks.map(|disks| disks.of(start.id).clone());
+        machine.disk = start.disks.map(|disks| disks.of(Endpoint::Node(start.id)).clone());
         let config = Config {
             directory: start.dir.to_owned(),
             name: start.name.to_owned(),
@@ -90,7 +91,7 @@ impl Virtual {
                 .collect(),
             seed: stream(start.seed, "node", start.number.into()).random(),
             has_input: true,
-            hook: Some(start.points.hook(start.id)),
+            hook: Some(start.points.hook(Endpoint::Node(start.id))),
             ..Command::default()
         };
 

@@ -90,11 +90,11 @@ impl Machines {
         let mut config = view.config(layout, recording);
         config.network = Some(Network::new(stream(seed, "network", 0).random()));
 
-        let disks = Disks::new(layout.scenario(), seed, |id| dirs_of(layout, Endpoint::Node(id)));
+        let disks = Disks::new(layout.scenario(), seed, |host| dirs_of(layout, host));
         let mut hosts = BTreeMap::new();
         for host in layout.hosts().chain([Endpoint::Clients]) {
             let mut machine = Machine::new(host.to_string(), layout.ip(host));
-            machine.disk = host.node().map(|node| disks.of(node).clone());
+            machine.disk = (host != Endpoint::Clients).then(|| disks.of(host).clone());
 
             let earlier_nodes = host.node().map_or(0, |node| node as u32 - 1);
             machine.clock.jump(Duration::ZERO, earlier_nodes * CLOCK_SKEW);
@@ -137,7 +137,7 @@ impl Machines {
         command.seed =
             stream(self.seed, &format!("program {at} {}", command.name), *starts).random();
 
-        command.hook = at.node().filter(|_| job.is_server()).map(|node| self.points.hook(node));
+        command.hook = job.is_server().then(|| self.points.hook(at));
         if let Some(name) = job.purpose.assertions_file() {
             let path = assertions::renew(&self.layout, at, &name);
             command.environment.retain(|(name, _)| name != VARIABLE);
@@ -266,16 +266,16 @@ impl Hosts for Machines {
 impl Hardware for Machines {
     fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported> {
         match *fault {
-            ResolvedFault::PowerLoss(node) if is_active => self.cut_power(Endpoint::Node(node)),
-            ResolvedFault::Suspend(node) => self.set_suspended(Endpoint::Node(node), is_active),
+            ResolvedFault::PowerLoss(node) if is_active => self.cut_power(node),
+            ResolvedFault::Suspend(node) => self.set_suspended(node, is_active),
             ResolvedFault::Clock { node, offset, drift_ppm } if is_active => {
-                self.change_clock(Endpoint::Node(node), |clock, now| {
+                self.change_clock(node, |clock, now| {
                     clock.jump(now, offset);
                     clock.set_drift(now, drift_ppm);
                 });
             }
             ResolvedFault::Clock { node, .. } => {
-                self.change_clock(Endpoint::Node(node), |clock, now| clock.set_drift(now, 0));
+                self.change_clock(node, |clock, now| clock.set_drift(now, 0));
             }
             ResolvedFault::SlowDisk { node, delay } => {
                 self.disks.set_delay(node, if is_active { delay } else { Duration::ZERO });
@@ -292,9 +292,9 @@ impl Hardware for Machines {
         &self.disks
     }
 
-    fn reach(&self, point: &Point, nodes: BTreeSet<u64>) -> oneshot::Receiver<u64> {
+    fn reach(&self, point: &Point, hosts: BTreeSet<Endpoint>) -> oneshot::Receiver<Endpoint> {
         let driver = self.driver.clone();
-        self.points.reach(point, nodes, move || {
+        self.points.reach(point, hosts, move || {
             // This plans a step, in which the halted programs continue.
             driver.get().change();
         })

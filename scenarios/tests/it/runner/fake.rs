@@ -256,7 +256,7 @@ impl FakeCluster {
 fn unreachable(fault: &ResolvedFault) -> Option<u64> {
     match *fault {
         ResolvedFault::Kill(process) | ResolvedFault::Pause(process) => process.node(),
-        ResolvedFault::PowerLoss(node) => Some(node),
+        ResolvedFault::PowerLoss(host) => host.node(),
         ResolvedFault::Cut { from, to } => from.node().filter(|_| to == COORDINATION),
         ResolvedFault::Network { .. }
         | ResolvedFault::Stop(_)
@@ -306,7 +306,9 @@ impl Cluster for FakeCluster {
             return Err(Unsupported);
         }
 
-        if let ResolvedFault::Kill(Endpoint::Node(node)) | ResolvedFault::PowerLoss(node) = fault {
+        if let ResolvedFault::Kill(Endpoint::Node(node))
+        | ResolvedFault::PowerLoss(Endpoint::Node(node)) = fault
+        {
             self.state().stopped.remove(node);
         }
         if let Some(node) = unreachable(fault) {
@@ -323,10 +325,6 @@ impl Cluster for FakeCluster {
 
     async fn heal(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
         self.note(&format!("heal {fault:?}"));
-        if *fault == ResolvedFault::Kill(COORDINATION) {
-            sleep(COORDINATION_STARTS).await;
-        }
-
         if let ResolvedFault::Kill(Endpoint::Node(node)) = fault
             && self.state().damaged.contains(node)
         {
@@ -337,17 +335,24 @@ impl Cluster for FakeCluster {
         Ok(())
     }
 
-    async fn repair_disk(&self, node: u64, fault: DiskFault) {
+    async fn why_not_ready(&self, _service: Endpoint) -> Option<String> {
+        sleep(COORDINATION_STARTS).await;
+        None
+    }
+
+    async fn repair_disk(&self, host: Endpoint, fault: DiskFault) {
+        let node = host.node().unwrap();
         self.note(&format!("repair {node} {fault:?}"));
     }
 
     /// Breaks a disk one second later.
     async fn break_disk(
         &self,
-        node: u64,
+        host: Endpoint,
         fault: DiskFault,
         _rng: StdRng,
     ) -> Result<String, Unsupported> {
+        let node = host.node().ok_or(Unsupported)?;
         self.note(&format!("break {node} {fault:?}"));
         if self.flaw == Flaw::DisksHold {
             std::future::pending::<()>().await;
@@ -364,7 +369,7 @@ impl Cluster for FakeCluster {
         Ok("the disk fails".to_owned())
     }
 
-    async fn exited(&self) -> BTreeMap<u64, String> {
+    async fn exited(&self) -> BTreeMap<Endpoint, String> {
         let now = self.now();
         let mut stopped = self.state().stopped.clone();
         stopped.retain(|_, from| *from <= now);
@@ -372,7 +377,10 @@ impl Cluster for FakeCluster {
             stopped.insert(2, now);
         }
 
-        stopped.into_keys().map(|node| (node, "the disk is full".to_owned())).collect()
+        stopped
+            .into_keys()
+            .map(|node| (Endpoint::Node(node), "the disk is full".to_owned()))
+            .collect()
     }
 }
 

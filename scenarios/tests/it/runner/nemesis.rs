@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use checker::NodeEventKind;
+use testbed::cluster::Endpoint::Node;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::run_seed;
 
@@ -80,10 +81,10 @@ fn of_two_slow_disks_and_two_wrong_clocks_the_one_that_still_lasts_counts() {
             "slow_disk = { node = \"node(2)\", delay = \"9ms\" }"
         ),
         [
-            "5 inject SlowDisk { node: 2, delay: 50ms }",
-            "7 inject SlowDisk { node: 2, delay: 9ms }",
-            "10 inject SlowDisk { node: 2, delay: 50ms }",
-            "15 heal SlowDisk { node: 2, delay: 50ms }"
+            "5 inject SlowDisk { node: Node(2), delay: 50ms }",
+            "7 inject SlowDisk { node: Node(2), delay: 9ms }",
+            "10 inject SlowDisk { node: Node(2), delay: 50ms }",
+            "15 heal SlowDisk { node: Node(2), delay: 50ms }"
         ]
     );
 
@@ -94,10 +95,10 @@ fn of_two_slow_disks_and_two_wrong_clocks_the_one_that_still_lasts_counts() {
             "clock = { node = \"node(2)\", drift_ppm = -800 }",
         ),
         [
-            "5 inject Clock { node: 2, offset: 1s, drift_ppm: 900 }",
-            "7 inject Clock { node: 2, offset: 0ns, drift_ppm: -800 }",
-            "10 inject Clock { node: 2, offset: 0ns, drift_ppm: 900 }",
-            "15 heal Clock { node: 2, offset: 1s, drift_ppm: 900 }"
+            "5 inject Clock { node: Node(2), offset: 1s, drift_ppm: 900 }",
+            "7 inject Clock { node: Node(2), offset: 0ns, drift_ppm: -800 }",
+            "10 inject Clock { node: Node(2), offset: 0ns, drift_ppm: 900 }",
+            "15 heal Clock { node: Node(2), offset: 1s, drift_ppm: 900 }"
         ]
     );
 }
@@ -142,7 +143,7 @@ fn a_node_whose_disk_failed_stays_down_until_the_fault_is_over() {
         lying,
         [
             "5 break 2 LostWrites",
-            "10 inject PowerLoss(2)",
+            "10 inject PowerLoss(Node(2))",
             "10 repair 2 LostWrites",
             "10 heal Kill(Node(2))"
         ]
@@ -163,13 +164,15 @@ fn a_node_with_damage_in_an_old_file_has_to_refuse_and_stays_down() {
 
     assert_eq!(refused(Flaw::DamageIsSeen, "sealed"), []);
     assert_eq!(refused(Flaw::DamageIsSeen, "engine"), []);
-    let [Failure::NodeKeptRunning { node: 2, .. }] = refused(Flaw::Nothing, "sealed")[..] else {
+    let [Failure::NodeKeptRunning { node: Node(2), .. }] = refused(Flaw::Nothing, "sealed")[..]
+    else {
         panic!("it starts, and no failure is reported");
     };
     assert_eq!(refused(Flaw::Nothing, "engine"), []);
 
     // The other members can repair damage at the end of a log.
-    let [Failure::NodeStopped { node: 2, .. }] = refused(Flaw::DamageIsSeen, "tail")[..] else {
+    let [Failure::NodeStopped { node: Node(2), .. }] = refused(Flaw::DamageIsSeen, "tail")[..]
+    else {
         panic!("it refuses, and no failure is reported");
     };
 
@@ -251,8 +254,8 @@ fn suspended_node_stands_still_with_its_clock() {
         calls(faults),
         [
             "5 inject Pause(Node(2))",
-            "5 inject Suspend(2)",
-            "10 heal Suspend(2)",
+            "5 inject Suspend(Node(2))",
+            "10 heal Suspend(Node(2))",
             "12 heal Pause(Node(2))"
         ]
     );
@@ -324,7 +327,7 @@ fn node_that_keeps_running_after_a_disk_failure_fails_the_run() {
             "[[fault]]\nat = \"5s\"\ndisk = {{ node = \"writer(0)\", fault = \"{fault}\" }}\nfor = \"5s\"\n"
         );
         let (report, _) = run(Flaw::NodeGoesOn, &fault);
-        let [Failure::NodeKeptRunning { node: 1, .. }] = &report.failures[..] else {
+        let [Failure::NodeKeptRunning { node: Node(1), .. }] = &report.failures[..] else {
             panic!("{:?}", report.failures);
         };
     }

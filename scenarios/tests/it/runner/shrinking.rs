@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use checker::Guarantee;
+use testbed::cluster::Endpoint::Node;
 use testbed::error::Error;
 use testbed::output::summary::Outcome;
 use testbed::run::result::Failure;
@@ -102,7 +103,7 @@ fn the_times_of_a_shrunk_file_are_whole_milliseconds_and_those_that_were_run() {
 
 #[test]
 fn panics_stopped_nodes_and_unknown_verdicts_are_shrunk() {
-    let stopped = Failure::NodeStopped { node: 2, why: "the disk is full".to_owned() };
+    let stopped = Failure::NodeStopped { node: Node(2), why: "the disk is full".to_owned() };
     for (flaw, symptom) in [
         (Flaw::Panics, None),
         (Flaw::NodeStops, Some(Symptom::Failed(stopped))),

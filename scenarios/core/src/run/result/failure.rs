@@ -6,6 +6,7 @@ use std::fmt;
 use checker::text::{printable, seconds};
 use serde::Serialize;
 
+use crate::cluster::Endpoint;
 use crate::workload::Breakdown;
 
 /// Reason why a run fails, regardless of the guarantees.
@@ -71,7 +72,7 @@ pub enum Failure {
         /// Their number.
         drawn: usize,
     },
-    /// A client, a probe or a service does not work.
+    /// A client, a probe or an observer does not work.
     Broken {
         /// The process, what it did, and the end of its log.
         what: String,
@@ -130,17 +131,17 @@ pub enum Failure {
         /// The operations and the fault.
         what: String,
     },
-    /// A node stopped by itself.
+    /// A node or a service stopped by itself.
     NodeStopped {
-        /// The node.
-        node: u64,
+        /// The host.
+        node: Endpoint,
         /// Reason.
         why: String,
     },
     /// A node kept running after its disk had failed.
     NodeKeptRunning {
-        /// The node.
-        node: u64,
+        /// The host.
+        node: Endpoint,
         /// Description of the disk fault.
         what: String,
     },
@@ -233,6 +234,9 @@ impl Failure {
             Self::Unreadable { .. } => "not readable",
             Self::Operator { .. } => "a command failed",
             Self::BrokenPromise { .. } => "not available during a fault",
+            Self::NodeStopped { node: Endpoint::Service(name), .. } => {
+                return format!("{name} stopped");
+            }
             Self::NodeStopped { .. } => "a node stopped",
             Self::NodeKeptRunning { .. } => "a node kept running after its disk failed",
             Self::BadHistory { .. } => "bad history",
@@ -293,9 +297,9 @@ impl Failure {
             | Self::Misbehaved { what, .. }
             | Self::NeedsRealTime { what }
             | Self::Unfinished { what } => what.clone(),
-            Self::NodeStopped { node, why } => format!("n{node} stopped by itself: {why}"),
+            Self::NodeStopped { node, why } => format!("{node} stopped by itself: {why}"),
             Self::NodeKeptRunning { node, what } => {
-                format!("n{node} kept running after its disk had failed ({what})")
+                format!("{node} kept running after its disk had failed ({what})")
             }
             Self::Invariant { what } => format!("an invariant of the protocol is broken: {what}"),
             Self::Panicked { message } => format!("panicked: {message}"),

@@ -31,7 +31,7 @@ impl Behaviour {
     /// Adds a run that has ended at this time of the soak.
     pub(super) fn add(&mut self, result: &RunResult, time: Duration) {
         let before = self.count();
-        self.add_steps(result.calls.made.iter().map(|made| (Some(made.node), &made.kind)));
+        self.add_steps(result.calls.made.iter().map(|made| (made.host, &made.kind)));
         self.add_steps(
             result.events.iter().filter_map(|event| Some((event.node, name(&event.kind)?))),
         );
@@ -41,7 +41,7 @@ impl Behaviour {
             let logs = result.artifacts.iter().filter(|(path, _)| path.starts_with("logs/"));
             for (_, log) in logs {
                 let log = String::from_utf8_lossy(log);
-                self.add_steps(log.lines().map(|line| (None, CallKind::of(Call::Log, line))));
+                self.add_steps(log.lines().map(|line| ((), CallKind::of(Call::Log, line))));
             }
         }
 
@@ -51,7 +51,7 @@ impl Behaviour {
     }
 
     /// Adds each pair of consecutive steps of the same node.
-    fn add_steps(&mut self, steps: impl Iterator<Item = (Option<u64>, impl Hash)>) {
+    fn add_steps(&mut self, steps: impl Iterator<Item = (impl Ord, impl Hash)>) {
         let mut last = BTreeMap::new();
         for (node, step) in steps {
             let step = hash(step);
@@ -102,6 +102,7 @@ fn name(kind: &NodeEventKind) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::Endpoint;
 
     #[test]
     fn another_order_is_new_and_other_numbers_are_not() {
@@ -110,7 +111,9 @@ mod tests {
             [(["votes 1", "leads 1"], 1), (["votes 2", "leads 2"], 1), (["leads 1", "votes 2"], 2)]
         {
             let mut result = RunResult::default();
-            lines.iter().for_each(|line| result.calls.push(Duration::ZERO, 1, Call::Log, line));
+            for line in lines {
+                result.calls.push(Duration::ZERO, Endpoint::Node(1), Call::Log, line);
+            }
             behaviour.add(&result, Duration::ZERO);
             assert_eq!(behaviour.count(), count);
         }

@@ -133,7 +133,7 @@ fn points<'a>(calls: impl Iterator<Item = &'a MadeCall>) -> Vec<Point> {
     let mut counts = BTreeMap::new();
     let mut by_kind: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for made in calls {
-        let nth = counts.entry((made.node, made.kind.call)).or_insert(0);
+        let nth = counts.entry((made.host, made.kind.call)).or_insert(0);
         *nth += 1;
         by_kind.entry(&made.kind).or_default().push((made, *nth));
     }
@@ -145,7 +145,7 @@ fn points<'a>(calls: impl Iterator<Item = &'a MadeCall>) -> Vec<Point> {
     let mut points = Vec::new();
     for (_, (made, nth)) in ranked {
         for side in [Side::After, Side::Before] {
-            let node = Target::Node(made.node as u16).into();
+            let node = Target::from(made.host).into();
             points.push(Point { side, call: made.kind.call, matching: None, nth, node });
         }
     }

@@ -206,7 +206,8 @@ impl Target {
     }
 
     /// Whether the target consists of nodes only.
-    pub(super) fn is_node(self) -> bool {
+    #[must_use]
+    pub fn is_node(self) -> bool {
         !matches!(self, Self::Service(_) | Self::Clients)
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use checker::NodeEvent;
 use rand::rngs::StdRng;
-use testbed::cluster::{Cluster, Unsupported};
+use testbed::cluster::{Cluster, Endpoint, Unsupported};
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{DiskFault, Scenario};
 
@@ -13,35 +13,35 @@ use super::data::NodeDirs;
 pub(crate) enum Disks {}
 
 impl Disks {
-    pub(crate) fn new(_: &Scenario, _seed: u64, _: impl Fn(u64) -> NodeDirs) -> Self {
+    pub(crate) fn new(_: &Scenario, _seed: u64, _: impl Fn(Endpoint) -> NodeDirs) -> Self {
         unreachable!("virtual time is refused before the run")
     }
 
     pub(crate) fn begin(&self, _now: Duration) {}
 
-    pub(crate) fn set_delay(&self, _node: u64, _: Duration) {}
+    pub(crate) fn set_delay(&self, _host: Endpoint, _: Duration) {}
 
-    pub(crate) fn is_slow(&self, _node: u64, _now: Duration) -> bool {
+    pub(crate) fn is_slow(&self, _host: Endpoint, _now: Duration) -> bool {
         match *self {}
     }
 
-    pub(crate) fn excuses_exit(&self, _node: u64) -> bool {
+    pub(crate) fn excuses_exit(&self, _host: Endpoint) -> bool {
         match *self {}
     }
 
-    pub(crate) fn lose_power(&self, _: &dyn Cluster, _node: u64) {}
+    pub(crate) fn lose_power(&self, _: &dyn Cluster, _host: Endpoint) {}
 
     pub(crate) async fn break_disk(
         &self,
         _: &dyn Cluster,
-        _node: u64,
+        _host: Endpoint,
         _: DiskFault,
         _: StdRng,
     ) -> Result<String, Unsupported> {
         match *self {}
     }
 
-    pub(crate) async fn repair_disk(&self, _: &dyn Cluster, _node: u64, _: DiskFault) {}
+    pub(crate) async fn repair_disk(&self, _: &dyn Cluster, _host: Endpoint, _: DiskFault) {}
 
     pub(crate) fn drain(&self) -> Vec<NodeEvent> {
         match *self {}

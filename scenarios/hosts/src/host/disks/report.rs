@@ -7,7 +7,7 @@ use std::time::Duration;
 use checker::text::{counted, listed, printable, seconds};
 use checker::{NodeEvent, NodeEventKind};
 use serde_json::{Value, json};
-use testbed::cluster::Cluster;
+use testbed::cluster::{Cluster, Endpoint};
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{DiskFault, Fault, Scenario};
 use testbed::units::nanoseconds;
@@ -35,7 +35,7 @@ pub(super) struct Report {
     /// Files that were written outside a node's directory. The same holds for them.
     outside: BTreeSet<String>,
     /// For each node, whether all that it had written before its first power loss was out of sight.
-    was_unseen: BTreeMap<u64, bool>,
+    was_unseen: BTreeMap<Endpoint, bool>,
     power_loss: Option<PowerLoss>,
 }
 
@@ -59,23 +59,23 @@ impl Report {
     }
 
     /// Records what a disk has lost at one power loss or reboot.
-    pub(super) fn add(&mut self, cluster: &dyn Cluster, node: u64, losses: &Losses) {
+    pub(super) fn add(&mut self, cluster: &dyn Cluster, host: Endpoint, losses: &Losses) {
         let now = seconds(self.time(cluster.now()));
         for (number, loss) in losses.lost.iter().enumerate() {
             let what = self.describe(loss);
-            self.lines.push(format!("at {now}, the disk of n{node} loses {what}"));
+            self.lines.push(format!("at {now}, the disk of {host} loses {what}"));
             if number < EVENTS_MAX {
-                self.note(cluster, node, &format!("loses {what}"), self.fields(loss));
+                self.note(cluster, host, &format!("loses {what}"), self.fields(loss));
             }
         }
         if losses.lost.len() > EVENTS_MAX {
             let more = counted(losses.lost.len() - EVENTS_MAX, "more change");
-            self.note(cluster, node, &format!("loses {more}; see {ARTIFACT}"), Vec::new());
+            self.note(cluster, host, &format!("loses {more}; see {ARTIFACT}"), Vec::new());
         }
 
         let has_unseen = !losses.mapped.is_empty() || !losses.outside.is_empty();
         if has_unseen || losses.has_seen_changes {
-            self.was_unseen.entry(node).or_insert(!losses.has_seen_changes);
+            self.was_unseen.entry(host).or_insert(!losses.has_seen_changes);
         }
 
         let name = |file: &PathBuf| String::from(printable(&file.to_string_lossy()));
@@ -84,7 +84,7 @@ impl Report {
         if !mapped.is_empty() {
             let what =
                 format!("keeps what was written through mappings of {}", listed(mapped.clone()));
-            self.note(cluster, node, &what, Vec::new());
+            self.note(cluster, host, &what, Vec::new());
             self.mapped.extend(mapped);
         }
     }
@@ -118,15 +118,19 @@ impl Report {
     fn note(
         &mut self,
         cluster: &dyn Cluster,
-        node: u64,
+        host: Endpoint,
         what: &str,
         mut fields: Vec<(&'static str, Value)>,
     ) {
         fields.insert(0, ("what", json!(what)));
+        if host.node().is_none() {
+            fields.push(("service", json!(host)));
+        }
+
         self.events.push(NodeEvent {
             index: cluster.stamp(),
             time: nanoseconds(cluster.now()),
-            node: Some(node),
+            node: host.node(),
             incarnation: 0,
             sequence: 0,
             kind: NodeEventKind::other("disk_loss", fields),

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use testbed::cluster::Endpoint;
 use testbed::spec::scenario::{Call, Side};
 use tracer::{Effect, Hook};
 
@@ -14,21 +15,21 @@ use super::Points;
 const LINE_MAX: usize = 4096;
 
 #[derive(Debug)]
-struct NodeHook {
+struct HostHook {
     points: Arc<Points>,
-    node: u64,
+    host: Endpoint,
     /// The line of the log that has no end yet. A program may write it word by word.
     unfinished: Mutex<String>,
 }
 
 impl Points {
-    /// The hook for a program of a node.
-    pub(crate) fn hook(self: &Arc<Self>, node: u64) -> Arc<dyn Hook> {
-        Arc::new(NodeHook { points: self.clone(), node, unfinished: Mutex::default() })
+    /// The hook for a program of a host.
+    pub(crate) fn hook(self: &Arc<Self>, host: Endpoint) -> Arc<dyn Hook> {
+        Arc::new(HostHook { points: self.clone(), host, unfinished: Mutex::default() })
     }
 }
 
-impl NodeHook {
+impl HostHook {
     fn pass(&self, side: Side, effect: Effect, subject: &[u8], now: Duration) {
         let subject = String::from_utf8_lossy(subject);
         let call = match effect {
@@ -39,7 +40,7 @@ impl NodeHook {
             Effect::Rename => Call::Rename,
             Effect::Unlink => Call::Unlink,
         };
-        self.points.pass(self.node, side, call, &subject, now);
+        self.points.pass(self.host, side, call, &subject, now);
     }
 
     /// Counts each line that a write to the log completes as one call.
@@ -52,7 +53,7 @@ impl NodeHook {
 
         let (lines, rest) = text.rsplit_once('\n').unwrap_or(("", &text));
         for line in lines.lines() {
-            self.points.pass(self.node, side, Call::Log, line, now);
+            self.points.pass(self.host, side, Call::Log, line, now);
         }
 
         // Both sides of a call get the same text, so only the second one may consume it.
@@ -62,7 +63,7 @@ impl NodeHook {
     }
 }
 
-impl Hook for NodeHook {
+impl Hook for HostHook {
     fn is_listening(&self) -> bool {
         self.points.has_begun.load(Ordering::Relaxed)
     }
@@ -80,6 +81,6 @@ impl Hook for NodeHook {
     }
 
     fn hold(&self) -> Option<Duration> {
-        self.points.draw_hold(self.node)
+        self.points.draw_hold(self.host)
     }
 }

@@ -37,19 +37,18 @@ impl RealCluster {
             ResolvedFault::Network { from, to, conditions } => {
                 let conditions = if is_active { conditions } else { LinkConditions::default() };
                 let change = LinkChange::Conditions(conditions);
-                self.change_link(Endpoint::Node(from), Endpoint::Node(to), change).await
+                self.change_link(from, to, change).await
             }
             ResolvedFault::Kill(host) if is_active => self.kill(host).await,
-            ResolvedFault::Kill(host) => self.start_again(host).await,
-            ResolvedFault::Stop(node) if is_active => self.stop(Endpoint::Node(node)).await,
-            ResolvedFault::PowerLoss(node) if is_active => {
+            ResolvedFault::Stop(host) if is_active => self.stop(host).await,
+            ResolvedFault::PowerLoss(host) if is_active => {
                 change_hardware()?;
-                self.disks().ok_or(Unsupported)?.lose_power(self, node);
-                self.kill(Endpoint::Node(node)).await
+                self.disks().ok_or(Unsupported)?.lose_power(self, host);
+                self.kill(host).await
             }
-            ResolvedFault::Stop(node) | ResolvedFault::PowerLoss(node) => {
-                self.start_again(Endpoint::Node(node)).await
-            }
+            ResolvedFault::Kill(host)
+            | ResolvedFault::Stop(host)
+            | ResolvedFault::PowerLoss(host) => self.start_again(host).await,
             ResolvedFault::Pause(host) if is_active => {
                 self.state().paused.insert(host);
                 self.signal(host, Signal::SIGSTOP).await
@@ -59,12 +58,12 @@ impl RealCluster {
                 self.state().signalled.remove(&(host, Signal::SIGSTOP));
                 self.signal(host, Signal::SIGCONT).await
             }
-            ResolvedFault::Suspend(node) if is_active => {
-                self.state().suspended.insert(Endpoint::Node(node));
+            ResolvedFault::Suspend(host) if is_active => {
+                self.state().suspended.insert(host);
                 Ok(change_hardware()?)
             }
-            ResolvedFault::Suspend(node) => {
-                self.state().suspended.remove(&Endpoint::Node(node));
+            ResolvedFault::Suspend(host) => {
+                self.state().suspended.remove(&host);
                 Ok(change_hardware()?)
             }
             ResolvedFault::Clock { .. }
@@ -115,74 +114,72 @@ impl RealCluster {
         Ok(())
     }
 
-    /// Starts a host that is down, and waits until a service answers.
+    /// Starts a host that is down.
     async fn start_again(&self, host: Endpoint) -> Result<(), Error> {
         self.call(move |hosts| hosts.start(host)).await?;
         self.state().faulty.remove(&host);
-
-        match host {
-            Endpoint::Service(name) => self.prober().wait_for_service(name).await,
-            Endpoint::Node(_) | Endpoint::Clients => Ok(()),
-        }
+        Ok(())
     }
 
     /// Fills a disk or replaces its data, in real time. Returns a sentence about the effect.
-    pub(super) async fn break_real_disk(&self, id: u64, fault: DiskFault) -> Result<String, Error> {
-        let node = Endpoint::Node(id);
+    pub(super) async fn break_real_disk(
+        &self,
+        host: Endpoint,
+        fault: DiskFault,
+    ) -> Result<String, Error> {
         let (copy, what) = match fault {
-            DiskFault::Full => return self.fill_disk(id).await,
+            DiskFault::Full => return self.fill_disk(host).await,
             DiskFault::OldCopy(age) => {
-                let copy = self.snapshot(node).await?;
+                let copy = self.snapshot(host).await?;
                 sleep(age).await;
                 (Some(copy), format!("a copy that is {} old", HumanDuration(age)))
             }
             _ => (None, "an empty directory".to_owned()),
         };
 
-        self.kill(node).await?;
+        self.kill(host).await?;
         let sandbox = self.layout.sandbox().open();
-        block_in_place(|| data::replace(sandbox, &self.layout.data(node), copy.as_deref()))?;
-        Ok(format!("the data of {node} is replaced by {what}"))
+        block_in_place(|| data::replace(sandbox, &self.layout.data(host), copy.as_deref()))?;
+        Ok(format!("the data of {host} is replaced by {what}"))
     }
 
-    /// Copies the data of a node, and returns the path of the copy.
-    async fn snapshot(&self, node: Endpoint) -> Result<PathBuf, Error> {
+    /// Copies the data of a host, and returns the path of the copy.
+    async fn snapshot(&self, host: Endpoint) -> Result<PathBuf, Error> {
         let copy = self.layout.sandbox().dir().join(format!("copy-{}", self.clock.stamp()));
 
-        // The node is paused meanwhile, so that the copy has the data of one moment.
-        self.signal(node, Signal::SIGSTOP).await?;
+        // The host is paused meanwhile, so that the copy has the data of one moment.
+        self.signal(host, Signal::SIGSTOP).await?;
         sleep(PAUSE_TAKES).await;
         let sandbox = self.layout.sandbox().open();
-        let copied = block_in_place(|| data::back_up(sandbox, &self.layout.data(node), &copy));
+        let copied = block_in_place(|| data::back_up(sandbox, &self.layout.data(host), &copy));
 
         // It resumes even if the copy has failed, unless another fault keeps it paused.
-        if !self.state().paused.contains(&node) {
-            self.signal(node, Signal::SIGCONT).await?;
+        if !self.state().paused.contains(&host) {
+            self.signal(host, Signal::SIGCONT).await?;
         }
         copied.map(|()| copy)
     }
 
     /// Fills a disk, and waits until a write has found no space.
-    async fn fill_disk(&self, id: u64) -> Result<String, Error> {
-        let node = Endpoint::Node(id);
+    async fn fill_disk(&self, host: Endpoint) -> Result<String, Error> {
         let began = self.now();
-        let ballast = Arc::new(Ballast::new(&self.layout, node)?);
-        let ballast = self.state().ballast.entry(id).or_insert(ballast).clone();
-        let mut witness = Witness::new(self.layout.dir(node), self.layout.data(node));
+        let ballast = Arc::new(Ballast::new(&self.layout, host)?);
+        let ballast = self.state().ballast.entry(host).or_insert(ballast).clone();
+        let mut witness = Witness::new(self.layout.dir(host), self.layout.data(host));
 
-        self.state().faulty.insert(node);
+        self.state().faulty.insert(host);
         block_in_place(|| ballast.grow());
-        self.fault_log.note(format!("fill: the disk of {node}"), began, self.now(), None);
+        self.fault_log.note(format!("fill: the disk of {host}"), began, self.now(), None);
 
         loop {
-            let has_ended = self.exited().await.contains_key(&id);
+            let has_ended = self.exited().await.contains_key(&host);
             if has_ended || block_in_place(|| witness.has_seen_a_failed_write()) {
-                return Ok(format!("the disk of {node} is full, and a write found no space"));
+                return Ok(format!("the disk of {host} is full, and a write found no space"));
             }
             sleep(POLL_INTERVAL / 2).await;
 
-            // Meanwhile the node may have been restarted, or have freed some space.
-            self.state().faulty.insert(node);
+            // Meanwhile the host may have been restarted, or have freed some space.
+            self.state().faulty.insert(host);
             block_in_place(|| ballast.grow());
         }
     }

@@ -72,14 +72,14 @@ impl RealCluster {
         artifacts
     }
 
-    /// Kills the nodes, and copies their data into a directory.
+    /// Kills the hosts, and copies their data into a directory.
     pub(crate) fn copy_data(&self, to: &Path) -> Result<(), Error> {
-        for node in self.layout.nodes() {
-            self.hosts.kill(node)?;
+        for host in self.layout.hosts() {
+            self.hosts.kill(host)?;
         }
 
-        for node in self.layout.nodes() {
-            data::copy(&self.layout.data(node), &to.join(node.to_string()))?;
+        for host in self.layout.hosts() {
+            data::copy(&self.layout.data(host), &to.join(host.to_string()))?;
         }
         Ok(())
     }
