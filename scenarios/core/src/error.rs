@@ -26,21 +26,12 @@ pub enum Error {
         command: String,
     },
     /// The run to shrink does not violate the guarantee.
-    #[error(
-        "nothing to shrink: {address} does not violate {guarantee} with seed {seed} under \
-         {variant}; find a seed that does with `{program} run {address} --{variant}`"
-    )]
+    #[error("nothing to shrink: the run does not {wanted}; find a seed that does with `{command}`")]
     NothingToShrink {
-        /// The scenario.
-        address: String,
-        /// The seed.
-        seed: u64,
-        /// The variant, with the name of its flag.
-        variant: String,
-        /// This program.
-        program: &'static str,
-        /// Guarantee that the run should violate.
-        guarantee: String,
+        /// What the run should do, such as "violate linearizable".
+        wanted: String,
+        /// The command that runs many seeds.
+        command: String,
     },
     /// The history of a run, from which its page is made, cannot be read.
     #[error("cannot write the page of a run: {error}")]

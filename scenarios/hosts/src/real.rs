@@ -77,8 +77,8 @@ impl Backend for RealBackend {
         true
     }
 
-    fn starts_servers(&self) -> bool {
-        true
+    fn uses_installed_servers(&self) -> bool {
+        !matches!(self, Self::Docker)
     }
 
     fn unsupported(&self, kind: FaultKind) -> Option<String> {

@@ -87,7 +87,7 @@ impl Backend for Virtual {
         "virtual"
     }
 
-    fn starts_servers(&self) -> bool {
+    fn uses_installed_servers(&self) -> bool {
         true
     }
 

@@ -91,7 +91,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
         .inspect_err(|_| result.discard_data())?;
 
     // The timeline has shown the reason.
-    if check_started(backend, &report).is_err() {
+    if check_started(&scenario, &report).is_err() {
         return Ok(ExitCode::from(EXIT_USAGE));
     }
     Ok(exit_code(outcome(&scenario, &report)))
@@ -153,7 +153,7 @@ impl Replayed<'_> {
         }
 
         if !flags.report && result.data.is_none() {
-            if scenario.has_servers() {
+            if result.printed.iter().any(|line| line.source.is_some()) {
                 print("Add --report for a page with the logs of the servers.\n");
             }
             return Ok(());

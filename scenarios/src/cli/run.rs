@@ -21,8 +21,8 @@ use testbed::run::backend::Backend;
 use testbed::run::result::SeedReport;
 use testbed::run::runner::Batch;
 use testbed::search::batch::{RunnerConfig, cores, run_all};
-use testbed::spec::scenario::Expected;
 use testbed::spec::scenario::suite::Suite;
+use testbed::spec::scenario::{Cost, Expected};
 
 use self::plan::Plan;
 use super::backend::{Inspection, enter, repeatable};
@@ -244,7 +244,8 @@ fn run_with_progress(
         ProgressStyle::with_template("{elapsed_precise} [{wide_bar}] {pos}/{len} runs, {eta} left");
     bar.set_style(style.expect("the template is right").progress_chars("=> "));
 
-    let is_slow = backend.is_real() || backend.starts_servers();
+    let is_slow = backend.is_real()
+        || batches.iter().any(|batch| batch.scenario.profile().cost == Cost::High);
     if is_slow {
         let runs = counted(total, "run");
         let seconds: u64 = batches

@@ -266,13 +266,12 @@ impl Selected {
     /// The variants under which a scenario runs. A simulator runs a shipped one under all.
     pub(super) fn variants_of(&self, scenario: &Scenario) -> Vec<&'static str> {
         let is_shipped = suite::find(&scenario.address).is_some();
-        let is_simulator = self.subject.rules.program().is_some();
 
         if !self.variants.is_empty() {
             self.variants.clone()
         } else if !is_shipped {
             scenario.stated_variants()
-        } else if is_simulator {
+        } else if scenario.profile().is_built_in {
             scenario.variants()
         } else {
             vec![scenario.variant]

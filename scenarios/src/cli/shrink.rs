@@ -13,7 +13,7 @@ use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::search::shrink::{Options, Symptom, shrink};
-use testbed::spec::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
+use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use testbed::workload::Check;
 
 use super::backend::{Inspection, repeatable};
@@ -80,7 +80,10 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
         bar.set_message(format!("{} runs: {}", progress.runs, progress.size));
         bar.tick();
         // Runs of servers are slow enough to need a line where no spinner is shown.
-        if bar.is_hidden() && scenario.has_servers() && progress.runs % RUNS_PER_LINE == 0 {
+        if bar.is_hidden()
+            && scenario.profile().cost == Cost::High
+            && progress.runs % RUNS_PER_LINE == 0
+        {
             eprintln!("{}", bar.message());
         }
         ControlFlow::Continue(())
@@ -137,7 +140,7 @@ fn fails(
     seed: u64,
     guarantee: Option<Check>,
 ) -> bool {
-    if scenario.has_servers() {
+    if scenario.profile().cost == Cost::High {
         eprintln!("looking for a failure of {} with seed {seed}", scenario.label());
     }
 

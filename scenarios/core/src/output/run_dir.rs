@@ -17,7 +17,7 @@ use crate::cluster::messages;
 use crate::error::Error;
 use crate::run::repeat;
 use crate::run::result::{RunResult, SeedReport};
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Scenario, Transport};
 use crate::spec::system::text;
 use crate::units::HumanDuration;
 use crate::workload::Check;
@@ -191,10 +191,7 @@ fn fill(
     let with_seed = Scenario { seed: Some(report.seed), ..scenario.clone() };
     fs::write(dir.join("scenario.toml"), with_seed.to_toml())?;
 
-    // The system of a simulator is part of its program.
-    if let Some(text) = &scenario.system().text
-        && !scenario.is_simulated()
-    {
+    if let Some(text) = &scenario.system().text {
         fs::write(dir.join("system.toml"), text)?;
     }
     if let Some(data) = &result.data {
@@ -221,18 +218,23 @@ fn write_records(dir: &Path, scenario: &Scenario, result: &RunResult) -> io::Res
         let fingerprint = serde_json::to_string_pretty(&repeat::Fingerprint::of(inputs))?;
         fs::write(dir.join(repeat::FILE), fingerprint + "\n")?;
     }
-    if scenario.has_stdio_nodes() || !result.printed.is_empty() {
+    if !result.printed.is_empty() {
         write_lines(&dir.join("stderr.jsonl"), &result.printed)?;
     }
 
-    if scenario.has_stdio_nodes() {
-        write_lines(&dir.join("messages.jsonl"), &result.messages)?;
-    } else if !result.messages.is_empty() {
-        let heartbeat =
-            scenario.description().events.as_ref().and_then(|events| events.heartbeat.as_deref());
-        write_lines(&dir.join("messages.jsonl"), &messages::pair(&result.messages, heartbeat))?;
+    // An empty file says that none was sent, which only a router can know.
+    if result.messages.is_empty() && scenario.profile().transport != Transport::Routed {
+        return Ok(());
     }
-    Ok(())
+
+    let path = dir.join("messages.jsonl");
+    match &scenario.description().events {
+        // Nodes that record their own messages know only one end of each.
+        Some(events) => {
+            write_lines(&path, &messages::pair(&result.messages, events.heartbeat.as_deref()))
+        }
+        None => write_lines(&path, &result.messages),
+    }
 }
 
 /// Writes each item as one line of JSON.
@@ -273,7 +275,7 @@ struct VerdictFile<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     not_checked: Vec<Check>,
     longest_gap: Option<&'a checker::Gap>,
-    /// For stdio nodes: the human-readable statistics.
+    /// The human-readable statistics.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     statistics: Vec<String>,
     replay: String,
@@ -343,7 +345,7 @@ impl<'a> VerdictFile<'a> {
                 .iter()
                 .flat_map(|statistics| statistics.lines())
                 .collect(),
-            inconclusive: !scenario.is_simulated() && !report.failures.is_empty(),
+            inconclusive: !scenario.profile().checks_node_state && !report.failures.is_empty(),
             own_checks: !scenario.workload.kind.fits_the_checker(),
             stopped_at: result.stopped_at.map(|time| HumanDuration(time).to_string()),
             seed: report.seed,
@@ -416,19 +418,17 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     let mut words =
         vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.address)];
 
-    if system.program.is_some() {
-        words.push(format!("--bin {} --seed {seed}", quoted(&system.address)));
-    } else {
-        if program.is_none() {
-            words.push(format!("--system {}", quoted(&system.address)));
-        }
-        words.push(format!("--seed {seed}"));
+    let profile = scenario.profile();
+    if !profile.is_built_in {
+        let flag = if profile.has_system_file { "system" } else { "bin" };
+        words.push(format!("--{flag} {}", quoted(&system.address)));
+    }
+    words.push(format!("--seed {seed}"));
 
+    if system.variants().len() > 1 {
         // A system file may give its variants any name, but the command line has no flag for it.
-        let flag = if program.is_some() { system.variant_field() } else { "variant" };
-        if system.variants().len() > 1 {
-            words.push(format!("--{flag} {}", scenario.variant));
-        }
+        let flag = if profile.is_built_in { system.variant_field() } else { "variant" };
+        words.push(format!("--{flag} {}", scenario.variant));
     }
 
     if let Some(workload) = scenario.subject.workload {

@@ -46,7 +46,7 @@ impl Outcome {
     /// The outcome of a run with this failure.
     fn of_failure(failure: &Failure, scenario: &Scenario) -> Self {
         // A simulator and its scenarios are written together, so any failure there is a defect.
-        if scenario.is_simulated() {
+        if scenario.profile().is_built_in {
             return Self::NotAsExpected;
         }
 
@@ -236,7 +236,7 @@ impl BatchSummary {
 
         let first = first_of_interest(&guarantees, &failed);
         let mut pages = representatives(reports, first);
-        if !repeats || (!scenario.is_simulated() && only_seed.is_some()) {
+        if !repeats || (!scenario.profile().is_built_in && only_seed.is_some()) {
             // Such a run is too expensive to be left without a page, or is the only one.
             let others =
                 reports.iter().map(|report| report.seed).filter(|seed| !pages.contains(seed));
@@ -268,8 +268,8 @@ impl BatchSummary {
             divergence,
             notes: [notes(shown.into_iter().chain(reports)), unmet_assertions(reports)].concat(),
             only_seed,
-            has_stdio_nodes: scenario.has_stdio_nodes(),
-            is_simulated: scenario.is_simulated(),
+            has_stdio_nodes: !scenario.profile().has_system_file,
+            is_simulated: scenario.profile().is_built_in,
             pages,
             guarantees,
             not_checked: scenario.unchecked_promises(),

@@ -69,7 +69,7 @@ pub fn render_around(
     let evidence = evidence(report);
     let selection = if *around != Around::Verdict {
         Selection::Excerpt(around::cut(around, result, &evidence)?)
-    } else if !scenario.is_simulated() && evidence.is_empty() {
+    } else if !scenario.profile().is_built_in && evidence.is_empty() {
         // A node that misbehaves ends the run, so the last events lead up to that.
         let count = if report.failures.is_empty() { 0 } else { LAST_EVENTS };
         let last = result.history.iter().rev().take(count);
@@ -192,7 +192,7 @@ impl TimelineWriter {
         result: &RunResult,
     ) -> std::fmt::Result {
         self.head(scenario, report)?;
-        if scenario.has_stdio_nodes() {
+        if !scenario.profile().has_system_file {
             self.body_of_programs(result)?;
         } else {
             self.body(result)?;
@@ -214,7 +214,7 @@ impl TimelineWriter {
         let WorkloadSettings { kind, clients, keys, duration, .. } = scenario.workload;
         let duration = HumanDuration(duration);
 
-        if !scenario.is_simulated() && scenario.description().events.is_none() {
+        if !scenario.profile().is_built_in && scenario.description().events.is_none() {
             write!(text, "seed {seed}. {cluster}. {kind}, {clients} clients, {duration}. ")?;
         } else {
             let variant = format!("{} {}", scenario.system().variant_field(), scenario.variant);
@@ -365,7 +365,7 @@ impl TimelineWriter {
         let SeedReport { ok_reads, ok_writes, .. } = report;
         writeln!(text, "\n{ok_reads} reads and {ok_writes} writes of the workload succeeded.")?;
 
-        if !scenario.is_simulated() {
+        if !scenario.profile().is_built_in {
             for note in &report.notes {
                 writeln!(text, "Note: {note}")?;
             }

@@ -17,9 +17,8 @@ pub trait Backend: Send + Sync {
         false
     }
 
-    /// Whether the backend starts the servers of a system file. Their runs take seconds, and their
-    /// setup may be wrong.
-    fn starts_servers(&self) -> bool {
+    /// Whether the servers are those of this machine, which `[install]` of a system file looks for.
+    fn uses_installed_servers(&self) -> bool {
         false
     }
 

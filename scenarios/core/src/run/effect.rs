@@ -56,7 +56,7 @@ pub(super) fn without_traffic(
     // Shrinking removes operations on purpose.
     let workload = &scenario.workload;
     let is_shrunk = !workload.script.is_empty() || workload.min_ok() == 0;
-    if is_shrunk || scenario.is_simulated() {
+    if is_shrunk || scenario.profile().checks_node_state {
         return Vec::new();
     }
 

@@ -19,7 +19,7 @@ use siphasher::sip::SipHasher13;
 use crate::cluster::messages::Message;
 pub use crate::run::result::Inputs;
 use crate::run::result::RunResult;
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Scenario, Transport};
 
 /// Name of the file with the fingerprint, in the directory of a run.
 pub(crate) const FILE: &str = "inputs.json";
@@ -182,8 +182,9 @@ pub fn divergence(first: &RunResult, second: &RunResult) -> Option<String> {
 pub fn compare(dir: &Path, scenario: &Scenario, replay: &RunResult) -> Option<String> {
     let changes = changed_inputs(dir, scenario, replay.inputs.as_ref()?)?;
 
-    // Of the messages between servers, the directory has only a selection.
-    let (compared, before, now) = if scenario.has_stdio_nodes() {
+    // Of messages that the nodes record themselves, the directory has only a selection.
+    let is_routed = scenario.profile().transport == Transport::Routed;
+    let (compared, before, now) = if is_routed {
         ("operations and messages", lines(&dir.join("messages.jsonl")), &replay.messages[..])
     } else {
         ("operations", Vec::new(), &[][..])

@@ -66,8 +66,7 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
 
     // If the server is not installed, that says more than its failure to start.
     if let Some(Failure::NotReady { why }) = report.failures.first_mut()
-        && backend.starts_servers()
-        && backend.name() != "docker"
+        && backend.uses_installed_servers()
         && let Some(Err(missing)) = scenario.installed_version()
     {
         *why = missing.to_string();
@@ -84,7 +83,7 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
 /// Removes the verdicts that the failures of a run make meaningless.
 fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
     // A history in which the test did not take place as planned shows no guarantee.
-    if !scenario.is_simulated() && !report.failures.is_empty() {
+    if !scenario.profile().checks_node_state && !report.failures.is_empty() {
         // A missed limit explains why too few operations were ok.
         let keeps_limits = report.failures.iter().all(|failure| {
             matches!(
@@ -190,10 +189,11 @@ pub fn check_not_aborted(report: &SeedReport) -> Result<(), Error> {
     })
 }
 
-/// Fails if servers have not started. That is an error in their setup, and no finding of a test.
-pub fn check_started(backend: &dyn Backend, report: &SeedReport) -> Result<(), Error> {
+/// Fails if the cluster of a system file has not started. That is an error in the file or in the
+/// installation, and no finding of a test.
+pub fn check_started(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
     match report.failures.first() {
-        Some(failure @ Failure::NotReady { .. }) if backend.starts_servers() => {
+        Some(failure @ Failure::NotReady { .. }) if scenario.system().text.is_some() => {
             Err(Error::Backend(failure.reason()))
         }
         _ => Ok(()),

@@ -22,7 +22,7 @@ use super::result::RunResult;
 use crate::cluster::Endpoint;
 use crate::cluster::calls::MadeCall;
 use crate::spec::scenario::{
-    Call, CallKind, End, Fault, Random, Scenario, ScheduledFault, Start, Survey, Target,
+    Call, CallKind, End, Fault, Random, Scenario, ScheduledFault, Start, Survey, Target, Transport,
 };
 
 /// The time before, between and after the faults.
@@ -57,7 +57,7 @@ pub fn drawn(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Arc<
 ///
 /// Whatever goes wrong in this run only leaves less known. The runs that follow report it.
 pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a Survey> {
-    let limits = scenario.random.as_ref().filter(|_| !scenario.is_simulated())?;
+    let limits = scenario.random.as_ref().filter(|_| !scenario.profile().is_built_in)?;
 
     Some(limits.survey.get_or_init(|| {
         let first = first_scenario(scenario, limits);
@@ -75,7 +75,7 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
     let kinds = scenario.drawn_kinds(limits);
     let victims = if scenario.cluster.nodes == 1 {
         Vec::new()
-    } else if can_find_leader(scenario) {
+    } else if scenario.description().always_shows_leader() {
         vec![Target::Writer(0)]
     } else {
         scenario.nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect()
@@ -106,11 +106,6 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
     first
 }
 
-/// Whether the system file says how to find the leader of the servers.
-fn can_find_leader(scenario: &Scenario) -> bool {
-    scenario.has_servers() && scenario.description().has_leader()
-}
-
 /// Extracts the timeouts and the kinds of calls from the first run.
 fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
     let is_write = |event: &&Event| event.kind == EventKind::Ok && !event.f.contains("read");
@@ -124,7 +119,9 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
         .calls
         .made
         .iter()
-        .filter(|made| made.kind.call != Call::Log || scenario.has_servers())
+        .filter(|made| {
+            made.kind.call != Call::Log || scenario.profile().transport == Transport::Tcp
+        })
         .collect();
 
     // The nodes that make each kind of call while nothing is wrong.
@@ -156,7 +153,7 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
         of_failover: weighted_kinds(&news),
         of_one_node: of_one_node.map(|(kind, _)| CallKind::clone(kind)).collect(),
         acknowledgements: acknowledgements(&calls, &writes),
-        knows_leaders: can_find_leader(scenario)
+        knows_leaders: scenario.description().always_shows_leader()
             || result.events.iter().any(|event| event.kind.has_name("leader")),
     }
 }
@@ -218,7 +215,7 @@ fn timeouts(scenario: &Scenario, writes: &[Duration], news: &[&MadeCall]) -> Vec
     }
 
     // A gap includes the time until a client tries, so a reaction is the better measure.
-    if reactions.is_empty() || scenario.has_servers() {
+    if reactions.is_empty() || scenario.profile().transport == Transport::Tcp {
         [reactions, gaps].concat()
     } else {
         reactions

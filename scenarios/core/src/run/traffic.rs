@@ -50,7 +50,7 @@ pub(super) fn stall(
     history: &[Event],
     events: &[NodeEvent],
 ) -> Option<Failure> {
-    if scenario.workload.min_ok() == 0 || scenario.is_simulated() {
+    if scenario.workload.min_ok() == 0 || scenario.profile().checks_node_state {
         return None;
     }
 

@@ -185,7 +185,7 @@ impl Soak<'_> {
         // A system that does not start is an error only in the first run, and later the outcome of
         // one trial. With crash points, the first run was the one that listed them.
         if self.plan.crash_points.is_none() && self.tally.lock().runs == 0 {
-            check_works(self.backend, &report)?;
+            check_works(&trial.scenario, &report)?;
         }
 
         let Self { backend, plan, control, tally, .. } = self;
@@ -211,9 +211,9 @@ impl Soak<'_> {
 }
 
 /// Fails if a first run shows that the system is not set up right.
-fn check_works(backend: &dyn Backend, report: &SeedReport) -> Result<(), Error> {
+fn check_works(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
     check_not_aborted(report)?;
-    check_started(backend, report)
+    check_started(scenario, report)
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ mod file;
 mod installed;
 mod periodic;
 mod point;
+mod profile;
 mod random;
 mod schedule;
 mod subject;
@@ -38,6 +39,7 @@ pub use self::fault::{Action, Fault, FaultKind, Holds, LinkConditions};
 pub use self::installed::{NotInstalled, search_path};
 pub use self::periodic::{Periodic, Recurring};
 pub use self::point::{Call, CallKind, Point, Side};
+pub use self::profile::{Cost, Profile, Transport};
 pub use self::random::{Drawn, Generator, Random, Rhythm, Survey, Varied};
 pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::subject::{Rules, Subject};
@@ -126,7 +128,7 @@ impl Scenario {
     /// System and variant, for reports. A program that has one system names only the variant.
     #[must_use]
     pub fn label(&self) -> String {
-        if self.is_simulated() {
+        if self.profile().is_built_in {
             return self.variant.to_owned();
         }
 
@@ -169,25 +171,6 @@ impl Scenario {
         self.cluster.parameters.get(name).or_else(default)
     }
 
-    /// Whether the system is built into a simulator. That has checks of its own, which see inside
-    /// the nodes, so its faults need not meet an operation.
-    #[must_use]
-    pub fn is_simulated(&self) -> bool {
-        self.subject.rules.program().is_some()
-    }
-
-    /// Whether the nodes are programs that communicate over stdin and stdout.
-    #[must_use]
-    pub fn has_stdio_nodes(&self) -> bool {
-        self.system().program.is_some()
-    }
-
-    /// Whether the nodes are the servers of a system file.
-    #[must_use]
-    pub fn has_servers(&self) -> bool {
-        !self.is_simulated() && !self.has_stdio_nodes()
-    }
-
     /// The services of the system.
     pub fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
         self.description().services.names().map(Endpoint::Service)
@@ -210,7 +193,7 @@ impl Scenario {
 
     /// A number in `systems/stdio.toml`, if the nodes are programs.
     pub fn number(&self, parameter: &str) -> Option<i64> {
-        if !self.has_stdio_nodes() {
+        if self.profile().has_system_file {
             return None;
         }
         self.parameter(parameter)?.as_integer()

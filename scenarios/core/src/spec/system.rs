@@ -363,6 +363,16 @@ impl Description {
         self.events.is_some() || self.roles.get("leader").is_some()
     }
 
+    /// Whether a leader need not report itself, so that faults aim at [`LEADER_OR_ANY`].
+    pub(crate) fn may_hide_leader(&self) -> bool {
+        self.roles.get(LEADER_OR_ANY).is_some()
+    }
+
+    /// Whether a fault can rely on finding the leader.
+    pub(crate) fn always_shows_leader(&self) -> bool {
+        self.has_leader() && !self.may_hide_leader()
+    }
+
     /// Why a check does not apply to a system without `[events]`.
     pub(crate) fn needs_events(&self, check: Check) -> String {
         format!(

@@ -89,8 +89,8 @@ impl Backend for Trial<'_> {
         self.backend.name()
     }
 
-    fn starts_servers(&self) -> bool {
-        true
+    fn uses_installed_servers(&self) -> bool {
+        self.backend.uses_installed_servers()
     }
 
     fn sees_calls(&self) -> bool {

@@ -9,7 +9,7 @@ use testbed::output::run_dir;
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::runner::Batch;
-use testbed::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
+use testbed::spec::scenario::{Cost, Expected, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
 
 use super::Flags;
 use crate::cli::selection::Selected;
@@ -27,7 +27,7 @@ const REAL_RATE_FACTOR: f64 = 8.0;
 /// Raises the rate of the clients for servers in real time, unless the user has set it.
 pub(in crate::cli) fn adjust_rate(scenario: &mut Scenario, backend: &dyn Backend) {
     let has_final_rate = scenario.seed.is_some() || scenario.subject.rate_factor.is_some();
-    if backend.is_real() && scenario.has_servers() && !has_final_rate {
+    if backend.is_real() && scenario.profile().cost == Cost::High && !has_final_rate {
         scenario.workload.ops_per_second *= REAL_RATE_FACTOR;
     }
 }
@@ -81,7 +81,7 @@ impl<'a> Plan<'a> {
         }
 
         let scenarios = self.batches.iter().map(|batch| &batch.scenario);
-        for scenario in scenarios.filter(|scenario| scenario.has_servers()) {
+        for scenario in scenarios.filter(|scenario| scenario.system().text.is_some()) {
             let id = &scenario.id;
             let label = scenario.label();
             if let Some(fault) = scenario.untolerated() {
@@ -174,7 +174,7 @@ impl<'a> Plan<'a> {
         let scenario = fit(self.backend, scenario, self.flags.run.limit.bytes)?;
 
         if self.is_suite
-            && !scenario.is_simulated()
+            && !scenario.profile().is_built_in
             && let Some(fault) = scenario.untolerated()
         {
             return Err(Error::Usage(format!(
@@ -195,14 +195,12 @@ impl<'a> Plan<'a> {
     }
 
     fn default_runs(&self, scenario: &Scenario) -> u64 {
-        if self.backend.is_real() || scenario.has_servers() {
-            1
-        } else if self.is_suite && !self.flags.matrix {
-            SUITE_RUNS
-        } else if scenario.has_stdio_nodes() {
-            PROGRAM_RUNS
-        } else {
-            SEEDS_TO_SHOW_VIOLATION as u64
+        match scenario.profile().cost {
+            _ if self.backend.is_real() => 1,
+            Cost::High => 1,
+            _ if self.is_suite && !self.flags.matrix => SUITE_RUNS,
+            Cost::Medium => PROGRAM_RUNS,
+            Cost::Low => SEEDS_TO_SHOW_VIOLATION as u64,
         }
     }
 }

@@ -78,7 +78,7 @@ fn read(
     backend: &dyn Backend,
 ) -> Result<Scenario, Error> {
     let mut scenario = selected.find_one(name)?;
-    if selected.variants.is_empty() && scenario.is_simulated() {
+    if selected.variants.is_empty() && scenario.profile().is_built_in {
         scenario = scenario.under(&selected.subject.system.base().name);
     }
     adjust_rate(&mut scenario, backend);

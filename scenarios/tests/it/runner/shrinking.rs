@@ -18,7 +18,7 @@ use testbed::run::result::Failure;
 use testbed::run::runner::run_seed;
 use testbed::search::shrink::{Options, Progress, Shrunk, Symptom, shrink};
 use testbed::search::soak::{self, Control, Finding, Keep, Plan, Tally};
-use testbed::spec::scenario::{End, Scenario, Start};
+use testbed::spec::scenario::{End, Rules, Scenario, Start};
 use testbed::units::HumanDuration;
 
 use super::fake::{FakeBackend, Flaw};
@@ -71,17 +71,32 @@ fn again(flaw: Flaw, shrunk: &Shrunk) -> Option<String> {
     shrunk.symptom.why(&report)
 }
 
+/// Makes a system part of the program, as a simulator does. Its runs then count as cheap.
+struct BuiltIn;
+
+impl Rules for BuiltIn {
+    fn program(&self) -> Option<&'static str> {
+        Some("fake")
+    }
+}
+
 #[test]
 fn a_violation_shrinks_to_the_fault_and_the_operation_that_it_needs() {
     let flaw = Flaw::ForgetsAtFailover;
-    let small = shrunk(flaw, &scenario(CROWDED), None).unwrap();
-    assert_eq!(small.symptom, Symptom::Violated(Guarantee::Linearizable.into()));
-    assert!(small.is_finished);
+    let costly = Scenario::clone(&scenario(CROWDED));
+    let mut cheap = costly.clone();
+    cheap.subject.rules = &BuiltIn;
 
-    let after = small.after;
-    assert_eq!((after.faults, after.clients, after.keys), (1, 1, 1));
-    assert!(after.operations <= 2 && after.operations < small.before.operations);
-    assert_eq!(again(flaw, &small), Some(small.why.clone()));
+    for crowded in [costly, cheap] {
+        let small = shrunk(flaw, &crowded, None).unwrap();
+        assert_eq!(small.symptom, Symptom::Violated(Guarantee::Linearizable.into()));
+        assert!(small.is_finished);
+
+        let after = small.after;
+        assert_eq!((after.faults, after.clients, after.keys), (1, 1, Some(1)));
+        assert!(after.operations <= 2 && after.operations < small.before.operations);
+        assert_eq!(again(flaw, &small), Some(small.why.clone()));
+    }
 }
 
 /// Regression: shrunk files contained `at = "22499999.95us"`, the exact time of an event in the
@@ -187,7 +202,7 @@ fn every_kind_of_failure_is_kept_and_tallied() {
         let kinds: Vec<&String> = tally.distinct.iter().map(|failure| &failure.what).collect();
         assert!(matches!(kinds[..], [kind] if kind.starts_with(what)), "{kinds:?}");
 
-        let dir = out.path().join("found/test-epoch-101-abc");
+        let dir = out.path().join("found/test-kv_epoch-101-abc");
         let finding = std::fs::read(dir.join("finding.json")).unwrap();
         let finding: Finding = serde_json::from_slice(&finding).unwrap();
         assert!(!finding.why.is_empty() && finding.what.starts_with(what));
@@ -205,7 +220,7 @@ fn soak_of_runs_that_show_too_little_is_inconclusive() {
         let out = tempfile::tempdir().unwrap();
         let tally = soaked(flaw, &plan(workload, out.path(), Keep::Unexpected, 2));
         assert_eq!((tally.outcome(), tally.inconclusive[what].count), (Outcome::Unknown, 2));
-        assert!(out.path().join("inconclusive/test-epoch-101-abc.toml").exists());
+        assert!(out.path().join("inconclusive/test-kv_epoch-101-abc.toml").exists());
     }
 }
 
@@ -250,7 +265,7 @@ fn soak_stopped_during_shrinking_keeps_its_finding() {
     let tally = soak::soak(&backend, &plan, Tally::starting_at(100), &Stop(stop)).unwrap();
     assert_eq!((tally.runs, tally.found), (1, 1));
 
-    let dir = out.path().join("found/test-epoch-101-abc");
+    let dir = out.path().join("found/test-kv_epoch-101-abc");
     assert!(subject("kv").load(&dir.join("shrunk.toml")).is_ok());
     let found = std::fs::read_dir(out.path().join("found")).unwrap();
     assert_eq!(found.count(), 1, "nothing unfinished stays behind");

@@ -52,6 +52,8 @@ pub(super) fn scripted(scenario: &Scenario, history: &[Event], unit: Duration) -
     let workload = WorkloadSettings {
         script: steps.collect(),
         together: false,
+        readers: 0, // A script says who reads.
+        skip: Duration::ZERO,
         mix: default.mix,
         levels: default.levels,
         ops_per_second: default.ops_per_second,
@@ -133,8 +135,8 @@ fn times_of_evidence(report: &SeedReport) -> Vec<Duration> {
     times
 }
 
-/// Times before which to leave out the operations of programs: shortly before some evidence, or a
-/// part of the way to the end.
+/// Times before which to leave out the operations: shortly before some evidence, or a part
+/// of the way to the end.
 pub(super) fn skips(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duration> {
     let WorkloadSettings { skip, duration, .. } = scenario.workload;
     let first = times_of_evidence(report).into_iter().min().unwrap_or(duration).min(duration);
@@ -149,7 +151,7 @@ pub(super) fn skips(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Durati
         .collect()
 }
 
-/// Times at which to end a run of programs: soon after some evidence, or after a part of the run.
+/// Times at which to end a run: soon after some evidence, or after a part of the run.
 pub(super) fn ends(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duration> {
     let now = scenario.workload.duration;
     let times = times_of_evidence(report).into_iter().chain([now / 4, now / 2, now * 3 / 4]);
@@ -163,12 +165,13 @@ pub(super) fn cut(scenario: &Scenario, end: Duration) -> Scenario {
     smaller
 }
 
-/// Ways to run programs with fewer nodes, clients and operations.
-pub(super) const FEWER: [fn(&Scenario) -> Option<Scenario>; 4] = [
+/// Ways to run with fewer nodes, clients, random operations and keys.
+pub(super) const FEWER: [fn(&Scenario) -> Option<Scenario>; 5] = [
     |scenario| without_nodes(scenario, 2),
     |scenario| without_nodes(scenario, 1),
     |scenario| Some(with_half_the_clients(scenario)),
     |scenario| Some(with_half_the_rate(scenario)),
+    |scenario| Some(with_half_the_keys(scenario)),
 ];
 
 fn with_half_the_clients(scenario: &Scenario) -> Scenario {
@@ -183,13 +186,19 @@ fn with_half_the_rate(scenario: &Scenario) -> Scenario {
     smaller
 }
 
+fn with_half_the_keys(scenario: &Scenario) -> Scenario {
+    let mut smaller = scenario.clone();
+    smaller.workload.keys = smaller.workload.keys.div_ceil(2);
+    smaller
+}
+
 /// Removes the last nodes. A fault of those alone hits the last one that is left.
 fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
     let mut smaller = scenario.clone();
     smaller.cluster.nodes = smaller.cluster.nodes.checked_sub(count).filter(|nodes| *nodes > 0)?;
 
     // The other nodes would change their groups, or no longer fit the config of the servers.
-    if scenario.has_groups() || scenario.has_servers() {
+    if scenario.has_groups() || scenario.profile().has_system_file {
         return None;
     }
 
@@ -382,9 +391,6 @@ pub(super) fn durations(scenario: &Scenario) -> Vec<Duration> {
 
     let mut shorter = vec![whole(last), whole(last + second), whole(last + 3 * second)];
     shorter.push(whole(last + now.saturating_sub(last) / 2));
-    if scenario.workload.script.is_empty() {
-        shorter.extend([whole(now / 4), whole(now / 2), whole(now * 3 / 4)]);
-    }
 
     shorter.retain(|duration| *duration < now);
     shorter

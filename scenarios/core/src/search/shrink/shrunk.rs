@@ -15,10 +15,10 @@ pub struct Size {
     pub operations: usize,
     /// Number of clients.
     pub clients: u32,
-    /// Number of keys.
-    pub keys: u32,
-    /// Number of nodes, if they are programs.
-    pub nodes: Option<u16>,
+    /// Number of keys, if the workload has that setting.
+    pub keys: Option<u32>,
+    /// Number of nodes.
+    pub nodes: u16,
 }
 
 /// Small scenario that reproduces a failure.
@@ -80,9 +80,9 @@ impl std::fmt::Display for Size {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { faults, operations, clients, keys, nodes } = self;
         write!(f, "faults {faults}, operations {operations}, clients {clients}, ")?;
-        match nodes {
-            Some(nodes) => write!(f, "nodes {nodes}"),
-            None => write!(f, "keys {keys}"),
+        if let Some(keys) = keys {
+            write!(f, "keys {keys}, ")?;
         }
+        write!(f, "nodes {nodes}")
     }
 }

@@ -119,21 +119,21 @@ fn main_violation(scenario: &Scenario, report: &SeedReport) -> Option<Check> {
     let mut violated = scenario.checks();
     violated.retain(|check| report.verdict(*check).is_some_and(Verdict::is_violated));
 
-    // What a scenario allows of programs is not what the user looks for.
-    if scenario.has_stdio_nodes() {
+    // Without a file of promises, only the scenario says what the user looks for.
+    let profile = scenario.profile();
+    if !profile.has_system_file {
         violated.retain(|check| scenario.expected(*check) != Expected::Any);
     }
 
-    let has_servers = scenario.has_servers();
     let has_events = scenario.description().events.is_some();
     violated.into_iter().min_by_key(|&check| {
         let expected = scenario.expected(check);
         let preferences = [
-            // Of servers, a broken promise matters most.
-            has_servers && expected == Expected::Holds,
-            // Without their logs as evidence, a lost write is one that clients have seen, and
+            // To a user, a broken promise matters most.
+            !profile.is_built_in && expected == Expected::Holds,
+            // Without the logs as evidence, a lost write is one that clients have seen, and
             // explains the other violations.
-            has_servers && !has_events && check == Guarantee::NoLostWrite,
+            profile.has_system_file && !has_events && check == Guarantee::NoLostWrite,
             expected == Expected::Violated,
             // Clients see this violation. Others may show only in logs.
             check == Guarantee::Linearizable,

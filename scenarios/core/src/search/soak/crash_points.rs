@@ -47,7 +47,7 @@ impl CrashPoints {
         let seed = scenario.seed.unwrap_or(start);
         let base = Arc::new(base(backend, scenario, seed));
         let (report, result) = run_seed(backend, &base, seed);
-        check_works(backend, &report)?;
+        check_works(&base, &report)?;
 
         let points =
             points(

@@ -22,16 +22,11 @@ use crate::run::backend::Backend;
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::run_seed;
 use crate::search::second_run;
-use crate::search::shrink::{self, Shrunk, Symptom, shrink};
+use crate::search::shrink::{self, Budget, Shrunk, Symptom, shrink};
 use crate::spec::scenario::{Expected, Scenario, Start};
 use crate::units::HumanDuration;
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
-
-/// Maximum numbers of runs for shrinking one failure. A run of servers takes seconds.
-const SHRINK_RUNS_IN_SIMULATOR: u64 = 1000;
-const SHRINK_RUNS_OF_NODES: u64 = 200;
-const SHRINK_RUNS_OF_SERVERS: u64 = 100;
 
 /// In real time, a new failure is tried this many times more.
 const RETRIES: usize = 4;
@@ -105,8 +100,8 @@ impl Outcome {
 /// Whether the system is to blame for a symptom, and not the run.
 fn is_defect(symptom: &Symptom, scenario: &Scenario) -> bool {
     match symptom {
-        // A simulator and its scenarios are written together.
-        _ if scenario.is_simulated() => true,
+        // We wrote these scenarios, so even a vacuous run is our bug.
+        _ if scenario.profile().is_built_in => true,
         // Faults may leave a correct system no time for some kind of operation.
         Symptom::Violated(check) => *check != PROGRESS || scenario.faults.is_empty(),
         Symptom::Asserted(_) => true,
@@ -266,13 +261,7 @@ impl Keeper<'_> {
             return Ok(None);
         }
 
-        let runs_max = if self.backend.starts_servers() {
-            SHRINK_RUNS_OF_SERVERS
-        } else if scenario.has_stdio_nodes() {
-            SHRINK_RUNS_OF_NODES
-        } else {
-            SHRINK_RUNS_IN_SIMULATOR
-        };
+        let runs_max = Budget::of(scenario).runs_in_soak;
         let options = shrink::Options { symptom: Some(symptom.clone()), runs_max };
 
         let go_on = |_| {
@@ -337,10 +326,9 @@ impl Keeper<'_> {
 
     fn finding(&self, symptom: &Symptom, report: &SeedReport) -> Finding {
         let Trial { scenario, seed, crash_point, .. } = self.trial;
-        let has_servers = self.backend.starts_servers();
         Finding {
             scenario: scenario.id.clone(),
-            variant: if has_servers { scenario.label() } else { scenario.variant.to_owned() },
+            variant: scenario.label(),
             seed: *seed,
             crash_point: *crash_point,
             commit: self.plan.commit.clone(),

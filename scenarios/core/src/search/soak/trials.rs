@@ -34,7 +34,7 @@ impl<'a> Trials<'a> {
             if let Some(survey) = survey(backend, scenario) {
                 tally.timeouts.extend(&survey.timeouts);
             }
-            if scenario.is_simulated() {
+            if scenario.profile().is_built_in {
                 continue;
             }
 

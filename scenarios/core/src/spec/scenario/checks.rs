@@ -15,8 +15,8 @@ impl Scenario {
     pub fn checks(&self) -> Vec<Check> {
         let mut checks: Vec<Check> = self.judges().iter().map(|judge| judge.check).collect();
 
-        // A simulator has checks of its own for these, which see inside the nodes.
-        if !self.is_simulated() {
+        // Checks of the nodes' state cover these, too.
+        if !self.profile().checks_node_state {
             checks.extend([Check::ONE_LEADER_PER_TERM, Check::ASSERTIONS]);
             // A script may hold just the operations that a fault must refuse.
             if self.workload.script.is_empty() {
@@ -109,7 +109,7 @@ impl Scenario {
         let can_fail = self.expect.contains_key(self.variant) || self.judges().iter().any(counts);
 
         // A simulator also runs variants that promise little, to show what they break.
-        let is_refused = !promises.is_empty() && !can_fail && !self.is_simulated();
+        let is_refused = !promises.is_empty() && !can_fail && !self.profile().is_built_in;
         is_refused.then_some(promises)
     }
 

@@ -187,7 +187,7 @@ impl Scenario {
     /// # Errors
     /// If one is not that of a fault that can be drawn.
     pub fn check_drawable(&self, kinds: &[String]) -> Result<(), Problem> {
-        if self.is_simulated() {
+        if self.profile().is_built_in {
             let why = "the simulator draws faults that belong together; do not select any";
             return Err(Problem::Invalid(why.to_owned()));
         }
@@ -247,7 +247,7 @@ fn faults(
 
     let mut generator = Generator::new(scenario, limits, rng);
     generator.earliest_ms = millis(survey.warm_up);
-    if survey.knows_leaders && scenario.has_stdio_nodes() {
+    if survey.knows_leaders && scenario.description().roles.get(NEW_LEADER).is_some() {
         generator.role = Some(NEW_LEADER);
     }
     if !survey.timeouts.is_empty() {

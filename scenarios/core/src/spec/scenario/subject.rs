@@ -157,8 +157,8 @@ impl Subject {
     /// Names of the shipped scenarios that are written for this system, its own first.
     fn names(self) -> String {
         let mut names = Vec::new();
-        if self.system.name == "kv" {
-            names.extend(suite::Suite::Kv.names().filter(|name| *name != suite::RANDOM));
+        if let Some(own) = self.system.base().suite.filter(|own| *own != suite::Suite::Common) {
+            names.extend(own.names().filter(|name| *name != suite::RANDOM));
         }
         names.extend(suite::Suite::Common.names());
         listed(names)

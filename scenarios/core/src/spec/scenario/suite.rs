@@ -2,6 +2,7 @@
 //! compiled in, so that a name works from any directory.
 
 use clap::ValueEnum;
+use serde::Deserialize;
 
 macro_rules! suite {
     ($dir:literal: $($id:literal),* $(,)?) => {
@@ -10,7 +11,8 @@ macro_rules! suite {
 }
 
 /// A collection of shipped scenarios. Both end with `random`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Suite {
     /// Scenarios for every system
     Common,

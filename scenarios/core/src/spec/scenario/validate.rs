@@ -15,7 +15,7 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 use super::file::{self, WrittenPeriodic};
-use super::{Cluster, Periodic, Random, Scenario, Subject};
+use super::{Cluster, Periodic, Random, Scenario, Subject, Transport};
 use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
 use crate::units::HumanDuration;
 use crate::workload::limits::Limits;
@@ -154,7 +154,8 @@ fn limits(written: Spanned<Limits>, scenario: &Scenario) -> Located<Limits> {
     let span = written.span();
     let limits = written.into_inner();
 
-    let problem = if limits.msgs_per_op.is_some() && !scenario.has_stdio_nodes() {
+    let counts_messages = scenario.profile().transport == Transport::Routed;
+    let problem = if limits.msgs_per_op.is_some() && !counts_messages {
         Problem::contradiction("msgs_per_op", "applies only to the nodes of --bin; remove it")
     } else if let Some(share) = limits.availability
         && !(0.0..=1.0).contains(&share)

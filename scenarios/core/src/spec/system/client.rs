@@ -101,6 +101,11 @@ fn requests<'de, D: Deserializer<'de>>(
 const DELTA: &str = "delta";
 
 impl Client {
+    /// Whether it obeys `value_bytes`. Without a client in between, a node gets values as they are.
+    pub(crate) fn pads_values(&self) -> bool {
+        self.builtin.is_some() || self.run.is_some()
+    }
+
     /// What the client can do.
     #[must_use]
     pub fn abilities(&self) -> Abilities {

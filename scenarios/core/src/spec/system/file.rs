@@ -7,6 +7,7 @@ use toml::Spanned;
 
 use super::{Client, Named, Parameter, Template};
 use crate::spec::pattern::Pattern;
+use crate::spec::scenario::suite::Suite;
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::Check;
 
@@ -21,6 +22,8 @@ pub struct Description {
     pub sizes: Vec<Spanned<u16>>,
     /// The workload of the scenarios that name none. Default: the first that the client can run.
     pub workload: Option<Spanned<String>>,
+    /// The shipped scenarios that are written for this system, besides the common ones.
+    pub suite: Option<Suite>,
     /// How to find out whether the servers are installed.
     pub install: Option<Install>,
     /// A line of a server's log that matches one of these violates the check `assertions`.

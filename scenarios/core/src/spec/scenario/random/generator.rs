@@ -14,7 +14,7 @@ pub use self::timing::Rhythm;
 use super::Random;
 use crate::spec::scenario::{
     Action, DiskFault, Fault, FaultKind, Group, GroupTarget, Holds, LinkConditions, Scenario,
-    ShortTarget, Target,
+    ShortTarget, Target, Transport,
 };
 use crate::spec::system::{LEADER_OR_ANY, Takes};
 use crate::units::millis;
@@ -144,7 +144,7 @@ impl<'a> Generator<'a> {
                 let found = self.scenario.system().base().actions.find(name);
                 let (name, rule) = found.expect("the system has the action");
                 // What a command of the user does to several nodes at once is unknown.
-                let is_single = rule.takes == Takes::Node || !self.scenario.is_simulated();
+                let is_single = rule.takes == Takes::Node || !self.scenario.profile().is_built_in;
                 let target = Some(if is_single { self.one_node() } else { self.group() });
                 Fault::Action(Action { name, rule, target, argument: None })
             }
@@ -218,7 +218,7 @@ impl<'a> Generator<'a> {
 
     /// Maximum share of lost messages. With much loss, TCP backs off for longer than a run lasts.
     pub(super) fn loss_percent_max(&self) -> u32 {
-        if self.scenario.has_servers() { 10 } else { 30 }
+        if self.scenario.profile().transport == Transport::Tcp { 10 } else { 30 }
     }
 
     /// A probability between 0 and this percentage.
@@ -287,13 +287,11 @@ impl<'a> Generator<'a> {
     /// Translates a target of a shard into the nearest one that the system has.
     pub(super) fn translate(&self, target: Target) -> Target {
         let system = self.scenario.description();
-        let is_stdio = self.scenario.has_stdio_nodes();
         let has_groups = system.groups.is_some();
 
         match target {
-            // A stdio node need not report that it leads.
-            Target::Writer(_) if is_stdio => Target::Role(LEADER_OR_ANY, None),
-            _ if target.needs_leader() && (is_stdio || !system.has_leader()) => Target::Any,
+            Target::Writer(_) if system.may_hide_leader() => Target::Role(LEADER_OR_ANY, None),
+            _ if target.needs_leader() && !system.always_shows_leader() => Target::Any,
             _ if system.sharding.is_some() => target,
 
             Target::Writer(group) if has_groups => Target::InGroup(GroupTarget::Leader, group),

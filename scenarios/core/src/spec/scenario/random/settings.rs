@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Random;
 use super::style::Style;
 use crate::seed::one_of;
-use crate::spec::scenario::{Expected, Scenario};
+use crate::spec::scenario::{Expected, Scenario, Transport};
 use crate::workload::limits::PROGRESS;
 use crate::workload::settings::{Setting, Values};
 
@@ -57,7 +57,7 @@ fn nodes(scenario: &mut Scenario, rng: &mut StdRng) {
 }
 
 fn latency(scenario: &mut Scenario, rng: &mut StdRng) {
-    if scenario.has_stdio_nodes() {
+    if scenario.profile().transport == Transport::Routed {
         let mean = one_of(&["0ms", "0ms", "1ms", "5ms"], rng);
         let parameters = &mut scenario.cluster.parameters;
         parameters.entry("latency".to_owned()).or_insert(mean.into());
@@ -142,7 +142,7 @@ fn values(scenario: &mut Scenario, rng: &mut StdRng) {
     }
 
     // Only a record of several sectors can be torn in the middle.
-    if scenario.has_servers() && scenario.workload.value_bytes == 0 {
+    if scenario.description().client().pads_values() && scenario.workload.value_bytes == 0 {
         scenario.workload.value_bytes = one_of(&[0, 0, 0, 600, 5_000], rng);
     }
 }

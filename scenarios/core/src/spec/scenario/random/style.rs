@@ -13,7 +13,7 @@ use super::generator::Generator;
 use super::generator::timing::{Rhythm, between, is_certain};
 use crate::spec::scenario::FaultKind::{self, Disk, Kill, Partition, Pause, PowerLoss, Restart};
 use crate::spec::scenario::{
-    CallKind, Fault, Group, LinkConditions, Point, ScheduledFault, Side, Target,
+    CallKind, Fault, Group, LinkConditions, Point, ScheduledFault, Side, Target, Transport,
 };
 use crate::units::millis;
 
@@ -336,7 +336,7 @@ impl Composer<'_> {
         conditions.reorder_delay = Some(self.generator.timeout_times(factors));
 
         // A late segment holds up its whole connection.
-        if self.generator.scenario.has_servers() {
+        if self.generator.scenario.profile().transport == Transport::Tcp {
             conditions.reorder /= 8.0;
         }
         self.throughout(Fault::Network { conditions, from: None, to: None })

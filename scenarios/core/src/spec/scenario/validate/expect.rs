@@ -62,7 +62,9 @@ fn lines<'a>(scenario: &Scenario, written: &'a Spanned<DeValue<'a>>) -> Located<
         let variant: &str = match name.get_ref().split_once(':') {
             None => name.get_ref(),
             // A program of `--bin` is never meant, even if it has the name of a system.
-            Some((owner, variant)) if owner == system.name && !scenario.has_stdio_nodes() => {
+            Some((owner, variant))
+                if owner == system.name && scenario.profile().has_system_file =>
+            {
                 variant
             }
             Some(_) => continue,

@@ -10,7 +10,7 @@ use toml::Spanned;
 
 use super::{exercise, script, trust};
 use crate::problem::{Located, Problem, Span, contradiction, out_of_range};
-use crate::spec::scenario::{Counted, Scenario, file};
+use crate::spec::scenario::{Counted, Scenario, Transport, file};
 use crate::spec::system::{Client, text};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::settings::{Levels, Mix, Setting, Values, WorkloadSettings};
@@ -62,7 +62,10 @@ pub(super) fn read(
 
     // Saved runs state their rate, and so keep their load.
     let mut default = WorkloadSettings { keys: kind.default_keys(), ..scenario.workload.clone() };
-    if kind.needs_overlap() && scenario.has_servers() && written.ops_per_second.is_none() {
+    if kind.needs_overlap()
+        && scenario.profile().transport == Transport::Tcp
+        && written.ops_per_second.is_none()
+    {
         default = default.with_overlap(rest.gets_faults);
     }
 
@@ -94,7 +97,7 @@ fn runnable_kind(
     let kind = chosen.unwrap_or(scenario.workload.kind);
     let kind_at = written.kind.as_ref().map_or(table_at.clone(), Spanned::span);
 
-    if scenario.is_simulated() && kind.file().is_some() {
+    if scenario.profile().is_built_in && kind.file().is_some() {
         let why = "the simulator runs no programs; use your workload with `splitbrain --system kv`";
         return Err((kind_at, Problem::invalid(why)));
     }

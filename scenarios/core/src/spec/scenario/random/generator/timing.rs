@@ -10,7 +10,7 @@ use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 
 use super::Generator;
-use crate::spec::scenario::{End, Fault, FaultKind, ScheduledFault, Start, Target};
+use crate::spec::scenario::{Cost, End, Fault, FaultKind, ScheduledFault, Start, Target};
 use crate::spec::system::LEADER_OR_ANY;
 use crate::units::millis;
 
@@ -106,7 +106,7 @@ impl Generator<'_> {
 
         // Among real programs, such a fault may still meet no operation, or cut no link. So only a
         // simulated one is required to fire.
-        if self.scenario.is_simulated() {
+        if self.scenario.profile().is_built_in {
             scheduled.start_by = None;
         }
         scheduled
@@ -153,7 +153,7 @@ impl Generator<'_> {
         }
 
         let nodes = u64::from(self.scenario.cluster.nodes);
-        let most = if self.scenario.has_servers() && nodes > 1 {
+        let most = if self.scenario.profile().cost == Cost::High && nodes > 1 {
             STARTS_OF_SERVERS_MAX
         } else {
             STARTS_MAX

@@ -241,7 +241,7 @@ fn disk(scenario: &Scenario, written: Spanned<file::Disk>) -> Located<WrittenFau
                 return Err(contradiction(&files, "files", why));
             }
             (None, None) => {
-                let why = if scenario.is_simulated() {
+                let why = if scenario.profile().is_built_in {
                     "needs where; allowed: sealed, tail, engine"
                 } else {
                     "needs a pattern, such as files = \"*.wal\""

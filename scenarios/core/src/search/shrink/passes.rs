@@ -1,0 +1,241 @@
+//! The passes of the shrinker. All systems get the same list, and a pass that does not apply to a
+//! scenario costs no run.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checker::Event;
+
+use super::candidates::{self, Renumber};
+use super::{Shrinker, Symptom, minimise};
+use crate::spec::scenario::{Scenario, ScheduledFault, Start};
+use crate::workload::WorkloadKind;
+
+/// Units to which the times of a run are rounded, tried in this order until the run still fails.
+/// A few failures disappear with milliseconds. For them, microseconds are precise enough.
+const UNITS: [Duration; 2] = [Duration::from_millis(1), Duration::from_micros(1)];
+
+impl Shrinker<'_> {
+    /// The largest steps come first: they make all later runs cheaper, and the budget may end.
+    const PASSES: [fn(&mut Self); 11] = [
+        Self::pin_faults,
+        Self::script_evidence,
+        Self::cut_end,
+        Self::drop_faults,
+        Self::script_history,
+        Self::drop_steps,
+        Self::skip_start,
+        Self::scale_down,
+        Self::drop_shards,
+        Self::renumber,
+        Self::shorten,
+    ];
+
+    /// Repeats the passes until they change nothing, or the budget is spent.
+    pub(super) fn reduce(&mut self) {
+        self.aim_faults();
+
+        for _ in 0..self.budget.rounds {
+            let before = self.best.clone();
+            for pass in Self::PASSES {
+                pass(self);
+            }
+            if self.best == before {
+                break;
+            }
+        }
+
+        self.round_times();
+    }
+
+    /// Keeps the first of some alternatives with which the run still fails.
+    fn first_of<T>(
+        &mut self,
+        alternatives: impl IntoIterator<Item = T>,
+        propose: impl Fn(&Self, T) -> Scenario,
+    ) {
+        for alternative in alternatives {
+            if self.attempt(&propose(self, alternative)) {
+                return;
+            }
+        }
+    }
+
+    /// Applies a reduction again and again, as long as the run still fails with one of the seeds.
+    fn repeat(&mut self, seeds: u64, reduce: impl Fn(&Scenario) -> Option<Scenario>) {
+        while let Some(candidate) = reduce(&self.best)
+            && self.attempt_with(&candidate, seeds)
+        {}
+    }
+
+    /// Replaces roles by nodes, so that removing one fault does not redirect the others.
+    fn aim_faults(&mut self) {
+        // Another seed elects another leader. And for a single fault, a role says more than a name.
+        if self.budget.seeds == 1 && self.best.faults.len() > 1 {
+            self.attempt(&candidates::aimed(&self.best, &self.result));
+        }
+    }
+
+    /// Replaces the conditions of faults by times, so that they fire with fewer operations, too.
+    fn pin_faults(&mut self) {
+        let is_pinned = |fault: &ScheduledFault| {
+            matches!(fault.start, Start::At(_)) && fault.start_by.is_none()
+        };
+        if !self.best.faults.iter().all(is_pinned) {
+            self.first_of(UNITS, |shrinker, unit| {
+                candidates::pinned(&shrinker.best, &shrinker.result, unit)
+            });
+        }
+    }
+
+    /// Most violations need only the operations that prove them.
+    fn script_evidence(&mut self) {
+        self.script(&self.symptom.invocations(&self.report), &UNITS[..1]);
+    }
+
+    fn script_history(&mut self) {
+        self.script(&self.result.history.clone(), &UNITS);
+    }
+
+    /// Replaces random operations on registers by a script of these invocations.
+    fn script(&mut self, events: &[Event], units: &[Duration]) {
+        if self.has_script() || self.best.workload.kind != WorkloadKind::REGISTER {
+            return;
+        }
+
+        for unit in units {
+            let scripted = candidates::scripted(&self.best, events, *unit);
+            // A run that panicked has no recorded operations.
+            if scripted.workload.script.is_empty() || self.attempt(&scripted) {
+                return;
+            }
+        }
+    }
+
+    /// Ends random operations earlier, which leaves the run until then as it is.
+    fn cut_end(&mut self) {
+        if !self.has_script() {
+            let ends = candidates::ends(&self.best, &self.report);
+            self.first_of(ends, |shrinker, end| candidates::cut(&shrinker.best, end));
+        }
+    }
+
+    /// Removes needless faults: whole kinds first, and then by delta debugging.
+    fn drop_faults(&mut self) {
+        // The faults of a burst are many, and mostly all of them are needless.
+        let kinds: BTreeSet<_> = self.best.faults.iter().map(|fault| fault.fault.kind()).collect();
+        for kind in kinds {
+            let mut candidate = self.best.clone();
+            candidate.faults.retain(|fault| fault.fault.kind() != kind);
+            if candidate.faults.len() + 1 < self.best.faults.len() {
+                self.attempt_with(&candidate, 1);
+            }
+        }
+
+        let start = self.best.faults.clone();
+        minimise(&start, |faults| {
+            let mut candidate = self.best.clone();
+            candidate.faults = faults.to_vec();
+            self.attempt(&candidate)
+        });
+    }
+
+    /// Removes needless steps of a script.
+    fn drop_steps(&mut self) {
+        // Of several violations, the first needs the shortest run.
+        self.repeat(1, |scenario| {
+            let mut candidate = scenario.clone();
+            let script = &mut candidate.workload.script;
+            script.truncate(script.len() / 2);
+            (!script.is_empty()).then_some(candidate)
+        });
+
+        if let Symptom::Violated(guarantee) = &self.symptom
+            && let Some(verdict) = self.report.verdict(*guarantee)
+            && let Some(candidate) = candidates::about_the_evidence(&self.best, verdict)
+        {
+            self.attempt(&candidate);
+        }
+
+        let start = self.best.workload.script.clone();
+        minimise(&start, |steps| {
+            let mut candidate = self.best.clone();
+            candidate.workload.script = steps.to_vec();
+            self.attempt(&candidate)
+        });
+    }
+
+    /// Leaves out the random operations before some time.
+    fn skip_start(&mut self) {
+        if self.has_script() {
+            return;
+        }
+
+        // The latest time leaves out most operations, so it comes first.
+        let skips = candidates::skips(&self.best, &self.report);
+        self.first_of(skips.into_iter().rev(), |shrinker, skip| {
+            let mut candidate = shrinker.best.clone();
+            candidate.workload.skip = skip;
+            candidate
+        });
+    }
+
+    /// Lowers the numbers from which random operations are drawn.
+    fn scale_down(&mut self) {
+        if !self.has_script() {
+            for reduce in candidates::FEWER {
+                self.repeat(self.budget.fresh_seeds, reduce);
+            }
+        }
+    }
+
+    /// Removes all shards but one, and the idle nodes.
+    fn drop_shards(&mut self) {
+        if self.best.description().sharding.is_none() {
+            return;
+        }
+
+        if self.best.shards() > 1 {
+            self.first_of(0..self.best.shards(), |shrinker, shard| {
+                candidates::only_shard(&shrinker.best, &shrinker.result, shard)
+            });
+        }
+        self.attempt(&candidates::without_idle(&self.best));
+    }
+
+    /// Removes the clients and keys that a script does not use.
+    fn renumber(&mut self) {
+        if self.has_script() {
+            let alternatives = [
+                candidates::renumbered(&self.best, Renumber::ClientsAndKeys),
+                candidates::one_client_per_node(&self.best),
+                candidates::renumbered(&self.best, Renumber::Clients),
+            ];
+            self.first_of(alternatives, |_, candidate| candidate);
+        }
+    }
+
+    /// Shortens the time before and after the steps of a script, and the faults.
+    fn shorten(&mut self) {
+        if self.has_script() {
+            self.attempt(&candidates::earlier(&self.best));
+            self.first_of(candidates::durations(&self.best), |shrinker, duration| {
+                candidates::lasting(&shrinker.best, duration)
+            });
+        }
+
+        for index in 0..self.best.faults.len() {
+            self.repeat(self.budget.seeds, |scenario| candidates::shorter_fault(scenario, index));
+        }
+    }
+
+    /// Makes the times as easy to read as the failure allows.
+    fn round_times(&mut self) {
+        for ms in [500, 100, 10, 1] {
+            let rounded = candidates::rounded(&self.best, Duration::from_millis(ms));
+            if self.attempt_with(&rounded, self.budget.fresh_seeds) {
+                return;
+            }
+        }
+    }
+}
