@@ -11,12 +11,11 @@
 //! Times are not to scale: each message has its own row, and long gaps are marked.
 
 mod layout;
-mod programs;
+mod selection;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
-};
+use std::{collections::BTreeSet, ops::RangeInclusive};
+
+use serde_json::Value;
 
 use self::layout::Layout;
 use crate::{
@@ -34,10 +33,15 @@ use checker::{
 /// Upper bound of the average width of a character, in pixels.
 pub(crate) const CHARACTER: f64 = 7.0;
 
-/// Maximum number of messages of one kind in a diagram.
-const MESSAGES_MAX: usize = 24;
-/// Text of a heartbeat.
-const HEARTBEAT: &str = "Prepare";
+/// Maximum numbers of operations, and of lines of stderr.
+const OPERATIONS_MAX: usize = 8;
+const NOTES_MAX: usize = 14;
+
+/// Time in nanoseconds after a reply or an arrival that still belongs to it.
+const AFTER_NS: u64 = 2_000_000;
+
+/// Maximum number of characters of a label.
+const LABEL_MAX: usize = 48;
 
 /// Column of the diagram.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,25 +74,25 @@ struct Arrow {
 
 impl Arrow {
     /// A message between nodes or services.
-    fn of_message(message: &Message, text: String) -> Self {
+    fn of_message(message: &Message) -> Self {
         Self {
             from: (&message.from).into(),
             to: (&message.to).into(),
             start: message.sent.unwrap_or(0),
             end: message.received,
-            text,
+            text: label(&words(&message.text)),
             is_evidence: false,
         }
     }
 
     /// A request or a reply of the evidence. Only its time at the client is known.
-    fn of_evidence(from: &Column, to: &Column, at: u64, text: String) -> Self {
+    fn of_evidence(from: &Column, to: &Column, at: u64, text: &str) -> Self {
         Self {
             from: from.clone(),
             to: to.clone(),
             start: at,
             end: Some(at),
-            text,
+            text: label(text),
             is_evidence: true,
         }
     }
@@ -102,118 +106,98 @@ pub(crate) struct Diagram {
 
 /// Draws the messages around a violation. Returns `None` if the run has none there.
 pub(crate) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Option<Diagram> {
-    if run.has_unknown_protocol {
-        let arrows = programs::arrows(run, finding);
-        if arrows.is_empty() {
-            return None;
-        }
-        return Some(Layout::new(run, arrows).draw(lanes, 0));
-    }
-
-    let shard = finding.shard?;
-    let evidence: Vec<&Recorded> = finding.operations(run).collect();
+    let evidence: Vec<&Recorded> = finding.operations(run).take(OPERATIONS_MAX).collect();
     let first = finding.steps.iter().map(|step| step.from).min()?;
     let last = evidence.iter().map(|operation| operation.end).max()?;
 
     let is_member = |node: &Party| {
         let lane = lanes.iter().find(|lane| Party::Node(lane.node) == *node);
-        lane.is_none_or(|lane| lane.shard.is_none_or(|of| of == shard))
+        lane.and_then(|lane| lane.shard).zip(finding.shard).is_none_or(|(own, shard)| own == shard)
     };
-    let all = run
+    let of_shard: Vec<&Message> = run
         .messages
+        .as_ref()?
         .iter()
-        .flatten()
-        .filter(|message| is_member(&message.from) && is_member(&message.to));
-    let mut arrows = messages(all, &evidence, first..=last);
+        .filter(|message| is_member(&message.from) && is_member(&message.to))
+        .collect();
+
+    let shard = finding.shard.unwrap_or(0);
+    let mut arrows: Vec<Arrow> = evidence.iter().copied().flat_map(requests).collect();
+    let first_message = arrows.len();
+    arrows.extend(selection::select(&of_shard, &evidence, first..=last).map(Arrow::of_message));
+    arrows.extend(records(run, shard, first..=last));
     if arrows.is_empty() {
         return None;
     }
 
-    arrows.extend(evidence.iter().flat_map(|operation| requests(operation)));
-    arrows.extend(records(run, shard, first..=last));
+    // Of a line and a message at the same time, the line usually comes first.
+    let notes = notes(run, &arrows);
+    arrows.splice(first_message..first_message, notes);
     Some(Layout::new(run, arrows).draw(lanes, shard))
-}
-
-/// Selects the messages of the evidence's log entries, of elections and refusals, and the first
-/// lost one of each link.
-fn messages<'r>(
-    all: impl Iterator<Item = &'r Message> + Clone,
-    evidence: &[&Recorded],
-    period: RangeInclusive<u64>,
-) -> Vec<Arrow> {
-    let meanwhile = all
-        .filter_map(|message| Some((message.sent?, message)))
-        .filter(|(sent, _)| period.contains(sent));
-
-    // A member sends to several others at the same time.
-    let mut chosen = BTreeMap::new();
-    let mut choose = |(sent, message): (u64, &'r Message)| {
-        chosen.insert((sent, &message.from, &message.to), message);
-    };
-
-    // Messages may be repeated. Of each kind, the first on a link is enough.
-    for operation in evidence.iter().filter(|operation| operation.access != Access::Read) {
-        let Some(version) = operation.last().version else {
-            continue;
-        };
-        let mut kinds = BTreeSet::new();
-        let of_entry = meanwhile.clone().filter(|(sent, message)| {
-            let has_entry = message.epoch == version.epoch
-                && message.entries.is_some_and(|(from, to)| (from..=to).contains(&version.offset));
-            let kind = message.text.split(' ').next().unwrap_or_default();
-            has_entry
-                && (operation.start..=operation.end).contains(sent)
-                && kinds.insert((&message.from, &message.to, kind))
-        });
-        of_entry.take(MESSAGES_MAX).for_each(&mut choose);
-    }
-
-    let mut known = BTreeSet::new();
-    let of_elections = meanwhile.clone().filter(|(_, message)| {
-        let content = (&message.from, &message.to, &message.text);
-        let is_heartbeat = message.text == HEARTBEAT;
-        message.entries.is_none() && !is_heartbeat && known.insert(content)
-    });
-    of_elections.take(MESSAGES_MAX).for_each(&mut choose);
-
-    let mut links = BTreeSet::new();
-    let lost = meanwhile.filter(|(_, message)| {
-        message.received.is_none() && links.insert((&message.from, &message.to))
-    });
-    lost.take(MESSAGES_MAX).for_each(&mut choose);
-
-    chosen
-        .into_values()
-        .map(|message| Arrow::of_message(message, message.text.to_string()))
-        .collect()
 }
 
 /// The request of an operation, and its reply.
 fn requests(operation: &Recorded) -> Vec<Arrow> {
-    let Some(node) = operation.last().node else {
+    let invoke = &operation.invoke;
+    let last = operation.last();
+    let Some(node) = last.node else {
         return Vec::new();
     };
+
+    let mut request = format!("{} {}", invoke.f, operation.key()).trim_end().to_owned();
+    if !invoke.value.is_null() {
+        let sign = if operation.access == Access::Write { " =" } else { "" };
+        request += &format!("{sign} {}", invoke.value);
+    }
+
+    // A completion that only repeats its argument has no result, except that of an echo.
+    let has_result = !last.value.is_null() && (last.value != invoke.value || &*last.f == "echo");
+    let reply = match operation.outcome() {
+        EventKind::Ok if operation.access == Access::Read => format!("ok: {}", operation.value()),
+        EventKind::Ok if has_result => format!("ok: {}", last.value),
+        outcome => last.error.clone().unwrap_or(outcome.to_string()),
+    };
+
     let client = Column::Client(operation.client());
     let node = Column::Node(node);
+    let request = Arrow::of_evidence(&client, &node, operation.start, &request);
+    let mut reply = Arrow::of_evidence(&node, &client, operation.end, &reply);
+    if operation.outcome() == EventKind::Info {
+        reply.end = None;
+    }
+    vec![request, reply]
+}
 
-    let function = &operation.invoke.f;
-    let key = operation.key();
-    let value = operation.value();
-    let is_read = operation.access == Access::Read;
-    let request = if value.is_empty() || is_read {
-        format!("{function} {key}")
-    } else {
-        format!("{function} {key} = {value}")
-    };
-    let reply = match operation.outcome() {
-        EventKind::Ok if is_read => format!("{key} = {value}"),
-        outcome => outcome.to_string(),
-    };
+/// The lines that nodes have printed when one of the arrows left or reached them.
+fn notes(run: &Run, arrows: &[Arrow]) -> Vec<Arrow> {
+    let mut moments = Vec::new();
+    for arrow in arrows {
+        moments.push((arrow.from.clone(), arrow.start));
+        if let Some(end) = arrow.end {
+            moments.push((arrow.to.clone(), end));
+        }
+    }
 
-    vec![
-        Arrow::of_evidence(&client, &node, operation.start, request),
-        Arrow::of_evidence(&node, &client, operation.end, reply),
-    ]
+    let times: Vec<u64> = moments.iter().map(|(_, time)| *time).collect();
+    let lines = run.printed_near(&times, NOTES_MAX, |line| {
+        let is_at = |(at, time): &(Column, u64)| {
+            *at == Column::Node(line.node) && time.abs_diff(line.time) <= AFTER_NS
+        };
+        // The line of a server begins with a date and a level, which would fill the label.
+        line.source.is_none() && moments.iter().any(is_at)
+    });
+
+    lines
+        .into_iter()
+        .map(|line| Arrow {
+            from: Column::Node(line.node),
+            to: Column::Node(line.node),
+            start: line.time,
+            end: Some(line.time),
+            text: label(&line.text),
+            is_evidence: false,
+        })
+        .collect()
 }
 
 /// Elections, and the first time that each member observes a new writer.
@@ -265,4 +249,23 @@ fn records(run: &Run, shard: u32, period: RangeInclusive<u64>) -> Vec<Arrow> {
         arrows.push(Arrow { from, to, start: at, end: Some(at), text, is_evidence: false });
     }
     arrows
+}
+
+/// The body of a message without its punctuation and its ids: `gossip message=17`.
+fn words(body: &str) -> String {
+    let Ok(Value::Object(fields)) = serde_json::from_str(body) else { return body.to_owned() };
+
+    let mut words = fields.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
+    let is_shown = |name: &str| !["type", "msg_id", "in_reply_to"].contains(&name);
+    for (name, value) in fields.iter().filter(|(name, _)| is_shown(name)) {
+        words += &format!(" {name}={value}");
+    }
+    words
+}
+
+fn label(text: &str) -> String {
+    match text.char_indices().nth(LABEL_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
 }

@@ -202,7 +202,7 @@ fn runner_config(
 /// Prints the paths of the page of all runs, and of the page to look at first.
 fn print_pages(summary: &Summary, index: &Path, first: Option<&Path>) {
     if let Some(page) = first
-        && summary.is_one_run_of_nodes()
+        && summary.is_one_run()
     {
         print(&format!("    page: {}\n", page.display()));
         return;

@@ -46,7 +46,7 @@ fn every_workload_holds_with_a_right_client_and_finds_lost_writes() {
     for workload in ["register", "set", "txn-list-append", "txn-rw-register"] {
         let run = |bug| site.run(&[&RUN[..], &["--workload", workload, "--set", bug]].concat());
         run("bug=none").assert(0, &["holds"]);
-        run("bug=loses-writes").assert(1, &["violated in 1 of 1"]);
+        run("bug=loses-writes").assert(1, &["is violated"]);
     }
 }
 

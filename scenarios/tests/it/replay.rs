@@ -38,7 +38,7 @@ fn printed_commands_replay_and_shrink_the_same_run() {
     let site = site(TICKS);
     let flags = "--system mine.toml:two --set word=tock --rate-factor 2 -w register";
     let found = site.line(&format!("run short.toml {flags} --seeds 1..2 --out elsewhere"));
-    found.assert(1, &["2 runs in virtual time"]);
+    found.assert(1, &["2 seeds in virtual time"]);
 
     let replayed = site.line(found.after("replay: "));
     replayed.assert(1, &["has the same operations as the run in elsewhere"]);

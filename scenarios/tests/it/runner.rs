@@ -112,10 +112,8 @@ fn a_backend_that_loses_writes_is_found_out() {
     let summary = summary(Flaw::LosesWrites, &scenario(""), 4);
     assert_eq!(summary.outcome, Outcome::NotAsExpected);
     let text = summary.text();
-    assert!(
-        text.contains("linearizable              violated in 4 of 4 (expected: holds)"),
-        "{text}"
-    );
+    assert!(text.contains("linearizable is violated in 4 of 4 seeds: 1, 2, 3, 4\n"), "{text}");
+    assert!(text.contains("seed 1: availability: ") && !text.contains("msgs-per-op"), "{text}");
     assert!(text.contains("replay: splitbrain replay test.toml --system kv --seed 1"), "{text}");
 }
 

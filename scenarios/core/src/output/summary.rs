@@ -1,32 +1,24 @@
 //! Summary of many runs: for each scenario and variant, every guarantee compared with the
 //! expected result.
 
-mod programs;
 mod tally;
+mod text;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::fmt::{self, Write};
 use std::path::PathBuf;
 
 use checker::Gap;
-use checker::text::{counted, printable};
 use serde::{Deserialize, Serialize};
 
 pub use self::tally::Tally;
 use crate::output::run_dir::{self, Reproduction};
-use crate::problem::listed;
 use crate::run::assertions::Assertions;
 use crate::run::result::{Failure, SeedReport};
 use crate::run::runner::Batch;
 use crate::run::statistics::Statistics;
-use crate::spec::scenario::{Expected, Scenario};
+use crate::spec::scenario::{Cost, Expected, Scenario};
 use crate::workload::Check;
-
-/// Maximum number of guarantees that hold and are listed by name.
-const NAMED_MAX: usize = 12;
-/// Maximum number of failed seeds that are listed for a batch.
-const FAILED_SHOWN_MAX: usize = 3;
 
 /// Comparison with the expected results, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,7 +37,7 @@ pub enum Outcome {
 impl Outcome {
     /// The outcome of a run with this failure.
     fn of_failure(failure: &Failure, scenario: &Scenario) -> Self {
-        // A simulator and its scenarios are written together, so any failure there is a defect.
+        // We wrote these scenarios, so even a vacuous run is our bug.
         if scenario.profile().is_built_in {
             return Self::NotAsExpected;
         }
@@ -135,7 +127,7 @@ pub struct BatchSummary {
     /// Seeds whose runs have a page, the one to look at first in front. Together they show every
     /// violation and failure.
     pub pages: Vec<u64>,
-    /// For stdio nodes: the seed to look at first, or else the first seed, and its statistics.
+    /// The seed to look at first, or else the first seed, and its statistics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub statistics: Option<(u64, Statistics)>,
     /// Where a second run of that seed has differed. There is no replay then.
@@ -143,10 +135,9 @@ pub struct BatchSummary {
     pub divergence: Option<String>,
     #[serde(skip)]
     only_seed: Option<u64>,
+    /// Cheap batches come by the hundred, so each is a row of a table, without explanations.
     #[serde(skip)]
-    has_stdio_nodes: bool,
-    #[serde(skip)]
-    is_simulated: bool,
+    is_row: bool,
 }
 
 /// Longest gap of a batch.
@@ -180,26 +171,6 @@ impl Summary {
         let outcome = batches.iter().map(|batch| batch.outcome).max();
         Self { outcome: outcome.unwrap_or(Outcome::AsExpected), batches }
     }
-
-    /// Whether the summary is that of a single run of stdio nodes.
-    pub fn is_one_run_of_nodes(&self) -> bool {
-        matches!(&self.batches[..], [only] if only.has_stdio_nodes && only.seeds == 1)
-    }
-
-    /// Returns the summary as text.
-    #[must_use]
-    pub fn text(&self) -> String {
-        let text: String = self.batches.iter().map(BatchSummary::text).collect();
-        if self.is_one_run_of_nodes() {
-            return text;
-        }
-
-        let outcome = self.outcome.text();
-        let good = self.batches.iter().filter(|batch| batch.outcome == Outcome::AsExpected).count();
-        let all = self.batches.len();
-        let runs = counted(self.batches.iter().map(|batch| batch.seeds).sum(), "run");
-        format!("{text}\nOverall: {outcome} ({good} of {all} results as expected, {runs})\n")
-    }
 }
 
 /// The notes of the first report that has some, each with its seed.
@@ -223,6 +194,7 @@ impl BatchSummary {
     fn new(batch: &Batch, reports: &[SeedReport], again: &Reproduction) -> Self {
         let scenario = &batch.scenario;
         let repeats = *again == Reproduction::Replayed;
+        let is_row = scenario.profile().cost == Cost::Low;
         let only_seed = if let [only] = reports { Some(only.seed) } else { None };
 
         let mut guarantees = tallies(scenario, reports);
@@ -236,7 +208,7 @@ impl BatchSummary {
 
         let first = first_of_interest(&guarantees, &failed);
         let mut pages = representatives(reports, first);
-        if !repeats || (!scenario.profile().is_built_in && only_seed.is_some()) {
+        if !repeats || (!is_row && only_seed.is_some()) {
             // Such a run is too expensive to be left without a page, or is the only one.
             let others =
                 reports.iter().map(|report| report.seed).filter(|seed| !pages.contains(seed));
@@ -268,8 +240,7 @@ impl BatchSummary {
             divergence,
             notes: [notes(shown.into_iter().chain(reports)), unmet_assertions(reports)].concat(),
             only_seed,
-            has_stdio_nodes: !scenario.profile().has_system_file,
-            is_simulated: scenario.profile().is_built_in,
+            is_row,
             pages,
             guarantees,
             not_checked: scenario.unchecked_promises(),
@@ -288,112 +259,6 @@ impl BatchSummary {
 
         let failed = self.failed.first()?;
         Some(format!("seed {} failed: {}", failed.seed, failed.why.join("; ")))
-    }
-
-    /// Returns this batch's part of [`Summary::text`].
-    pub fn text(&self) -> String {
-        let mut text = String::new();
-        self.write(&mut text).expect("writing to a string cannot fail");
-        text.extend(self.notes.iter().map(|note| format!("    note: {note}\n")));
-        text
-    }
-
-    fn write(&self, text: &mut String) -> fmt::Result {
-        if self.has_stdio_nodes {
-            return programs::write(self, text);
-        }
-
-        self.write_headline(text)?;
-        for tally in self.guarantees.iter().filter(|tally| tally.is_worth_a_line()) {
-            tally.write(text, self.seeds)?;
-            if !self.is_simulated
-                && let Some(why) = &tally.why
-            {
-                writeln!(text, "        {}", printable(why))?;
-            }
-        }
-
-        for failed in self.failed.iter().take(FAILED_SHOWN_MAX) {
-            let why = failed.why.join("; ").replace('\n', "\n        ");
-            writeln!(text, "    seed {} failed: {why}", failed.seed)?;
-        }
-        self.write_more_failed(text)?;
-
-        if !self.is_simulated {
-            self.write_holding(text)?;
-        }
-
-        if self.repeats {
-            self.write_replay(text)?;
-        } else if self.failed.is_empty()
-            && let Some(command) = &self.replay
-        {
-            writeln!(text, "    evidence: {command}")?;
-        }
-        Ok(())
-    }
-
-    /// Writes the first line: a row of a table for a simulator, and otherwise a sentence.
-    fn write_headline(&self, text: &mut String) -> fmt::Result {
-        let Self { scenario, label, seeds, ok_min, ok_mean, outcome, longest_gap, .. } = self;
-        let outcome = outcome.text();
-
-        if self.is_simulated {
-            let gap = longest_gap.as_ref().map_or(0, |longest| longest.gap.waited_ns) as f64 / 1e9;
-            return writeln!(
-                text,
-                "{scenario:<30} {label:<6} {seeds:>5} seeds  ok min {ok_min:>4} mean \
-                 {ok_mean:>6.1}  longest outage {gap:>5.2} s  {outcome}"
-            );
-        }
-
-        let runs = counted(*seeds, "run");
-        let time = if self.repeats { " in virtual time" } else { "" };
-        let least = if *seeds > 1 { "at least " } else { "" };
-        writeln!(
-            text,
-            "{scenario} on {label}: {outcome} ({runs}{time}, {least}{ok_min} operations ok)"
-        )
-    }
-
-    /// Counts the failed seeds that are not listed, if there are any.
-    fn write_more_failed(&self, text: &mut String) -> fmt::Result {
-        if self.failed.len() > FAILED_SHOWN_MAX {
-            writeln!(text, "    and {} more seeds failed", self.failed.len() - FAILED_SHOWN_MAX)?;
-        }
-        Ok(())
-    }
-
-    /// Gives the command that replays the seed to look at first, or the reason why there is none.
-    fn write_replay(&self, text: &mut String) -> fmt::Result {
-        match (&self.divergence, &self.replay) {
-            (Some(divergence), _) => {
-                let divergence = divergence.replace('\n', "\n    ");
-                writeln!(text, "    no replay: a second run of the seed {divergence}")
-            }
-            (None, Some(replay)) if self.repeats => writeln!(text, "    replay: {replay}"),
-            (None, _) => Ok(()),
-        }
-    }
-
-    /// Lists what holds in every run, and the promises on which the runs say nothing.
-    fn write_holding(&self, text: &mut String) -> fmt::Result {
-        let holding: Vec<Check> = self
-            .guarantees
-            .iter()
-            .filter(|tally| tally.holds == self.seeds)
-            .map(|tally| tally.guarantee)
-            .collect();
-        if holding.len() > NAMED_MAX {
-            writeln!(text, "    holds: {} guarantees", holding.len())?;
-        } else if !holding.is_empty() {
-            writeln!(text, "    holds: {}", listed(holding))?;
-        }
-
-        if !self.not_checked.is_empty() {
-            writeln!(text, "    not checked by this workload: {}", listed(&self.not_checked))?;
-        }
-        Ok(())
     }
 }
 

@@ -1,27 +1,29 @@
-//! Timeline of one run, event by event: the faults, the role changes, and the operations of the
-//! clients.
+//! Timeline of one run, event by event: the faults, the role changes, the operations of the
+//! clients, and the messages and lines on stderr between them.
 //!
 //! Events that happen for every entry on every node are left out, because they are only noise.
 //! Every event that proves a violation is included and marked.
 
 mod around;
 mod colour;
-mod programs;
+mod lines;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use checker::node_events::{Configuration, Transition};
-use checker::{Event, EventKind, Guarantee, NodeEvent, NodeEventKind, Verdict, Witness};
+use checker::node_events::Transition;
+use checker::text::shortened;
+use checker::{Guarantee, Verdict, Witness};
 
 pub use self::around::Around;
 pub use self::colour::colourize;
+use self::lines::Line;
+use crate::cluster::messages::Message;
 use crate::fault_event::FaultEvent;
 use crate::output::run_dir::replay_command;
 use crate::run::result::{RunResult, SeedReport};
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Cost, Scenario};
 use crate::units::HumanDuration;
-use crate::workload::script::level_name;
 use crate::workload::settings::WorkloadSettings;
 
 /// Maximum events of a timeline around the verdict. With the head and the verdict it fits a screen.
@@ -29,6 +31,12 @@ const BRIEF_EVENTS_MAX: usize = 36;
 
 /// Number of the clients' last events that are shown if a run has failed without a violation.
 const LAST_EVENTS: usize = 4;
+
+/// Time in nanoseconds around a selected operation in which messages and stderr are included.
+const CLOSE_NS: u64 = 5_000_000;
+
+/// Maximum number of characters of a line.
+const TEXT_MAX: usize = 300;
 
 /// The events that a timeline shows, by their indexes.
 enum Selection {
@@ -115,7 +123,7 @@ pub fn render_lost_write(report: &SeedReport, result: &RunResult) -> Option<Stri
     kept.extend(end);
 
     let mut timeline = TimelineWriter::new(evidence(report), Selection::Brief(kept));
-    timeline.body(result).expect("writing to a string cannot fail");
+    timeline.body(result, &[]).expect("writing to a string cannot fail");
     Some(format!("{}So {}.\n", timeline.text, lost.why))
 }
 
@@ -152,7 +160,7 @@ fn evidence(report: &SeedReport) -> BTreeSet<u64> {
     places
 }
 
-/// Writes a timeline, and tracks the roles of the nodes along the way.
+/// Writes the selected lines of a timeline.
 struct TimelineWriter {
     text: String,
     /// Indexes of the events that prove a violation.
@@ -160,29 +168,11 @@ struct TimelineWriter {
     selection: Selection,
     /// Number of lines left out since the last one.
     left_out: usize,
-    /// Shard of every node that has reported the writer role. Several nodes may have it at the same
-    /// time.
-    writers: BTreeMap<u64, u32>,
-    /// Shard of which a node is a member.
-    homes: BTreeMap<u64, u32>,
-    /// Newest configuration of each shard in the timeline.
-    published: BTreeMap<u32, Configuration>,
-    /// Refusals in the timeline, by node. They repeat with every message of a deposed writer.
-    stale: BTreeSet<(u64, String)>,
 }
 
 impl TimelineWriter {
     fn new(evidence: BTreeSet<u64>, selection: Selection) -> Self {
-        Self {
-            text: String::new(),
-            evidence,
-            selection,
-            left_out: 0,
-            writers: BTreeMap::new(),
-            homes: BTreeMap::new(),
-            published: BTreeMap::new(),
-            stale: BTreeSet::new(),
-        }
+        Self { text: String::new(), evidence, selection, left_out: 0 }
     }
 
     fn write(
@@ -192,11 +182,10 @@ impl TimelineWriter {
         result: &RunResult,
     ) -> std::fmt::Result {
         self.head(scenario, report)?;
-        if !scenario.profile().has_system_file {
-            self.body_of_programs(result)?;
-        } else {
-            self.body(result)?;
-        }
+
+        // Nodes with events say what they do, so their messages would only repeat that.
+        let has_events = scenario.description().events.is_some();
+        self.body(result, if has_events { &[] } else { &result.messages })?;
 
         if let Some(time) = result.stopped_at {
             let time = HumanDuration(time);
@@ -214,7 +203,7 @@ impl TimelineWriter {
         let WorkloadSettings { kind, clients, keys, duration, .. } = scenario.workload;
         let duration = HumanDuration(duration);
 
-        if !scenario.profile().is_built_in && scenario.description().events.is_none() {
+        if scenario.description().events.is_none() {
             write!(text, "seed {seed}. {cluster}. {kind}, {clients} clients, {duration}. ")?;
         } else {
             let variant = format!("{} {}", scenario.system().variant_field(), scenario.variant);
@@ -227,19 +216,38 @@ impl TimelineWriter {
         writeln!(text, "Lines marked >> prove a violation.\n")
     }
 
-    /// Writes the events of the clients and of the nodes, merged by their indexes.
-    fn body(&mut self, result: &RunResult) -> std::fmt::Result {
-        let mut of_nodes = result.events.iter().peekable();
-        for of_client in &result.history {
-            let index = of_client.index.unwrap_or(0);
-            while let Some(event) = of_nodes.next_if(|event| event.index < index) {
-                self.node(event)?;
-            }
-            self.client(of_client)?;
-        }
+    fn body(&mut self, result: &RunResult, messages: &[Message]) -> std::fmt::Result {
+        // A line without an index cannot be selected, so it is shown with the operations near it.
+        let times: BTreeSet<u64> = result
+            .history
+            .iter()
+            .filter(|event| self.selection.contains(event.index.unwrap_or(0)))
+            .map(|event| event.time)
+            .collect();
+        let shows_all = matches!(self.selection, Selection::All);
+        let is_close = |time: u64| {
+            times.range(time.saturating_sub(CLOSE_NS)..=time + CLOSE_NS).next().is_some()
+        };
 
-        for event in of_nodes {
-            self.node(event)?;
+        // Messages follow each other within a millisecond.
+        let decimals = if messages.is_empty() { 3 } else { 4 };
+
+        for line in lines::of_run(result, messages, &self.evidence) {
+            let Line { time, index, is_evidence, actor, what } = line;
+            let is_shown = match index {
+                Some(index) => self.selection.contains(index),
+                None => shows_all || is_evidence || is_close(time),
+            };
+            if !is_shown {
+                self.left_out += 1;
+                continue;
+            }
+
+            self.gap()?;
+            let mark = if is_evidence { ">>" } else { "  " };
+            let seconds = time as f64 / 1e9;
+            let what = shortened(&what, TEXT_MAX);
+            writeln!(self.text, "{mark} {seconds:>8.decimals$}s  {actor:<24} {what}")?;
         }
         self.gap()
     }
@@ -254,118 +262,12 @@ impl TimelineWriter {
         }
     }
 
-    fn line(&mut self, time: u64, index: u64, actor: &str, what: &str) -> std::fmt::Result {
-        if !self.selection.contains(index) {
-            self.left_out += 1;
-            return Ok(());
-        }
-
-        self.gap()?;
-        let mark = if self.evidence.contains(&index) { ">>" } else { "  " };
-        let seconds = time as f64 / 1e9;
-        writeln!(self.text, "{mark} {seconds:>8.3}s  {actor:<24} {what}")
-    }
-
-    fn client(&mut self, event: &Event) -> std::fmt::Result {
-        let key = event.key.as_deref().unwrap_or("the data");
-        let session = event.session.unwrap_or(event.process);
-        let operation = match &*event.f {
-            "read" => match event.level {
-                Some(level) => format!("get {key} ({})", level_name(level)),
-                None => format!("get {key}"),
-            },
-            "write" => format!("set {key} = {}", event.value),
-            "delete" => format!("delete {key}"),
-            "cas" => format!("cas {key} {}", event.value),
-            other => format!("{other} {}", event.value),
-        };
-
-        let what = match event.kind {
-            EventKind::Invoke => format!("invokes: {operation}"),
-            EventKind::Ok => {
-                let result = match (&*event.f, &event.value) {
-                    ("read", checker::Value::Null) => format!("{operation} -> nothing"),
-                    ("read", value) => format!("{operation} -> {value}"),
-                    _ => operation,
-                };
-                let entry = event.version.map_or(String::new(), |version| {
-                    format!(", entry {}.{}", version.epoch, version.offset)
-                });
-                let node =
-                    event.node.map_or(String::new(), |node| format!(", by {}", self.role(node)));
-                format!("ok: {result}{entry}{node}")
-            }
-            EventKind::Fail => format!("FAIL: {operation} did not happen{}", because(event)),
-            EventKind::Info => format!("INFO: {operation}, outcome unknown{}", because(event)),
-        };
-
-        self.line(event.time, event.index.unwrap_or(0), &format!("client {session}"), &what)
-    }
-
-    /// Name of a node, with its last known role.
-    fn role(&self, node: u64) -> String {
-        match (self.writers.get(&node), self.homes.get(&node)) {
-            (Some(shard), _) => format!("n{node} (writer of {shard})"),
-            (None, Some(shard)) => format!("n{node} (replica of {shard})"),
-            (None, None) => format!("n{node}"),
-        }
-    }
-
-    fn node(&mut self, event: &NodeEvent) -> std::fmt::Result {
-        let is_evidence = self.evidence.contains(&event.index);
-        let Some(what) = self.describe(event, is_evidence) else {
-            return Ok(());
-        };
-
-        let actor = match (event.kind.node_event(), event.node) {
-            (Some(Transition::ShardRecord(_)), _) => "coordination".to_owned(),
-            (_, Some(node)) => self.role(node),
-            (_, None) => "nemesis".to_owned(),
-        };
-        self.line(event.time, event.index, &actor, &what)
-    }
-
-    /// Returns the text of an event, and updates the known roles. Returns `None` for an event that
-    /// is not worth a line.
-    fn describe(&mut self, event: &NodeEvent, is_evidence: bool) -> Option<String> {
-        let what = event.kind.sentence(is_evidence)?;
-        let NodeEventKind::Node(recorded) = &event.kind else {
-            return Some(what);
-        };
-
-        let shard = event.kind.shard().unwrap_or_default();
-        let node = event.node?;
-        match &recorded.event {
-            Transition::ShardRecord(published) => {
-                self.homes.extend(published.voters.iter().map(|voter| (*voter, shard)));
-
-                let order = |known: &Configuration| (known.epoch, known.writer);
-                let newest = self.published.get(&shard);
-                if newest.is_some_and(|newest| order(newest) >= order(published)) {
-                    return None; // Every member reports the same record.
-                }
-                self.published.insert(shard, published.clone());
-            }
-            Transition::Promoted { .. } => {
-                self.writers.insert(node, shard);
-            }
-            Transition::Started | Transition::Demoted { .. } => {
-                self.writers.remove(&node);
-            }
-            Transition::RefusedStale { .. } => {
-                return self.stale.insert((node, what.clone())).then_some(what);
-            }
-            _ => {}
-        }
-        Some(what)
-    }
-
     fn verdict(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
         let text = &mut self.text;
         let SeedReport { ok_reads, ok_writes, .. } = report;
         writeln!(text, "\n{ok_reads} reads and {ok_writes} writes of the workload succeeded.")?;
 
-        if !scenario.profile().is_built_in {
+        if scenario.profile().cost != Cost::Low {
             for note in &report.notes {
                 writeln!(text, "Note: {note}")?;
             }
@@ -398,9 +300,4 @@ impl TimelineWriter {
 
         writeln!(text, "Replay: {}", replay_command(scenario, report.seed))
     }
-}
-
-/// The error of a completion in parentheses, if it has one.
-fn because(event: &Event) -> String {
-    event.error.as_ref().map_or(String::new(), |error| format!(" ({error})"))
 }

@@ -118,7 +118,7 @@ pub struct SeedReport {
     pub assertions: Assertions,
     /// Longest time that clients waited for a write while enough members were healthy.
     pub longest_gap: Option<Gap>,
-    /// For stdio nodes: the statistics.
+    /// The statistics. `None` if the history was not checked.
     pub statistics: Option<Statistics>,
     /// Where a second run of the seed has differed.
     pub divergence: Option<String>,

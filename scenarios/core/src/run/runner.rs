@@ -3,7 +3,7 @@
 //! Some randomness belongs to a thread, such as the order of hash maps. A new thread for each seed
 //! keeps it the same in every run of that seed.
 
-use std::cell::{LazyCell, RefCell};
+use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Once};
 use std::thread;
@@ -109,9 +109,8 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
     let judges = scenario.judges();
     let events = &result.events;
     let recorded = Recorded::new(history, events, &judges);
-    let messages = result.traffic.map_or(0, |traffic| traffic.sent);
-    let statistics =
-        LazyCell::new(|| Statistics::new(scenario, history, messages, &result.printed));
+    let messages = result.traffic.map(|traffic| traffic.sent);
+    let statistics = Statistics::new(scenario, history, messages, &result.printed);
 
     let mut verdicts = Vec::new();
     for check in scenario.checks() {
@@ -130,14 +129,11 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
         verdicts.push((check, verdict));
     }
     report.verdicts = verdicts;
+    report.statistics = Some(statistics);
 
-    if result.traffic.is_some() {
-        report.statistics = Some(statistics.clone());
-    } else {
-        let gaps = checker::gaps(history, events);
-        report.failures.extend(super::promises::check_outages(scenario, &gaps, events));
-        report.longest_gap = gaps.into_iter().max_by_key(|gap| gap.waited_ns);
-    }
+    let gaps = checker::gaps(history, events);
+    report.failures.extend(super::promises::check_outages(scenario, &gaps, events));
+    report.longest_gap = gaps.into_iter().max_by_key(|gap| gap.waited_ns);
     Ok(())
 }
 

@@ -40,10 +40,10 @@ pub struct Statistics {
     pub ok: usize,
     /// Their share.
     pub availability: f64,
-    /// Number of sent messages that involve no client. Those of services count.
-    pub messages: u64,
+    /// Number of sent messages that involve no client, if known. Those of services count.
+    pub messages: Option<u64>,
     /// Number of such messages for each operation.
-    pub msgs_per_op: f64,
+    pub msgs_per_op: Option<f64>,
     /// Of a set: the milliseconds until every read has an element, at the quantiles 0, 0.5, 0.95,
     /// 0.99 and 1.
     pub stable_latencies_ms: Option<[u64; 5]>,
@@ -56,7 +56,7 @@ impl Statistics {
     pub(crate) fn new(
         scenario: &Scenario,
         history: &History,
-        messages: u64,
+        messages: Option<u64>,
         printed: &[Printed],
     ) -> Self {
         let own = of_workload(scenario, history);
@@ -78,7 +78,7 @@ impl Statistics {
             ok,
             availability: ok as f64 / operations.max(1) as f64,
             messages,
-            msgs_per_op: messages as f64 / causes.max(1) as f64,
+            msgs_per_op: messages.map(|messages| messages as f64 / causes.max(1) as f64),
             stable_latencies_ms: quantiles_ms(&latencies),
             crash: if ok < operations { first_crash(printed) } else { None },
         }
@@ -88,18 +88,14 @@ impl Statistics {
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let Self { operations, ok, availability, messages, msgs_per_op, .. } = self;
-        let mut lines = vec![
-            format!(
-                "availability: {} ({ok} of {} ok)",
-                percent(*availability),
-                counted(*operations, "operation")
-            ),
-            format!(
-                "msgs-per-op: {msgs_per_op:.2} ({} between servers)",
-                counted(*messages as usize, "message")
-            ),
-        ];
+        let share = percent(*availability);
+        let operations = counted(*operations, "operation");
+        let mut lines = vec![format!("availability: {share} ({ok} of {operations} ok)")];
 
+        if let Some((messages, msgs_per_op)) = messages.zip(*msgs_per_op) {
+            let messages = counted(messages as usize, "message");
+            lines.push(format!("msgs-per-op: {msgs_per_op:.2} ({messages} between servers)"));
+        }
         if let Some(latencies) = self.stable_latencies_ms {
             let named =
                 QUANTILES.iter().zip(latencies).map(|((_, name), ms)| format!("{name} {ms} ms"));
@@ -153,7 +149,7 @@ impl Statistics {
     }
 
     fn too_many_messages(&self, limits: Limits) -> Option<Violation<'static>> {
-        let sent = self.msgs_per_op;
+        let sent = self.msgs_per_op?;
         let most = limits.msgs_per_op.filter(|most| sent > *most)?;
         let why = format!(
             "the servers sent {sent:.2} messages for each operation, and the limit is {most}"
@@ -199,7 +195,7 @@ fn quantiles_ms(latencies: &[u64]) -> Option<[u64; 5]> {
 /// The first line on stderr that looks like the crash of a thread, with its node and its time.
 fn first_crash(printed: &[Printed]) -> Option<String> {
     let line = printed.iter().find(|line| CRASHES.iter().any(|words| line.text.contains(words)))?;
-    Some(format!("n{} at {}: {}", line.node, seconds(line.time), shortened(&line.text, 120)))
+    Some(format!("{} at {}: {}", line.origin(), seconds(line.time), shortened(&line.text, 120)))
 }
 
 /// Whether latency means the time until all nodes have a value.

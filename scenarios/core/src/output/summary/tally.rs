@@ -1,15 +1,17 @@
 //! The verdicts on one guarantee over all seeds of a batch, compared with the expected result.
 
-use std::fmt::{self, Write as _};
-
 use checker::Verdict;
 use serde::{Serialize, Serializer};
 
 use super::Outcome;
+use crate::problem::listed;
 use crate::run::result::SeedReport;
 use crate::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
+
+/// Maximum number of violating seeds that are listed.
+const SEEDS_MAX: usize = 8;
 
 /// Results of one guarantee over all seeds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -39,6 +41,9 @@ pub struct Tally {
     /// All seeds in which the guarantee is violated.
     #[serde(skip)]
     pub(super) violating: Vec<u64>,
+    /// Whether `--strict` makes it count. For other systems, their file decides that.
+    #[serde(skip)]
+    needs_strict: bool,
     /// Comparison with the expected result.
     pub outcome: Outcome,
 }
@@ -94,6 +99,7 @@ impl Tally {
             page: None,
             evidence: example.filter(|verdict| verdict.is_violated()).map(ToString::to_string),
             violating: violated.iter().map(|report| report.seed).collect(),
+            needs_strict: guarantee.is_strict() && !scenario.profile().has_system_file,
             why,
             outcome,
         }
@@ -116,27 +122,40 @@ impl Tally {
         }
     }
 
-    /// What the scenario expects of the guarantee, as a remark on its verdict.
-    pub(super) fn expectation(&self) -> String {
+    /// The line of the guarantee, for a batch of this many seeds.
+    pub(super) fn sentence(&self, seeds: usize) -> String {
+        let verdict = format!("{} is {}", self.guarantee, self.verdict(seeds));
         match self.expected {
-            Expected::Any => "not promised".to_owned(),
-            expected => format!("expected: {expected}"),
+            Expected::Holds => verdict,
+            Expected::Any if self.needs_strict => {
+                format!("{verdict} (Maelstrom does not check this; it counts with --strict)")
+            }
+            Expected::Any => format!("{verdict} (not promised)"),
+            Expected::Violated if self.violated == 0 && seeds < SEEDS_TO_SHOW_VIOLATION => {
+                format!("{verdict} (expected: violated, within {SEEDS_TO_SHOW_VIOLATION} seeds)")
+            }
+            Expected::Violated => format!("{verdict} (expected: violated)"),
         }
     }
 
-    /// Writes the line of the guarantee, for a batch of this many seeds.
-    pub(super) fn write(&self, text: &mut String, seeds: usize) -> fmt::Result {
-        let Self { guarantee, violated, unknown, expected, .. } = self;
-        write!(text, "    {guarantee:<25} violated in {violated} of {seeds}")?;
-        if *unknown > 0 {
-            write!(text, ", unknown in {unknown}")?;
+    fn verdict(&self, seeds: usize) -> String {
+        match (self.violated, self.unknown) {
+            (0, 0) => "not violated".to_owned(),
+            (0, _) if seeds == 1 => "unknown".to_owned(),
+            (0, unknown) => format!("unknown in {unknown} of {seeds} seeds"),
+            _ if seeds == 1 => "violated".to_owned(),
+            (violated, unknown) => {
+                let first = listed(self.violating.iter().take(SEEDS_MAX));
+                let mut text = format!("violated in {violated} of {seeds} seeds: {first}");
+                if violated > SEEDS_MAX {
+                    text += ", …";
+                }
+                if unknown > 0 {
+                    text += &format!("; unknown in {unknown}");
+                }
+                text
+            }
         }
-
-        let too_few = *expected == Expected::Violated && seeds < SEEDS_TO_SHOW_VIOLATION;
-        if too_few && *violated == 0 {
-            return writeln!(text, " (expected: violated, within {SEEDS_TO_SHOW_VIOLATION} seeds)");
-        }
-        writeln!(text, " ({})", self.expectation())
     }
 }
 
