@@ -13,13 +13,13 @@ use crate::{
 };
 
 /// A history and its node events, without the data whose loss was accepted.
-pub(crate) struct Remains {
+pub(crate) struct FilteredRun {
     pub(crate) history: History,
     pub(crate) events: Vec<NodeEvent>,
 }
 
 /// Removes the data whose loss was accepted. Returns `None` if no loss was.
-pub(crate) fn remains(history: &History, events: &[NodeEvent]) -> Option<Remains> {
+pub(crate) fn remains(history: &History, events: &[NodeEvent]) -> Option<FilteredRun> {
     let losses: Vec<Loss<'_>> = events.iter().filter_map(Loss::of).collect();
     if losses.is_empty() {
         return None;
@@ -35,7 +35,7 @@ pub(crate) fn remains(history: &History, events: &[NodeEvent]) -> Option<Remains
     let is_given_up =
         |operation: &Operation| losses.iter().any(|loss| loss.may_undo(operation, &served));
     let counts = |event: &&NodeEvent| !losses.iter().any(|loss| loss.may_undo_commit(event));
-    Some(Remains {
+    Some(FilteredRun {
         history: history.without_outcomes(is_given_up),
         events: events.iter().filter(counts).cloned().collect(),
     })

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 pub use self::model_name::ModelName;
 use crate::{
-    check::{Check, Checked},
+    check::{Check, CheckResult},
     error::{Error, Invalid},
     guarantee::Guarantee,
     guarantees::{check_valid, shown_by},
@@ -52,18 +52,18 @@ pub struct Options {
 /// report them if the analysis does not end within its limits.
 #[derive(Clone, Debug, Default)]
 pub struct Interim {
-    verdicts: Arc<parking_lot::Mutex<Vec<Named>>>,
+    verdicts: Arc<parking_lot::Mutex<Vec<NamedVerdict>>>,
     /// Whether `holds` is left out, because the analysis may still turn it into `unknown`.
     omits_holds: bool,
 }
 
 impl Interim {
     /// The verdicts of the latest analysis, in the order in which they were reached.
-    pub fn verdicts(&self) -> Vec<Named> {
+    pub fn verdicts(&self) -> Vec<NamedVerdict> {
         self.verdicts.lock().clone()
     }
 
-    fn add(&self, named: &Named) {
+    fn add(&self, named: &NamedVerdict) {
         if !(self.omits_holds && named.checked.verdict.holds()) {
             self.verdicts.lock().push(named.clone());
         }
@@ -80,7 +80,7 @@ pub struct Analysis {
     /// Each choice among several readings of the history, and each doubt about it, as a sentence.
     pub reading: Vec<String>,
     /// The verdicts, in the order in which they are reported.
-    pub verdicts: Vec<Named>,
+    pub verdicts: Vec<NamedVerdict>,
     /// The guarantees of registers that were left out, so that they are not mistaken for checked
     /// ones.
     pub not_checked: Vec<Guarantee>,
@@ -88,12 +88,12 @@ pub struct Analysis {
 
 /// The result of a check, with the name of its guarantee.
 #[derive(Clone, Debug, Serialize)]
-pub struct Named {
+pub struct NamedVerdict {
     /// Name of the guarantee, the consistency level or the model.
     pub guarantee: String,
     /// The result.
     #[serde(flatten)]
-    pub checked: Checked,
+    pub checked: CheckResult,
 }
 
 impl Analysis {
@@ -135,8 +135,8 @@ impl Analysis {
         self.verdicts.iter().any(|named| named.checked.verdict.is_violated())
     }
 
-    fn add(&mut self, guarantee: &str, checked: Checked, options: &Options) {
-        let named = Named { guarantee: guarantee.to_owned(), checked };
+    fn add(&mut self, guarantee: &str, checked: CheckResult, options: &Options) {
+        let named = NamedVerdict { guarantee: guarantee.to_owned(), checked };
         options.interim.add(&named);
         self.verdicts.push(named);
     }

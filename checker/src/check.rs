@@ -13,7 +13,7 @@ use crate::{
 /// A function from a history to a verdict with evidence.
 ///
 /// ```
-/// use splitbrain_checker::{Check, Checked, History, Invalid, Limits, Recorder, Verdict};
+/// use splitbrain_checker::{Check, CheckResult, History, Invalid, Limits, Recorder, Verdict};
 ///
 /// /// No two `generate` operations return the same id.
 /// struct UniqueIds;
@@ -23,7 +23,7 @@ use crate::{
 ///         "unique_ids"
 ///     }
 ///
-///     fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
+///     fn examine(&self, history: &History, _: &Limits) -> Result<CheckResult, Invalid> {
 ///         let mut seen = std::collections::BTreeMap::new();
 ///         for operation in history.operations() {
 ///             let Some(id) = operation.output() else { continue };
@@ -56,7 +56,7 @@ pub trait Check {
     ///
     /// # Errors
     /// At the first operation that the check cannot interpret.
-    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid>;
+    fn examine(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid>;
 
     /// Checks a history within the default limits.
     ///
@@ -71,15 +71,15 @@ pub trait Check {
     ///
     /// # Errors
     /// As [`Self::examine`].
-    fn check_within(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+    fn check_within(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid> {
         let checked = self.examine(history, limits)?;
-        Ok(history.overrule(&checked.verdict).map_or(checked, Checked::from))
+        Ok(history.overrule(&checked.verdict).map_or(checked, CheckResult::from))
     }
 }
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Checked {
+pub struct CheckResult {
     /// The verdict. If there are anomalies, its evidence is that of the first forbidden one.
     #[serde(flatten)]
     pub verdict: Verdict,
@@ -114,7 +114,7 @@ impl Anomaly {
     }
 }
 
-impl From<Verdict> for Checked {
+impl From<Verdict> for CheckResult {
     fn from(verdict: Verdict) -> Self {
         Self { verdict, anomalies: Vec::new(), ruled_out: Vec::new(), notes: Vec::new() }
     }
@@ -122,7 +122,7 @@ impl From<Verdict> for Checked {
 
 /// The promise holds unless an anomaly is forbidden. Forbidden anomalies come first, and among
 /// them the smallest cycle. Otherwise they keep their order.
-impl From<Vec<Anomaly>> for Checked {
+impl From<Vec<Anomaly>> for CheckResult {
     fn from(mut anomalies: Vec<Anomaly>) -> Self {
         anomalies.sort_by_key(|anomaly| (!anomaly.forbidden, anomaly.evidence.cycle.len()));
 
@@ -134,7 +134,7 @@ impl From<Vec<Anomaly>> for Checked {
     }
 }
 
-impl Checked {
+impl CheckResult {
     /// The anomalies besides the one that the verdict shows.
     pub fn other_anomalies(&self) -> &[Anomaly] {
         let shown = usize::from(self.verdict.is_violated());

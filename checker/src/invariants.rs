@@ -32,10 +32,10 @@ impl Kind {
 
 /// The first example of each kind of anomaly, and the number of all.
 #[derive(Default)]
-pub(crate) struct Tally<'h>(Map<&'static str, Found<'h>>);
+pub(crate) struct Tally<'h>(Map<&'static str, AnomalyCount<'h>>);
 
 /// The number of the anomalies of one kind, and the evidence of the first.
-struct Found<'h> {
+struct AnomalyCount<'h> {
     count: usize,
     why: String,
     operations: Vec<&'h Operation>,
@@ -51,7 +51,7 @@ impl<'h> Tally<'h> {
     ) {
         let found = self.0.entry(name).or_insert_with(|| {
             let (why, operations) = example();
-            Found { count: 0, why, operations }
+            AnomalyCount { count: 0, why, operations }
         });
         found.count += 1;
     }
@@ -66,7 +66,7 @@ impl<'h> Tally<'h> {
         let mut anomalies = Vec::new();
         for &Kind { name, is_forbidden } in kinds {
             debug_assert!(registry::explain(name).is_some(), "the registry explains {name}");
-            let Some(Found { count, mut why, operations }) = self.0.swap_remove(name) else {
+            let Some(AnomalyCount { count, mut why, operations }) = self.0.swap_remove(name) else {
                 continue;
             };
 

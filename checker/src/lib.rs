@@ -84,7 +84,7 @@ mod versions;
 
 pub use self::{
     analysis::{Analysis, ModelName, Options},
-    check::{Anomaly, Check, Checked},
+    check::{Anomaly, Check, CheckResult},
     error::{Error, Invalid},
     guarantee::Guarantee,
     guarantees::{check_all, gaps, longest_gap},

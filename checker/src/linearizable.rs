@@ -26,7 +26,7 @@ pub use self::{
 };
 use self::{problem::Problem, search::Meter};
 use crate::{
-    check::{Check, Checked},
+    check::{Check, CheckResult},
     error::Invalid,
     history::{History, KeyId, Position},
     limits::Limits,
@@ -67,7 +67,7 @@ impl<M: Model> Check for Linearizable<M> {
         "linearizable"
     }
 
-    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+    fn examine(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid> {
         let problems =
             history.key_ids().map(|key| self.problem(history, key)).collect::<Result<_, _>>()?;
         Ok(keys::decide(history, problems, limits).into())
@@ -93,7 +93,7 @@ impl Check for Registers {
         "linearizable"
     }
 
-    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+    fn examine(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid> {
         history.validate_registers()?;
         Ok(register::check(&history.registers(), limits).into())
     }

@@ -19,7 +19,7 @@ pub(crate) use self::kafka::is_of_consumers;
 pub use self::set::stable_latencies;
 pub use crate::history::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED};
 use crate::{
-    check::{Check, Checked},
+    check::{Check, CheckResult},
     error::Invalid,
     history::{History, Operation},
     limits::Limits,
@@ -94,7 +94,7 @@ impl Check for Promise {
         Self::name(*self)
     }
 
-    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+    fn examine(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid> {
         let verdict = match self {
             Self::Echo => replies::echo(history),
             Self::UniqueIds => replies::unique_ids(history),

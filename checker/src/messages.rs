@@ -62,7 +62,7 @@ pub enum Loss {
 
 /// A line of a log: of a server's output, or of the stderr of a node on pipes.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub struct Printed {
+pub struct LogLine {
     /// Time in nanoseconds since the workload began; 0 for an earlier line.
     pub time: u64,
     /// For an earlier line, the nanoseconds until the workload began.
@@ -77,7 +77,7 @@ pub struct Printed {
     pub text: String,
 }
 
-impl Printed {
+impl LogLine {
     /// The node and the process that have printed the line, such as `n1 sentinel`.
     #[must_use]
     pub fn origin(&self) -> String {

@@ -40,11 +40,11 @@ use self::{
     graph::Graph,
     order::{Outcome, Rules},
     transaction::Datatype,
-    undecided::Undecided,
+    undecided::UnknownReason,
     visibility::Scope,
 };
 use crate::{
-    check::{Anomaly, Check, Checked},
+    check::{Anomaly, Check, CheckResult},
     error::Invalid,
     history::History,
     limits::Limits,
@@ -65,7 +65,7 @@ impl Check for ListAppend {
         self.0.name()
     }
 
-    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+    fn examine(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid> {
         let mut analysis = Analysis::new(history, Datatype::List)?;
         list_append::infer(&mut analysis);
         Ok(conclude(analysis, self.0, limits))
@@ -77,7 +77,7 @@ impl Check for RwRegister {
         self.0.name()
     }
 
-    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+    fn examine(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid> {
         let mut analysis = Analysis::new(history, Datatype::Register)?;
         rw_register::infer(&mut analysis);
         Ok(conclude(analysis, self.0, limits))
@@ -85,7 +85,7 @@ impl Check for RwRegister {
 }
 
 /// Runs the stages that lists and registers share, once the dependencies of the data are known.
-fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> Checked {
+fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> CheckResult {
     limits.progress.set("searching the dependency graph for cycles");
     analysis.add_client_orders();
 
@@ -128,7 +128,7 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
         .into_iter()
         .map(|(kind, evidence)| Anomaly::new(&kind.to_string(), level.forbids(kind), evidence))
         .collect();
-    let mut checked = Checked { ruled_out, ..anomalies.into() };
+    let mut checked = CheckResult { ruled_out, ..anomalies.into() };
     checked.verdict = unknown.unwrap_or(checked.verdict);
     if !analysis.history.source.has_invocations {
         checked.notes.push("the history has no invocations, so it has no real-time order".into());
@@ -156,7 +156,7 @@ fn prove(
     analysis: &Analysis<'_>,
     level: Consistency,
     limits: &Limits,
-) -> Result<Option<(Kind, Evidence)>, Undecided> {
+) -> Result<Option<(Kind, Evidence)>, UnknownReason> {
     let (order, mildest) = level.cycles();
     match level {
         Consistency::ReadUncommitted | Consistency::ReadCommitted => return Ok(None),
@@ -195,7 +195,7 @@ fn prove_visibility(
     analysis: &Analysis<'_>,
     level: Consistency,
     limits: &Limits,
-) -> Result<Option<(Kind, Evidence)>, Undecided> {
+) -> Result<Option<(Kind, Evidence)>, UnknownReason> {
     let flow = Flow::new(analysis);
 
     // The milder level comes first, so that a violation of both gets the name of the worse anomaly.

@@ -8,7 +8,7 @@ use splitbrain::checker::{History, Verdict};
 use splitbrain::rand::rngs::StdRng;
 use splitbrain::workload::check::{Claims, Judge};
 use splitbrain::workload::protocol::{Message, integer};
-use splitbrain::workload::settings::Abilities;
+use splitbrain::workload::settings::ClientCapabilities;
 use splitbrain::workload::{Check, Function, Generator, Invocation, Shared, Workload};
 use splitbrain::{Outcome, Test};
 
@@ -33,7 +33,7 @@ impl Workload for Tickets {
         MESSAGES
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         Invocation::new(TAKE, None, ())
     }
 

@@ -40,7 +40,7 @@ use testbed::run::backend::Backend;
 use testbed::run::runner::Batch;
 use testbed::search::batch::RunnerConfig;
 use testbed::spec::scenario::suite::{self, Suite};
-use testbed::spec::scenario::{Rules, Subject};
+use testbed::spec::scenario::{SystemHooks, SystemUnderTest};
 use testbed::spec::system::{SHIPPED, System};
 
 pub use self::run::write_pages;
@@ -50,8 +50,8 @@ pub trait Simulator: Sync {
     /// The system.
     fn system(&self) -> System;
 
-    /// Its rules. They name the program.
-    fn rules(&self) -> &'static dyn Rules;
+    /// Its hooks. They name the program.
+    fn hooks(&self) -> &'static dyn SystemHooks;
 
     /// The backend.
     fn backend(&self) -> &'static dyn Backend;
@@ -74,7 +74,7 @@ type Host = Option<&'static dyn Simulator>;
 
 /// The name by which a user starts this program.
 fn program(host: Host) -> &'static str {
-    host.and_then(|simulator| simulator.rules().program()).unwrap_or("splitbrain")
+    host.and_then(|simulator| simulator.hooks().program()).unwrap_or("splitbrain")
 }
 
 /// Test a distributed system: inject faults, record a history, and check it.
@@ -335,7 +335,7 @@ fn list_systems() -> Result<(), Error> {
         let variants = listed(system.variants().iter().map(|variant| &variant.name));
         print(&format!("{name:<30} {variants}\n"));
 
-        match Subject::new(system).find("no-faults")?.installed_version() {
+        match SystemUnderTest::new(system).find("no-faults")?.installed_version() {
             Some(Ok(version)) => print(&format!("    installed: {version}\n")),
             Some(Err(missing)) => print(&format!("    not installed: {}\n", missing.hint)),
             None => {}

@@ -14,7 +14,7 @@ use clap::ValueEnum;
 use include_dir::{Dir, include_dir};
 use serde::Deserialize;
 use testbed::error::Error;
-use testbed::spec::system::{Program, System};
+use testbed::spec::system::{NodeCommand, System};
 
 pub(crate) use self::score::{FailedRun, Scorer};
 
@@ -117,13 +117,13 @@ impl Manifest {
             )));
         };
 
-        let program = Program {
-            path: Program::locate(name)?,
+        let program = NodeCommand {
+            path: NodeCommand::locate(name)?,
             arguments: arguments.to_vec(),
             environment: Vec::new(),
             has_private_tmp,
         };
-        let mut system = System::of_program(name, program);
+        let mut system = System::of_node_command(name, program);
         system.runs = Some(runs.to_owned());
         Ok(system)
     }

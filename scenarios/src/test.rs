@@ -12,8 +12,8 @@ use testbed::run::backend::Backend;
 use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::run::runner::Batch;
 use testbed::search::batch::{RunnerConfig, cores, run_all};
-use testbed::spec::scenario::Subject;
-use testbed::spec::system::{Program, System};
+use testbed::spec::scenario::SystemUnderTest;
+use testbed::spec::system::{NodeCommand, System};
 use testbed::workload::{Workload, WorkloadKind};
 
 use crate::cli::write_pages;
@@ -42,13 +42,13 @@ impl Test {
     /// # Errors
     /// If the program cannot be run.
     pub fn of_node(name: &str, arguments: &[&str]) -> Result<Self, Error> {
-        let program = Program {
-            path: Program::locate(name)?,
+        let program = NodeCommand {
+            path: NodeCommand::locate(name)?,
             arguments: arguments.iter().map(ToString::to_string).collect(),
             environment: Vec::new(),
             has_private_tmp: false,
         };
-        Ok(Self::of(System::of_program(name, program)))
+        Ok(Self::of(System::of_node_command(name, program)))
     }
 
     fn of(system: System) -> Self {
@@ -91,7 +91,7 @@ impl Test {
             return Err(Error::Usage("the test has no seed; name one".to_owned()));
         }
 
-        let backend: Box<dyn Backend> = if self.system.program.is_some() {
+        let backend: Box<dyn Backend> = if self.system.node_command.is_some() {
             Stdio::probe_virtual_time()?;
             Box::new(Stdio { is_virtual: true, ..Stdio::default() })
         } else {
@@ -99,8 +99,9 @@ impl Test {
             Box::new(Virtual::default())
         };
 
-        let subject = Subject { workload: self.workload, ..Subject::new(self.system.leak()) };
-        let scenario = fit(&*backend, subject.find(scenario)?, MEMORY_LIMIT)?;
+        let sut =
+            SystemUnderTest { workload: self.workload, ..SystemUnderTest::new(self.system.leak()) };
+        let scenario = fit(&*backend, sut.find(scenario)?, MEMORY_LIMIT)?;
         let batches = [Batch { scenario: Arc::new(scenario), seeds }];
         let config = RunnerConfig {
             jobs: cores(),

@@ -44,7 +44,7 @@ use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::seed::stream;
 use testbed::spec::scenario::{
-    Action, DiskFault, Expected, Fault, FaultKind, LinkConditions, Scenario, Target,
+    Action, DiskFault, Expectation, Fault, FaultKind, LinkConditions, Scenario, Target,
 };
 use testbed::units::HumanDuration;
 use testbed::workload::Client;
@@ -197,7 +197,7 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
 
         // In a directed run, steps expire sessions early.
         let lease_holds = !is_directed
-            && scenario.under("epoch").expected(Guarantee::Linearizable) == Expected::Holds;
+            && scenario.under("epoch").expected(Guarantee::Linearizable) == Expectation::Holds;
         let violated =
             [checks.violation().filter(|_| is_fenced), checks.long_lease().filter(|_| lease_holds)];
         let causes = violated.into_iter().flatten().map(|what| Failure::Invariant { what });

@@ -19,12 +19,12 @@ use testbed::run::backend::Backend;
 use testbed::run::result::SeedReport;
 use testbed::run::runner::{Batch, run_seed};
 use testbed::search::batch::{RunnerConfig, run_all};
-use testbed::spec::scenario::{Rules, Scenario};
+use testbed::spec::scenario::{Scenario, SystemHooks};
 use testbed::spec::system::System;
 
 use self::tally::Tally;
 use crate::backend::SimBackend;
-use crate::system::{StoreRules, store, system};
+use crate::system::{StoreHooks, store, system};
 
 /// The simulated store, as the command line of `splitbrain` sees it.
 pub struct Store;
@@ -34,8 +34,8 @@ impl Simulator for Store {
         system()
     }
 
-    fn rules(&self) -> &'static dyn Rules {
-        &StoreRules
+    fn hooks(&self) -> &'static dyn SystemHooks {
+        &StoreHooks
     }
 
     fn backend(&self) -> &'static dyn Backend {

@@ -16,8 +16,8 @@ use kv_core::{Fencing, QuorumError};
 use kv_testbed::data::DataShape;
 use testbed::problem::{Located, Problem};
 use testbed::spec::scenario::{
-    BitFlipTarget, DiskFault, Fault, FaultKind, Random, Rules, Scenario, ScheduledFault, Subject,
-    Target,
+    BitFlipTarget, DiskFault, Fault, FaultKind, Random, Scenario, ScheduledFault, SystemHooks,
+    SystemUnderTest, Target,
 };
 use testbed::spec::system::{SHIPPED, System, text};
 use testbed::units::{ByteSize, HumanDuration};
@@ -40,9 +40,9 @@ pub fn system() -> System {
 
 /// The store with its default parameters, against which scenario files are parsed.
 #[must_use]
-pub fn store() -> Subject {
+pub fn store() -> SystemUnderTest {
     static SYSTEM: LazyLock<System> = LazyLock::new(system);
-    Subject { rules: &StoreRules, ..Subject::new(&SYSTEM) }
+    SystemUnderTest { hooks: &StoreHooks, ..SystemUnderTest::new(&SYSTEM) }
 }
 
 /// The cluster parameters of a scenario, parsed into the store's types.
@@ -140,9 +140,9 @@ fn config(scenario: &Scenario) -> Result<ClusterConfig, ConfigError> {
 }
 
 /// Validation and random generation of the store's scenarios.
-pub struct StoreRules;
+pub struct StoreHooks;
 
-impl Rules for StoreRules {
+impl SystemHooks for StoreHooks {
     fn program(&self) -> Option<&'static str> {
         Some("cargo sim")
     }

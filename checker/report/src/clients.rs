@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::run::Recorded;
+use super::run::RecordedOperation;
 
 /// Maximum number of clients that have a lane of their own.
 const OWN_LANES_MAX: usize = 32;
@@ -23,7 +23,7 @@ enum Client {
 }
 
 impl Client {
-    fn of(operation: &Recorded) -> Self {
+    fn of(operation: &RecordedOperation) -> Self {
         operation.invoke.session.map_or(Self::Process(operation.invoke.process), Self::Session)
     }
 }
@@ -38,7 +38,7 @@ impl Lanes {
     /// Gives each client a lane. If there are many clients, one that begins later takes the lane of
     /// one that is done: a process of Jepsen ends with each unknown outcome, and a new one
     /// continues.
-    pub(crate) fn new(operations: &[Recorded]) -> Self {
+    pub(crate) fn new(operations: &[RecordedOperation]) -> Self {
         let mut clients = BTreeMap::new();
         for (index, operation) in operations.iter().enumerate() {
             let activity = clients

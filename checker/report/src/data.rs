@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::{
-    clients::Lanes, clock::Clock, faults::Fault, findings::Finding, nodes::NodeLane, run::Recorded,
-    run::Run, shortened,
+    clients::Lanes, clock::Clock, faults::Fault, findings::Finding, nodes::NodeLane,
+    run::RecordedOperation, run::Run, shortened,
 };
 use checker::history::EventKind;
 
@@ -66,7 +66,7 @@ impl Texts {
 }
 
 impl Columns {
-    fn push(&mut self, operation: &Recorded, lane: u32, end: u64, texts: &mut Texts) {
+    fn push(&mut self, operation: &RecordedOperation, lane: u32, end: u64, texts: &mut Texts) {
         self.start.push(operation.start);
         self.length.push(end - operation.start);
         self.client.push(lane);
@@ -130,7 +130,7 @@ pub(crate) fn embedded(data: &impl Serialize) -> String {
 
 /// End of each operation. One without a completion lasts until its client begins the next, or until
 /// the end.
-fn ends(operations: &[Recorded], lanes: &Lanes, end: u64) -> Vec<u64> {
+fn ends(operations: &[RecordedOperation], lanes: &Lanes, end: u64) -> Vec<u64> {
     let mut next = vec![end; lanes.names.len()];
     let mut ends = vec![0; operations.len()];
     for (index, operation) in operations.iter().enumerate().rev() {
@@ -144,7 +144,7 @@ fn ends(operations: &[Recorded], lanes: &Lanes, end: u64) -> Vec<u64> {
     ends
 }
 
-fn detail(operation: &Recorded) -> String {
+fn detail(operation: &RecordedOperation) -> String {
     let last = operation.last();
     let mut parts = Vec::new();
     parts.extend(last.node.map(|node| format!("n{node}")));

@@ -22,7 +22,7 @@ use crate::{
     drawing::Drawing,
     findings::Finding,
     nodes::NodeLane,
-    run::{Recorded, Run},
+    run::{RecordedOperation, Run},
 };
 use checker::{
     history::{Access, EventKind},
@@ -106,7 +106,7 @@ pub(crate) struct Diagram {
 
 /// Draws the messages around a violation. Returns `None` if the run has none there.
 pub(crate) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Option<Diagram> {
-    let evidence: Vec<&Recorded> = finding.operations(run).take(OPERATIONS_MAX).collect();
+    let evidence: Vec<&RecordedOperation> = finding.operations(run).take(OPERATIONS_MAX).collect();
     let first = finding.steps.iter().map(|step| step.from).min()?;
     let last = evidence.iter().map(|operation| operation.end).max()?;
 
@@ -137,7 +137,7 @@ pub(crate) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Optio
 }
 
 /// The request of an operation, and its reply.
-fn requests(operation: &Recorded) -> Vec<Arrow> {
+fn requests(operation: &RecordedOperation) -> Vec<Arrow> {
     let invoke = &operation.invoke;
     let last = operation.last();
     let Some(node) = last.node else {

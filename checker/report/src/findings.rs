@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::{
     faults::Fault,
     nodes::{NodeLane, WriterSpan, newest_writer, without_emphasis, writers},
-    run::{Recorded, Run},
+    run::{RecordedOperation, Run},
 };
 use checker::{
     Evidence, Level, Verdict, Witness,
@@ -81,7 +81,10 @@ impl Finding {
     }
 
     /// The operations among the steps.
-    pub(crate) fn operations<'r>(&self, run: &'r Run) -> impl Iterator<Item = &'r Recorded> {
+    pub(crate) fn operations<'r>(
+        &self,
+        run: &'r Run,
+    ) -> impl Iterator<Item = &'r RecordedOperation> {
         self.steps
             .iter()
             .filter_map(|step| step.operation)
@@ -137,7 +140,7 @@ pub(crate) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<F
 
 /// Describes a read of a value that had been overwritten, if the evidence is one.
 fn stale_read(run: &Run, evidence: &Evidence) -> Option<String> {
-    let operations: Vec<(u32, &Recorded)> =
+    let operations: Vec<(u32, &RecordedOperation)> =
         evidence.positions().filter_map(|position| run.invoked_at(position)).collect();
     if !run.is_of_registers()
         || operations.len() > 3
@@ -146,7 +149,7 @@ fn stale_read(run: &Run, evidence: &Evidence) -> Option<String> {
         return None;
     }
 
-    let is_ok = |operation: &Recorded| operation.outcome() == EventKind::Ok;
+    let is_ok = |operation: &RecordedOperation| operation.outcome() == EventKind::Ok;
     let &(index, read) = operations
         .iter()
         .filter(|(_, operation)| operation.access == Access::Read && is_ok(operation))
@@ -299,7 +302,12 @@ fn event_step(run: &Run, event: &NodeEvent) -> Step {
     Step { is_evidence: true, ..Step::circumstance(at, event.node, actor, without_emphasis(&text)) }
 }
 
-fn operation_step(run: &Run, lanes: &[NodeLane], index: u32, operation: &Recorded) -> Step {
+fn operation_step(
+    run: &Run,
+    lanes: &[NodeLane],
+    index: u32,
+    operation: &RecordedOperation,
+) -> Step {
     let last = operation.last();
     let mut text = past(run, index);
     if let Some(node) = last.node {
@@ -324,7 +332,7 @@ fn operation_step(run: &Run, lanes: &[NodeLane], index: u32, operation: &Recorde
 }
 
 /// Describes that the node that replied had been replaced as the writer.
-fn replaced_writer(run: &Run, lanes: &[NodeLane], operation: &Recorded) -> Option<String> {
+fn replaced_writer(run: &Run, lanes: &[NodeLane], operation: &RecordedOperation) -> Option<String> {
     let last = operation.last();
     let node = last.node?;
     let shard = last.shard?;
@@ -362,13 +370,13 @@ fn past(run: &Run, index: u32) -> String {
     }
 }
 
-fn key_name(operation: &Recorded) -> String {
+fn key_name(operation: &RecordedOperation) -> String {
     let key = operation.key();
     if key.is_empty() { "the register".to_owned() } else { key }
 }
 
 /// The key and the value of an operation, for a sentence: "x = 1".
-fn assignment(operation: &Recorded) -> String {
+fn assignment(operation: &RecordedOperation) -> String {
     match (operation.access, &*operation.key(), &*operation.value()) {
         (Access::Delete, ..) => format!("the delete of {}", key_name(operation)),
         (_, "", value) => format!("the value {value}"),
@@ -392,7 +400,7 @@ pub(crate) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
         };
 
         let since = successor.from;
-        let is_late = |operation: &&Recorded| {
+        let is_late = |operation: &&RecordedOperation| {
             let last = operation.last();
             operation.outcome() == EventKind::Ok
                 && (since..=span.to).contains(&operation.end)
@@ -400,7 +408,7 @@ pub(crate) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
                 && last.shard == Some(span.shard)
                 && last.level != Some(Level::Replica)
         };
-        let late: Vec<&Recorded> = run.operations.iter().filter(is_late).collect();
+        let late: Vec<&RecordedOperation> = run.operations.iter().filter(is_late).collect();
         let Some(until) = late.iter().map(|operation| operation.end).max() else {
             continue;
         };

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use checker::messages::Printed;
+use checker::messages::LogLine;
 use checker::text::{counted, shortened};
 use maud::{Markup, PreEscaped, html};
 use serde::Serialize;
@@ -79,7 +79,7 @@ pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Mark
 }
 
 /// The lines, the faults and the evidence of the first violation, in the order of their times.
-fn rows(lines: &[&Printed], faults: &[Fault], findings: &[Finding]) -> Vec<Row> {
+fn rows(lines: &[&LogLine], faults: &[Fault], findings: &[Finding]) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut add_mark = |mark, time: u64, origin: &str, text| {
         rows.push(Row {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::run::Run;
 use checker::{
-    messages::Printed,
+    messages::LogLine,
     node_events::{NodeEvent, NodeEventKind, Transition},
     text::shortened,
 };
@@ -70,7 +70,7 @@ pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
     }
 
     // The lines of a server would hide its own events. Services and clients have no lane.
-    let is_in_lane = |line: &Printed| {
+    let is_in_lane = |line: &LogLine| {
         line.source.is_none() || (run.has_unknown_protocol && line.node > 0 && line.before == 0)
     };
     let times = run.times_of_evidence();

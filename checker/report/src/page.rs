@@ -21,7 +21,7 @@ use crate::{
 };
 use checker::{
     Verdict,
-    analysis::Named,
+    analysis::NamedVerdict,
     history::{Access, EventKind},
     maelstrom::Promise,
     registry,
@@ -175,7 +175,7 @@ fn summary(run: &Run) -> String {
 }
 
 /// The checks whose verdicts meet a condition.
-fn with_verdict(run: &Run, is_wanted: fn(&Verdict) -> bool) -> impl Iterator<Item = &Named> {
+fn with_verdict(run: &Run, is_wanted: fn(&Verdict) -> bool) -> impl Iterator<Item = &NamedVerdict> {
     run.verdicts().iter().filter(move |named| is_wanted(&named.checked.verdict))
 }
 
@@ -199,15 +199,15 @@ fn headline(run: &Run) -> String {
 
 /// Whether there are violations, and the system promises none of these checks.
 fn breaks_no_promise(run: &Run) -> bool {
-    let violated: Vec<&Named> = with_verdict(run, Verdict::is_violated).collect();
+    let violated: Vec<&NamedVerdict> = with_verdict(run, Verdict::is_violated).collect();
     let are_optional =
         violated.iter().all(|named| run.about.not_promised.contains(&named.guarantee));
     run.about.failures.is_empty() && !violated.is_empty() && are_optional
 }
 
 fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
-    let unknown: Vec<&Named> = with_verdict(run, Verdict::is_unknown).collect();
-    let holding: Vec<&Named> = with_verdict(run, Verdict::holds).collect();
+    let unknown: Vec<&NamedVerdict> = with_verdict(run, Verdict::is_unknown).collect();
+    let holding: Vec<&NamedVerdict> = with_verdict(run, Verdict::holds).collect();
 
     html! {
         @for checked in run.verdicts().iter().map(|named| &named.checked) {

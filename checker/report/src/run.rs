@@ -6,12 +6,12 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{clock::Clock, shortened};
 use checker::{
-    analysis::{Analysis, Named, Options},
-    check::Checked,
+    analysis::{Analysis, NamedVerdict, Options},
+    check::CheckResult,
     error::Error,
     format::OnInvalid,
     history::{Access, Event, EventKind, History, Position, Reading},
-    messages::{Message, Printed},
+    messages::{LogLine, Message},
     node_events::{self, NodeEvent, Transition},
     text::quoted,
     value::Value,
@@ -21,20 +21,20 @@ use checker::{
 /// Recorded run with its verdicts.
 pub struct Run {
     pub(crate) history: History,
-    pub(crate) operations: Vec<Recorded>,
+    pub(crate) operations: Vec<RecordedOperation>,
     pub(crate) events: Vec<NodeEvent>,
     pub(crate) clock: Clock,
     /// `None` if the input is invalid.
     pub(crate) analysis: Option<Analysis>,
     /// The verdicts of the runner, if no analysis can reach them.
-    told: Vec<Named>,
+    told: Vec<NamedVerdict>,
     /// Longest order of a key that is not linearizable.
     pub(crate) order: Option<Order>,
     /// Messages between the nodes, if they were recorded.
     pub(crate) messages: Option<Vec<Message>>,
     /// What the nodes have printed, in the order of the times.
-    pub(crate) printed: Vec<Printed>,
-    pub(crate) about: About,
+    pub(crate) printed: Vec<LogLine>,
+    pub(crate) about: Metadata,
     /// Whether this is a run of a system that records no shards, so that its protocol is unknown.
     pub(crate) has_unknown_protocol: bool,
     /// The scenario file.
@@ -46,7 +46,7 @@ pub struct Run {
 }
 
 /// Operation with its events as they were recorded.
-pub(crate) struct Recorded {
+pub(crate) struct RecordedOperation {
     pub(crate) access: Access,
     pub(crate) invoke: Event,
     pub(crate) completion: Option<Event>,
@@ -66,7 +66,7 @@ pub(crate) struct Order {
 /// Description of a run: what the report uses of `verdict.json`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct About {
+pub(crate) struct Metadata {
     pub(crate) scenario: Option<String>,
     pub(crate) title: Option<String>,
     pub(crate) system: Option<String>,
@@ -93,7 +93,7 @@ pub(crate) struct About {
     guarantees: Vec<RunnerVerdict>,
 }
 
-impl About {
+impl Metadata {
     /// Whether the seed repeats the run. The runner offers to shrink exactly those runs; the others
     /// can only be checked again.
     pub(crate) fn is_repeatable(&self) -> bool {
@@ -154,7 +154,7 @@ impl Run {
         run.follow_runner(is_of_run, options);
 
         // Only the diagram of some evidence needs the messages.
-        let has_evidence = |named: &Named| {
+        let has_evidence = |named: &NamedVerdict| {
             named.checked.verdict.is_violated() || !named.checked.anomalies.is_empty()
         };
         if run.verdicts().iter().any(has_evidence)
@@ -190,7 +190,7 @@ impl Run {
             if let Some(analysis) = &mut self.analysis {
                 adopt(analysis, told, options);
             } else if has_own_checks {
-                let named = |told: RunnerVerdict| Named {
+                let named = |told: RunnerVerdict| NamedVerdict {
                     guarantee: told.guarantee,
                     checked: told.verdict.into(),
                 };
@@ -244,7 +244,7 @@ impl Run {
             let (invoke, completion) = history.events(operation);
             let start = clock.of(operation.invocation());
             let end = operation.completion().map_or(start, |mark| clock.of(mark).max(start));
-            Recorded { access: operation.access(), invoke, completion, start, end }
+            RecordedOperation { access: operation.access(), invoke, completion, start, end }
         });
 
         Ok(Self {
@@ -257,7 +257,7 @@ impl Run {
             history,
             messages: None,
             printed: Vec::new(),
-            about: About::default(),
+            about: Metadata::default(),
             has_unknown_protocol: false,
             scenario: None,
             flags: String::new(),
@@ -277,7 +277,7 @@ impl Run {
         &self.errors
     }
 
-    pub(crate) fn verdicts(&self) -> &[Named] {
+    pub(crate) fn verdicts(&self) -> &[NamedVerdict] {
         self.analysis.as_ref().map_or(&self.told, |analysis| &analysis.verdicts)
     }
 
@@ -286,8 +286,8 @@ impl Run {
         &self,
         times: &[u64],
         count: usize,
-        is_wanted: impl Fn(&Printed) -> bool,
-    ) -> Vec<&Printed> {
+        is_wanted: impl Fn(&LogLine) -> bool,
+    ) -> Vec<&LogLine> {
         let mut lines: Vec<_> =
             self.printed.iter().enumerate().filter(|(_, line)| is_wanted(line)).collect();
         // Of two lines at the same distance, the later one is kept.
@@ -321,7 +321,7 @@ impl Run {
     }
 
     /// The operation that was invoked at a position of the history, and its index.
-    pub(crate) fn invoked_at(&self, position: Position) -> Option<(u32, &Recorded)> {
+    pub(crate) fn invoked_at(&self, position: Position) -> Option<(u32, &RecordedOperation)> {
         let (index, _) = self.history.invoked_at(position)?;
         Some((index as u32, &self.operations[index]))
     }
@@ -343,21 +343,21 @@ fn adopt(analysis: &mut Analysis, told: Vec<RunnerVerdict>, options: &Options) {
         let same = own.iter().position(|named| named.guarantee == guarantee);
         let checked = match same.map(|index| own.remove(index).checked) {
             Some(checked) if checked.verdict.word() == verdict.word() => {
-                Checked { verdict, ..checked }
+                CheckResult { verdict, ..checked }
             }
             _ => verdict.into(),
         };
-        analysis.verdicts.push(Named { guarantee, checked });
+        analysis.verdicts.push(NamedVerdict { guarantee, checked });
     }
 
-    let is_asked_for = |named: &Named| {
+    let is_asked_for = |named: &NamedVerdict| {
         options.consistency.is_some_and(|level| level.name() == named.guarantee)
             || options.guarantees.iter().any(|guarantee| guarantee.name() == named.guarantee)
     };
     analysis.verdicts.extend(own.into_iter().filter(is_asked_for));
 }
 
-impl Recorded {
+impl RecordedOperation {
     pub(crate) fn outcome(&self) -> EventKind {
         match self.completion.as_ref().map(|completion| completion.kind) {
             None | Some(EventKind::Invoke) => EventKind::Info,

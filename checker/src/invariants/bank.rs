@@ -2,7 +2,7 @@
 
 use super::{Kind, Tally};
 use crate::{
-    check::{Check, Checked},
+    check::{Check, CheckResult},
     error::Invalid,
     history::{History, KeyId, Operation},
     limits::Limits,
@@ -72,7 +72,7 @@ impl Check for Bank {
         "bank"
     }
 
-    fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
+    fn examine(&self, history: &History, _: &Limits) -> Result<CheckResult, Invalid> {
         let mut tally = Tally::default();
         let mut totals = Vec::new();
         for key in history.key_ids() {
@@ -81,7 +81,7 @@ impl Check for Bank {
 
         let kinds = ["wrong-total", "wrong-accounts", "nil-balance", "negative-balance"]
             .map(Kind::forbidden);
-        let mut checked = Checked::from(tally.anomalies(history, &kinds, "reads"));
+        let mut checked = CheckResult::from(tally.anomalies(history, &kinds, "reads"));
         match (totals.first(), self.total) {
             (None, _) => checked.verdict = Verdict::unknown("no read returned the balances"),
             (Some(total), None) => {

@@ -2,7 +2,7 @@
 
 use super::{Kind, Tally, has_ok_read};
 use crate::{
-    check::{Check, Checked},
+    check::{Check, CheckResult},
     error::Invalid,
     history::{History, KeyId, Operation, Position},
     limits::Limits,
@@ -27,14 +27,14 @@ impl Check for Counter {
         "counter"
     }
 
-    fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
+    fn examine(&self, history: &History, _: &Limits) -> Result<CheckResult, Invalid> {
         let mut tally = Tally::default();
         for key in history.key_ids() {
             check_key(history, key, &mut tally)?;
         }
 
         let kinds = ["too-low", "too-high"].map(Kind::forbidden);
-        let mut checked = Checked::from(tally.anomalies(history, &kinds, "reads"));
+        let mut checked = CheckResult::from(tally.anomalies(history, &kinds, "reads"));
         if !has_ok_read(history) {
             checked.verdict = Verdict::unknown("no read shows the sum of the adds");
         }

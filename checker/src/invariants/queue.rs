@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Kind, Tally};
 use crate::{
-    check::{Check, Checked},
+    check::{Check, CheckResult},
     error::Invalid,
     history::{EventKind, History, KeyId, Operation},
     limits::Limits,
@@ -53,7 +53,7 @@ struct Contents<'h> {
 
 /// Numbers of the acknowledged elements that never came out, and yet are not proven lost.
 #[derive(Default)]
-struct Doubts {
+struct UnprovenLosses {
     /// Those of a queue that was never found empty.
     never_drained: usize,
     /// Those that were acknowledged after the queue was last found empty.
@@ -67,9 +67,9 @@ impl Check for Queue {
         "queue"
     }
 
-    fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
+    fn examine(&self, history: &History, _: &Limits) -> Result<CheckResult, Invalid> {
         let mut tally = Tally::default();
-        let mut doubts = Doubts::default();
+        let mut doubts = UnprovenLosses::default();
         for key in history.key_ids() {
             let contents = Contents::new(history, key)?;
             let on = history.on(key);
@@ -84,7 +84,7 @@ impl Check for Queue {
             Kind::forbidden("lost"),
             Kind { name: "duplicated", is_forbidden: self.forbids_duplicates },
         ];
-        let mut checked = Checked::from(tally.anomalies(history, &kinds, "elements"));
+        let mut checked = CheckResult::from(tally.anomalies(history, &kinds, "elements"));
         if checked.verdict.holds()
             && let Some(reason) = doubts.reason()
         {
@@ -103,7 +103,7 @@ impl Check for Queue {
     }
 }
 
-impl Doubts {
+impl UnprovenLosses {
     /// The reason why the history does not show that nothing was lost.
     fn reason(&self) -> Option<String> {
         if self.never_drained > 0 {
@@ -161,7 +161,7 @@ impl<'h> Contents<'h> {
     }
 
     /// Counts each acknowledged element that never came out as lost, or as one of the doubts.
-    fn check_losses(&self, on: &str, tally: &mut Tally<'h>, doubts: &mut Doubts) {
+    fn check_losses(&self, on: &str, tally: &mut Tally<'h>, doubts: &mut UnprovenLosses) {
         let missing = self.elements.values().flat_map(Element::missing);
         let Some(drain) = self.emptied_by else {
             doubts.never_drained += missing.count();

@@ -5,7 +5,7 @@ pub(crate) mod index;
 use self::index::{Flaw, Index, WrongRead};
 use super::{Kind, Tally, has_ok_read};
 use crate::{
-    check::{Check, Checked},
+    check::{Check, CheckResult},
     error::Invalid,
     history::{History, KeyId},
     limits::Limits,
@@ -39,7 +39,7 @@ impl Check for Set {
         "set"
     }
 
-    fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
+    fn examine(&self, history: &History, _: &Limits) -> Result<CheckResult, Invalid> {
         let mut tally = Tally::default();
         let mut coverage = Coverage::default();
         for key in history.key_ids() {
@@ -52,7 +52,7 @@ impl Check for Set {
             Kind::forbidden("duplicated"),
             Kind { name: "stale", is_forbidden: self.forbids_stale },
         ];
-        let mut checked = Checked::from(tally.anomalies(history, &kinds, "elements"));
+        let mut checked = CheckResult::from(tally.anomalies(history, &kinds, "elements"));
 
         let is_all_unread = coverage.read == 0 && coverage.unread > 0;
         if checked.verdict.holds() && (is_all_unread || !has_ok_read(history)) {

@@ -76,7 +76,7 @@ fn is_mismatch(history: &History, operation: &Operation) -> bool {
 }
 
 /// A key as the input of the general search.
-pub(super) fn problem(history: &History, key: KeyId) -> Problem<Interned> {
+pub(super) fn problem(history: &History, key: KeyId) -> Problem<InternedRegister> {
     let call = |operation: &Operation| match operation.access {
         Access::FailedCas => {
             is_mismatch(history, operation).then_some(Call::Mismatch(operation.expected))
@@ -84,7 +84,7 @@ pub(super) fn problem(history: &History, key: KeyId) -> Problem<Interned> {
         _ => Call::of(operation),
     };
     let calls = history.on_key(key).filter_map(|operation| Some((operation, call(operation)?)));
-    let mut problem = Problem::new(key, Interned, calls);
+    let mut problem = Problem::new(key, InternedRegister, calls);
     expire_open_calls(&mut problem);
 
     // A plain write of the new value can do whatever a compare-and-set can.
@@ -99,7 +99,7 @@ pub(super) fn problem(history: &History, key: KeyId) -> Problem<Interned> {
 
 /// Ends each open call with the last operation that can notice its value. With unique values, few
 /// are then open at any time.
-fn expire_open_calls(problem: &mut Problem<Interned>) {
+fn expire_open_calls(problem: &mut Problem<InternedRegister>) {
     let mut noticed: Map<ValueId, Position> = Map::default();
     let mut any_noticed = 0;
     for entry in &problem.entries {
@@ -125,9 +125,9 @@ fn expire_open_calls(problem: &mut Problem<Interned>) {
 
 /// The model of a register whose values are interned.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Interned;
+pub(super) struct InternedRegister;
 
-/// An operation of [`Interned`].
+/// An operation of [`InternedRegister`].
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(super) enum Call {
     Read(ValueId),
@@ -157,7 +157,7 @@ impl Call {
     }
 }
 
-impl Model for Interned {
+impl Model for InternedRegister {
     type State = ValueId;
     type Call = Call;
 

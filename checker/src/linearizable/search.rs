@@ -24,7 +24,7 @@ mod visited;
 pub(super) use self::meter::{Meter, Stop};
 use self::{
     space::Space,
-    sweep::{Bound, Swept},
+    sweep::{Bound, SweepResult},
 };
 use super::{
     LongestOrder,
@@ -121,9 +121,11 @@ impl Search {
         let has_advanced = under.reached > self.reached;
         self.reached = self.reached.max(under.reached);
         match under.result {
-            Ok(Some(Swept::Passed)) => return Ok(Some(Decision::Linearizable)),
-            Ok(Some(Swept::Refuted)) => return Ok(Some(Decision::refuted(entries, under.reached))),
-            Ok(Some(Swept::Stuck)) => {}
+            Ok(Some(SweepResult::Passed)) => return Ok(Some(Decision::Linearizable)),
+            Ok(Some(SweepResult::Refuted)) => {
+                return Ok(Some(Decision::refuted(entries, under.reached)));
+            }
+            Ok(Some(SweepResult::Stuck)) => {}
             Ok(None) => return Ok(None),
             // The depth-first search may still decide with a larger budget.
             Err(Stop::Memory) if !is_out_of_memory => return Ok(None),
@@ -161,7 +163,7 @@ impl Search {
         for variant in coarse.as_deref().into_iter().chain([entries]) {
             let over = try_sweep(problem, variant, bound, self.reached, steps, meter);
             match over.result {
-                Ok(Some(Swept::Refuted)) => {
+                Ok(Some(SweepResult::Refuted)) => {
                     return Ok(Some(Decision::refuted(entries, over.reached)));
                 }
                 Ok(None) => has_finished = false,
@@ -226,7 +228,7 @@ impl Search {
 
         for (variant, width) in [(&coarse, 1), (&exact, self.width.saturating_mul(4))] {
             let over = try_sweep(problem, variant, Bound::Over(width), NEVER, steps, meter);
-            if over.result? == Some(Swept::Refuted) {
+            if over.result? == Some(SweepResult::Refuted) {
                 required.retain(|entry| entry.deadline <= over.reached);
                 return Ok(Some(Decision::Refuted(required)));
             }
@@ -238,7 +240,7 @@ impl Search {
 /// How a sweep with a budget has ended.
 struct Attempt {
     /// `Ok(None)` if the budget did not suffice.
-    result: Result<Option<Swept>, Stop>,
+    result: Result<Option<SweepResult>, Stop>,
     /// The first deadline that the sweep has not met.
     reached: Position,
 }
@@ -282,7 +284,7 @@ mod tests {
     use super::*;
     use crate::{
         history::{KeyId, ValueId},
-        linearizable::register::{Call, Interned},
+        linearizable::register::{Call, InternedRegister},
         map::{Map, Set},
     };
 
@@ -307,7 +309,7 @@ mod tests {
     }
 
     /// A register whose calls take effect in the given order.
-    fn problem(plans: &[Plan]) -> Problem<Interned> {
+    fn problem(plans: &[Plan]) -> Problem<InternedRegister> {
         let mut calls = Set::default();
         let mut overwrites = Map::default();
         let mut entries = Vec::new();
@@ -318,7 +320,7 @@ mod tests {
             let from = if fate == 0 { ValueId((value + 1) % 4) } else { state };
             let call = [Call::Read(from), Call::Write(to), Call::Cas { from, to }][kind as usize];
             let is_open = fate > 15 && kind > 0;
-            state = Interned.step(&state, &call).filter(|_| fate != 19).unwrap_or(state);
+            state = InternedRegister.step(&state, &call).filter(|_| fate != 19).unwrap_or(state);
 
             let index = calls.insert_full(call).0 as u32;
             if kind == 2 {
@@ -326,7 +328,7 @@ mod tests {
             }
             entries.push(Entry {
                 call: index,
-                effect: Interned.effect(&call),
+                effect: InternedRegister.effect(&call),
                 need: if is_open { Need::Open } else { Need::Required },
                 invoked: 200 * (number + 10 - before) + number,
                 deadline: if is_open { NEVER } else { 200 * (number + 10 + after) + 100 + number },
@@ -334,7 +336,7 @@ mod tests {
         }
 
         entries.sort_by_key(|entry| entry.invoked);
-        Problem { key: KeyId(0), model: Interned, calls, entries, overwrites }
+        Problem { key: KeyId(0), model: InternedRegister, calls, entries, overwrites }
     }
 
     proptest! {
@@ -358,9 +360,9 @@ mod tests {
             };
             for width in [1, 2, 16] {
                 let under = swept(entries, Bound::Under(width));
-                prop_assert!(under == Swept::Stuck || (under == Swept::Passed) == expected);
+                prop_assert!(under == SweepResult::Stuck || (under == SweepResult::Passed) == expected);
                 for entries in [entries, &problem.coarse(entries)] {
-                    prop_assert!(swept(entries, Bound::Over(width)) == Swept::Passed || !expected);
+                    prop_assert!(swept(entries, Bound::Over(width)) == SweepResult::Passed || !expected);
                 }
             }
 

@@ -13,10 +13,10 @@ use crate::{
 };
 
 /// Operations with their amounts or results.
-type Numbered<'h> = Vec<(&'h Operation, i128)>;
+type Amounts<'h> = Vec<(&'h Operation, i128)>;
 
 /// The adds that have not failed, and the `ok` reads.
-fn parse(history: &History) -> Result<(Numbered<'_>, Numbered<'_>), Invalid> {
+fn parse(history: &History) -> Result<(Amounts<'_>, Amounts<'_>), Invalid> {
     let mut adds = Vec::new();
     let mut reads = Vec::new();
     for operation in history.operations().iter().filter(|operation| !operation.is_failed()) {
@@ -40,14 +40,14 @@ pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
         .filter(|(read, _)| read.is_final())
         .map(|(read, count)| (Replier::of(read), (read, count)))
         .collect();
-    let reads: Numbered<'_> = lasts.into_values().collect();
+    let reads: Amounts<'_> = lasts.into_values().collect();
     if reads.is_empty() {
         return Ok(Verdict::unknown("no node replied to its final read"));
     }
 
     // An add that ran during the final reads need not be in all of them.
     let is_certain = |add: &Operation| reads.iter().all(|(read, _)| add.precedes(read));
-    let (certain, open): (Numbered<'_>, _) = adds.iter().partition(|(add, _)| is_certain(add));
+    let (certain, open): (Amounts<'_>, _) = adds.iter().partition(|(add, _)| is_certain(add));
     let sum = certain.iter().map(|(_, amount)| amount).sum();
     let open: Vec<i128> = open.iter().map(|(_, amount)| *amount).collect();
     let Some(ranges) = sums(sum, &open) else {

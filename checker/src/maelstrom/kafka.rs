@@ -18,10 +18,10 @@ use std::collections::BTreeMap;
 
 pub(super) use self::commits::committed_offsets;
 pub(crate) use self::steps::is_of_consumers;
-use self::steps::{Poll, Sent, Step};
+use self::steps::{Poll, SentMessage, Step};
 use super::{node, time};
 use crate::{
-    check::Checked,
+    check::CheckResult,
     error::Invalid,
     history::{History, Operation},
     invariants::{Kind, Tally},
@@ -48,7 +48,7 @@ const KINDS: [&str; 9] = [
 #[derive(Default)]
 struct Log<'h> {
     /// The last send of each message.
-    sends: Map<&'h Value, Sent<'h>>,
+    sends: Map<&'h Value, SentMessage<'h>>,
     /// The first send of each message.
     first_sends: Map<&'h Value, &'h Operation>,
     /// The message at each offset, and the first operation that showed it.
@@ -117,8 +117,8 @@ impl<'h> Log<'h> {
         }
     }
 
-    fn add_send(&mut self, sent: Sent<'h>, tally: &mut Tally<'h>) {
-        let Sent { operation, key, message, offset } = sent;
+    fn add_send(&mut self, sent: SentMessage<'h>, tally: &mut Tally<'h>) {
+        let SentMessage { operation, key, message, offset } = sent;
         self.sends.insert(message, sent);
         self.first_sends.entry(message).or_insert(operation);
         let Some(offset) = offset else { return };
@@ -186,7 +186,7 @@ impl<'h> Log<'h> {
     /// that no poll has sought.
     fn check_sends(&self, key: &Value, tally: &mut Tally<'h>) -> usize {
         let mut unsought = 0;
-        for &Sent { operation: send, message, offset, .. } in self.sends.values() {
+        for &SentMessage { operation: send, message, offset, .. } in self.sends.values() {
             let Some(offset) = offset.filter(|offset| !self.polled.contains_key(offset)) else {
                 continue;
             };
@@ -213,7 +213,7 @@ impl<'h> Log<'h> {
 }
 
 /// Checks that all sends and polls of each key agree on one log.
-pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
+pub(super) fn consistent_log(history: &History) -> Result<CheckResult, Invalid> {
     let mut logs = Map::<&Value, Log<'_>>::default();
     let mut tally = Tally::default();
     let mut polls = Vec::new();
@@ -239,7 +239,8 @@ pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
         logs[poll.key].check_poll(history, poll, &mut tally);
     }
     let unsought: usize = logs.iter().map(|(key, log)| log.check_sends(key, &mut tally)).sum();
-    let mut checked = Checked::from(tally.anomalies(history, &KINDS.map(Kind::forbidden), "cases"));
+    let mut checked =
+        CheckResult::from(tally.anomalies(history, &KINDS.map(Kind::forbidden), "cases"));
 
     // The test bed polls every key in the end. A file of Maelstrom may lack the results of its
     // final polls, and is then judged by the others.

@@ -23,7 +23,7 @@ struct Piece<'h> {
 }
 
 /// An acknowledged message.
-struct Sent<'h> {
+struct SentMessage<'h> {
     send: &'h Operation,
     offset: i64,
     message: &'h Value,
@@ -32,7 +32,7 @@ struct Sent<'h> {
 /// What the history shows of one log.
 #[derive(Default)]
 struct Log<'h> {
-    sent: Vec<Sent<'h>>,
+    sent: Vec<SentMessage<'h>>,
     /// The pieces that each node has returned, by ascending offset.
     pieces: BTreeMap<Node, Vec<Piece<'h>>>,
 }
@@ -48,7 +48,11 @@ pub(super) fn check(history: &History) -> Result<Losses<'_>, Invalid> {
                 .ok_or_else(|| operation.invalid_input("[key, message]"))?;
             let offset =
                 operation.output.as_i64().ok_or_else(|| operation.invalid_output("an offset"))?;
-            logs.entry(key).or_default().sent.push(Sent { send: operation, offset, message });
+            logs.entry(key).or_default().sent.push(SentMessage {
+                send: operation,
+                offset,
+                message,
+            });
         } else if operation.is_final() && matches!(operation.f(), "poll" | "final-poll") {
             let asked = operation.input().as_map();
             for (key, from) in asked.ok_or_else(|| operation.invalid_input("offsets by key"))? {
@@ -99,7 +103,7 @@ impl<'h> Piece<'h> {
     }
 }
 
-impl<'h> Sent<'h> {
+impl<'h> SentMessage<'h> {
     /// What the pieces of one node show of the message; `None` if they do not cover its offset.
     fn find_in(&self, pieces: &[Piece<'h>]) -> Option<(&'h Operation, Finding)> {
         let piece = pieces[..pieces.partition_point(|piece| piece.from <= self.offset)].last()?;

@@ -37,7 +37,7 @@ struct Loss<'h> {
 }
 
 /// The acknowledged writes that no final read covers.
-struct Unread {
+struct UnreadWrites {
     count: usize,
     /// The description of one of them.
     example: String,
@@ -57,7 +57,7 @@ pub(crate) struct Losses<'h> {
     lacking: BTreeMap<Node, usize>,
     /// The lost write that was acknowledged first, as an index of `lost`, and its description.
     first: Option<(usize, String)>,
-    unread: Option<Unread>,
+    unread: Option<UnreadWrites>,
     /// The first other reason why the verdict cannot be `holds`.
     doubt: Option<String>,
 }
@@ -105,7 +105,9 @@ impl<'h> Losses<'h> {
             }
             self.lost.push(Loss { write, read });
         } else if !is_covered && write.invoked < self.final_phase {
-            self.unread.get_or_insert_with(|| Unread { count: 0, example: describe() }).count += 1;
+            self.unread
+                .get_or_insert_with(|| UnreadWrites { count: 0, example: describe() })
+                .count += 1;
         }
     }
 
@@ -119,7 +121,7 @@ impl<'h> Losses<'h> {
         if let Some((first, example)) = &self.first {
             return self.violation(&self.lost[*first], example, events);
         }
-        if let Some(Unread { count, example }) = self.unread {
+        if let Some(UnreadWrites { count, example }) = self.unread {
             let writes = counted(count, &format!("acknowledged {}", self.noun));
             let such_as = if count == 1 { ":" } else { ", such as" };
             return Verdict::unknown(format!("no final read covers {writes}{such_as} {example}"));

@@ -50,11 +50,11 @@ struct Tally<'e> {
     /// The members without any events.
     silent: Vec<u64>,
     /// One of the members that did not have it.
-    lacking: Option<Lacking<'e>>,
+    lacking: Option<MissingCopy<'e>>,
 }
 
 /// A member that was counted for an entry, and does not show it.
-struct Lacking<'e> {
+struct MissingCopy<'e> {
     member: u64,
     /// The end of a sentence about the member.
     why: &'static str,
@@ -186,7 +186,7 @@ impl<'e> Claim<'_, 'e> {
             ));
         }
 
-        let Lacking { member, why: reason, event } = lacking.unwrap_or_else(|| Lacking {
+        let MissingCopy { member, why: reason, event } = lacking.unwrap_or_else(|| MissingCopy {
             member: silent[0],
             why: "recorded no events",
             event: None,
@@ -211,7 +211,7 @@ impl<'e> Claim<'_, 'e> {
                 }
                 Proof::Installed(snapshot) => {
                     let why = "had installed a snapshot of another log";
-                    tally.lacking.get_or_insert(Lacking {
+                    tally.lacking.get_or_insert(MissingCopy {
                         member,
                         why,
                         event: Some(snapshot.event),
@@ -219,7 +219,7 @@ impl<'e> Claim<'_, 'e> {
                 }
                 Proof::NoLog => tally.silent.push(member),
                 Proof::Lacking { why, event } => {
-                    tally.lacking.get_or_insert(Lacking { member, why, event });
+                    tally.lacking.get_or_insert(MissingCopy { member, why, event });
                 }
             }
         }
@@ -227,7 +227,7 @@ impl<'e> Claim<'_, 'e> {
         // Two sides of a split brain can give one version to different entries.
         if let Some((member, other)) = keep_same_entry(&mut shown, acknowledgement.node) {
             let why = "had committed another entry with that version";
-            tally.lacking.get_or_insert(Lacking { member, why, event: Some(other.event) });
+            tally.lacking.get_or_insert(MissingCopy { member, why, event: Some(other.event) });
         }
         tally.have += shown.len();
         tally

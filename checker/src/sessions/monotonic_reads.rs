@@ -44,7 +44,7 @@ struct OnKey<'a, 'h> {
 
 /// The session's reads of a key so far.
 #[derive(Default)]
-struct Seen<'h> {
+struct ReadHistory<'h> {
     /// The reads that have ended, in that order.
     ended: Vec<&'h Operation>,
     highest: Highest<'h>,
@@ -66,7 +66,7 @@ impl<'h> OnKey<'_, 'h> {
         sort_by_completion(&mut by_end);
         let mut by_end = by_end.into_iter().peekable();
 
-        let mut sessions: BTreeMap<Session, Seen<'h>> = BTreeMap::new();
+        let mut sessions: BTreeMap<Session, ReadHistory<'h>> = BTreeMap::new();
         let mut verdict = Verdict::Holds;
         for read in reads {
             while let Some(before) = by_end.next_if(|before| before.precedes(read)) {
@@ -102,7 +102,7 @@ impl<'h> OnKey<'_, 'h> {
     }
 
     /// Adds a read that has ended to what its session has seen.
-    fn add(&self, seen: &mut Seen<'h>, read: &'h Operation) {
+    fn add(&self, seen: &mut ReadHistory<'h>, read: &'h Operation) {
         seen.ended.push(read);
         seen.highest.add(read);
 
@@ -120,7 +120,7 @@ impl<'h> OnKey<'_, 'h> {
     /// Whether the values alone show that a read is not older than those before it. It is enough to
     /// compare it with the reads that have no other read between: the order of the writes that they
     /// saw is transitive.
-    fn certainly_in_order(&self, seen: &Seen<'h>, read: &Operation) -> bool {
+    fn certainly_in_order(&self, seen: &ReadHistory<'h>, read: &Operation) -> bool {
         let begun = seen.ended.iter().map(|before| before.invoked).max();
         seen.ended
             .iter()

@@ -157,13 +157,13 @@ impl Changes {
 
 /// State of a session on one key during the check of its reads.
 #[derive(Default)]
-struct Own<'h> {
+struct OwnWrites<'h> {
     /// Of the ended writes, the one that began last.
     latest: Option<&'h Operation>,
     highest: Highest<'h>,
 }
 
-impl<'h> Own<'h> {
+impl<'h> OwnWrites<'h> {
     fn add(&mut self, write: &'h Operation) {
         if self.latest.is_none_or(|latest| latest.invoked < write.invoked) {
             self.latest = Some(write);
@@ -186,7 +186,7 @@ fn check_period<'c>(
     writes.sort_by_key(|write| write.completed);
     let mut writes = writes.into_iter().peekable();
 
-    let mut sessions: BTreeMap<Session, Own<'_>> = BTreeMap::new();
+    let mut sessions: BTreeMap<Session, OwnWrites<'_>> = BTreeMap::new();
     let mut verdict = Verdict::Holds;
     for read in reads.into_iter().filter(|read| in_scope(read)) {
         // Only the writes that had ended before the read began bind it.

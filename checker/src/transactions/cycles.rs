@@ -128,7 +128,7 @@ struct CyclicEdge {
 
 /// How a node was last reached.
 #[derive(Clone, Copy, Default)]
-struct Reached {
+struct Arrival {
     /// The number of the search. It saves clearing the table for each one.
     search: u32,
     distance: u32,
@@ -144,7 +144,7 @@ struct Search<'l> {
     component: Vec<u32>,
     /// For G-single: no path without anti-dependencies leads to a node of a higher rank.
     rank: Vec<u32>,
-    reached: Vec<Reached>,
+    reached: Vec<Arrival>,
     searches: u32,
     visits: usize,
 }
@@ -176,7 +176,7 @@ impl<'l> Search<'l> {
         }
 
         let component = components(&graph);
-        let reached = vec![Reached::default(); graph.node_count()];
+        let reached = vec![Arrival::default(); graph.node_count()];
         let rank = if cycle == Cycle::GSingle {
             let is_kept =
                 |_, link: &u32| (links[*link as usize].edge.kind != Kind::ReadWrite).then_some(());
@@ -247,7 +247,7 @@ impl<'l> Search<'l> {
     /// A path with the fewest dependencies, if it has at most `length_max`.
     fn path(&mut self, from: usize, to: usize, length_max: usize) -> Option<Vec<Link>> {
         self.searches += 1;
-        self.reached[from] = Reached { search: self.searches, distance: 0, edge: 0 };
+        self.reached[from] = Arrival { search: self.searches, distance: 0, edge: 0 };
         let mut queue = VecDeque::from([(from, 0)]);
 
         loop {
@@ -274,7 +274,7 @@ impl<'l> Search<'l> {
                     continue;
                 }
 
-                self.reached[next] = Reached {
+                self.reached[next] = Arrival {
                     search: self.searches,
                     distance: further,
                     edge: edge.id().index() as u32,

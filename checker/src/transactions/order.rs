@@ -34,7 +34,7 @@ use self::{
 };
 use super::{
     analysis::Analysis, anomaly::Order, flow::Flow, transaction::TransactionId,
-    undecided::Undecided,
+    undecided::UnknownReason,
 };
 use crate::limits::{Limit, Limits};
 
@@ -102,7 +102,7 @@ pub(super) fn check(
     analysis: &Analysis<'_>,
     rules: Rules,
     limits: &Limits,
-) -> Result<Outcome, Undecided> {
+) -> Result<Outcome, UnknownReason> {
     let now = Instant::now();
     let budget = Budget {
         deadline: now.checked_add(limits.time),
@@ -151,9 +151,9 @@ pub(super) fn check(
 }
 
 /// Names the limit that has stopped a search.
-fn stopped(limits: &Limits) -> Undecided {
+fn stopped(limits: &Limits) -> UnknownReason {
     let limit = limits.reached.get().copied().unwrap_or(Limit::Time);
-    Undecided::SearchStopped { limit, description: limits.describe(limit) }
+    UnknownReason::SearchStopped { limit, description: limits.describe(limit) }
 }
 
 /// Finds an order of the polygraph, with the cheapest method first.
@@ -187,9 +187,13 @@ fn solve(polygraph: &mut Polygraph, budget: Budget<'_>) -> Result<Vec<Point>, Fa
 }
 
 /// Accepts an order only if its replay explains every read.
-fn verified(analysis: &Analysis<'_>, points: &[Point], rules: Rules) -> Result<Outcome, Undecided> {
+fn verified(
+    analysis: &Analysis<'_>,
+    points: &[Point],
+    rules: Rules,
+) -> Result<Outcome, UnknownReason> {
     replay::replay(analysis, points, rules.order).map_err(|(id, mismatch)| {
-        Undecided::ReplayFailed { line: analysis.operation(id).invocation.line, mismatch }
+        UnknownReason::ReplayFailed { line: analysis.operation(id).invocation.line, mismatch }
     })?;
     Ok(Outcome::Ordered)
 }

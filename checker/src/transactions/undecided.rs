@@ -4,7 +4,7 @@ use crate::{history::Session, limits::Limit};
 
 /// The reason for the verdict `unknown`. Lines are those of the history's file.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Undecided {
+pub(super) enum UnknownReason {
     #[error(
         "the search for an order of the writes has reached its {description}; raise {}",
         limit.flag()

@@ -16,7 +16,7 @@ use super::{
     flow::{Flow, Read},
     graph::{Edge, Kind},
     transaction::TransactionId,
-    undecided::Undecided,
+    undecided::UnknownReason,
 };
 use crate::{
     history::Session,
@@ -79,7 +79,7 @@ pub(super) fn check(
     flow: &Flow,
     scope: Scope,
     limits: &Limits,
-) -> Result<Option<Violation>, Undecided> {
+) -> Result<Option<Violation>, UnknownReason> {
     let count = analysis.steps.len();
     let mut visibility = Visibility {
         analysis,
@@ -123,14 +123,14 @@ impl Visibility<'_, '_> {
     }
 
     /// Lets each transaction see the last `ok` one of its session.
-    fn add_sessions(&mut self) -> Result<(), Undecided> {
+    fn add_sessions(&mut self) -> Result<(), UnknownReason> {
         let edge = Edge::client(Order::Session);
         let mut last_ok: Map<Session, TransactionId> = Map::default();
         for &id in &self.flow.transactions {
             let operation = self.analysis.operation(id);
             if let Some(&last) = last_ok.get(&operation.session()) {
                 if !self.analysis.operation(last).precedes(operation) {
-                    return Err(Undecided::ConcurrentSession {
+                    return Err(UnknownReason::ConcurrentSession {
                         session: operation.session(),
                         line: operation.invocation.line,
                     });
@@ -216,8 +216,8 @@ impl Visibility<'_, '_> {
         &self,
         order: &[TransactionId],
         limits: &Limits,
-    ) -> Result<Vec<(TransactionId, Read)>, Undecided> {
-        let pasts = Pasts::new(self, order, limits)?;
+    ) -> Result<Vec<(TransactionId, Read)>, UnknownReason> {
+        let pasts = VectorClocks::new(self, order, limits)?;
         let mut seen = Vec::new();
         for of_key in self.flow.keys() {
             let mut writers: Vec<_> =
@@ -340,7 +340,7 @@ fn shortest_path(
 /// The causal past of each transaction, as a vector clock. Its entries belong to *lines*: sequences
 /// in which each transaction has seen the one before. A line continues beyond the end of a session,
 /// so there are few of them, even if clients often reconnect.
-struct Pasts {
+struct VectorClocks {
     places: Vec<Place>,
     /// For each transaction: how many of each line it has seen. Zeros at the end are left out.
     clocks: Vec<Vec<u32>>,
@@ -359,12 +359,12 @@ struct Line {
     last: TransactionId,
 }
 
-impl Pasts {
+impl VectorClocks {
     fn new(
         visibility: &Visibility<'_, '_>,
         order: &[TransactionId],
         limits: &Limits,
-    ) -> Result<Self, Undecided> {
+    ) -> Result<Self, UnknownReason> {
         let count = visibility.sees.len();
         let mut pasts =
             Self { places: vec![Place::default(); count], clocks: vec![Vec::new(); count] };
@@ -380,7 +380,7 @@ impl Pasts {
             let clock = pasts.merged(links);
             bytes += size_of_val(&*clock);
             if bytes > limits.memory {
-                return Err(Undecided::PastsTooLarge);
+                return Err(UnknownReason::PastsTooLarge);
             }
 
             // A line is kept free for the next transaction of its session.

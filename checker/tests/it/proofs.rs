@@ -8,7 +8,7 @@ use std::{
 
 use clap::ValueEnum as _;
 use splitbrain_checker::{
-    Analysis, Checked, Consistency, History, Limits, Options, Verdict, history::Reading,
+    Analysis, CheckResult, Consistency, History, Limits, Options, Verdict, history::Reading,
     limits::Limit,
 };
 
@@ -22,7 +22,7 @@ fn history(transactions: &[impl AsRef<str>], reading: &Reading) -> History {
     History::parse(text.as_bytes(), "history.edn", reading).unwrap()
 }
 
-fn check_within(history: &History, level: &str, limits: Limits) -> Checked {
+fn check_within(history: &History, level: &str, limits: Limits) -> CheckResult {
     let consistency = Some(Consistency::from_str(level, false).unwrap());
     let options = Options { consistency, limits, ..Options::default() };
     Analysis::new(history, None, &options).unwrap().verdicts.remove(0).checked

@@ -27,7 +27,7 @@ use self::request::Request;
 /// Creates a client for a built-in workload. It connects at its first operation.
 #[must_use]
 pub fn new(builtin: Builtin, config: Config, workload: WorkloadKind) -> Box<dyn Client> {
-    Box::new(Direct { client: Reconnecting::new(builtin, config), workload })
+    Box::new(Direct { client: ReconnectingClient::new(builtin, config), workload })
 }
 
 /// The port on which a server usually listens.
@@ -149,13 +149,13 @@ struct Refused(anyhow::Error);
 struct Unsupported;
 
 /// A built-in client. It connects when it needs to, within the deadline of an operation.
-struct Reconnecting {
+struct ReconnectingClient {
     builtin: Builtin,
     config: Config,
     connection: Option<Box<dyn Connection>>,
 }
 
-impl Reconnecting {
+impl ReconnectingClient {
     fn new(builtin: Builtin, config: Config) -> Self {
         Self { builtin, config, connection: None }
     }
@@ -195,7 +195,7 @@ impl Reconnecting {
 
 /// A client in the process of the runner.
 struct Direct {
-    client: Reconnecting,
+    client: ReconnectingClient,
     workload: WorkloadKind,
 }
 

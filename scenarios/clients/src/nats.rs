@@ -53,7 +53,7 @@ fn has_code<T>(result: &anyhow::Result<T>, code: u32) -> bool {
 }
 
 /// A message of the stream.
-struct Stored {
+struct StoredMessage {
     sequence: u64,
     value: Value,
 }
@@ -167,7 +167,7 @@ impl Nats {
         &self,
         config: &Config,
         selector: &serde_json::Value,
-    ) -> anyhow::Result<Option<Stored>> {
+    ) -> anyhow::Result<Option<StoredMessage>> {
         if config.options.direct {
             let reply = self.call(&format!("DIRECT.GET.{PREFIX}"), selector).await?;
             let Some(message) = with_content(reply)? else { return Ok(None) };
@@ -175,7 +175,7 @@ impl Nats {
                 message.headers.as_ref().and_then(|headers| headers.get("Nats-Sequence"));
             let sequence =
                 sequence.context("the reply has no sequence number")?.as_str().parse()?;
-            return Ok(Some(Stored { sequence, value: value(message.payload) }));
+            return Ok(Some(StoredMessage { sequence, value: value(message.payload) }));
         }
 
         let reply = self.call_for_json(&format!("STREAM.MSG.GET.{PREFIX}"), selector).await;
@@ -184,13 +184,17 @@ impl Nats {
         }
 
         let message = &reply?["message"];
-        Ok(Some(Stored {
+        Ok(Some(StoredMessage {
             sequence: message["seq"].as_u64().context("the reply has no sequence number")?,
             value: value(BASE64_STANDARD.decode(message["data"].as_str().unwrap_or_default())?),
         }))
     }
 
-    async fn last(&self, config: &Config, subject: String) -> anyhow::Result<Option<Stored>> {
+    async fn last(
+        &self,
+        config: &Config,
+        subject: String,
+    ) -> anyhow::Result<Option<StoredMessage>> {
         self.get(config, &json!({ "last_by_subj": subject })).await
     }
 
@@ -203,7 +207,7 @@ impl Nats {
         to: i64,
     ) -> anyhow::Result<Completion> {
         let found = self.last(config, subject("keys", key)).await?;
-        let found = found.unwrap_or(Stored { sequence: 0, value: Value::Null });
+        let found = found.unwrap_or(StoredMessage { sequence: 0, value: Value::Null });
         if found.value != from.into() {
             return Ok(swapped(false));
         }
@@ -222,7 +226,9 @@ impl Nats {
         let mut messages = Vec::new();
         while messages.len() < POLLED_MAX {
             let next = json!({ "seq": offset.max(1), "next_by_subj": subject("logs", key) });
-            let Some(Stored { sequence, value }) = self.get(config, &next).await? else { break };
+            let Some(StoredMessage { sequence, value }) = self.get(config, &next).await? else {
+                break;
+            };
             messages.push(Value::from([sequence.into(), value]));
             offset = sequence + 1;
         }

@@ -19,7 +19,7 @@ use testbed::workload::protocol::{MALFORMED, MISMATCH, field};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe::Receiver;
 
-use super::{Config, Options, Reconnecting, Request};
+use super::{Config, Options, ReconnectingClient, Request};
 
 /// Error codes of the protocol: the operation may have happened, or has certainly not.
 const INDEFINITE: u32 = 0;
@@ -128,7 +128,7 @@ pub fn serve(flags: &Flags) -> io::Result<()> {
 /// The reply to a line. `init` creates the client. An error means that the request is malformed.
 async fn answer(
     flags: &Flags,
-    client: &mut Option<Reconnecting>,
+    client: &mut Option<ReconnectingClient>,
     line: &str,
 ) -> anyhow::Result<serde_json::Value> {
     let body: serde_json::Value = serde_json::from_str(line)?;
@@ -144,7 +144,7 @@ async fn answer(
             deadline: Duration::from_millis(timeout_ms),
             value_bytes,
         };
-        *client = Some(Reconnecting::new(flags.builtin, config));
+        *client = Some(ReconnectingClient::new(flags.builtin, config));
         return Ok(reply);
     }
 

@@ -3,10 +3,10 @@
 //! [`Backend`](run::backend::Backend) supplies that. It compiles for the simulator, too.
 //!
 //! ```
-//! use testbed::spec::scenario::Subject;
+//! use testbed::spec::scenario::SystemUnderTest;
 //! use testbed::spec::system::System;
 //!
-//! let etcd = Subject::new(System::find("etcd")?.leak());
+//! let etcd = SystemUnderTest::new(System::find("etcd")?.leak());
 //! let scenario = etcd.find("leader-isolated")?.under("serializable");
 //! assert_eq!(scenario.faults[0].fault.to_string(), "leader is cut off from the other nodes");
 //! # Ok::<(), Box<dyn std::error::Error>>(())

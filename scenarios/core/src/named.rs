@@ -8,9 +8,9 @@ use toml::Spanned;
 
 /// The entries of a table, in the order of the file.
 #[derive(Debug)]
-pub struct Named<T>(Vec<(Spanned<String>, T)>);
+pub struct OrderedTable<T>(Vec<(Spanned<String>, T)>);
 
-impl<T> Named<T> {
+impl<T> OrderedTable<T> {
     /// The entry of a name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&T> {
@@ -34,13 +34,13 @@ impl<T> Named<T> {
     }
 }
 
-impl<T> Default for Named<T> {
+impl<T> Default for OrderedTable<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T> Deref for Named<T> {
+impl<T> Deref for OrderedTable<T> {
     type Target = [(Spanned<String>, T)];
 
     fn deref(&self) -> &Self::Target {
@@ -48,7 +48,7 @@ impl<T> Deref for Named<T> {
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Named<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for OrderedTable<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut entries =
             Vec::from_iter(BTreeMap::<Spanned<String>, T>::deserialize(deserializer)?);

@@ -134,7 +134,7 @@ impl Nemesis {
     /// no fault is active yet.
     pub async fn begin(&self) {
         let timeout_ns = nanoseconds(self.scenario.workload.availability_timeout);
-        let steady_ns = self.scenario.subject.rules.steady_timeout(&self.scenario).map(nanoseconds);
+        let steady_ns = self.scenario.sut.hooks.steady_timeout(&self.scenario).map(nanoseconds);
         self.record.note(None, NodeEventKind::Availability { timeout_ns, steady_ns });
         self.note_links().await;
     }
@@ -191,8 +191,8 @@ impl Nemesis {
 
     /// Whether a fault may stay without an effect.
     fn may_miss(&self, scheduled: &ScheduledFault) -> bool {
-        let rules = self.scenario.subject.rules;
-        scheduled.start_by.is_some() || rules.may_miss(&self.scenario, &scheduled.fault)
+        let hooks = self.scenario.sut.hooks;
+        scheduled.start_by.is_some() || hooks.may_miss(&self.scenario, &scheduled.fault)
     }
 
     /// Injects faults, and heals them at an end.

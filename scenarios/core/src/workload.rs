@@ -58,7 +58,7 @@ use self::check::{Claims, Judge, UnknownCheck};
 pub use self::custom::WorkloadError;
 pub use self::operation::{Client, Completion, Function, Invocation};
 use self::protocol::Message;
-use self::settings::{Abilities, Setting, WorkloadSettings};
+use self::settings::{ClientCapabilities, Setting, WorkloadSettings};
 pub use self::shared::{Breakdown, Keys, Shared};
 
 /// All workloads. The first that a client can run is its default.
@@ -99,12 +99,12 @@ pub trait Workload: Sync {
     fn messages(&self) -> &'static [Message];
 
     /// The messages that this client must know. By default these are all.
-    fn required(&self, _client: &Abilities) -> &'static [Message] {
+    fn required(&self, _client: &ClientCapabilities) -> &'static [Message] {
         self.messages()
     }
 
     /// The optional settings that it obeys.
-    fn settings(&self, _client: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _client: &ClientCapabilities) -> &'static [Setting] {
         &[]
     }
 
@@ -121,7 +121,7 @@ pub trait Workload: Sync {
 
     /// An operation that shows whether a new cluster is ready. It leaves no trace in what the
     /// workload reads.
-    fn readiness(&self, client: &Abilities) -> Invocation;
+    fn readiness(&self, client: &ClientCapabilities) -> Invocation;
 
     /// Creates the source of the operations of one session.
     fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator>;
@@ -167,7 +167,7 @@ pub trait Workload: Sync {
     }
 
     /// An estimate of the number of elements that all its reads of a whole set return.
-    fn elements_read(&self, _settings: &WorkloadSettings, _client: &Abilities) -> f64 {
+    fn elements_read(&self, _settings: &WorkloadSettings, _client: &ClientCapabilities) -> f64 {
         0.0
     }
 }
@@ -241,7 +241,7 @@ impl WorkloadKind {
 
     /// The text from which [`load`](Self::load) finds it again, in any directory.
     #[must_use]
-    pub fn address(self) -> String {
+    pub fn source(self) -> String {
         self.file().map_or_else(|| self.name().to_owned(), |path| path.display().to_string())
     }
 
@@ -263,7 +263,7 @@ impl WorkloadKind {
 
     /// Whether the workload obeys a setting.
     #[must_use]
-    pub fn obeys(self, setting: Setting, client: &Abilities) -> bool {
+    pub fn obeys(self, setting: Setting, client: &ClientCapabilities) -> bool {
         self.settings(client).contains(&setting)
     }
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `sandbox.rs`, `layout.rs` | a cluster's directory, addresses, files and placeholders |
 //! | `confined.rs` | changes of files that cannot leave that directory |
-//! | `program.rs` | a command that runs on a host, in real or virtual time |
+//! | `launch.rs` | a command that runs on a host, in real or virtual time |
 //! | `process.rs`, `strays.rs` | a process and its descendants |
 //! | `environment.rs` | the variables of programs in virtual time |
 //! | `excerpt.rs`, `printed.rs` | the lines of a log that a message shows; those of a page |
@@ -21,11 +21,11 @@ pub(crate) mod disks;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 pub(crate) mod environment;
 pub(crate) mod excerpt;
+pub(crate) mod launch;
 pub mod layout;
 pub(crate) mod points;
 pub(crate) mod printed;
 pub(crate) mod process;
-pub(crate) mod program;
 pub mod sandbox;
 pub(crate) mod strays;
 pub(crate) mod user;
@@ -39,9 +39,9 @@ use testbed::spec::scenario::{LinkConditions, Point};
 use tokio::sync::oneshot;
 
 use self::disks::Disks;
+use self::launch::{Launch, NativeProcess, Process};
 use self::layout::Layout;
 use self::process::Signal;
-use self::program::{Launch, Native, Program};
 use crate::error::Error;
 
 /// The hosts of a cluster. In real time, all calls may block. Dropping the value removes the hosts.
@@ -80,8 +80,8 @@ pub(crate) trait Hosts: Send + Sync {
 
     /// Starts a command as close to a host as possible, so that no cut lies between them.
     /// Client programs, observers, probes, roles and actions all start here.
-    fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Program>> {
-        Native::start(self.layout(), host, launch)?.attach()
+    fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Process>> {
+        NativeProcess::start(self.layout(), host, launch)?.attach()
     }
 
     /// Completes the logs in the directories of the hosts.
@@ -125,7 +125,7 @@ pub(crate) struct State {
 
 impl State {
     /// The state of a host with these programs, which come from [`Launch::start_servers`].
-    pub(crate) fn of(layout: &Layout, host: Endpoint, programs: &mut [impl Program]) -> Self {
+    pub(crate) fn of(layout: &Layout, host: Endpoint, programs: &mut [impl Process]) -> Self {
         let mut servers = layout.servers(host).into_iter().zip(programs.iter_mut());
         let ended = servers.find_map(|(server, program)| {
             let hint =
@@ -134,7 +134,7 @@ impl State {
             Some(format!("{name}{hint}{}", program.exit_summary()?))
         });
 
-        Self { ended, is_alive: programs.iter_mut().any(Program::is_alive) }
+        Self { ended, is_alive: programs.iter_mut().any(Process::is_alive) }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Where programs run: the backends of the test bed for real servers, and for nodes on pipes.
 
 mod client;
+mod cluster;
 pub mod error;
 mod host;
 pub mod real;

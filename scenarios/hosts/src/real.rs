@@ -6,27 +6,18 @@
 //!   clients, nemesis ──► stamps ──────┘
 //! ```
 //!
-//! A run of real processes cannot be repeated, so everything that was observed is kept. The
-//! backend [`virtual`](crate::traced) shares the files of the last two rows.
+//! A run of real processes cannot be repeated, so everything that was observed is kept.
 //!
 //! | file | content |
 //! |---|---|
 //! | `processes.rs`, `disk.rs` | hosts as processes; their data |
 //! | `namespaces.rs`, `router.rs` | a network for these, without root |
 //! | `docker.rs` | hosts as containers |
-//! | `cluster.rs`, `phases.rs` | faults, roles and logs; start, actions and end of a run |
-//! | `probe.rs`, `events.rs`, `clock.rs`, `fault_log.rs` | what is observed, and in which order |
 
-pub(crate) mod clock;
-pub(crate) mod cluster;
-mod disk;
+pub(crate) mod disk;
 mod docker;
-mod events;
-mod fault_log;
 #[cfg(target_os = "linux")]
 pub mod namespaces;
-pub(crate) mod phases;
-pub(crate) mod probe;
 pub(crate) mod processes;
 #[cfg(target_os = "linux")]
 pub mod router;
@@ -42,13 +33,13 @@ use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario, Target};
 use tokio::runtime::{Builder, Runtime};
 
-use self::clock::MachineClock;
-use self::cluster::RealCluster;
 pub use self::docker::Docker;
 use self::layout::{Layout, NODES_MAX, OWN_SUBNET};
-use self::probe::Setup;
 use self::processes::Processes;
 use self::sandbox::Sandbox;
+use crate::cluster::ServerCluster;
+use crate::cluster::clock::MachineClock;
+use crate::cluster::probe::Setup;
 use crate::error::{Error, cannot_start};
 use crate::host::Hosts;
 pub use crate::host::{layout, sandbox};
@@ -73,7 +64,7 @@ impl Backend for RealBackend {
         self.into()
     }
 
-    fn is_real(&self) -> bool {
+    fn is_real_time(&self) -> bool {
         true
     }
 
@@ -146,7 +137,7 @@ impl Backend for RealBackend {
             return Some(format!("it has more than {NODES_MAX} nodes"));
         }
 
-        let system = scenario.description();
+        let system = scenario.variant();
         let lacks_commands = system.process.is_empty()
             || system.services.entries().any(|(_, service)| service.run.is_none());
         let why = match self {
@@ -165,7 +156,7 @@ impl Backend for RealBackend {
         // A disk that can be filled is a file system in memory.
         let may_fill = |host: &Target| {
             disk::is_filled(scenario, *host)
-                || (scenario.random.is_some() && scenario.description().tolerates("disk-full"))
+                || (scenario.random.is_some() && scenario.variant().tolerates("disk-full"))
         };
         let hosts = scenario.nodes().map(Endpoint::Node).chain(scenario.services());
         disk::size(scenario).saturating_mul(hosts.map(Target::from).filter(may_fill).count() as u64)
@@ -194,7 +185,11 @@ impl Backend for RealBackend {
 impl RealBackend {
     /// Creates a cluster whose processes do not run yet. With `local`, the calling thread and the
     /// threads of the runtime are in the network of the clients afterwards.
-    fn create(self, scenario: &Scenario, seed: u64) -> Result<(Arc<RealCluster>, Runtime), Error> {
+    fn create(
+        self,
+        scenario: &Scenario,
+        seed: u64,
+    ) -> Result<(Arc<ServerCluster>, Runtime), Error> {
         interrupt::listen();
 
         let sandbox = Sandbox::claim(None)?;
@@ -217,7 +212,7 @@ impl RealBackend {
             .enable_all()
             .build()
             .map_err(cannot_start("threads"))?;
-        Ok((Arc::new(RealCluster::new(hosts, Arc::new(MachineClock::start()))), runtime))
+        Ok((Arc::new(ServerCluster::new(hosts, Arc::new(MachineClock::start()))), runtime))
     }
 
     /// Starts the scenario's cluster, calls `is_up` once it is ready, and keeps it running until

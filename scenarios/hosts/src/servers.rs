@@ -18,16 +18,16 @@ use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
 use testbed::cluster::Endpoint::Node;
-use testbed::spec::scenario::Subject;
+use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::System;
 
+use crate::cluster::phases;
+use crate::cluster::probe::{Prober, Setup};
 use crate::error::Error;
 use crate::host::layout::Layout;
-pub use crate::host::process::{Process, Signal};
+pub use crate::host::process::{ProcessGroup, Signal};
 use crate::host::sandbox::Sandbox;
 use crate::host::{Hosts, data};
-use crate::real::phases;
-use crate::real::probe::{Prober, Setup};
 use crate::real::processes::Processes;
 
 /// A running cluster. Its nodes are numbered from 1. All calls block.
@@ -51,7 +51,7 @@ impl Servers {
         for (name, value) in settings {
             system.set(name, value)?;
         }
-        let scenario = Subject::new(system.leak()).find("no-faults")?;
+        let scenario = SystemUnderTest::new(system.leak()).find("no-faults")?;
 
         let sandbox = Sandbox::claim(parent)?;
         let subnet = sandbox.loopback();

@@ -57,7 +57,7 @@ use testbed::run::backend::Backend;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{Fault, FaultKind, Scenario};
-use testbed::spec::system::Program;
+use testbed::spec::system::NodeCommand;
 use tokio::runtime::{Builder, Runtime};
 use world::Clock;
 
@@ -143,7 +143,7 @@ impl Stdio {
 
 /// What one start of a node needs.
 struct Start<'a> {
-    program: &'a Program,
+    program: &'a NodeCommand,
     id: u64,
     name: &'a str,
     dir: &'a Path,
@@ -202,7 +202,7 @@ impl Backend for Stdio {
         "stdio"
     }
 
-    fn is_real(&self) -> bool {
+    fn is_real_time(&self) -> bool {
         !self.is_virtual
     }
 

@@ -18,7 +18,7 @@ use std::{
 use ::report::{self, Run};
 use anyhow::Context;
 use checker::{
-    Analysis, Error, History, Verdict, analysis::Named, format, node_events, text::printable,
+    Analysis, Error, History, Verdict, analysis::NamedVerdict, format, node_events, text::printable,
 };
 use clap::ValueEnum;
 use testbed::output::summary::Outcome;
@@ -76,7 +76,7 @@ struct Results<'a> {
 
 impl Results<'_> {
     /// Prints the verdicts on a history. `text` and `json` are their two forms.
-    fn add(&mut self, name: &str, verdicts: &[Named], text: String, json: &str) {
+    fn add(&mut self, name: &str, verdicts: &[NamedVerdict], text: String, json: &str) {
         if self.is_json {
             print(json);
         } else if self.cases.is_empty() {
@@ -98,7 +98,7 @@ impl Results<'_> {
     }
 
     /// Prints the verdicts that a check reached before it was given up, and why there are no more.
-    fn add_unfinished(&mut self, name: &str, reached: Vec<Named>, reason: String) {
+    fn add_unfinished(&mut self, name: &str, reached: Vec<NamedVerdict>, reason: String) {
         let verdicts = with_unknown_rest(reached, reason);
         let text = output::unfinished_text(name, &verdicts);
         self.add(name, &verdicts, text, &output::unfinished_json(name, &verdicts));
@@ -128,9 +128,9 @@ impl Results<'_> {
 
 /// Adds one verdict `unknown` for all checks that have none. Their names may not be known yet,
 /// since they depend on the model.
-fn with_unknown_rest(mut verdicts: Vec<Named>, reason: String) -> Vec<Named> {
+fn with_unknown_rest(mut verdicts: Vec<NamedVerdict>, reason: String) -> Vec<NamedVerdict> {
     let guarantee = if verdicts.is_empty() { "all_checks" } else { "other_checks" }.to_owned();
-    verdicts.push(Named { guarantee, checked: Verdict::unknown(reason).into() });
+    verdicts.push(NamedVerdict { guarantee, checked: Verdict::unknown(reason).into() });
     verdicts
 }
 

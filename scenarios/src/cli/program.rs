@@ -3,7 +3,7 @@
 use clap::Args;
 use hosts::stdio::{Log, Stdio};
 use testbed::error::Error;
-use testbed::spec::system::{Program, System};
+use testbed::spec::system::{NodeCommand, System};
 
 /// Flags for nodes that communicate over stdin and stdout.
 #[derive(Clone, Debug, Args)]
@@ -36,13 +36,13 @@ impl ProgramFlags {
     /// The system of `--bin`, if that is given.
     pub(super) fn system(&self, arguments: &[String]) -> Result<Option<System>, Error> {
         let Some(name) = &self.bin else { return Ok(None) };
-        let program = Program {
-            path: Program::locate(name)?,
+        let program = NodeCommand {
+            path: NodeCommand::locate(name)?,
             arguments: arguments.to_vec(),
             environment: self.env.clone(),
             has_private_tmp: false,
         };
-        Ok(Some(System::of_program(name, program)))
+        Ok(Some(System::of_node_command(name, program)))
     }
 
     /// The backend in virtual time.

@@ -10,7 +10,7 @@ use serde_json::json;
 use testbed::error::Error;
 use testbed::output::run_dir::write_file;
 use testbed::problem::listed;
-use testbed::spec::scenario::Subject;
+use testbed::spec::scenario::SystemUnderTest;
 
 use super::{print, runs_dir};
 use crate::project::{self, FailedRun, Language, Manifest, STAGES_DIR, Scorer, Stage};
@@ -106,9 +106,9 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
         flags.first_seed
     };
 
-    let subject = Subject::new(manifest.system(&out, flags.sandboxed)?.leak());
+    let sut = SystemUnderTest::new(manifest.system(&out, flags.sandboxed)?.leak());
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
-    let scorer = Scorer { stage: &stage, subject, backend, first_seed, out: &out };
+    let scorer = Scorer { stage: &stage, sut, backend, first_seed, out: &out };
 
     print(&format!("Stage {}: {}\n", stage.number, stage.title));
     let mut parts = Vec::new();

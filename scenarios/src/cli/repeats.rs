@@ -23,7 +23,7 @@ use testbed::spec::scenario::Scenario;
 use super::backend::Inspection;
 use super::backend::programs::in_virtual_time;
 use super::seeds::Seeds;
-use super::selection::{MemoryLimit, Saving, Selection};
+use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::{print, runs_dir};
 
 /// Flags of `repeats`.
@@ -61,7 +61,7 @@ enum Pair {
 
 /// Compares the runs of each seed, up to the first seed that does not repeat.
 pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
-    let selected = flags.selection.system(None, &Saving::default())?;
+    let selected = flags.selection.system(None, &OutputFlags::default())?;
     let backend = in_virtual_time(&flags.selection, &Inspection::default())?;
     let scenario =
         &Arc::new(fit(&*backend, selected.find_one(&flags.scenario)?, flags.limit.bytes)?);

@@ -10,16 +10,16 @@ use clap::Args;
 use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::summary::Outcome;
-use testbed::output::timeline::{self, Around};
+use testbed::output::timeline::{self, Focus};
 use testbed::run::fit::fit;
 use testbed::run::repeat;
 use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_seed};
 use testbed::run::survey;
-use testbed::spec::scenario::{Expected, Scenario};
+use testbed::spec::scenario::{Expectation, Scenario};
 
 use super::backend::{Inspection, repeatable};
-use super::selection::{MemoryLimit, Saving, Selection};
+use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::{EXIT_USAGE, Host, exit_code, print, program, runs_dir};
 
 /// Flags of `replay`.
@@ -33,7 +33,7 @@ pub(super) struct ReplayFlags {
     seed: Option<u64>,
     /// Print only the events around `verdict`, a key, a time such as 12.5s, or an event index
     #[arg(long, value_name = "EVIDENCE")]
-    around: Option<Around>,
+    around: Option<Focus>,
     /// Save the run with an HTML report, and print the path of the report
     #[arg(long)]
     report: bool,
@@ -55,14 +55,15 @@ pub(super) struct ReplayFlags {
 pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     let inspection = &flags.inspection;
     let keeps_data = flags.keep_data || inspection.until.is_some();
-    let selected = flags.selection.system(host, &Saving { out: flags.out.clone(), keeps_data })?;
+    let selected =
+        flags.selection.system(host, &OutputFlags { out: flags.out.clone(), keeps_data })?;
     let backend = repeatable(host, &flags.selection, inspection)?;
 
     let scenario = selected.find_one(&flags.scenario)?;
     let Some(seed) = flags.seed.or(scenario.seed) else {
         // The simulator needs no flags, and lets the file choose the variant.
         let command = if host.is_some() {
-            format!("{} replay {} --seed 1", program(host), quoted(&scenario.address))
+            format!("{} replay {} --seed 1", program(host), quoted(&scenario.source))
         } else {
             run_dir::replay_command(&scenario, 1)
         };
@@ -84,7 +85,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     }
 
     let (report, result) = run_seed(backend, &scenario, seed);
-    let replayed = Replayed { flags, scenario: &scenario, report: &report, result: &result };
+    let replayed = ReplayResult { flags, scenario: &scenario, report: &report, result: &result };
     replayed
         .print(&out)
         .and_then(|()| replayed.save(&out))
@@ -98,14 +99,14 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
 }
 
 /// A replay that has ended.
-struct Replayed<'a> {
+struct ReplayResult<'a> {
     flags: &'a ReplayFlags,
     scenario: &'a Scenario,
     report: &'a SeedReport,
     result: &'a RunResult,
 }
 
-impl Replayed<'_> {
+impl ReplayResult<'_> {
     /// Prints the timeline, and how it compares with the recorded run.
     fn print(&self, out: &Path) -> Result<(), Error> {
         let Self { flags, scenario, report, result } = *self;
@@ -184,7 +185,7 @@ fn outcome(scenario: &Scenario, report: &SeedReport) -> Outcome {
     let mut outcome = Outcome::AsExpected;
     for (check, verdict) in &report.verdicts {
         // `test` marks the checks that Maelstrom lacks in this way, unless it has `--strict`.
-        if check.is_strict() && scenario.expected(*check) == Expected::Any {
+        if check.is_strict() && scenario.expected(*check) == Expectation::Any {
             continue;
         }
 

@@ -22,13 +22,13 @@ use testbed::run::result::SeedReport;
 use testbed::run::runner::Batch;
 use testbed::search::batch::{RunnerConfig, cores, run_all};
 use testbed::spec::scenario::suite::Suite;
-use testbed::spec::scenario::{Cost, Expected};
+use testbed::spec::scenario::{Cost, Expectation};
 
 use self::plan::Plan;
 use super::backend::{Inspection, enter, repeatable};
 use super::junit::{Case, Junit};
 use super::seeds::Seeds;
-use super::selection::{MemoryLimit, Saving, Selection};
+use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::{Host, exit_code, print, runs_dir};
 
 /// Flags of `run`.
@@ -97,8 +97,8 @@ pub(super) fn command(host: Host, named: &[String], flags: &Flags) -> Result<Exi
 /// Runs the named scenarios, or else the suite.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
     let selection = &flags.selection;
-    let saving = Saving { out: flags.run.out.clone(), keeps_data: flags.keep_data };
-    let systems = selection.systems(host, &saving)?;
+    let output = OutputFlags { out: flags.run.out.clone(), keeps_data: flags.keep_data };
+    let systems = selection.systems(host, &output)?;
     let run_on =
         |backend: &dyn Backend| execute(host, Plan::new(host, named, flags, &systems, backend)?);
 
@@ -135,10 +135,10 @@ fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
     std::fs::create_dir_all(&root).map_err(unwritable)?;
 
     // A run in real time cannot be replayed, so each such backend has a directory of its own.
-    let dir = Path::new(if backend.is_real() { backend.name() } else { "" });
+    let dir = Path::new(if backend.is_real_time() { backend.name() } else { "" });
     let out = root.join(dir);
     let mut locks = Vec::new();
-    if backend.is_real() {
+    if backend.is_real_time() {
         for batch in &batches {
             locks.push(run_dir::lock(&out, &batch.scenario)?);
         }
@@ -187,14 +187,18 @@ fn runner_config(
     batches: &[Batch],
     out: PathBuf,
 ) -> RunnerConfig {
-    let is_real = backend.is_real();
-    let default_jobs = if is_real { 1 } else { cores() };
+    let is_real_time = backend.is_real_time();
+    let default_jobs = if is_real_time { 1 } else { cores() };
     let has_single_run = host.is_none() && batches.iter().any(|batch| batch.seeds.len() == 1);
 
     RunnerConfig {
         jobs: flags.run.jobs.map_or(default_jobs, usize::from),
-        keep_all: flags.run.keep_all || flags.keep_data || is_real || has_single_run,
-        again: if is_real { Reproduction::Checked(out.clone()) } else { Reproduction::Replayed },
+        keep_all: flags.run.keep_all || flags.keep_data || is_real_time || has_single_run,
+        again: if is_real_time {
+            Reproduction::Checked(out.clone())
+        } else {
+            Reproduction::Replayed
+        },
         out: Some(out),
     }
 }
@@ -244,7 +248,7 @@ fn run_with_progress(
         ProgressStyle::with_template("{elapsed_precise} [{wide_bar}] {pos}/{len} runs, {eta} left");
     bar.set_style(style.expect("the template is right").progress_chars("=> "));
 
-    let is_slow = backend.is_real()
+    let is_slow = backend.is_real_time()
         || batches.iter().any(|batch| batch.scenario.profile().cost == Cost::High);
     if is_slow {
         let runs = counted(total, "run");
@@ -260,7 +264,7 @@ fn run_with_progress(
     let reports = run_all(backend, batches, config, &|scenario, report| {
         bar.inc(1);
         let mut violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
-        if violated.any(|(check, _)| scenario.expected(*check) == Expected::Holds) {
+        if violated.any(|(check, _)| scenario.expected(*check) == Expectation::Holds) {
             violation.get_or_init(|| run_dir::replay_command(scenario, report.seed));
         }
 

@@ -6,7 +6,7 @@ use clap::Args;
 use testbed::error::Error;
 use testbed::problem::listed;
 use testbed::run::fit::MEMORY_LIMIT;
-use testbed::spec::scenario::{Scenario, Subject, suite};
+use testbed::spec::scenario::{Scenario, SystemUnderTest, suite};
 use testbed::spec::system::{SHIPPED, System};
 use testbed::units::ByteSize;
 use testbed::workload::WorkloadKind;
@@ -72,7 +72,7 @@ pub(super) struct MemoryLimit {
 
 /// Where a command saves its runs, and what it keeps of them.
 #[derive(Default)]
-pub(super) struct Saving {
+pub(super) struct OutputFlags {
     /// The directory of the runs, if it is not the default.
     pub(super) out: Option<PathBuf>,
     /// Whether the files of the nodes are kept.
@@ -80,20 +80,20 @@ pub(super) struct Saving {
 }
 
 /// A system, with the variants that the user selected.
-pub(super) struct Selected {
-    pub(super) subject: Subject,
+pub(super) struct SelectedSystem {
+    pub(super) sut: SystemUnderTest,
     /// Empty if the scenario decides.
     pub(super) variants: Vec<&'static str>,
 }
 
 /// A system as the command line names it, before the other flags are applied.
-struct Named<'a> {
+struct SystemArgument<'a> {
     system: System,
     /// The variant of `NAME:VARIANT`.
     variant: Option<&'a str>,
 }
 
-impl<'a> Named<'a> {
+impl<'a> SystemArgument<'a> {
     /// Reads the system of one value of `--system`.
     fn read(host: Host, argument: &'a str) -> Result<Self, Error> {
         // The name of a file may contain a colon, too.
@@ -138,7 +138,11 @@ impl Selection {
 
     /// Reads the systems that `--system` names, each as `NAME|FILE` with an optional `:VARIANT`. A
     /// variant or a parameter applies to the systems that have it, and one must.
-    pub(super) fn systems(&self, host: Host, saving: &Saving) -> Result<Vec<Selected>, Error> {
+    pub(super) fn systems(
+        &self,
+        host: Host,
+        output: &OutputFlags,
+    ) -> Result<Vec<SelectedSystem>, Error> {
         let mut systems = self.read_systems(host)?;
         if systems.is_empty() {
             let shipped = listed(SHIPPED.map(|(name, _)| name));
@@ -150,7 +154,7 @@ impl Selection {
         self.check_variants(&systems)?;
         self.set_parameters(&mut systems)?;
 
-        if host.is_some() && saving.keeps_data {
+        if host.is_some() && output.keeps_data {
             return Err(Error::Usage(
                 "simulated nodes have no files to keep; run `cargo splitbrain` with --system kv"
                     .to_owned(),
@@ -159,10 +163,10 @@ impl Selection {
 
         // A simulator does not compare a replay with a saved run.
         if host.is_none() {
-            for Named { system, .. } in &mut systems {
-                system.runs.clone_from(&saving.out);
+            for SystemArgument { system, .. } in &mut systems {
+                system.runs.clone_from(&output.out);
                 system.keep_data_in =
-                    saving.keeps_data.then(|| saving.out.clone().unwrap_or_else(runs_dir));
+                    output.keeps_data.then(|| output.out.clone().unwrap_or_else(runs_dir));
             }
         }
 
@@ -170,15 +174,15 @@ impl Selection {
     }
 
     /// Reads the system of a command that takes only one.
-    pub(super) fn system(&self, host: Host, saving: &Saving) -> Result<Selected, Error> {
+    pub(super) fn system(&self, host: Host, output: &OutputFlags) -> Result<SelectedSystem, Error> {
         if self.system.len() > 1 {
             return Err(Error::Usage("this command takes one system; name one".to_owned()));
         }
-        Ok(self.systems(host, saving)?.remove(0))
+        Ok(self.systems(host, output)?.remove(0))
     }
 
     /// The systems of `--bin` or `--system`, or else that of the simulator.
-    fn read_systems(&self, host: Host) -> Result<Vec<Named<'_>>, Error> {
+    fn read_systems(&self, host: Host) -> Result<Vec<SystemArgument<'_>>, Error> {
         #[cfg(not(madsim))]
         if let Some(system) = self.program.system(&self.arguments)? {
             if !self.system.is_empty() {
@@ -186,21 +190,22 @@ impl Selection {
                     "--bin and --system cannot be used together; remove one".to_owned(),
                 ));
             }
-            return Ok(vec![Named { system, variant: None }]);
+            return Ok(vec![SystemArgument { system, variant: None }]);
         }
 
         if let Some(simulator) = host
             && self.system.is_empty()
         {
-            return Ok(vec![Named { system: simulator.system(), variant: None }]);
+            return Ok(vec![SystemArgument { system: simulator.system(), variant: None }]);
         }
 
         let mut systems = Vec::new();
         for argument in &self.system {
-            let named = Named::read(host, argument)?;
-            let System { name, address, .. } = &named.system;
-            let is_namesake =
-                |other: &Named<'_>| other.system.name == *name && other.system.address != *address;
+            let named = SystemArgument::read(host, argument)?;
+            let System { name, source, .. } = &named.system;
+            let is_namesake = |other: &SystemArgument<'_>| {
+                other.system.name == *name && other.system.source != *source
+            };
             if systems.iter().any(is_namesake) {
                 return Err(Error::Usage(format!("two systems are called {name}; rename a file")));
             }
@@ -210,7 +215,7 @@ impl Selection {
     }
 
     /// Fails with the error of the first system if no system has a variant of `--variant`.
-    fn check_variants(&self, systems: &[Named<'_>]) -> Result<(), Error> {
+    fn check_variants(&self, systems: &[SystemArgument<'_>]) -> Result<(), Error> {
         for variant in &self.variant {
             let is_known = systems.iter().any(|named| named.system.variant(variant).is_ok());
             if !is_known && variant != "all" {
@@ -221,14 +226,14 @@ impl Selection {
     }
 
     /// Applies each `--set` to the systems that have its parameter.
-    fn set_parameters(&self, systems: &mut [Named<'_>]) -> Result<(), Error> {
+    fn set_parameters(&self, systems: &mut [SystemArgument<'_>]) -> Result<(), Error> {
         for (name, value) in &self.set {
             let has_parameter =
                 |system: &System| name == "nodes" || system.base().parameters.get(name).is_some();
             let is_known = systems.iter().any(|named| has_parameter(&named.system));
 
             // If no system has the parameter, the first one reports the error.
-            for Named { system, .. } in systems.iter_mut() {
+            for SystemArgument { system, .. } in systems.iter_mut() {
                 if has_parameter(system) || !is_known {
                     system.set(name, value)?;
                 }
@@ -238,15 +243,15 @@ impl Selection {
     }
 
     /// Applies the flags for the workload and the variants.
-    fn select(&self, host: Host, named: Named<'_>) -> Result<Selected, Error> {
+    fn select(&self, host: Host, named: SystemArgument<'_>) -> Result<SelectedSystem, Error> {
         let system = named.system.leak();
-        let mut subject = Subject {
+        let mut sut = SystemUnderTest {
             workload: self.workload,
             rate_factor: self.rate_factor,
-            ..Subject::new(system)
+            ..SystemUnderTest::new(system)
         };
         if let Some(simulator) = host {
-            subject.rules = simulator.rules();
+            sut.hooks = simulator.hooks();
         }
 
         let variants = match named.variant {
@@ -258,14 +263,14 @@ impl Selection {
                 .filter(|name| self.variant.iter().any(|wanted| wanted == name || wanted == "all"))
                 .collect(),
         };
-        Ok(Selected { subject, variants })
+        Ok(SelectedSystem { sut, variants })
     }
 }
 
-impl Selected {
+impl SelectedSystem {
     /// The variants under which a scenario runs. A simulator runs a shipped one under all.
     pub(super) fn variants_of(&self, scenario: &Scenario) -> Vec<&'static str> {
-        let is_shipped = suite::find(&scenario.address).is_some();
+        let is_shipped = suite::find(&scenario.source).is_some();
 
         if !self.variants.is_empty() {
             self.variants.clone()
@@ -280,7 +285,7 @@ impl Selected {
 
     /// Reads a scenario for a command that takes one variant.
     pub(super) fn find_one(&self, name_or_file: &str) -> Result<Scenario, Error> {
-        let scenario = self.subject.find(name_or_file)?;
+        let scenario = self.sut.find(name_or_file)?;
         match self.variants[..] {
             [] => Ok(scenario),
             [variant] => Ok(scenario.under(variant)),

@@ -17,7 +17,7 @@ use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use testbed::workload::Check;
 
 use super::backend::{Inspection, repeatable};
-use super::selection::{MemoryLimit, Saving, Selection};
+use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::{Host, print, runs_dir};
 
 /// Number of runs of servers between two lines of progress.
@@ -59,9 +59,9 @@ pub(super) struct ShrinkFlags {
 
 /// Shrinks a run, writes the file, and prints it.
 pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
-    let selected = flags.selection.system(host, &Saving::default())?;
+    let selected = flags.selection.system(host, &OutputFlags::default())?;
     let backend = repeatable(host, &flags.selection, &Inspection::default())?;
-    let scenario = selected.subject.find(&flags.scenario)?;
+    let scenario = selected.sut.find(&flags.scenario)?;
     let guarantee = flags.guarantee.as_ref().map(|name| scenario.workload.kind.check(name));
     let guarantee = guarantee.transpose().map_err(|error| Error::Usage(error.to_string()))?;
 

@@ -20,7 +20,7 @@ use testbed::units::HumanDuration;
 
 use self::terminal::Terminal;
 use super::backend::{Inspection, enter, repeatable};
-use super::selection::{MemoryLimit, Saving, Selected, Selection};
+use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection};
 use super::{Host, exit_code, print, runs_dir, seeds};
 
 /// Flags of `soak`.
@@ -118,7 +118,7 @@ impl FromStr for Slice {
 
 /// Runs a soak and prints its findings.
 pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
-    let selected = flags.selection.system(host, &Saving::default())?;
+    let selected = flags.selection.system(host, &OutputFlags::default())?;
     let run_on = |backend: &dyn Backend| run_on(host, flags, &selected, backend);
     let in_virtual_time = || run_on(repeatable(host, &flags.selection, &Inspection::default())?);
 
@@ -149,7 +149,7 @@ pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
 fn run_on(
     host: Host,
     flags: &SoakFlags,
-    selected: &Selected,
+    selected: &SelectedSystem,
     backend: &dyn Backend,
 ) -> Result<ExitCode, Error> {
     let chosen = scenarios::choose(host, flags, selected, backend)?;
@@ -157,8 +157,8 @@ fn run_on(
         return Ok(code);
     }
 
-    let jobs = if backend.is_real() { 1 } else { testbed::search::batch::cores() };
-    let tested = host.is_none().then(|| hash_of(selected.subject.system));
+    let jobs = if backend.is_real_time() { 1 } else { testbed::search::batch::cores() };
+    let tested = host.is_none().then(|| hash_of(selected.sut.system));
     let plan = Plan {
         scenarios: chosen.scenarios,
         crash_points: chosen.crash_points,
@@ -191,13 +191,13 @@ fn run_on(
 
     let tally = soak::soak(backend, &plan, tally, &terminal)?;
     drop(terminal);
-    print(&tally.summary(&plan.out, backend.is_real()));
+    print(&tally.summary(&plan.out, backend.is_real_time()));
     Ok(exit_code(tally.outcome()))
 }
 
 /// A hash that tells the versions of a user's program or system file apart.
 fn hash_of(system: &System) -> String {
-    match &system.program {
+    match &system.node_command {
         Some(program) => {
             // The program may be an interpreter, and an argument its script. A path may also be
             // only a part of an argument, as in `--conf=x`.

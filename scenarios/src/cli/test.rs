@@ -12,7 +12,7 @@ use clap::Args;
 use testbed::error::Error;
 use testbed::output::run_dir::write_file;
 use testbed::run::repeat::hash;
-use testbed::spec::scenario::{Recurring, Subject};
+use testbed::spec::scenario::{PeriodicFault, SystemUnderTest};
 use testbed::units::HumanDuration;
 use testbed::workload::WorkloadKind;
 
@@ -69,7 +69,7 @@ pub(super) struct Flags {
     latency_dist: String,
     /// Inject these faults
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
-    nemesis: Vec<Recurring>,
+    nemesis: Vec<PeriodicFault>,
     /// Inject or heal a fault after this many seconds on average
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     nemesis_interval: HumanDuration,
@@ -182,8 +182,8 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     let own_workload = Some(flags.workload).filter(|kind| kind.file().is_some());
 
     // The expectations depend on the checks, which only the parsed scenario knows.
-    let mut text = scenario::text(&flags, &system.base().client().abilities())?;
-    let tested = Subject { workload: own_workload, ..Subject::new(system.leak()) };
+    let mut text = scenario::text(&flags, &system.base().client().capabilities())?;
+    let tested = SystemUnderTest { workload: own_workload, ..SystemUnderTest::new(system.leak()) };
     let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?;
     text += &scenario::expectations(&flags, &scenario.checks())?;
     if flags.nemesis.iter().any(|fault| !fault.affects(scenario.cluster.nodes)) {

@@ -14,7 +14,7 @@ use clap::Args;
 use hosts::error::unusable;
 use hosts::real::Docker;
 use hosts::real::layout::Layout;
-use hosts::real::sandbox::{Found, Sandbox};
+use hosts::real::sandbox::{Sandbox, SandboxState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use testbed::run::fit::{MEMORY_LIMIT, fit};
 use super::backend::enter;
 use super::backend::programs::{Time, in_real_time, requested_time};
 use super::print;
-use super::selection::{Saving, Selection};
+use super::selection::{OutputFlags, Selection};
 
 /// Line that the keeper prints when the cluster is ready.
 const READY: &str = "ready";
@@ -128,7 +128,7 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
         ));
     }
 
-    let systems = [flags.selection.system(None, &Saving::default())?];
+    let systems = [flags.selection.system(None, &OutputFlags::default())?];
     let backend = in_real_time(&flags.selection, &systems)?;
     let mut scenario = systems[0].find_one(&flags.scenario)?;
     scenario.faults.clear();
@@ -175,8 +175,8 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
 /// The clusters of `up`, by their numbers.
 fn keepers() -> Result<Vec<(u8, Keeper)>, Error> {
     let keeper = |(number, found)| match found {
-        Found::Owned(dir) => Some((number, Keeper::of(&dir)?)),
-        Found::Removed(_) => None,
+        SandboxState::Owned(dir) => Some((number, Keeper::of(&dir)?)),
+        SandboxState::Removed(_) => None,
     };
     Ok(Sandbox::all()?.into_iter().filter_map(keeper).collect())
 }
@@ -218,12 +218,14 @@ pub(super) fn down() -> Result<ExitCode, Error> {
     let mut output = String::new();
     for (number, found) in Sandbox::all()? {
         output += &match found {
-            Found::Owned(dir) if let Some(keeper) = Keeper::of(&dir) => {
+            SandboxState::Owned(dir) if let Some(keeper) = Keeper::of(&dir) => {
                 stop(number, &keeper)?;
                 format!("removed cluster {number}\n")
             }
-            Found::Owned(dir) => format!("{} belongs to an active run: kept\n", dir.display()),
-            Found::Removed(dir) => {
+            SandboxState::Owned(dir) => {
+                format!("{} belongs to an active run: kept\n", dir.display())
+            }
+            SandboxState::Removed(dir) => {
                 Docker::find().map_or(Ok(()), |docker| docker.remove(number))?;
                 format!("removed {}\n", dir.display())
             }

@@ -17,7 +17,7 @@ use testbed::run::result::SeedReport;
 use testbed::run::runner::Batch;
 use testbed::search::batch::{RunnerConfig, cores, run_all};
 use testbed::search::shrink::{Options, Symptom, shrink};
-use testbed::spec::scenario::{FaultKind, Scenario, Subject};
+use testbed::spec::scenario::{FaultKind, Scenario, SystemUnderTest};
 use testbed::workload::{Check, WorkloadKind};
 
 use super::{Part, STAGES_DIR, Stage};
@@ -33,7 +33,7 @@ const FAILURE_MAX: usize = 200;
 /// Runs the scenarios of a stage on a student's node.
 pub(crate) struct Scorer<'a> {
     pub(crate) stage: &'a Stage,
-    pub(crate) subject: Subject,
+    pub(crate) sut: SystemUnderTest,
     pub(crate) backend: Stdio,
     pub(crate) first_seed: u64,
     /// The directory of the failed runs.
@@ -42,7 +42,7 @@ pub(crate) struct Scorer<'a> {
 
 /// Result of a part.
 #[derive(Serialize)]
-pub(crate) struct Scored {
+pub(crate) struct PartScore {
     pub(crate) name: String,
     pub(crate) points: u32,
     pub(crate) points_max: u32,
@@ -64,7 +64,7 @@ impl Scorer<'_> {
     ///
     /// # Errors
     /// If the node needs real time, or a run cannot be written.
-    pub(crate) fn score(&self, part: &Part, before: &[Scored]) -> Result<Scored, Error> {
+    pub(crate) fn score(&self, part: &Part, before: &[PartScore]) -> Result<PartScore, Error> {
         // Breaking a node proves nothing unless the node has passed all earlier parts.
         let missed = self.stage.parts.iter().zip(before).find(|(earlier, scored)| {
             (earlier.required || part.breaks) && scored.failure.is_some()
@@ -81,13 +81,13 @@ impl Scorer<'_> {
         };
 
         let points = if failure.is_none() { part.points } else { 0 };
-        Ok(Scored { name: part.name.clone(), points, points_max: part.points, failure, run })
+        Ok(PartScore { name: part.name.clone(), points, points_max: part.points, failure, run })
     }
 
     fn first_failure(&self, part: &Part) -> Result<Option<FailedRun>, Error> {
         let text = Stage::file(self.stage.number, &part.name).expect("each part has its file");
-        let address = format!("{STAGES_DIR}/{}/{}.toml", self.stage.number, part.name);
-        let scenario = Arc::new(self.subject.parse(&part.name, &address, text)?);
+        let source = format!("{STAGES_DIR}/{}/{}.toml", self.stage.number, part.name);
+        let scenario = Arc::new(self.sut.parse(&part.name, &source, text)?);
 
         // One seed for each core at a time, so that few runs follow a failure.
         let seeds: Vec<u64> =
@@ -109,7 +109,7 @@ impl Scorer<'_> {
             return Ok(Some(format!("write {file}, as the chapter describes")));
         }
 
-        let loaded = self.subject.load(file.as_ref()).map_err(Error::from);
+        let loaded = self.sut.load(file.as_ref()).map_err(Error::from);
         let mut scenario =
             match loaded.and_then(|scenario| fit(&self.backend, scenario, MEMORY_LIMIT)) {
                 Ok(scenario) => scenario,
@@ -197,7 +197,7 @@ impl Scorer<'_> {
             run_dir::write_file(&path, &shrunk.file(&path.display().to_string()))?;
             text =
                 format!("Reduced from {} to {}: {}\n", shrunk.before, shrunk.after, path.display());
-            scenario = Arc::new(self.subject.load(&path)?);
+            scenario = Arc::new(self.sut.load(&path)?);
             seed = shrunk.seed;
         }
 

@@ -10,7 +10,7 @@ use testbed::spec::scenario::FaultKind;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::system::SHIPPED;
 
-use crate::subject;
+use crate::sut;
 
 #[test]
 fn unsupported_fault_is_refused_with_a_remedy() {
@@ -22,7 +22,7 @@ fn unsupported_fault_is_refused_with_a_remedy() {
         (Docker, "lossy-network", "network", "use the backend local"),
         (Docker, "disk-full-writer", "disk", "use the backend local"),
     ] {
-        let refused = fit(&backend, subject("kv").find(name).unwrap(), MEMORY_LIMIT);
+        let refused = fit(&backend, sut("kv").find(name).unwrap(), MEMORY_LIMIT);
         let message = refused.unwrap_err().to_string();
 
         let backend = backend.name();
@@ -36,7 +36,7 @@ fn unsupported_fault_is_refused_with_a_remedy() {
 #[test]
 fn a_file_of_the_log_that_is_too_small_for_a_real_node_is_refused() {
     let text = "name = \"x\"\n[cluster]\nsegment_bytes = \"2KiB\"\n";
-    let message = subject("kv").parse("x", "x.toml", text).unwrap_err().to_string();
+    let message = sut("kv").parse("x", "x.toml", text).unwrap_err().to_string();
     assert_eq!(message, "x.toml:3: segment_bytes is 2KiB; allowed: 1MiB to 1GiB");
 }
 
@@ -44,13 +44,13 @@ fn a_file_of_the_log_that_is_too_small_for_a_real_node_is_refused() {
 fn common_suite_is_valid_for_every_shipped_system() {
     for (system, _) in SHIPPED {
         for name in Suite::Common.names() {
-            let scenario = match subject(system).find(name) {
+            let scenario = match sut(system).find(name) {
                 Ok(scenario) => scenario,
                 // Some scenarios need a leader, or three nodes.
-                Err(_) if subject(system).find("random").unwrap().cluster.nodes < 3 => continue,
+                Err(_) if sut(system).find("random").unwrap().cluster.nodes < 3 => continue,
                 Err(error) => panic!("{error}"),
             };
-            let again = scenario.subject.parse(name, name, &scenario.to_toml()).unwrap();
+            let again = scenario.sut.parse(name, name, &scenario.to_toml()).unwrap();
             assert_eq!(again.faults, scenario.faults, "{name} on {system}");
             fit(&Virtual::default(), scenario.clone(), MEMORY_LIMIT).unwrap();
 

@@ -15,7 +15,7 @@ use testbed::run::backend::Backend;
 use testbed::spec::scenario::{Fault, FaultKind};
 
 use crate::program::Site;
-use crate::subject;
+use crate::sut;
 
 /// A fault, and what must be observed of each of its nodes.
 struct Case {
@@ -85,7 +85,7 @@ impl Case {
     fn parse(&self) -> Fault {
         let field = self.fault.replace('T', "'node(2)'");
         let text = format!("name = 'x'\n[[fault]]\nat = '1s'\n{field}\n");
-        subject("etcd").parse("x", "x.toml", &text).unwrap().faults.remove(0).fault
+        sut("etcd").parse("x", "x.toml", &text).unwrap().faults.remove(0).fault
     }
 
     fn is_supported_by(&self, backend: &dyn Backend) -> bool {

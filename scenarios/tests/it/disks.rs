@@ -5,7 +5,7 @@ use std::fs;
 use testbed::spec::system::DiskModel;
 
 use crate::program::{Ended, Site, violates};
-use crate::subject;
+use crate::sut;
 
 fn site() -> Site {
     let site = Site::new();
@@ -92,7 +92,7 @@ fn bit_flip_without_a_matching_file_is_inconclusive() {
 
 #[test]
 fn pattern_and_model_are_checked_and_written_back() {
-    let parse = |text: &str| subject("etcd").parse("x", "x.toml", text);
+    let parse = |text: &str| sut("etcd").parse("x", "x.toml", text);
     let with = |fields: &str| {
         parse(&format!(
             "name = 'x'\ndisk_model = 'strict'\n[[fault]]\nat = '1s'\n\

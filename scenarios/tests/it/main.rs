@@ -27,10 +27,10 @@ mod tickets;
 mod traced;
 mod workloads;
 
-use testbed::spec::scenario::Subject;
+use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::System;
 
 /// A shipped system.
-fn subject(name: &str) -> Subject {
-    Subject::new(System::find(name).unwrap().leak())
+fn sut(name: &str) -> SystemUnderTest {
+    SystemUnderTest::new(System::find(name).unwrap().leak())
 }

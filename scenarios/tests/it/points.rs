@@ -5,7 +5,7 @@
 use std::fs;
 
 use crate::program::Site;
-use crate::subject;
+use crate::sut;
 
 const SERVER: &str = "
 promises = ['linearizable']
@@ -77,7 +77,7 @@ fn wrong_points_are_refused() {
         ("kill = 'clients'\npoint = { after = 'send' }", "name some"),
     ] {
         let text = format!("name = 'x'\n[[fault]]\n{fields}");
-        let error = subject("etcd").parse("x", "x.toml", &text).unwrap_err().to_string();
+        let error = sut("etcd").parse("x", "x.toml", &text).unwrap_err().to_string();
         assert!(error.contains(remedy), "{error}");
     }
 }

@@ -148,7 +148,7 @@ fn flags_that_exclude_virtual_time_are_refused() {
 
 #[test]
 fn only_a_default_min_ok_follows_the_rate() {
-    let read = |text: &str| crate::subject("etcd").parse("x", "x", text).unwrap().workload;
+    let read = |text: &str| crate::sut("etcd").parse("x", "x", text).unwrap().workload;
     let default = read(SHORT).min_ok();
 
     for (line, follows) in [(String::new(), true), (format!("min_ok = {default}"), false)] {

@@ -23,19 +23,19 @@ use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{Batch, run_seed};
 use testbed::search::batch::{RunnerConfig, run_all};
-use testbed::spec::scenario::{Scenario, Subject};
+use testbed::spec::scenario::{Scenario, SystemUnderTest};
 use testbed::spec::system::{SHIPPED, System};
 use testbed::workload::Check;
 use testbed::workload::limits::PROGRESS;
 
-use crate::subject;
+use crate::sut;
 
 /// A scenario for our store, whose nodes stop when their disk fails, as those of the backend do.
 fn scenario(faults: &str) -> Arc<Scenario> {
     let (name, file) = SHIPPED.into_iter().find(|(name, _)| *name == "kv").unwrap();
     let system = System::parse(name, name, &[file, "disk.stops_on_error = true"]).unwrap();
     let text = format!("name = \"a test\"\n{faults}");
-    Arc::new(Subject::new(system.leak()).parse("test", "test.toml", &text).unwrap())
+    Arc::new(SystemUnderTest::new(system.leak()).parse("test", "test.toml", &text).unwrap())
 }
 
 fn run(flaw: Flaw, faults: &str) -> (SeedReport, RunResult) {
@@ -83,7 +83,7 @@ fn a_right_backend_passes_simple_scenarios() {
         "lossy-network",
         "pause-past-lease",
     ] {
-        let scenario = subject("kv").find(name).unwrap();
+        let scenario = sut("kv").find(name).unwrap();
         let (report, result) =
             run_seed(&FakeBackend(Flaw::Nothing), &Arc::new(scenario.clone()), 3);
 
@@ -328,7 +328,7 @@ fn the_dir_of_a_run_runs_again_by_itself() {
     let reports = run_all(&FakeBackend(Flaw::LosesWrites), &batches, &options, &|_, _| {}).unwrap();
 
     let dir = out.path().join("test/kv-none/5");
-    let again = subject("kv").load(&dir.join("scenario.toml")).unwrap();
+    let again = sut("kv").load(&dir.join("scenario.toml")).unwrap();
     assert_eq!((again.seed, again.variant), (Some(5), "none"));
     let (report, result) = run_seed(&FakeBackend(Flaw::LosesWrites), &Arc::new(again), 5);
     assert_eq!(report, reports[0][0]);

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use crate::program::{Ended, Site};
-use crate::subject;
+use crate::sut;
 
 const LINKED_DATA: &str = "rmdir {dir}/data && ln -s $PWD/mine/data {dir}/data";
 
@@ -94,7 +94,7 @@ fn mounted_data_survives_the_fault_and_the_clean_up() {
 
 #[test]
 fn scenario_gives_no_free_text_to_a_command_or_a_file() {
-    let parse = |system, line| subject(system).parse("x", "x", &format!("name = 'x'\n{line}"));
+    let parse = |system, line| sut(system).parse("x", "x", &format!("name = 'x'\n{line}"));
 
     for (system, line, remedy) in [
         ("redis-single", "cluster.flags = '$(touch injected.txt)'", "--set flags="),

@@ -23,7 +23,7 @@ use kv_core::limits::VALUE_BYTES_MAX;
 use kv_testbed::data::PRIVATE_PREFIX;
 use kv_testbed::order::{AdminAction, Order, Resharding};
 use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{Expected, Fault, LinkConditions, Scenario};
+use testbed::spec::scenario::{Expectation, Fault, LinkConditions, Scenario};
 use testbed::units::Bandwidth;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -112,7 +112,7 @@ impl SimCluster {
                 _ => None,
             });
         let conditions: Vec<_> = conditions.collect();
-        let is_promised = self.scenario.expected(Guarantee::Availability) == Expected::Holds;
+        let is_promised = self.scenario.expected(Guarantee::Availability) == Expectation::Holds;
         if conditions.is_empty() || !conditions.iter().all(is_only_limited) || !is_promised {
             return None;
         }

@@ -22,7 +22,7 @@ use rand::seq::IndexedRandom as _;
 
 use testbed::seed::stream;
 use testbed::spec::scenario::{
-    Count, Counted, DiskFault, Fault, FaultKind, Generator, Random, Rhythm, Scenario,
+    Count, CountUnit, DiskFault, Fault, FaultKind, Generator, Random, Rhythm, Scenario,
     ScheduledFault, Start, Trigger,
 };
 use testbed::units::HumanDuration;
@@ -325,7 +325,7 @@ fn trigger(common: &mut Generator<'_>, members: u16, earlier: &[ScheduledFault])
             Some(when(common.one_of(&turns), shard))
         }
         2 => {
-            let what = common.one_of(&Counted::ALL);
+            let what = common.one_of(&CountUnit::ALL);
             Some(Start::After(Count { count: common.rng.random_range(1..=OK_COUNT_MAX), what }))
         }
         _ => None,

@@ -186,7 +186,7 @@ fn suite_prints_its_result_and_one_lost_write() {
 #[test]
 fn only_a_broken_clock_excuses_the_fenced_protocol() {
     use checker::Guarantee::{Linearizable, MonotonicReads, ReadYourWrites};
-    use testbed::spec::scenario::{Expected, Fault};
+    use testbed::spec::scenario::{Expectation, Fault};
 
     for scenario in crate::suite::all() {
         let fenced = scenario.under("epoch");
@@ -198,7 +198,7 @@ fn only_a_broken_clock_excuses_the_fenced_protocol() {
         for check in fenced.checks() {
             let is_about_reads =
                 check == Linearizable || check == MonotonicReads || check == ReadYourWrites;
-            let is_required = fenced.expected(check) == Expected::Holds;
+            let is_required = fenced.expected(check) == Expectation::Holds;
             assert!(is_required || (breaks_a_clock && is_about_reads), "{}: {check}", fenced.id);
         }
     }

@@ -457,7 +457,7 @@ fn scenario_round_trips_through_toml() {
     scenarios.push(store().parse("everything", "everything.toml", EVERYTHING).unwrap());
     for scenario in scenarios {
         let text = scenario.to_toml();
-        let again = store().parse(&scenario.id, &scenario.address, &text).unwrap();
+        let again = store().parse(&scenario.id, &scenario.source, &text).unwrap();
         assert_eq!(again, scenario, "{text}");
     }
 }

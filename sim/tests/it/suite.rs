@@ -21,7 +21,9 @@ use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::run_seed;
 use testbed::spec::scenario::suite::Suite;
-use testbed::spec::scenario::{End, Expected, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, Start};
+use testbed::spec::scenario::{
+    End, Expectation, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, Start,
+};
 use testbed::workload::Check;
 
 /// The scenarios of the suite.
@@ -109,7 +111,7 @@ fn a_fault_outlasts_each_bound_that_a_scenario_tightens() {
             _ => Duration::ZERO,
         });
         let grace = Duration::from_nanos(2 * LINK_GRACE_NS);
-        assert!(lengths.any(|length| length > bound + grace), "{}", scenario.address);
+        assert!(lengths.any(|length| length > bound + grace), "{}", scenario.source);
     }
 }
 
@@ -119,24 +121,24 @@ fn shows_expected_violations(scenario: Scenario) {
     let (scenario, fencing) = (Arc::new(scenario.clone()), scenario.variant);
     let expected = |check: &Check| scenario.expected(*check);
     let mut missing = scenario.checks();
-    missing.retain(|guarantee| expected(guarantee) == Expected::Violated);
+    missing.retain(|guarantee| expected(guarantee) == Expectation::Violated);
     for seed in 1..=SEEDS_TO_SHOW_VIOLATION as u64 {
         if missing.is_empty() {
             return;
         }
         let run =
-            format!("cargo sim replay {} --seed {seed} --fencing {}", scenario.address, fencing);
+            format!("cargo sim replay {} --seed {seed} --fencing {}", scenario.source, fencing);
         let (report, _) = run_seed(&SimBackend, &scenario, seed);
         assert_eq!(report.failures, [], "{run}");
         for (guarantee, verdict) in &report.verdicts {
             assert!(
-                verdict.holds() || expected(guarantee) != Expected::Holds,
+                verdict.holds() || expected(guarantee) != Expectation::Holds,
                 "{run}: {guarantee}"
             );
             missing.retain(|it| it != guarantee || !verdict.is_violated());
         }
     }
-    assert!(missing.is_empty(), "{} never violates {missing:?}", scenario.address);
+    assert!(missing.is_empty(), "{} never violates {missing:?}", scenario.source);
 }
 
 #[test]
@@ -189,7 +191,7 @@ fn assert_same_bytes(scenarios: &[Scenario]) {
     let run = |jobs: &str| {
         let directory = tempfile::tempdir().unwrap();
         let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
-        sim.arg("run").args(scenarios.iter().map(|scenario| &scenario.address));
+        sim.arg("run").args(scenarios.iter().map(|scenario| &scenario.source));
         sim.args(["--matrix", "--seeds", "3..3", "--keep-all", "--jobs", jobs]);
         sim.args(["--out", "runs"]).current_dir(&directory); // The pages name the path.
         let output = sim.output().unwrap();
@@ -244,7 +246,7 @@ fn every_kind_of_fault_fires_and_nothing_breaks_under_epoch() {
         }
         let events = result.events.iter().map(|event| event.kind.to_string());
         let fired: Vec<String> = events.filter(|event| event.starts_with("fault")).collect();
-        let actions = scenario.description().actions.names();
+        let actions = scenario.variant().actions.names();
         let kinds =
             FaultKind::COMMON.into_iter().filter(|kind| SimBackend.unsupported(*kind).is_none());
         for kind in kinds.map(FaultKind::name).chain(actions) {

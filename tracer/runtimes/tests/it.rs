@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use hosts::stdio::Stdio;
 use testbed::run::runner::run_seed;
-use testbed::spec::scenario::Subject;
-use testbed::spec::system::{System, Tracee};
+use testbed::spec::scenario::SystemUnderTest;
+use testbed::spec::system::{NodeCommand, System};
 
 const NODES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nodes");
 const RUST: &str = env!("CARGO_BIN_EXE_rust-node");
@@ -26,14 +26,14 @@ workload = { kind = "broadcast", clients = 3, duration = "6s", deadline = "5s", 
 /// The operations and messages of a run that passes, with their times.
 fn bytes(command: &[&str], seed: u64) -> String {
     let arguments = command[1..].iter().map(ToString::to_string).collect();
-    let program = Tracee {
+    let program = NodeCommand {
         has_private_tmp: false,
-        path: Tracee::locate(command[0]).unwrap(),
+        path: NodeCommand::locate(command[0]).unwrap(),
         arguments,
         environment: Vec::new(),
     };
-    let scenario =
-        Subject::new(System::of_program(command[0], program).leak()).parse("x", "x", SCENARIO);
+    let scenario = SystemUnderTest::new(System::of_node_command(command[0], program).leak())
+        .parse("x", "x", SCENARIO);
 
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
     let (report, result) = run_seed(&backend, &Arc::new(scenario.unwrap()), seed);

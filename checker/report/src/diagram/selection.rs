@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use super::AFTER_NS;
-use crate::run::Recorded;
+use crate::run::RecordedOperation;
 use checker::{history::Access, messages::Message};
 
 /// Maximum number of messages of one kind in a diagram.
@@ -20,7 +20,7 @@ const LOST_MAX: usize = 4;
 /// The messages that explain the evidence, in their recorded order.
 pub(super) fn select<'r>(
     all: &[&'r Message],
-    evidence: &[&Recorded],
+    evidence: &[&RecordedOperation],
     period: RangeInclusive<u64>,
 ) -> impl Iterator<Item = &'r Message> {
     // The period includes the faults before the evidence, which matter only for known elections.
@@ -57,7 +57,7 @@ fn find<'r>(
 /// each link.
 fn by_entries(
     all: &[&Message],
-    evidence: &[&Recorded],
+    evidence: &[&RecordedOperation],
     period: &RangeInclusive<u64>,
 ) -> BTreeSet<usize> {
     let mut chosen = BTreeSet::new();
@@ -92,10 +92,10 @@ fn by_entries(
 /// The messages of each operation's node while it ran, and the first lost one of some links.
 fn by_times(
     all: &[&Message],
-    evidence: &[&Recorded],
+    evidence: &[&RecordedOperation],
     period: &RangeInclusive<u64>,
 ) -> BTreeSet<usize> {
-    let is_at = |message: &Message, operation: &Recorded| {
+    let is_at = |message: &Message, operation: &RecordedOperation| {
         operation.last().node.is_some_and(|node| message.involves(node))
     };
 

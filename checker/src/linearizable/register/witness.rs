@@ -130,7 +130,7 @@ fn place_unversioned_reads(actions: &[Action], order: &mut Order) -> bool {
 fn is_linearization(actions: &[Action], order: &Order) -> bool {
     /// Sorted by these fields, the write of a slot comes before its reads.
     #[derive(Eq, Ord, PartialEq, PartialOrd)]
-    struct Placed {
+    struct SortKey {
         slot: Slot,
         is_read: bool,
         invoked: Position,
@@ -142,7 +142,7 @@ fn is_linearization(actions: &[Action], order: &Order) -> bool {
         match slot {
             Some(slot) => {
                 let is_read = !action.is_write;
-                sequence.push(Placed { slot, is_read, invoked: action.invoked, index });
+                sequence.push(SortKey { slot, is_read, invoked: action.invoked, index });
             }
             // An open write whose version no read returned never happened.
             None if action.is_open() => {}

@@ -2,8 +2,8 @@
 
 use super::{
     meter::{Meter, Stop},
-    space::{Configuration, Placed, Space},
-    visited::Visited,
+    space::{Configuration, Placement, Space},
+    visited::VisitedSet,
 };
 use crate::{history::Position, linearizable::model::Model, map::Set};
 
@@ -57,19 +57,19 @@ pub(super) fn longest<M: Model>(
 }
 
 /// The calls of a trace in the order in which they take effect, each once.
-fn order_of(trace: Vec<Placed>) -> Vec<Position> {
+fn order_of(trace: Vec<Placement>) -> Vec<Position> {
     let mut order = Set::default();
     let mut last_overwrite = 0;
     for placed in trace {
         match placed {
-            Placed::Call(call) => {
+            Placement::Call(call) => {
                 // An update without an effect may have been placed twice.
                 order.shift_remove(&call);
                 order.insert(call);
             }
-            Placed::Overwrite(call) => last_overwrite = order.insert_full(call).0,
-            Placed::Hidden(call) if order.contains(&call) => {}
-            Placed::Hidden(call) => {
+            Placement::Overwrite(call) => last_overwrite = order.insert_full(call).0,
+            Placement::Hidden(call) if order.contains(&call) => {}
+            Placement::Hidden(call) => {
                 order.shift_insert(last_overwrite.min(order.len()), call);
                 last_overwrite += 1;
             }
@@ -85,7 +85,7 @@ fn explore<M: Model>(
     meter: &mut Meter<'_>,
     mut on_dead_end: impl FnMut(&[Frame]),
 ) -> Result<bool, Stop> {
-    let mut visited = Visited::default();
+    let mut visited = VisitedSet::default();
     let mut path = vec![Frame { configuration: space.start(), tried: 0 }];
 
     while let Some(Frame { configuration, tried }) = path.last_mut() {

@@ -129,7 +129,7 @@ impl Configuration {
 
 /// A placed call in the trace of an order, given by its invocation.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Placed {
+pub(super) enum Placement {
     Call(Position),
     Overwrite(Position),
     /// A call that came just before the last overwrite.
@@ -156,7 +156,7 @@ pub(super) struct Space<'p, M: Model> {
     /// The highest level of any configuration.
     pub(super) deepest: u32,
     /// The moves, while they are recorded.
-    pub(super) trace: Option<Vec<Placed>>,
+    pub(super) trace: Option<Vec<Placement>>,
 }
 
 impl<'p, M: Model> Space<'p, M> {
@@ -275,7 +275,7 @@ impl<'p, M: Model> Space<'p, M> {
         let Entry { need, effect, invoked, .. } = self.closed[from.level as usize];
         if need == Need::Required && effect.is_always_possible() && !from.has(Status::Spent, target)
         {
-            record(&mut self.trace, Placed::Hidden(invoked));
+            record(&mut self.trace, Placement::Hidden(invoked));
         }
         Some(self.advanced(from.clone()))
     }
@@ -382,7 +382,7 @@ impl<'p, M: Model> Space<'p, M> {
             return None;
         }
 
-        let placed = if overwrites { Placed::Overwrite } else { Placed::Call };
+        let placed = if overwrites { Placement::Overwrite } else { Placement::Call };
         record(&mut self.trace, placed(entry.invoked));
         let mut next =
             Configuration { state: state as u32, is_unobserved: can_wait, ..from.clone() };
@@ -399,7 +399,7 @@ impl<'p, M: Model> Space<'p, M> {
             {
                 next.set(Status::Owed, slot, false);
                 next.is_unobserved = false;
-                record(&mut self.trace, Placed::Call(other.invoked));
+                record(&mut self.trace, Placement::Call(other.invoked));
             }
         }
         Some(next)
@@ -437,7 +437,7 @@ impl<'p, M: Model> Space<'p, M> {
                 _ if entry.need == Need::Optional => {}
                 Effect::Conditional => next.set(Status::Due, slot, true),
                 Effect::Read if self.step(next.state, entry).is_some() => {
-                    record(&mut self.trace, Placed::Call(entry.invoked));
+                    record(&mut self.trace, Placement::Call(entry.invoked));
                 }
                 _ => next.set(Status::Owed, slot, true),
             }
@@ -472,7 +472,7 @@ fn level_at(closed: &[Entry], position: Position) -> u32 {
     closed.partition_point(|entry| entry.deadline < position) as u32
 }
 
-fn record(trace: &mut Option<Vec<Placed>>, placed: Placed) {
+fn record(trace: &mut Option<Vec<Placement>>, placed: Placement) {
     if let Some(trace) = trace {
         trace.push(placed);
     }

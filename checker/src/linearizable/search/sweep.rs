@@ -8,7 +8,7 @@ use std::mem;
 use super::{
     meter::{Meter, Stop},
     space::{Configuration, OVERWRITE_COST, Space},
-    visited::Visited,
+    visited::VisitedSet,
 };
 use crate::{history::Position, linearizable::model::Model};
 
@@ -24,7 +24,7 @@ pub(super) enum Bound {
 
 /// Result of a sweep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Swept {
+pub(super) enum SweepResult {
     /// A configuration has met all deadlines up to the end.
     Passed,
     /// There is no linearization.
@@ -35,7 +35,7 @@ pub(super) enum Swept {
 
 /// The configurations of one level.
 struct Level {
-    visited: Visited,
+    visited: VisitedSet,
     bound: Bound,
     /// The lowest cost of all.
     cost_min: u32,
@@ -49,10 +49,10 @@ pub(super) fn sweep<M: Model>(
     bound: Bound,
     end: Position,
     meter: &mut Meter<'_>,
-) -> Result<Swept, Stop> {
+) -> Result<SweepResult, Stop> {
     let start = space.start();
     if space.is_goal(&start) {
-        return Ok(Swept::Passed);
+        return Ok(SweepResult::Passed);
     }
 
     let mut this = Level::new(bound);
@@ -73,7 +73,7 @@ pub(super) fn sweep<M: Model>(
                     None => {}
                     Some(to) if to.level == from.level => this.add(to),
                     Some(to) if space.is_goal(&to) || space.deadline(to.level) > end => {
-                        return Ok(Swept::Passed);
+                        return Ok(SweepResult::Passed);
                     }
                     Some(to) => next.add(to),
                 }
@@ -85,7 +85,7 @@ pub(super) fn sweep<M: Model>(
 
         if next.visited.all.is_empty() {
             let has_dropped = this.has_dropped || next.has_dropped;
-            return Ok(if has_dropped { Swept::Stuck } else { Swept::Refuted });
+            return Ok(if has_dropped { SweepResult::Stuck } else { SweepResult::Refuted });
         }
 
         this.visited.clear();
@@ -96,7 +96,7 @@ pub(super) fn sweep<M: Model>(
 
 impl Level {
     fn new(bound: Bound) -> Self {
-        Self { visited: Visited::default(), bound, cost_min: u32::MAX, has_dropped: false }
+        Self { visited: VisitedSet::default(), bound, cost_min: u32::MAX, has_dropped: false }
     }
 
     /// Whether a configuration is so much more expensive than the cheapest that it is dropped.

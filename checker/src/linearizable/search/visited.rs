@@ -13,7 +13,7 @@ const COMPARISONS_PER_STEP: usize = 8;
 
 /// The configurations that a search has reached.
 #[derive(Default)]
-pub(super) struct Visited {
+pub(super) struct VisitedSet {
     /// All that were added, in that order. Those that were replaced are `None`.
     pub(super) all: Vec<Option<Configuration>>,
     /// Indexes in `all`.
@@ -24,7 +24,7 @@ pub(super) struct Visited {
     comparisons: usize,
 }
 
-impl Visited {
+impl VisitedSet {
     pub(super) fn clear(&mut self) {
         self.all.clear();
         self.by_key.clear();

@@ -26,7 +26,7 @@ const EXPECTED_RESULTS: &str = "the steps of the invocation, as [\"send\", key, 
                                 or [\"poll\", lists of [offset, message] by key]";
 
 /// A message that a client has sent, or tried to.
-pub(super) struct Sent<'h> {
+pub(super) struct SentMessage<'h> {
     pub(super) operation: &'h Operation,
     pub(super) key: &'h Value,
     pub(super) message: &'h Value,
@@ -45,7 +45,7 @@ pub(super) struct Poll<'h> {
 
 /// What an operation does with one log.
 pub(super) enum Step<'h> {
-    Send(Sent<'h>),
+    Send(SentMessage<'h>),
     Poll(Poll<'h>),
     /// An `ok` final poll has asked for the messages from an offset on.
     FinalRequest {
@@ -120,7 +120,7 @@ impl<'h> Parser<'h> {
         let parse =
             |offset: &Value| offset.as_i64().ok_or_else(|| operation.invalid_output("an offset"));
         let offset = operation.output().map(parse).transpose()?;
-        self.steps.push(Step::Send(Sent { operation, key, message, offset }));
+        self.steps.push(Step::Send(SentMessage { operation, key, message, offset }));
         Ok(())
     }
 
@@ -222,7 +222,7 @@ impl<'h> Parser<'h> {
         };
 
         let key = self.key(key);
-        self.steps.push(Step::Send(Sent { operation, key, message, offset }));
+        self.steps.push(Step::Send(SentMessage { operation, key, message, offset }));
         Some(())
     }
 

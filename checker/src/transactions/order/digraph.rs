@@ -30,7 +30,7 @@ struct Edge {
 
 /// How a node was last reached.
 #[derive(Clone, Copy)]
-struct Reached {
+struct Arrival {
     /// The number of the walk. It saves clearing the table for each one.
     walk: u64,
     edge: EdgeId,
@@ -44,7 +44,7 @@ pub(super) struct Digraph {
     newest: Vec<[EdgeId; 2]>,
     /// The place of each node in the order, once the graph is sorted.
     places: Vec<u32>,
-    reached: Vec<Reached>,
+    reached: Vec<Arrival>,
     walks: u64,
 }
 
@@ -232,9 +232,9 @@ impl Digraph {
         may_follow: impl Fn(&Self, EdgeId, Node) -> bool,
     ) -> Vec<Node> {
         let mut reached = std::mem::take(&mut self.reached);
-        reached.resize(self.node_count(), Reached { walk: 0, edge: NONE });
+        reached.resize(self.node_count(), Arrival { walk: 0, edge: NONE });
         self.walks += 1;
-        reached[start as usize] = Reached { walk: self.walks, edge: NONE };
+        reached[start as usize] = Arrival { walk: self.walks, edge: NONE };
 
         // The nodes from `done` on are the queue.
         let mut nodes = vec![start];
@@ -242,7 +242,7 @@ impl Digraph {
         while done < nodes.len() && nodes.last() != Some(&goal) {
             for (edge, next) in self.neighbours(nodes[done], direction) {
                 if reached[next as usize].walk != self.walks && may_follow(self, edge, next) {
-                    reached[next as usize] = Reached { walk: self.walks, edge };
+                    reached[next as usize] = Arrival { walk: self.walks, edge };
                     nodes.push(next);
                     if next == goal {
                         break;

@@ -95,7 +95,7 @@ impl Refutation {
 }
 
 /// A proof, and the choices that it assumes, by their indexes.
-struct Proved {
+struct ConditionalProof {
     proof: Refutation,
     assumed: BTreeSet<usize>,
 }
@@ -110,7 +110,7 @@ struct Prover<'l> {
 
 impl Prover<'_> {
     /// Refutes the choices that are made so far.
-    fn refute(&mut self) -> Option<Proved> {
+    fn refute(&mut self) -> Option<ConditionalProof> {
         let choice = self.next_case()?;
         let index = self.polygraph.choices.len();
 
@@ -134,11 +134,11 @@ impl Prover<'_> {
         }
 
         let proof = Refutation::Cases { key: chains[0].key, writers, proofs: Box::new(proofs) };
-        Some(Proved { proof, assumed: &first.assumed | &second.assumed })
+        Some(ConditionalProof { proof, assumed: &first.assumed | &second.assumed })
     }
 
     /// Refutes the choices so far together with one more, and takes that one back.
-    fn refute_with(&mut self, choice: Choice) -> Option<Proved> {
+    fn refute_with(&mut self, choice: Choice) -> Option<ConditionalProof> {
         let count = self.polygraph.choices.len();
         let proved = match self.polygraph.choose(choice) {
             Ok(()) => self.refute(),
@@ -148,8 +148,8 @@ impl Prover<'_> {
         proved
     }
 
-    fn by_cycle(&self, cycle: &[EdgeId]) -> Proved {
-        Proved {
+    fn by_cycle(&self, cycle: &[EdgeId]) -> ConditionalProof {
+        ConditionalProof {
             proof: Refutation::Cycle(self.polygraph.links(cycle)),
             assumed: cycle.iter().filter_map(|edge| self.polygraph.choice_of(*edge)).collect(),
         }

@@ -15,11 +15,11 @@ use crate::{
 };
 
 /// Fails with the first transaction that the order does not explain.
-type Replayed = Result<(), (TransactionId, Mismatch)>;
+type ReplayResult = Result<(), (TransactionId, Mismatch)>;
 
 /// The committed state of a key.
 #[derive(Clone, Default)]
-struct Stored<'h> {
+struct KeyState<'h> {
     /// The elements of a list, or the one value of a register.
     values: Vec<&'h Value>,
     /// The place of the last commit that wrote it.
@@ -31,8 +31,8 @@ struct Stored<'h> {
 /// Each transaction reads at its begin and writes at its commit, and none may write a key that
 /// another has written in between. If each commit follows its begin directly, that is a serial
 /// execution; otherwise it is snapshot isolation.
-pub(super) fn replay(analysis: &Analysis<'_>, points: &[Point], order: Order) -> Replayed {
-    let mut database = vec![Stored::default(); analysis.keys.len()];
+pub(super) fn replay(analysis: &Analysis<'_>, points: &[Point], order: Order) -> ReplayResult {
+    let mut database = vec![KeyState::default(); analysis.keys.len()];
     let mut begins = vec![None; analysis.steps.len()];
     let mut commits = vec![None; analysis.steps.len()];
 
@@ -79,8 +79,8 @@ fn apply<'h>(datatype: Datatype, values: &mut Vec<&'h Value>, written: &'h Value
 fn check_reads<'h>(
     analysis: &Analysis<'h>,
     id: TransactionId,
-    database: &[Stored<'h>],
-) -> Replayed {
+    database: &[KeyState<'h>],
+) -> ReplayResult {
     let mut own_writes: Map<u32, Vec<&Value>> = Map::default();
     for step in analysis.steps[id as usize].iter() {
         if step.is_write {
@@ -104,7 +104,7 @@ fn check_client_order(
     order: Order,
     begins: &[Option<u32>],
     commits: &[Option<u32>],
-) -> Replayed {
+) -> ReplayResult {
     if order == Order::None {
         return Ok(());
     }

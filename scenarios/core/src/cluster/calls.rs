@@ -15,14 +15,14 @@ const KINDS_MAX: usize = 1_000;
 #[derive(Clone, Debug, Default)]
 pub struct Calls {
     /// The calls in their order.
-    pub made: Vec<MadeCall>,
+    pub made: Vec<CallRecord>,
     /// The shared copy of each kind.
     kinds: BTreeMap<CallKind, Arc<CallKind>>,
 }
 
 /// One call.
 #[derive(Clone, Debug)]
-pub struct MadeCall {
+pub struct CallRecord {
     /// Time since the workload began.
     pub time: Duration,
     /// The caller.
@@ -45,7 +45,7 @@ impl Calls {
         }
 
         let kind = self.kinds.entry(kind).or_insert_with_key(|kind| Arc::new(kind.clone()));
-        self.made.push(MadeCall { time, host, kind: kind.clone() });
+        self.made.push(CallRecord { time, host, kind: kind.clone() });
     }
 
     /// Whether no call is left out.

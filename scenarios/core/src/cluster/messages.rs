@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-pub use checker::messages::{Loss, Message, Party, Printed};
+pub use checker::messages::{LogLine, Loss, Message, Party};
 
 /// Combines what senders and receivers recorded, in the order of their times. Leaves out heartbeats
 /// that arrive, and messages that repeat the last one on their link.

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
-use crate::spec::scenario::{Counted, Scenario, Start, Target, Trigger};
+use crate::spec::scenario::{CountUnit, Scenario, Start, Target, Trigger};
 use crate::units::nanoseconds;
 use crate::workload::protocol::Message as Request;
 use crate::workload::{Completion, Function, Invocation, Shared};
@@ -59,11 +59,11 @@ impl Counts {
 
     /// Number of operations of the given kind.
     #[must_use]
-    pub fn of(self, what: Counted) -> u64 {
+    pub fn of(self, what: CountUnit) -> u64 {
         match what {
-            Counted::Writes => self.writes,
-            Counted::Reads => self.reads,
-            Counted::Operations => self.operations(),
+            CountUnit::Writes => self.writes,
+            CountUnit::Reads => self.reads,
+            CountUnit::Operations => self.operations(),
         }
     }
 }
@@ -86,8 +86,11 @@ impl RunRecorder {
             _ => None,
         });
         let state = State { watches: triggers.collect(), ..State::default() };
-        let shared =
-            Shared::new(scenario.workload.clone(), scenario.abilities(), scenario.shards() > 1);
+        let shared = Shared::new(
+            scenario.workload.clone(),
+            scenario.client_capabilities(),
+            scenario.shards() > 1,
+        );
         let record = Self {
             origin: cluster.now(),
             cluster,

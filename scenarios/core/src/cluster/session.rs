@@ -105,7 +105,7 @@ impl Session {
 
     async fn draw_operations(mut self) {
         let end = self.scenario.workload.duration;
-        let is_steady = self.scenario.description().client().has_steady_rate();
+        let is_steady = self.scenario.variant().client().has_steady_rate();
         let mut due = Duration::ZERO;
         let mut rest_of_burst = 0;
 

@@ -8,7 +8,7 @@ use crate::cluster::{Endpoint, ResolvedFault};
 use crate::spec::scenario::DiskFault;
 
 /// An active fault of a single endpoint.
-struct Injected {
+struct Injection {
     /// Index of the scheduled fault.
     index: usize,
     fault: ResolvedFault,
@@ -29,7 +29,7 @@ pub(super) struct Disk {
 #[derive(Default)]
 pub(super) struct ActiveFaults {
     /// Faults of single endpoints, in the order in which they began.
-    injected: Vec<Injected>,
+    injected: Vec<Injection>,
     /// Disks that are broken, whether or not their nodes have noticed.
     pub(super) broken_disks: Vec<Disk>,
     /// Disks that have failed. Their nodes may stop, and are not started again meanwhile.
@@ -49,12 +49,12 @@ pub(super) struct ActiveFaults {
 impl ActiveFaults {
     /// Adds a fault that begins, as part of the scheduled fault of that index.
     pub(super) fn add(&mut self, index: usize, fault: ResolvedFault) {
-        self.injected.push(Injected { index, fault });
+        self.injected.push(Injection { index, fault });
     }
 
     /// Removes a fault that ends. Returns whether it was active.
     pub(super) fn remove(&mut self, index: usize, fault: &ResolvedFault) -> bool {
-        let is_same = |other: &Injected| other.index == index && other.fault == *fault;
+        let is_same = |other: &Injection| other.index == index && other.fault == *fault;
         let Some(position) = self.injected.iter().position(is_same) else { return false };
 
         self.injected.remove(position);

@@ -91,7 +91,7 @@ impl Nemesis {
         let concerns_clients = |scheduled: &ScheduledFault| match &scheduled.fault {
             Fault::Kill(group) | Fault::Pause(group) => group.0.contains(&Target::Clients),
             Fault::Disk { node, fault: DiskFault::Full } => {
-                !self.scenario.description().disk.stops_on_error
+                !self.scenario.variant().disk.stops_on_error
                     || !node.0.iter().all(|target| target.is_node())
             }
             _ => false,

@@ -112,7 +112,7 @@ impl Nemesis {
             DiskFault::BitFlipIn(_) => Some(
                 "no file with content matches the pattern; look at the files with `replay --until`",
             ),
-            DiskFault::Full if !self.scenario.description().disk.stops_on_error => Some(NOT_MET),
+            DiskFault::Full if !self.scenario.variant().disk.stops_on_error => Some(NOT_MET),
             _ => None,
         }
     }
@@ -162,7 +162,7 @@ impl Nemesis {
 
     /// Whether a host must exit after a failed write or sync. Only nodes can promise that.
     pub(super) fn stops_on_error(&self, host: Endpoint) -> bool {
-        host.node().is_some() && self.scenario.description().disk.stops_on_error
+        host.node().is_some() && self.scenario.variant().disk.stops_on_error
     }
 
     /// Breaks a disk, and describes its failure once the backend or a client has seen it.

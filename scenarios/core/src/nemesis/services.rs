@@ -29,7 +29,7 @@ impl Nemesis {
 
     async fn wait_for_service(&self, service: Endpoint) -> Option<FaultResult> {
         // Other faults may slow its start down until the workload ends.
-        let timeout = self.scenario.description().start_timeout();
+        let timeout = self.scenario.variant().start_timeout();
         let give_up_at = self.record.now() + self.time_left() + timeout;
         let mut delay = RETRY_MIN;
 

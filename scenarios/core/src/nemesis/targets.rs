@@ -138,11 +138,11 @@ impl ResolvedTargets {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::spec::scenario::Subject;
+    use crate::spec::scenario::SystemUnderTest;
     use crate::spec::system::System;
 
     pub(in crate::nemesis) fn scenario(text: &str) -> Scenario {
-        Subject::new(System::find("kv").unwrap().leak()).parse("x", "x.toml", text).unwrap()
+        SystemUnderTest::new(System::find("kv").unwrap().leak()).parse("x", "x.toml", text).unwrap()
     }
 
     /// Resolved targets of a scenario's first fault. The writer of n1 to n3 is n1, and the writer

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::output::run_dir::write_file;
 use crate::output::summary::{BatchSummary, Outcome, Summary, Tally};
-use crate::spec::scenario::Expected;
+use crate::spec::scenario::Expectation;
 
 /// Results of several batches.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -187,7 +187,7 @@ fn cell(tally: &Tally) -> (String, Cell) {
 }
 
 impl Cell {
-    fn expects(&self, expected: Expected) -> bool {
+    fn expects(&self, expected: Expectation) -> bool {
         self.expected == expected.to_string()
     }
 

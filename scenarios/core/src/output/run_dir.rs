@@ -228,7 +228,7 @@ fn write_records(dir: &Path, scenario: &Scenario, result: &RunResult) -> io::Res
     }
 
     let path = dir.join("messages.jsonl");
-    match &scenario.description().events {
+    match &scenario.variant().events {
         // Nodes that record their own messages know only one end of each.
         Some(events) => {
             write_lines(&path, &messages::pair(&result.messages, events.heartbeat.as_deref()))
@@ -414,14 +414,14 @@ pub fn replay_command(scenario: &Scenario, seed: u64) -> String {
 #[must_use]
 pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     let system = scenario.system();
-    let program = scenario.subject.rules.program();
+    let program = scenario.sut.hooks.program();
     let mut words =
-        vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.address)];
+        vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.source)];
 
     let profile = scenario.profile();
     if !profile.is_built_in {
         let flag = if profile.has_system_file { "system" } else { "bin" };
-        words.push(format!("--{flag} {}", quoted(&system.address)));
+        words.push(format!("--{flag} {}", quoted(&system.source)));
     }
     words.push(format!("--seed {seed}"));
 
@@ -431,9 +431,9 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         words.push(format!("--{flag} {}", scenario.variant));
     }
 
-    if let Some(workload) = scenario.subject.workload {
+    if let Some(workload) = scenario.sut.workload {
         // With a relative path, the command also works in another clone, such as that of CI.
-        let address = PathBuf::from(workload.address());
+        let address = PathBuf::from(workload.source());
         let here = std::env::current_dir().unwrap_or_default();
         let address = address.strip_prefix(here).unwrap_or(&address);
         words.push(format!("--workload {}", quoted(&address.to_string_lossy())));
@@ -441,7 +441,7 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     for (setting, value) in &system.settings {
         words.push(format!("--set {}", quoted(&format!("{setting}={}", text(value)))));
     }
-    if let Some(factor) = scenario.subject.rate_factor {
+    if let Some(factor) = scenario.sut.rate_factor {
         words.push(format!("--rate-factor {factor}"));
     }
 
@@ -452,7 +452,7 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         words.push(format!("--out {}", quoted(&dir.to_string_lossy())));
     }
 
-    if let Some(program) = &system.program {
+    if let Some(program) = &system.node_command {
         for (variable, value) in &program.environment {
             words.push(format!("--env {}", quoted(&format!("{variable}={value}"))));
         }

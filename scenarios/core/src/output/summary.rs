@@ -17,7 +17,7 @@ use crate::run::assertions::Assertions;
 use crate::run::result::{Failure, SeedReport};
 use crate::run::runner::Batch;
 use crate::run::statistics::Statistics;
-use crate::spec::scenario::{Cost, Expected, Scenario};
+use crate::spec::scenario::{Cost, Expectation, Scenario};
 use crate::workload::Check;
 
 /// Comparison with the expected results, from best to worst.
@@ -300,7 +300,7 @@ fn longest_gap(reports: &[SeedReport]) -> Option<LongestGap> {
 fn first_of_interest(guarantees: &[Tally], failed: &[FailedSeed]) -> Option<u64> {
     let first_unexpected = guarantees
         .iter()
-        .filter(|tally| tally.expected == Expected::Holds)
+        .filter(|tally| tally.expected == Expectation::Holds)
         .filter_map(|tally| tally.first_violated)
         .chain(failed.iter().map(|failed| failed.seed))
         .min();

@@ -15,7 +15,7 @@ use checker::node_events::Transition;
 use checker::text::shortened;
 use checker::{Guarantee, Verdict, Witness};
 
-pub use self::around::Around;
+pub use self::around::Focus;
 pub use self::colour::colourize;
 use self::lines::Line;
 use crate::cluster::messages::Message;
@@ -69,13 +69,13 @@ pub fn render(scenario: &Scenario, report: &SeedReport, result: &RunResult) -> S
 /// Renders the events around a focus. Returns `None` if the run does not contain the focus.
 #[must_use]
 pub fn render_around(
-    around: &Around,
+    around: &Focus,
     scenario: &Scenario,
     report: &SeedReport,
     result: &RunResult,
 ) -> Option<String> {
     let evidence = evidence(report);
-    let selection = if *around != Around::Verdict {
+    let selection = if *around != Focus::Verdict {
         Selection::Excerpt(around::cut(around, result, &evidence)?)
     } else if !scenario.profile().is_built_in && evidence.is_empty() {
         // A node that misbehaves ends the run, so the last events lead up to that.
@@ -184,7 +184,7 @@ impl TimelineWriter {
         self.head(scenario, report)?;
 
         // Nodes with events say what they do, so their messages would only repeat that.
-        let has_events = scenario.description().events.is_some();
+        let has_events = scenario.variant().events.is_some();
         self.body(result, if has_events { &[] } else { &result.messages })?;
 
         if let Some(time) = result.stopped_at {
@@ -199,11 +199,11 @@ impl TimelineWriter {
         writeln!(text, "{}: {}", scenario.id, scenario.title)?;
 
         let seed = report.seed;
-        let cluster = scenario.subject.rules.describe(scenario);
+        let cluster = scenario.sut.hooks.describe(scenario);
         let WorkloadSettings { kind, clients, keys, duration, .. } = scenario.workload;
         let duration = HumanDuration(duration);
 
-        if scenario.description().events.is_none() {
+        if scenario.variant().events.is_none() {
             write!(text, "seed {seed}. {cluster}. {kind}, {clients} clients, {duration}. ")?;
         } else {
             let variant = format!("{} {}", scenario.system().variant_field(), scenario.variant);

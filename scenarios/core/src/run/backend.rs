@@ -13,7 +13,7 @@ pub trait Backend: Send + Sync {
     fn name(&self) -> &'static str;
 
     /// Whether the backend runs in real time, in which a seed does not repeat a run.
-    fn is_real(&self) -> bool {
+    fn is_real_time(&self) -> bool {
         false
     }
 

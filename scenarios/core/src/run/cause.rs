@@ -44,7 +44,7 @@ pub(crate) fn explain(verdicts: &mut [(Check, Verdict)], result: &mut RunResult)
 }
 
 /// A value that a client has added, and that a later read lacks.
-struct Missing {
+struct MissingValue {
     value: i64,
     /// The node that has served the read.
     node: u64,
@@ -54,7 +54,7 @@ struct Missing {
     was_there: bool,
 }
 
-impl Missing {
+impl MissingValue {
     fn of(evidence: &Evidence) -> Option<Self> {
         let mut served = evidence.events.iter().filter_map(|witness| match witness {
             Witness::Operation { invoke, completion, .. } => {
@@ -89,8 +89,8 @@ impl Missing {
 
 /// Follows a missing value through the messages, marks some of them, and describes its fate.
 fn follow(evidence: &Evidence, result: &mut RunResult) -> Option<String> {
-    let missing = Missing::of(evidence)?;
-    let Missing { value, node, .. } = missing;
+    let missing = MissingValue::of(evidence)?;
+    let MissingValue { value, node, .. } = missing;
     let ignored = fields_without_values(result);
     let (mut to_node, mut elsewhere): (Vec<_>, Vec<_>) = result
         .messages
@@ -125,8 +125,8 @@ fn follow(evidence: &Evidence, result: &mut RunResult) -> Option<String> {
 }
 
 /// Describes what happened to the messages that carried the value to the node that lacks it.
-fn describe_fate(missing: &Missing, messages: &[&mut Message]) -> Option<String> {
-    let Missing { value, node, .. } = missing;
+fn describe_fate(missing: &MissingValue, messages: &[&mut Message]) -> Option<String> {
+    let MissingValue { value, node, .. } = missing;
     let Some(last) = messages.last() else { return Some(format!("no node sent it to n{node}")) };
 
     if let Some(arrived) = messages.iter().find(|message| message.received.is_some()) {

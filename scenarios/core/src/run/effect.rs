@@ -23,7 +23,7 @@ pub(super) fn failures(
         failures.push(Failure::FaultFailed { why });
     }
 
-    let drawn = results.get(scenario.drawn.first()..).unwrap_or_default();
+    let drawn = results.get(scenario.generated.first()..).unwrap_or_default();
     if !drawn.is_empty() && drawn.iter().all(|result| *result == FaultResult::Skipped) {
         failures.push(Failure::NoDrawnFault { drawn: drawn.len() });
     }

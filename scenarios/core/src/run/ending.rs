@@ -30,7 +30,7 @@ use crate::spec::scenario::Scenario;
 use crate::spec::system::Serves;
 use crate::units::nanoseconds;
 use crate::workload::Invocation;
-use crate::workload::check::{Judge, Recorded};
+use crate::workload::check::{Judge, RunRecord};
 
 /// Delay before a probe or a final read is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -111,7 +111,7 @@ impl FinalPhase<'_> {
             }
 
             // The last writes, and the probes, may need this time to reach all nodes.
-            let settle = self.scenario.description().settle.0;
+            let settle = self.scenario.variant().settle.0;
             if !settle.is_zero() {
                 sleep(settle).await;
             }
@@ -119,7 +119,7 @@ impl FinalPhase<'_> {
             let probed: Vec<String> = probes.into_iter().map(|(_, key)| key).collect();
             let unreadable = self.read_in_rounds(sessions, &probed).await.err();
             // Without events, the check `answers_again` tells of this, and names the node.
-            if failures.is_empty() && self.scenario.description().events.is_some() {
+            if failures.is_empty() && self.scenario.variant().events.is_some() {
                 failures.extend(unreadable.map(Failure::from));
             }
         }
@@ -134,7 +134,7 @@ impl FinalPhase<'_> {
         let mut numbers: Vec<u64> =
             (self.scenario.workload.clients.into()..self.scenario.sessions()).collect();
         numbers.shuffle(&mut stream(self.seed, "final reads", 0));
-        if !self.damaged.is_empty() && self.scenario.description().serves() == Serves::All {
+        if !self.damaged.is_empty() && self.scenario.variant().serves() == Serves::All {
             self.spare_damaged(&mut numbers).await;
         }
 
@@ -180,7 +180,7 @@ impl FinalPhase<'_> {
 
                 // Each session gets a turn, even if the others have used up the time.
                 if self.record.now() >= give_up_at && attempts >= sessions.len() {
-                    let has_shards = self.scenario.description().sharding.is_some();
+                    let has_shards = self.scenario.variant().sharding.is_some();
                     let shard = has_shards.then_some(u64::from(*shard));
                     failures.push(Failure::NotRecovered { shard, error });
                     break;
@@ -214,7 +214,7 @@ impl FinalPhase<'_> {
         probed: &[String],
     ) -> Result<(), Unreadable> {
         let workload = &self.scenario.workload;
-        let has_rounds = self.scenario.description().may_be_stale() && !workload.kind.is_eventual();
+        let has_rounds = self.scenario.variant().may_be_stale() && !workload.kind.is_eventual();
         let give_up_at = self.record.now() + workload.recovery_timeout;
         let mut agreement: Option<Agreement> = None;
 
@@ -264,7 +264,8 @@ impl FinalPhase<'_> {
             data => Some(Judge::no_lost_write(data)),
         };
 
-        let verdict = judge.and_then(|judge| judge.decide(&Recorded::new(&history, &[], &[])).ok());
+        let verdict =
+            judge.and_then(|judge| judge.decide(&RunRecord::new(&history, &[], &[])).ok());
         verdict.is_some_and(|verdict| verdict.is_violated())
     }
 

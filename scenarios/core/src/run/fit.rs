@@ -159,8 +159,8 @@ fn of_any_disk(fault: DiskFault) -> Fault {
 fn memory(scenario: &Scenario) -> u64 {
     let workload = &scenario.workload;
     let operations = workload.operations();
-    let members = if scenario.description().events.is_some() { scenario.members() } else { 0 };
+    let members = if scenario.variant().events.is_some() { scenario.members() } else { 0 };
     let each = OPERATION_BYTES + EVENT_BYTES * f64::from(members);
-    let elements = workload.kind.elements_read(workload, &scenario.abilities());
+    let elements = workload.kind.elements_read(workload, &scenario.client_capabilities());
     (operations * each + elements * ELEMENT_BYTES) as u64
 }

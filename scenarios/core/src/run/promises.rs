@@ -14,7 +14,7 @@ use checker::{Event, EventKind, Gap, Guarantee, NodeEvent};
 use crate::cluster::record::RunRecorder;
 use crate::fault_event::FaultEvent;
 use crate::run::result::Failure;
-use crate::spec::scenario::{Expected, Fault, Scenario};
+use crate::spec::scenario::{Expectation, Fault, Scenario};
 use crate::units::nanoseconds;
 
 /// Time in which the cluster recovers from an earlier fault, in nanoseconds.
@@ -29,8 +29,8 @@ pub(super) fn check(
     history: &[Event],
     events: &[NodeEvent],
 ) -> Option<Failure> {
-    let is_promising = scenario.description().events.is_none()
-        || scenario.description().is_promised(Guarantee::Availability.into());
+    let is_promising = scenario.variant().events.is_none()
+        || scenario.variant().is_promised(Guarantee::Availability.into());
     if !is_promising || scenario.faults.iter().any(|scheduled| scheduled.fault.is_command()) {
         return None;
     }
@@ -63,7 +63,7 @@ fn check_during(
         event.kind != EventKind::Invoke
             && period.contains(&event.time)
             && !matches!(&*event.f, "cas" | "scan")
-            && scenario.subject.rules.is_promised(scenario, fault, event)
+            && scenario.sut.hooks.is_promised(scenario, fault, event)
     };
 
     let mut outcomes: BTreeMap<(u32, String), Vec<EventKind>> = BTreeMap::new();
@@ -77,7 +77,7 @@ fn check_during(
     let has_failed = |all: &[EventKind]| all.len() >= FAILED_MIN && !all.contains(&EventKind::Ok);
     let ((shard, kind), _) = outcomes.iter().find(|(_, all)| has_failed(all))?;
 
-    let has_shards = scenario.description().sharding.is_some();
+    let has_shards = scenario.variant().sharding.is_some();
     let of_shard = if has_shards { format!(" of shard {shard}") } else { String::new() };
     let what = format!("no {kind}{of_shard} was ok while {fault}");
     Some(Failure::BrokenPromise { what })
@@ -89,14 +89,14 @@ pub(super) fn check_outages(
     gaps: &[Gap],
     events: &[NodeEvent],
 ) -> Option<Failure> {
-    if gaps.is_empty() || scenario.expected(Guarantee::Availability) != Expected::Holds {
+    if gaps.is_empty() || scenario.expected(Guarantee::Availability) != Expectation::Holds {
         return None;
     }
 
     let periods = periods(events);
-    let rules = scenario.subject.rules;
+    let hooks = scenario.sut.hooks;
     let timeout_ns = nanoseconds(scenario.workload.availability_timeout);
-    let harmless_ns = nanoseconds(rules.outage_max(scenario, &[])?);
+    let harmless_ns = nanoseconds(hooks.outage_max(scenario, &[])?);
 
     // A wait beyond the timeout is reported as a violation of `availability`.
     gaps.iter().filter(|gap| (harmless_ns..=timeout_ns).contains(&gap.waited_ns)).find_map(|gap| {
@@ -107,7 +107,7 @@ pub(super) fn check_outages(
             (period.start < gap.to_ns && !is_over).then_some(fault)
         };
         let causes: Vec<&Fault> = periods.iter().filter_map(cause).collect();
-        let limit = rules.outage_max(scenario, &causes)?;
+        let limit = hooks.outage_max(scenario, &causes)?;
         if gap.waited_ns <= nanoseconds(limit) {
             return None;
         }

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 pub use self::failure::Failure;
 use crate::cluster::calls::Calls;
-use crate::cluster::messages::{Message, Printed};
+use crate::cluster::messages::{LogLine, Message};
 use crate::run::assertions::Assertions;
 use crate::run::statistics::Statistics;
 use crate::workload::Check;
@@ -26,7 +26,7 @@ pub struct RunResult {
     /// Messages between the nodes; empty if the backend does not record them.
     pub messages: Vec<Message>,
     /// For stdio nodes: their lines on stderr.
-    pub printed: Vec<Printed>,
+    pub printed: Vec<LogLine>,
     /// Of programs in virtual time: what the nodes have sent, written and logged.
     pub calls: Calls,
     /// What the programs have asserted.

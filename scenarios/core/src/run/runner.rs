@@ -17,7 +17,7 @@ use super::{cause, survey};
 use crate::error::Error;
 use crate::spec::scenario::Scenario;
 use crate::workload::Check;
-use crate::workload::check::{Recorded, Undecided};
+use crate::workload::check::{RunRecord, UnknownReason};
 
 /// A scenario under one variant, with the seeds to run.
 #[derive(Clone, Debug)]
@@ -108,7 +108,7 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
         .map_err(|error| Failure::BadHistory { why: error.to_string() })?;
     let judges = scenario.judges();
     let events = &result.events;
-    let recorded = Recorded::new(history, events, &judges);
+    let recorded = RunRecord::new(history, events, &judges);
     let messages = result.traffic.map(|traffic| traffic.sent);
     let statistics = Statistics::new(scenario, history, messages, &result.printed);
 
@@ -116,8 +116,8 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
     for check in scenario.checks() {
         let verdict = match judges.iter().find(|judge| judge.check == check) {
             Some(judge) => judge.decide(&recorded).map_err(|undecided| match undecided {
-                Undecided::BadHistory(why) => Failure::BadHistory { why: why.to_string() },
-                Undecided::Broken(breakdown) => Failure::from(&breakdown),
+                UnknownReason::BadHistory(why) => Failure::BadHistory { why: why.to_string() },
+                UnknownReason::Broken(breakdown) => Failure::from(&breakdown),
             })?,
             None if check.is_limit() => statistics.check(check, scenario, history),
             None if check == Check::ASSERTIONS && result.assertions.count() == 0 => continue,

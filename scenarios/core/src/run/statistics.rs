@@ -8,9 +8,9 @@ use checker::text::{counted, printable, seconds, shortened};
 use checker::{History, Operation, Value, Verdict};
 use serde::Serialize;
 
-use crate::cluster::messages::Printed;
+use crate::cluster::messages::LogLine;
 use crate::problem::listed;
-use crate::spec::scenario::{Expected, Scenario};
+use crate::spec::scenario::{Expectation, Scenario};
 use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::Check;
 use crate::workload::limits::{AVAILABILITY, LATENCY, Limits, MESSAGES, OUTAGE, PROGRESS};
@@ -57,7 +57,7 @@ impl Statistics {
         scenario: &Scenario,
         history: &History,
         messages: Option<u64>,
-        printed: &[Printed],
+        printed: &[LogLine],
     ) -> Self {
         let own = of_workload(scenario, history);
         let operations = own.iter().filter(|operation| operation.f() != "commit_offsets").count();
@@ -118,7 +118,7 @@ impl Statistics {
         let violation = match limit {
             PROGRESS => match never_ok(history, &operations) {
                 // Such a scenario may leave a correct system no chance.
-                Some(Violation { why, .. }) if scenario.expected(PROGRESS) == Expected::Any => {
+                Some(Violation { why, .. }) if scenario.expected(PROGRESS) == Expectation::Any => {
                     return Verdict::unknown(why);
                 }
                 violation => violation,
@@ -193,7 +193,7 @@ fn quantiles_ms(latencies: &[u64]) -> Option<[u64; 5]> {
 }
 
 /// The first line on stderr that looks like the crash of a thread, with its node and its time.
-fn first_crash(printed: &[Printed]) -> Option<String> {
+fn first_crash(printed: &[LogLine]) -> Option<String> {
     let line = printed.iter().find(|line| CRASHES.iter().any(|words| line.text.contains(words)))?;
     Some(format!("{} at {}: {}", line.origin(), seconds(line.time), shortened(&line.text, 120)))
 }

@@ -20,7 +20,7 @@ use checker::{Event, EventKind};
 use super::backend::Backend;
 use super::result::RunResult;
 use crate::cluster::Endpoint;
-use crate::cluster::calls::MadeCall;
+use crate::cluster::calls::CallRecord;
 use crate::spec::scenario::{
     Call, CallKind, End, Fault, Random, Scenario, ScheduledFault, Start, Survey, Target, Transport,
 };
@@ -75,7 +75,7 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
     let kinds = scenario.drawn_kinds(limits);
     let victims = if scenario.cluster.nodes == 1 {
         Vec::new()
-    } else if scenario.description().always_shows_leader() {
+    } else if scenario.variant().always_shows_leader() {
         vec![Target::Writer(0)]
     } else {
         scenario.nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect()
@@ -115,7 +115,7 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
         .filter(is_write)
         .map(|event| Duration::from_nanos(event.time))
         .collect();
-    let calls: Vec<&MadeCall> = result
+    let calls: Vec<&CallRecord> = result
         .calls
         .made
         .iter()
@@ -131,11 +131,11 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
     }
 
     // Requests and their answers are random, so the short calm may have lacked some.
-    let is_new = |made: &&MadeCall| {
+    let is_new = |made: &&CallRecord| {
         !steady.contains_key(&*made.kind) && !is_of_workload(scenario, &made.kind)
     };
     let failovers = CALM..scenario.workload.duration.saturating_sub(CALM + TIMEOUT_MIN);
-    let news: Vec<&MadeCall> = calls
+    let news: Vec<&CallRecord> = calls
         .iter()
         .copied()
         .filter(is_new)
@@ -153,14 +153,14 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
         of_failover: weighted_kinds(&news),
         of_one_node: of_one_node.map(|(kind, _)| CallKind::clone(kind)).collect(),
         acknowledgements: acknowledgements(&calls, &writes),
-        knows_leaders: scenario.description().always_shows_leader()
+        knows_leaders: scenario.variant().always_shows_leader()
             || result.events.iter().any(|event| event.kind.has_name("leader")),
     }
 }
 
 /// The kind of the last send before each of the times at which a write was acknowledged.
-fn acknowledgements(calls: &[&MadeCall], writes: &[Duration]) -> Vec<CallKind> {
-    let sends: Vec<&MadeCall> =
+fn acknowledgements(calls: &[&CallRecord], writes: &[Duration]) -> Vec<CallKind> {
+    let sends: Vec<&CallRecord> =
         calls.iter().copied().filter(|made| made.kind.call == Call::Send).collect();
     let last_send =
         |time: &Duration| sends[..sends.partition_point(|made| made.time <= *time)].last();
@@ -170,7 +170,7 @@ fn acknowledgements(calls: &[&MadeCall], writes: &[Duration]) -> Vec<CallKind> {
 
 /// The kinds of the calls of a failover. Of all its steps, a change of the role has most
 /// consequences, so it is listed three times.
-fn weighted_kinds(calls: &[&MadeCall]) -> Vec<CallKind> {
+fn weighted_kinds(calls: &[&CallRecord]) -> Vec<CallKind> {
     let all = kinds(calls);
     let of_leaders: Vec<_> =
         all.iter().filter(|kind| kind.pattern.contains("leader")).cloned().collect();
@@ -178,7 +178,7 @@ fn weighted_kinds(calls: &[&MadeCall]) -> Vec<CallKind> {
 }
 
 /// The distinct kinds of some calls.
-fn kinds(calls: &[&MadeCall]) -> Vec<CallKind> {
+fn kinds(calls: &[&CallRecord]) -> Vec<CallKind> {
     BTreeSet::from_iter(calls.iter().map(|made| &*made.kind)).into_iter().cloned().collect()
 }
 
@@ -192,7 +192,7 @@ fn is_of_workload(scenario: &Scenario, kind: &CallKind) -> bool {
 
 /// The times from a fault to the first new kind of message, and from a fault or its end to the
 /// next acknowledged write.
-fn timeouts(scenario: &Scenario, writes: &[Duration], news: &[&MadeCall]) -> Vec<Duration> {
+fn timeouts(scenario: &Scenario, writes: &[Duration], news: &[&CallRecord]) -> Vec<Duration> {
     // Among so many operations, a gap this long is no accident.
     let workload = &scenario.workload;
     let gap_min = workload.duration.mul_f64(10.0 / workload.operations()).max(TIMEOUT_MIN);

@@ -33,7 +33,8 @@ pub(super) fn too_few(scenario: &Scenario, counts: Counts) -> Vec<Failure> {
 
     // A script chooses its operations, and some workloads read only in the end.
     let is_random = workload.script.is_empty();
-    let needs_reads = is_random && workload.kind.obeys(Setting::Readers, &scenario.abilities());
+    let needs_reads =
+        is_random && workload.kind.obeys(Setting::Readers, &scenario.client_capabilities());
     if reads == 0 && (needs_reads || writes == 0) {
         failures.push(Failure::NoOkRead);
     }

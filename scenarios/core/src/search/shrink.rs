@@ -27,7 +27,7 @@ use checker::EventKind;
 use checker::maelstrom::Promise;
 
 pub use self::ddmin::minimise;
-pub use self::shrunk::{Shrunk, Size};
+pub use self::shrunk::{ShrinkResult, Size};
 pub use self::symptom::Symptom;
 use super::second_run;
 use crate::error::Error;
@@ -36,7 +36,7 @@ use crate::run::backend::Backend;
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, check_started, run_seed};
 use crate::run::survey;
-use crate::spec::scenario::{Cost, Expected, Scenario};
+use crate::spec::scenario::{Cost, Expectation, Scenario};
 use crate::workload::Check;
 use crate::workload::settings::Setting;
 
@@ -93,7 +93,7 @@ pub fn shrink(
     seed: u64,
     options: Options,
     progress: &dyn Fn(Progress) -> ControlFlow<()>,
-) -> Result<Shrunk, Error> {
+) -> Result<ShrinkResult, Error> {
     let scenario = &*survey::drawn(backend, &Arc::new(scenario.clone()), seed);
     let (report, result) = run_seed(backend, &Arc::new(scenario.clone()), seed);
     check_not_aborted(&report)?;
@@ -203,9 +203,9 @@ impl Shrinker<'_> {
     /// Like [`attempt`](Self::attempt), with this number of seeds.
     fn attempt_with(&mut self, candidate: &Scenario, seeds: u64) -> bool {
         // Reading the file back refuses an invalid proposal, and runs what the user will get.
-        let Scenario { id, address, .. } = candidate;
+        let Scenario { id, source, .. } = candidate;
         let text = candidate.to_toml();
-        let Ok(candidate) = candidate.subject.parse(id, address, &text) else {
+        let Ok(candidate) = candidate.sut.parse(id, source, &text) else {
             return false;
         };
         let candidate = Scenario { id: id.clone(), ..candidate };
@@ -264,7 +264,7 @@ impl Shrinker<'_> {
 
     fn size(&self) -> Size {
         let workload = &self.best.workload;
-        let has_keys = workload.kind.obeys(Setting::Keys, &self.best.abilities());
+        let has_keys = workload.kind.obeys(Setting::Keys, &self.best.client_capabilities());
         Size {
             faults: self.best.faults.len(),
             operations: self.operations(),
@@ -292,7 +292,7 @@ impl Shrinker<'_> {
         !self.best.workload.script.is_empty()
     }
 
-    fn finish(self, from: &Scenario, from_seed: u64, before: Size) -> Shrunk {
+    fn finish(self, from: &Scenario, from_seed: u64, before: Size) -> ShrinkResult {
         let after = self.size();
         let why = self.symptom.why(&self.report).expect("the best run shows the symptom");
 
@@ -303,11 +303,11 @@ impl Shrinker<'_> {
         for (check, verdict) in &self.report.verdicts {
             if !verdict.holds() && is_side_effect(*check, &self.symptom) {
                 let expected = scenario.expect.entry(from.variant).or_default();
-                expected.entry(*check).or_insert(Expected::Any);
+                expected.entry(*check).or_insert(Expectation::Any);
             }
         }
 
-        Shrunk {
+        ShrinkResult {
             scenario,
             seed: self.seed,
             symptom: self.symptom,
@@ -318,7 +318,7 @@ impl Shrinker<'_> {
             is_finished: !self.is_stopped,
             origin: format!(
                 "{}, seed {from_seed}, {} {}",
-                from.address,
+                from.source,
                 from.system().variant_field(),
                 from.variant
             ),

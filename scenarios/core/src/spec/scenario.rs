@@ -6,7 +6,7 @@
 //! in order. An error in a file is reported in one line that names the file, the line, and the
 //! allowed values.
 //!
-//! A file is read for one [`Subject`], which supplies parameters, roles, triggers and actions.
+//! A file is read for one [`SystemUnderTest`], which supplies parameters, roles, triggers and actions.
 //! `file.rs` defines the file format with the default of each field. `validate.rs` converts a file
 //! into a scenario. `write.rs` writes a scenario back as a file, so that the directory of a run can
 //! be run again by itself.
@@ -22,8 +22,8 @@ mod point;
 mod profile;
 mod random;
 mod schedule;
-mod subject;
 pub mod suite;
+mod sut;
 mod target;
 mod validate;
 mod write;
@@ -31,35 +31,35 @@ mod write;
 use std::collections::BTreeMap;
 
 pub use self::error::ScenarioError;
-pub use self::expect::{Expectations, Expected, SEEDS_TO_SHOW_VIOLATION};
+pub use self::expect::{Expectation, Expectations, SEEDS_TO_SHOW_VIOLATION};
 pub use self::fault::disk::{
     BitFlipTarget, DiskFault, FilePattern, InvalidFilePattern, UnknownDiskFault,
 };
 pub use self::fault::{Action, Fault, FaultKind, Holds, LinkConditions};
 pub use self::installed::{NotInstalled, search_path};
-pub use self::periodic::{Periodic, Recurring};
+pub use self::periodic::{Periodic, PeriodicFault};
 pub use self::point::{Call, CallKind, Point, Side};
 pub use self::profile::{Cost, Profile, Transport};
-pub use self::random::{Drawn, Generator, Random, Rhythm, Survey, Varied};
-pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger, UnknownCount};
-pub use self::subject::{Rules, Subject};
+pub use self::random::{Dimension, GeneratedFaults, Generator, Random, Rhythm, Survey};
+pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
+pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, GroupTarget, ShortTarget, Target};
 use crate::cluster::Endpoint;
 use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;
-use crate::workload::settings::{Abilities, WorkloadSettings};
+use crate::workload::settings::{ClientCapabilities, WorkloadSettings};
 
 /// A valid scenario.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scenario {
     /// What the scenario was read for.
-    pub subject: Subject,
+    pub sut: SystemUnderTest,
     /// Name of the system's variant.
     pub variant: &'static str,
     /// Name in summaries and directories: the file's stem.
     pub id: String,
     /// Name on the command line: the name in the suite, or the path of the file.
-    pub address: String,
+    pub source: String,
     /// One-line description.
     pub title: String,
     /// Default seed.
@@ -70,7 +70,7 @@ pub struct Scenario {
     /// Faults that each seed adds to `faults`.
     pub nemesis: Option<Periodic>,
     /// The faults that a seed has added.
-    pub drawn: Drawn,
+    pub generated: GeneratedFaults,
     /// The model of the disks, in place of the system's.
     pub disk_model: Option<DiskModel>,
     /// Cluster to start.
@@ -79,7 +79,7 @@ pub struct Scenario {
     pub workload: WorkloadSettings,
     /// Faults to inject.
     pub faults: Vec<ScheduledFault>,
-    /// Text of the sections that only the subject's [`Rules`] read.
+    /// Text of the sections that only the system's [`SystemHooks`] read.
     pub sections: String,
     /// Limits on the statistics of a run.
     pub limits: Limits,
@@ -106,12 +106,12 @@ impl Scenario {
     /// The system under test.
     #[must_use]
     pub fn system(&self) -> &'static System {
-        self.subject.system
+        self.sut.system
     }
 
     /// The system under the scenario's variant.
     #[must_use]
-    pub fn description(&self) -> &'static Variant {
+    pub fn variant(&self) -> &'static Variant {
         self.system().variant(self.variant).expect("a scenario names a variant of its system")
     }
 
@@ -167,13 +167,13 @@ impl Scenario {
     /// Value of a parameter of the system, if it has one.
     #[must_use]
     pub fn parameter(&self, name: &str) -> Option<&toml::Value> {
-        let default = || self.description().parameters.get(name)?.default_value();
+        let default = || self.variant().parameters.get(name)?.default_value();
         self.cluster.parameters.get(name).or_else(default)
     }
 
     /// The services of the system.
     pub fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
-        self.description().services.names().map(Endpoint::Service)
+        self.variant().services.names().map(Endpoint::Service)
     }
 
     /// A fault of the scenario that its system does not claim to survive.
@@ -182,17 +182,17 @@ impl Scenario {
         self.faults
             .iter()
             .map(|scheduled| scheduled.fault.name())
-            .find(|name| !self.description().tolerates(name))
+            .find(|name| !self.variant().tolerates(name))
     }
 
-    /// The scenario as it is read from its own file at `address`. That has the multiplied rate.
-    pub(crate) fn saved_as(&self, address: &str) -> Self {
-        let subject = Subject { rate_factor: None, ..self.subject };
-        Self { subject, address: address.to_owned(), ..self.clone() }
+    /// The scenario as it is read from its own file at `source`. That has the multiplied rate.
+    pub(crate) fn saved_as(&self, source: &str) -> Self {
+        let sut = SystemUnderTest { rate_factor: None, ..self.sut };
+        Self { sut, source: source.to_owned(), ..self.clone() }
     }
 
     /// A number in `systems/stdio.toml`, if the nodes are programs.
-    pub fn number(&self, parameter: &str) -> Option<i64> {
+    pub fn stdio_parameter(&self, parameter: &str) -> Option<i64> {
         if self.profile().has_system_file {
             return None;
         }
@@ -201,20 +201,20 @@ impl Scenario {
 
     /// Whether the nodes are programs in two groups.
     pub fn has_groups(&self) -> bool {
-        self.number("groups") == Some(2)
+        self.stdio_parameter("groups") == Some(2)
     }
 
     /// The ids of the nodes.
     #[must_use]
     pub fn nodes(&self) -> std::ops::RangeInclusive<u64> {
-        let first = self.number("first_node").unwrap_or(1).unsigned_abs();
+        let first = self.stdio_parameter("first_node").unwrap_or(1).unsigned_abs();
         first..=first + u64::from(self.cluster.nodes) - 1
     }
 
     /// Number of sessions: the clients, and one for the final reads at each node that should serve.
     #[must_use]
     pub fn sessions(&self) -> u64 {
-        let system = self.description();
+        let system = self.variant();
         let serving = match system.serves() {
             Serves::All => self.cluster.nodes,
             Serves::Leader => system.group_count(),
@@ -229,8 +229,8 @@ impl Scenario {
 
     /// What the system's client can do.
     #[must_use]
-    pub fn abilities(&self) -> Abilities {
-        self.description().client().abilities()
+    pub fn client_capabilities(&self) -> ClientCapabilities {
+        self.variant().client().capabilities()
     }
 
     /// Value of a parameter that counts shards or members: at least 1.
@@ -242,7 +242,7 @@ impl Scenario {
     /// Number of shards at the start. Without `sharding`, each group counts as one.
     #[must_use]
     pub fn shards(&self) -> u16 {
-        let system = self.description();
+        let system = self.variant();
         match &system.sharding {
             Some(sharding) => self.count(sharding.shards.get_ref()),
             None => system.group_count(),
@@ -252,7 +252,7 @@ impl Scenario {
     /// Number of members of a shard at the start.
     #[must_use]
     pub fn members(&self) -> u16 {
-        let system = self.description();
+        let system = self.variant();
         match &system.sharding {
             Some(sharding) => self.count(sharding.members.get_ref()),
             None => self.cluster.nodes / system.group_count(),

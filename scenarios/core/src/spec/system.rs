@@ -6,8 +6,8 @@
 
 mod client;
 mod file;
+mod node_command;
 mod parameter;
-mod program;
 mod template;
 mod validate;
 mod variants;
@@ -19,10 +19,10 @@ use std::time::Duration;
 
 pub use self::client::{Builtin, Client, Isolation, Serves};
 pub use self::file::*;
+pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};
 pub use self::parameter::{Parameter, text};
-pub use self::program::{LEADER_OR_ANY, NEW_LEADER, NotRunnable, Program};
 pub use self::template::Template;
-pub use crate::named::Named;
+pub use crate::named::OrderedTable;
 use crate::problem::{LineError, Problem, listed};
 use crate::spec::scenario::Target;
 use crate::workload::Check;
@@ -52,13 +52,13 @@ pub struct System {
     /// The name of a shipped system, or the stem of the file.
     pub name: String,
     /// The system on the command line: its name, or the path of its file.
-    pub address: String,
+    pub source: String,
     /// Directory of the file, in which its commands run. `None` for a shipped system.
     pub dir: Option<PathBuf>,
     /// Values of `--set`. They override the defaults and the scenario.
     pub settings: BTreeMap<String, toml::Value>,
     /// The program of the nodes, if they communicate over stdin and stdout.
-    pub program: Option<Program>,
+    pub node_command: Option<NodeCommand>,
     /// The text of its file, which the directory of a run keeps.
     pub text: Option<String>,
     /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
@@ -157,7 +157,7 @@ impl System {
     ///
     /// # Errors
     /// As [`System::find`].
-    pub fn parse(name: &str, address: &str, texts: &[&str]) -> Result<Self, SystemError> {
+    pub fn parse(name: &str, source: &str, texts: &[&str]) -> Result<Self, SystemError> {
         // Positions decide the order of entries, so each text begins where the last one has ended.
         let mut all = String::new();
         let mut shifted = Vec::new();
@@ -167,17 +167,17 @@ impl System {
         }
 
         let variants =
-            variants::read(&shifted).map_err(|error| LineError::new(address, &all, error))?;
-        Ok(Self::new(name, address, variants))
+            variants::read(&shifted).map_err(|error| LineError::new(source, &all, error))?;
+        Ok(Self::new(name, source, variants))
     }
 
-    fn new(name: &str, address: &str, variants: Vec<Variant>) -> Self {
+    fn new(name: &str, source: &str, variants: Vec<Variant>) -> Self {
         Self {
             name: name.to_owned(),
-            address: address.to_owned(),
+            source: source.to_owned(),
             dir: None,
             settings: BTreeMap::new(),
-            program: None,
+            node_command: None,
             text: None,
             runs: None,
             keep_data_in: None,
@@ -269,7 +269,7 @@ impl System {
 
 impl fmt::Debug for System {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.address)
+        f.write_str(&self.source)
     }
 }
 

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge, node_of};
 use super::protocol::{Message, list_of};
-use super::settings::{Abilities, Setting};
+use super::settings::{ClientCapabilities, Setting};
 use super::{Function, Generator, Invocation, Shared, Workload};
 
 /// The balance with which each account begins.
@@ -56,7 +56,7 @@ impl Workload for Bank {
         MESSAGES
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[Setting::Readers]
     }
 
@@ -64,7 +64,7 @@ impl Workload for Bank {
         true
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         read()
     }
 

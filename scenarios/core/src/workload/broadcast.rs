@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge};
 use super::protocol::{Message, list_of};
-use super::settings::{Abilities, Setting, WorkloadSettings};
+use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{Function, Generator, Invocation, Shared, Workload};
 
 /// In `g-set`, one add in this many repeats an element.
@@ -62,11 +62,11 @@ impl Workload for Spread {
         }
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[Setting::Readers]
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         Invocation::new(Function::READ, None, ())
     }
 
@@ -101,7 +101,7 @@ impl Workload for Spread {
     }
 
     /// Half of the operations are reads, and on average each returns half of the values.
-    fn elements_read(&self, settings: &WorkloadSettings, _: &Abilities) -> f64 {
+    fn elements_read(&self, settings: &WorkloadSettings, _: &ClientCapabilities) -> f64 {
         settings.operations().powi(2) / 8.0
     }
 }

@@ -263,7 +263,7 @@ pub struct Claims {
 }
 
 /// What a run has recorded.
-pub struct Recorded<'a> {
+pub struct RunRecord<'a> {
     /// The operations of the clients.
     pub history: &'a History,
     /// The faults, and the events of the nodes.
@@ -276,7 +276,7 @@ pub struct Recorded<'a> {
     verdicts: OnceCell<Vec<(Guarantee, Verdict)>>,
 }
 
-impl<'a> Recorded<'a> {
+impl<'a> RunRecord<'a> {
     pub(crate) fn new(history: &'a History, events: &'a [NodeEvent], judges: &[Judge]) -> Self {
         Self {
             history,
@@ -324,14 +324,14 @@ pub(super) fn node_of(operation: &Operation) -> String {
 
 /// Why a check has reached no verdict.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Undecided {
+pub(crate) enum UnknownReason {
     #[error("{0}")]
     BadHistory(Invalid),
     #[error(transparent)]
     Broken(#[from] Breakdown),
 }
 
-type Decide = dyn Fn(&Recorded<'_>) -> Result<Verdict, Undecided>;
+type Decide = dyn Fn(&RunRecord<'_>) -> Result<Verdict, UnknownReason>;
 
 /// A named check, and the way to its verdict.
 pub struct Judge {
@@ -344,17 +344,17 @@ impl Judge {
     /// A check that is any function. Its error means that the history contradicts itself.
     pub fn new(
         check: impl Into<Check>,
-        decide: impl Fn(&Recorded<'_>) -> Result<Verdict, Invalid> + 'static,
+        decide: impl Fn(&RunRecord<'_>) -> Result<Verdict, Invalid> + 'static,
     ) -> Self {
         Self::fallible(check.into(), move |recorded| {
-            decide(recorded).map_err(Undecided::BadHistory)
+            decide(recorded).map_err(UnknownReason::BadHistory)
         })
     }
 
     /// A check that may also reach no verdict because its program does not work.
     pub(super) fn fallible(
         check: Check,
-        decide: impl Fn(&Recorded<'_>) -> Result<Verdict, Undecided> + 'static,
+        decide: impl Fn(&RunRecord<'_>) -> Result<Verdict, UnknownReason> + 'static,
     ) -> Self {
         Self { check, decide: Box::new(decide) }
     }
@@ -384,7 +384,7 @@ impl Judge {
         })
     }
 
-    pub(crate) fn decide(&self, recorded: &Recorded<'_>) -> Result<Verdict, Undecided> {
+    pub(crate) fn decide(&self, recorded: &RunRecord<'_>) -> Result<Verdict, UnknownReason> {
         (self.decide)(recorded)
     }
 }

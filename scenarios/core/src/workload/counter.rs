@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge};
 use super::protocol::Message;
-use super::settings::{Abilities, Setting};
+use super::settings::{ClientCapabilities, Setting};
 use super::{Client, Completion, Function, Generator, Invocation, Shared, Workload, register};
 
 const KEY: &str = "counter";
@@ -35,15 +35,15 @@ impl Workload for Counter {
         &[register::READ, register::CAS, register::WRITE]
     }
 
-    fn required(&self, _: &Abilities) -> &'static [Message] {
+    fn required(&self, _: &ClientCapabilities) -> &'static [Message] {
         &[register::READ, register::CAS]
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[Setting::Readers]
     }
 
-    fn readiness(&self, client: &Abilities) -> Invocation {
+    fn readiness(&self, client: &ClientCapabilities) -> Invocation {
         if client.has(Function::WRITE) { register::readiness() } else { read() }
     }
 

@@ -28,9 +28,9 @@ use self::generator::Requests;
 use self::program::Script;
 use super::check::{Check, Claims, Judge};
 use super::protocol::Message;
-use super::settings::{Abilities, Setting, WorkloadSettings};
+use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{ALL, Client, Function, Generator, Invocation, Shared, Workload, WorkloadKind};
-use crate::named::Named;
+use crate::named::OrderedTable;
 use crate::problem::{LineError, Located, Problem, deserialize, listed, of_toml, out_of_range};
 use crate::units::HumanDuration;
 
@@ -61,7 +61,7 @@ pub enum WorkloadError {
 struct File {
     extends: Option<Spanned<String>>,
     generator: Option<Spanned<GeneratorTable>>,
-    checks: Spanned<Named<String>>,
+    checks: Spanned<OrderedTable<String>>,
     timeout: Option<HumanDuration>,
 }
 
@@ -193,11 +193,11 @@ impl Workload for Custom {
         self.operations.messages()
     }
 
-    fn required(&self, client: &Abilities) -> &'static [Message] {
+    fn required(&self, client: &ClientCapabilities) -> &'static [Message] {
         self.operations.required(client)
     }
 
-    fn settings(&self, client: &Abilities) -> &'static [Setting] {
+    fn settings(&self, client: &ClientCapabilities) -> &'static [Setting] {
         self.operations.settings(client)
     }
 
@@ -209,7 +209,7 @@ impl Workload for Custom {
         self.operations.needs_overlap()
     }
 
-    fn readiness(&self, client: &Abilities) -> Invocation {
+    fn readiness(&self, client: &ClientCapabilities) -> Invocation {
         self.operations.readiness(client)
     }
 
@@ -237,7 +237,7 @@ impl Workload for Custom {
         self.operations.needs_topology()
     }
 
-    fn elements_read(&self, settings: &WorkloadSettings, client: &Abilities) -> f64 {
+    fn elements_read(&self, settings: &WorkloadSettings, client: &ClientCapabilities) -> f64 {
         self.operations.elements_read(settings, client)
     }
 }

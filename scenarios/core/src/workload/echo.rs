@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge};
 use super::protocol::{Message, anything};
-use super::settings::Abilities;
+use super::settings::ClientCapabilities;
 use super::{Function, Generator, Invocation, Shared, Workload};
 
 const ECHO: Function = Function::writing("echo");
@@ -32,7 +32,7 @@ impl Workload for Echo {
         MESSAGES
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         Invocation::new(ECHO, None, "ready")
     }
 

@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge};
 use super::protocol::{Message, integer, list_of};
-use super::settings::{Abilities, Setting};
+use super::settings::{ClientCapabilities, Setting};
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
 
 /// Maximum number of keys of a poll, and of a final one.
@@ -72,11 +72,11 @@ impl Workload for Kafka {
         MESSAGES
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[Setting::Keys, Setting::Readers, Setting::WritesPerKey]
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         Invocation::new(POLL, None, offsets([(&0, &0)]))
     }
 

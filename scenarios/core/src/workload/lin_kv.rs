@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge};
 use super::protocol::{Key, Message, anything};
-use super::settings::{Abilities, Setting, Values};
+use super::settings::{ClientCapabilities, Setting, Values};
 use super::{Function, Generator, Invocation, Shared, Workload, register};
 
 const MESSAGES: &[Message] = &[
@@ -41,7 +41,7 @@ impl Workload for LinKv {
         MESSAGES
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[
             Setting::Keys,
             Setting::Readers,
@@ -57,7 +57,7 @@ impl Workload for LinKv {
     }
 
     /// The keys of the workload count from 0.
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         Invocation::new(Function::WRITE, Some("-1"), 0)
     }
 

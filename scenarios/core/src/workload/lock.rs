@@ -22,7 +22,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Check, Claims, Judge, calls_of};
 use super::protocol::{Key, Message};
-use super::settings::{Abilities, Setting};
+use super::settings::{ClientCapabilities, Setting};
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
 use crate::fault_event::FaultEvent;
 use crate::units::nanoseconds;
@@ -108,7 +108,7 @@ impl Workload for Lock {
         MESSAGES
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[Setting::Keys]
     }
 
@@ -116,7 +116,7 @@ impl Workload for Lock {
         2
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         Invocation::new(UNLOCK, Some("ready"), 0)
     }
 

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge};
 use super::protocol::{Message, integer};
-use super::settings::{Abilities, Setting};
+use super::settings::{ClientCapabilities, Setting};
 use super::{Function, Generator, Invocation, Shared, Workload};
 
 const MESSAGES: &[Message] = &[
@@ -44,11 +44,11 @@ impl Workload for Counter {
         MESSAGES
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[Setting::Readers]
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         Invocation::new(Function::READ, None, ())
     }
 

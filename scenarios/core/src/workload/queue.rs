@@ -13,9 +13,9 @@ use checker::{Check as _, EventKind, History, Invalid, Operation, Value, Verdict
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Claims, Judge, Recorded, calls_of, node_of};
+use super::check::{Check, Claims, Judge, RunRecord, calls_of, node_of};
 use super::protocol::Message;
-use super::settings::Abilities;
+use super::settings::ClientCapabilities;
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
 
 /// More than half, so that the faults find elements in the queue.
@@ -74,11 +74,11 @@ impl Workload for Queue {
     }
 
     /// All but `ack`.
-    fn required(&self, _: &Abilities) -> &'static [Message] {
+    fn required(&self, _: &ClientCapabilities) -> &'static [Message] {
         &MESSAGES[..2]
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         dequeue()
     }
 
@@ -187,7 +187,7 @@ impl Generator for Worker {
 }
 
 /// The part of `queue` that a system which may lose elements still promises.
-fn no_invented_element(recorded: &Recorded<'_>) -> Result<Verdict, Invalid> {
+fn no_invented_element(recorded: &RunRecord<'_>) -> Result<Verdict, Invalid> {
     let checked = invariants::Queue::default().check_within(recorded.history, &recorded.limits)?;
     let invented = checked.anomalies.into_iter().find(|anomaly| anomaly.name == "invented");
     Ok(invented.map_or(Verdict::Holds, |anomaly| Verdict::Violated(anomaly.evidence)))

@@ -13,7 +13,7 @@ use rand::seq::IndexedRandom as _;
 
 use super::check::{Check, Claims, Judge, node_of};
 use super::protocol::{Key, Message, list_of};
-use super::settings::{Abilities, EMPTY_VALUE, Levels, Mix, Setting, Values};
+use super::settings::{ClientCapabilities, EMPTY_VALUE, Levels, Mix, Setting, Values};
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
 
 pub(super) const READ: Message = Message::new(Function::READ, &[])
@@ -55,15 +55,15 @@ impl Workload for Register {
         &[READ, WRITE, DELETE, CAS, SCAN]
     }
 
-    fn required(&self, _: &Abilities) -> &'static [Message] {
+    fn required(&self, _: &ClientCapabilities) -> &'static [Message] {
         &[READ, WRITE]
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[Setting::Keys, Setting::Readers, Setting::Operations, Setting::Values(Values::Edge)]
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         readiness()
     }
 

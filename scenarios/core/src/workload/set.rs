@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge};
 use super::protocol::{Message, list_of};
-use super::settings::{Abilities, Setting, WorkloadSettings};
+use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{Client, Completion, Function, Generator, Invocation, Shared, Workload, register};
 
 /// At most one operation in this many is a read.
@@ -32,7 +32,7 @@ const ADD: Message = Message::new(Function::ADD, &["element"]);
 pub(super) struct Set;
 
 /// Whether the set is kept in registers, because the client has no sets.
-fn is_in_registers(client: &Abilities) -> bool {
+fn is_in_registers(client: &ClientCapabilities) -> bool {
     !client.has(Function::ADD) && client.has(Function::WRITE)
 }
 
@@ -59,15 +59,15 @@ impl Workload for Set {
         &[READ, ADD, register::READ, register::WRITE]
     }
 
-    fn required(&self, client: &Abilities) -> &'static [Message] {
+    fn required(&self, client: &ClientCapabilities) -> &'static [Message] {
         if is_in_registers(client) { &[register::READ, register::WRITE] } else { &[READ, ADD] }
     }
 
-    fn settings(&self, client: &Abilities) -> &'static [Setting] {
+    fn settings(&self, client: &ClientCapabilities) -> &'static [Setting] {
         if is_in_registers(client) { &[] } else { &[Setting::Readers] }
     }
 
-    fn readiness(&self, client: &Abilities) -> Invocation {
+    fn readiness(&self, client: &ClientCapabilities) -> Invocation {
         if client.has(Function::WRITE) { register::readiness() } else { read() }
     }
 
@@ -102,7 +102,7 @@ impl Workload for Set {
         Some(ModelName::Set)
     }
 
-    fn elements_read(&self, settings: &WorkloadSettings, client: &Abilities) -> f64 {
+    fn elements_read(&self, settings: &WorkloadSettings, client: &ClientCapabilities) -> f64 {
         if is_in_registers(client) {
             return 0.0;
         }

@@ -188,7 +188,7 @@ pub enum Setting {
 
 /// What the client of a system can do.
 #[derive(Clone, Debug)]
-pub struct Abilities {
+pub struct ClientCapabilities {
     /// The types of the requests that it knows.
     pub requests: Vec<&'static str>,
     /// Whether its reads have levels.
@@ -197,7 +197,7 @@ pub struct Abilities {
     pub has_odd_keys: bool,
 }
 
-impl Abilities {
+impl ClientCapabilities {
     /// Whether the client knows the request of a function.
     #[must_use]
     pub fn has(&self, function: Function) -> bool {

@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::settings::{Abilities, EMPTY_VALUE, Values, WorkloadSettings};
+use super::settings::{ClientCapabilities, EMPTY_VALUE, Values, WorkloadSettings};
 
 /// Number of keys that the exponential distribution reaches in a run of usual length.
 const HOT_KEYS: usize = 16;
@@ -43,7 +43,7 @@ pub struct Shared {
     /// The settings of the workload.
     pub settings: WorkloadSettings,
     /// What the system's client can do.
-    pub client: Abilities,
+    pub client: ClientCapabilities,
     /// Whether the system begins with several shards.
     is_sharded: bool,
     last_value: AtomicI64,
@@ -58,7 +58,11 @@ pub struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(settings: WorkloadSettings, client: Abilities, is_sharded: bool) -> Self {
+    pub(crate) fn new(
+        settings: WorkloadSettings,
+        client: ClientCapabilities,
+        is_sharded: bool,
+    ) -> Self {
         let keys = Mutex::new(Keys::new(&settings));
         Self {
             settings,

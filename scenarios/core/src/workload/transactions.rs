@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge};
 use super::protocol::{Message, elements};
-use super::settings::{Abilities, Setting, Values};
+use super::settings::{ClientCapabilities, Setting, Values};
 use super::{Function, Generator, Invocation, Shared, Workload};
 
 /// Number of keys that one of the final transactions reads.
@@ -77,7 +77,7 @@ impl Workload for Transactions {
         }
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[
             Setting::Keys,
             Setting::Readers,
@@ -91,7 +91,7 @@ impl Workload for Transactions {
         true
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         reads(0..1)
     }
 

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 
 use super::check::{Claims, Judge};
 use super::protocol::{Message, anything};
-use super::settings::Abilities;
+use super::settings::ClientCapabilities;
 use super::{Function, Generator, Invocation, Shared, Workload};
 
 const GENERATE: Function = Function::writing("generate");
@@ -30,7 +30,7 @@ impl Workload for UniqueIds {
         MESSAGES
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         Invocation::new(GENERATE, None, ())
     }
 

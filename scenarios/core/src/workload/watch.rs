@@ -17,9 +17,9 @@ use checker::{EventKind, Guarantee, History, Operation, Value, Verdict};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Claims, Judge, Recorded, node_of};
+use super::check::{Check, Claims, Judge, RunRecord, node_of};
 use super::protocol::{Message, list_of};
-use super::settings::{Abilities, Setting, WorkloadSettings};
+use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
 use crate::units::nanoseconds;
 
@@ -99,11 +99,11 @@ impl Workload for Watch {
         MESSAGES
     }
 
-    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+    fn settings(&self, _: &ClientCapabilities) -> &'static [Setting] {
         &[Setting::Keys, Setting::Readers]
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         watch(0)
     }
 
@@ -141,7 +141,7 @@ impl Workload for Watch {
         &[WATCH_ORDER, WATCH_NO_GAP, WATCHERS_AGREE, WATCH_KEEPS_UP]
     }
 
-    fn elements_read(&self, settings: &WorkloadSettings, _: &Abilities) -> f64 {
+    fn elements_read(&self, settings: &WorkloadSettings, _: &ClientCapabilities) -> f64 {
         // Half of the operations are changes, each of four values, and every client gets them.
         2.0 * settings.operations() * f64::from(settings.clients)
     }
@@ -172,7 +172,7 @@ impl<'v> Change<'v> {
 
 /// What all sessions know.
 #[derive(Default)]
-struct Known {
+struct SharedState {
     newest_revision: i64,
     acknowledged: BTreeSet<Value>,
 }
@@ -215,7 +215,7 @@ impl Generator for Watcher {
         }
 
         if rng.random_ratio(1, MOVES_ONE_IN) {
-            self.revision = self.shared.with(|known: &mut Known| known.newest_revision);
+            self.revision = self.shared.with(|known: &mut SharedState| known.newest_revision);
         }
         watch(self.revision)
     }
@@ -232,7 +232,7 @@ impl Generator for Watcher {
             }
             self.awaited.remove(change.value);
         }
-        self.shared.with(|known: &mut Known| {
+        self.shared.with(|known: &mut SharedState| {
             known.newest_revision = known.newest_revision.max(self.revision);
             known.acknowledged.extend(invocation.value.as_pair().map(|(_, value)| value.clone()));
         });
@@ -243,7 +243,7 @@ impl Generator for Watcher {
     }
 
     fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
-        self.awaited = self.shared.with(|known: &mut Known| known.acknowledged.clone());
+        self.awaited = self.shared.with(|known: &mut SharedState| known.acknowledged.clone());
         self.revision = 0;
         self.last_step = None;
         self.has_resumed = false;
@@ -283,7 +283,7 @@ impl fmt::Display for Delivery<'_> {
 }
 
 /// What the watchers of a history have seen.
-struct Seen<'h> {
+struct Observations<'h> {
     history: &'h History,
     /// The operations that began before the first fault.
     calm: &'h [Operation],
@@ -294,8 +294,8 @@ struct Seen<'h> {
     writes: BTreeMap<(&'h Value, &'h Value), &'h Operation>,
 }
 
-impl<'h> Seen<'h> {
-    fn new(&Recorded { history, events, .. }: &Recorded<'h>) -> Self {
+impl<'h> Observations<'h> {
+    fn new(&RunRecord { history, events, .. }: &RunRecord<'h>) -> Self {
         let first_fault = events.iter().find(|event| event.kind.has_name("fault"));
         let is_calm = |operation: &Operation| {
             first_fault.is_none_or(|fault| operation.invocation().time < fault.time)
@@ -339,9 +339,9 @@ struct Violation<'h> {
 }
 
 /// The check that holds unless `find` finds a violation.
-fn judge(check: Check, find: for<'h> fn(&Seen<'h>) -> Option<Violation<'h>>) -> Judge {
+fn judge(check: Check, find: for<'h> fn(&Observations<'h>) -> Option<Violation<'h>>) -> Judge {
     Judge::new(check, move |recorded| {
-        let seen = Seen::new(recorded);
+        let seen = Observations::new(recorded);
         Ok(match find(&seen) {
             Some(Violation { why, proof }) => {
                 Verdict::Violated(recorded.history.evidence(why, proof))
@@ -353,7 +353,7 @@ fn judge(check: Check, find: for<'h> fn(&Seen<'h>) -> Option<Violation<'h>>) -> 
 }
 
 /// Finds a change that is not newer than the revision which its watcher had.
-fn goes_back<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
+fn goes_back<'h>(seen: &Observations<'h>) -> Option<Violation<'h>> {
     let &Delivery { watch, after, change } =
         seen.deliveries.iter().find(|delivery| delivery.change.revision <= delivery.after)?;
     let why = format!(
@@ -365,7 +365,7 @@ fn goes_back<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
 }
 
 /// Finds two writes whose revisions contradict their order in time.
-fn reorders_writes<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
+fn reorders_writes<'h>(seen: &Observations<'h>) -> Option<Violation<'h>> {
     // Of the writes with lower revisions, the one that began last.
     let mut latest: Option<(i64, &Operation)> = None;
 
@@ -384,7 +384,7 @@ fn reorders_writes<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
 }
 
 /// Finds a watch that has skipped a revision which some watcher has got.
-fn gap<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
+fn gap<'h>(seen: &Observations<'h>) -> Option<Violation<'h>> {
     seen.deliveries.iter().find_map(|&Delivery { watch, after, change }| {
         let before = seen.log.range(..change.revision).next_back();
         let (missed, other) = before.filter(|(revision, _)| **revision > after)?;
@@ -398,7 +398,7 @@ fn gap<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
 }
 
 /// Finds a watcher that waits too long for an acknowledged write, before any fault.
-fn stall<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
+fn stall<'h>(seen: &Observations<'h>) -> Option<Violation<'h>> {
     // The first watch in vain, by client and revision.
     let mut waits = BTreeMap::new();
 
@@ -428,7 +428,7 @@ fn stall<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
 }
 
 /// Finds a node that has sent a change to a final watch, but not to one that resumes before it.
-fn does_not_resume<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
+fn does_not_resume<'h>(seen: &Observations<'h>) -> Option<Violation<'h>> {
     final_watches(seen.history).iter().find_map(|watches| {
         // The final watches end with an empty one only if their time is over.
         let last = *watches.last()?;
@@ -451,7 +451,7 @@ fn does_not_resume<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
 }
 
 /// Finds a change that no client has made.
-fn phantom<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
+fn phantom<'h>(seen: &Observations<'h>) -> Option<Violation<'h>> {
     seen.deliveries.iter().find_map(|&delivery| {
         let Delivery { watch, change, .. } = delivery;
         let write = seen.write_of(change);
@@ -465,7 +465,7 @@ fn phantom<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
 }
 
 /// Finds a change on which two watches differ.
-fn disagreement<'h>(seen: &Seen<'h>) -> Option<Violation<'h>> {
+fn disagreement<'h>(seen: &Observations<'h>) -> Option<Violation<'h>> {
     let mut by_value = BTreeMap::new();
 
     seen.deliveries.iter().find_map(|&delivery| {

@@ -24,8 +24,8 @@ use tokio::time::{sleep, timeout};
 use super::Alarm;
 use crate::host::Hosts;
 use crate::host::excerpt::last_lines;
+use crate::host::launch::{Launch, Process, Purpose};
 use crate::host::layout::Layout;
-use crate::host::program::{Launch, Program, Purpose};
 
 /// Time within which a new process must answer `init`.
 const INIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -87,7 +87,7 @@ pub(super) struct ClientProcess {
     node: Endpoint,
     alarm: Alarm,
     /// `None` before the first operation, and after the process has hung or failed.
-    running: Option<Box<dyn Program>>,
+    running: Option<Box<dyn Process>>,
     /// Id of the last request.
     msg_id: u64,
 }
@@ -104,7 +104,7 @@ impl ClientProcess {
         Self { source, hosts, layout, session, node, alarm, running: None, msg_id: 0 }
     }
 
-    fn start(&self) -> io::Result<Box<dyn Program>> {
+    fn start(&self) -> io::Result<Box<dyn Process>> {
         let script = match &self.source {
             Source::Command(run) => {
                 let seed = stream(self.layout.seed(), "client", self.session).random::<u32>();

@@ -66,7 +66,7 @@ fn open_sandbox(dirs: &NodeDirs) -> std::io::Result<Dir> {
 
 impl Disks {
     pub(crate) fn new(scenario: &Scenario, seed: u64, dirs: impl Fn(Endpoint) -> NodeDirs) -> Self {
-        let model = scenario.disk_model.unwrap_or(scenario.description().disk.model);
+        let model = scenario.disk_model.unwrap_or(scenario.variant().disk.model);
         let hosts = scenario.nodes().map(Endpoint::Node).chain(scenario.services()).map(|host| {
             let dirs = dirs(host);
             let exempt = dirs.exempt.iter().filter_map(|file| file.strip_prefix(&dirs.root).ok());

@@ -115,7 +115,7 @@ impl Layout {
     }
 
     pub(crate) fn system(&self) -> &'static Variant {
-        self.scenario.description()
+        self.scenario.variant()
     }
 
     pub(crate) fn seed(&self) -> u64 {

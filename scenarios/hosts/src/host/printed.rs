@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use testbed::cluster::Endpoint;
-use testbed::cluster::messages::Printed;
+use testbed::cluster::messages::LogLine;
 
 /// Bytes that are kept of all hosts together. Each line counts for some more than its text.
 const BYTES_MAX: usize = 32 << 20;
@@ -18,25 +18,25 @@ pub(crate) struct Lines {
 
 #[derive(Default)]
 struct Share {
-    lines: VecDeque<Numbered>,
+    lines: VecDeque<NumberedLine>,
     bytes: usize,
 }
 
 /// A line with its position among those of all hosts.
-struct Numbered {
+struct NumberedLine {
     number: u64,
-    line: Printed,
+    line: LogLine,
 }
 
 impl Lines {
     /// Adds a line, and drops the oldest ones of its host that exceed its share.
-    pub(crate) fn push(&mut self, host: Endpoint, line: Printed) {
+    pub(crate) fn push(&mut self, host: Endpoint, line: LogLine) {
         let bytes_max = BYTES_MAX / self.shares.len().max(1);
         let share = self.shares.entry(host).or_default();
 
         self.count += 1;
         share.bytes += line.text.len() + LINE_OVERHEAD;
-        share.lines.push_back(Numbered { number: self.count, line });
+        share.lines.push_back(NumberedLine { number: self.count, line });
 
         while share.bytes > bytes_max
             && let Some(oldest) = share.lines.pop_front()
@@ -51,12 +51,12 @@ impl Lines {
     }
 
     /// The lines of one host.
-    pub(crate) fn of(&self, host: Endpoint) -> impl Iterator<Item = &Printed> {
+    pub(crate) fn of(&self, host: Endpoint) -> impl Iterator<Item = &LogLine> {
         self.shares.get(&host).into_iter().flat_map(|share| &share.lines).map(|kept| &kept.line)
     }
 
     /// All lines, in the order in which they were printed.
-    pub(crate) fn merged(self) -> Vec<Printed> {
+    pub(crate) fn merged(self) -> Vec<LogLine> {
         let mut all: Vec<_> = self.shares.into_values().flat_map(|share| share.lines).collect();
         all.sort_unstable_by_key(|kept| kept.number);
         all.into_iter().map(|kept| kept.line).collect()

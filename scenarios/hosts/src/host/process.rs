@@ -18,7 +18,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running process in its own process group, so that Ctrl-C in the terminal does not reach it.
 #[derive(Debug)]
-pub struct Process {
+pub struct ProcessGroup {
     child: Child,
     _guard: Guard,
 }
@@ -75,7 +75,7 @@ pub(crate) fn ending(status: ExitStatus) -> String {
     }
 }
 
-impl Process {
+impl ProcessGroup {
     /// Starts a process, with the standard streams that the command specifies.
     ///
     /// # Errors
@@ -125,7 +125,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         self.signal(Signal::SIGKILL);
         let _ = self.child.wait();

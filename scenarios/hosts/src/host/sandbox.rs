@@ -45,7 +45,7 @@ enum Ownership {
 }
 
 /// State of a number that is or was in use.
-pub enum Found {
+pub enum SandboxState {
     /// A process owns the sandbox in this directory.
     Owned(PathBuf),
     /// Its owner is gone. The sandbox has been removed now.
@@ -164,7 +164,7 @@ impl Sandbox {
     }
 
     /// Finds the sandboxes of this user, and removes those without an owner.
-    pub fn all() -> Result<Vec<(u8, Found)>, Error> {
+    pub fn all() -> Result<Vec<(u8, SandboxState)>, Error> {
         let locks = locks(Path::new(TMP))?;
         let mut all = Vec::new();
         for number in 1..=NUMBER_MAX {
@@ -174,7 +174,11 @@ impl Sandbox {
             }
 
             if let Attempt { lock, dir: Some(dir) } = try_take(&path)? {
-                let found = if lock.is_some() { Found::Removed(dir) } else { Found::Owned(dir) };
+                let found = if lock.is_some() {
+                    SandboxState::Removed(dir)
+                } else {
+                    SandboxState::Owned(dir)
+                };
                 all.push((number, found));
             }
         }

@@ -35,7 +35,7 @@ pub(super) fn is_filled(scenario: &Scenario, host: Target) -> bool {
 /// Size of a small disk in bytes.
 pub(super) fn size(scenario: &Scenario) -> u64 {
     // To tmpfs, a size of 0 means no limit.
-    scenario.description().disk.size.map_or(DISK_BYTES, |size| size.0.max(1))
+    scenario.variant().disk.size.map_or(DISK_BYTES, |size| size.0.max(1))
 }
 
 /// Small file system of one node. Dropping it unmounts it.
@@ -66,10 +66,10 @@ impl Drop for SmallDisk {
 }
 
 /// A file without a name, which takes the free space of a small disk until it is dropped.
-pub(super) struct Ballast(File);
+pub(crate) struct Ballast(File);
 
 impl Ballast {
-    pub(super) fn new(layout: &Layout, host: Endpoint) -> Result<Self, Error> {
+    pub(crate) fn new(layout: &Layout, host: Endpoint) -> Result<Self, Error> {
         let data = layout.data(host);
         let dir = layout.sandbox().open().and_then(|sandbox| sandbox.descend(&data));
         let dir = dir.map_err(unusable(&data))?;
@@ -82,7 +82,7 @@ impl Ballast {
     }
 
     /// Takes the space that is free now.
-    pub(super) fn grow(&self) {
+    pub(crate) fn grow(&self) {
         for piece in PIECES.map(|bytes| vec![0; bytes]) {
             while (&self.0).write_all(&piece).is_ok() {}
         }
@@ -93,7 +93,7 @@ impl Ballast {
 ///
 /// One sign needs no help from the system: a write that appends fills the last page of its file,
 /// and is cut short there. The other sign is the error in the node's log.
-pub(super) struct Witness {
+pub(crate) struct FullDiskDetector {
     /// The directory with the logs of the node.
     logs: PathBuf,
     data: PathBuf,
@@ -101,9 +101,9 @@ pub(super) struct Witness {
     files: BTreeMap<PathBuf, Metadata>,
 }
 
-impl Witness {
+impl FullDiskDetector {
     /// Takes the first look. What happened earlier is no evidence.
-    pub(super) fn new(logs: PathBuf, data: PathBuf) -> Self {
+    pub(crate) fn new(logs: PathBuf, data: PathBuf) -> Self {
         let mut witness = Self { logs, data, files: BTreeMap::new() };
         witness.files = witness.look();
         witness
@@ -128,7 +128,7 @@ impl Witness {
     }
 
     /// Whether there is new evidence since the last look.
-    pub(super) fn has_seen_a_failed_write(&mut self) -> bool {
+    pub(crate) fn has_seen_a_failed_write(&mut self) -> bool {
         let files = self.look();
         let earlier = std::mem::replace(&mut self.files, files);
 
@@ -160,7 +160,7 @@ mod tests {
         fs::create_dir(&data).unwrap();
         fs::write(&wal, "a").unwrap();
         fs::write(&log, "No space left\n").unwrap();
-        let mut witness = Witness::new(sandbox.path().to_owned(), data);
+        let mut witness = FullDiskDetector::new(sandbox.path().to_owned(), data);
 
         fs::write(&wal, "ab").unwrap();
         fs::write(&log, "No space left\nall is well\n").unwrap();

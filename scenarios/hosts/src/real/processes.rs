@@ -12,14 +12,14 @@ use testbed::cluster::Endpoint;
 #[cfg(target_os = "linux")]
 use super::{disk, router::Router};
 use crate::error::Error;
+use crate::host::launch::{Launch, NativeProcess, Process};
 use crate::host::layout::Layout;
 use crate::host::process::{Signal, wait_for_killed};
-use crate::host::program::{Launch, Native, Program};
 use crate::host::{Hosts, LinkChange, State, strays};
 
 /// The processes of a cluster. The fields are dropped in this order.
 pub(crate) struct Processes {
-    running: Mutex<BTreeMap<Endpoint, Vec<Native>>>,
+    running: Mutex<BTreeMap<Endpoint, Vec<NativeProcess>>>,
     #[cfg(target_os = "linux")]
     router: Option<Router>,
     #[cfg(target_os = "linux")]
@@ -68,8 +68,8 @@ impl Processes {
     }
 
     /// Starts a command in the network of a host.
-    fn launch(&self, host: Endpoint, launch: Launch) -> io::Result<Native> {
-        let start = || Native::start(&self.layout, host, launch);
+    fn launch(&self, host: Endpoint, launch: Launch) -> io::Result<NativeProcess> {
+        let start = || NativeProcess::start(&self.layout, host, launch);
         #[cfg(target_os = "linux")]
         if let Some(router) = &self.router {
             return router.at(self.layout.ip(host), start)?;
@@ -83,13 +83,13 @@ impl Processes {
     }
 
     /// The processes of a host that have left the groups of its servers.
-    fn find_strays(&self, host: Endpoint, servers: &[Native]) -> Vec<Pid> {
+    fn find_strays(&self, host: Endpoint, servers: &[NativeProcess]) -> Vec<Pid> {
         let groups: Vec<_> = servers.iter().map(|server| server.process.group()).collect();
         strays::find(&self.layout.dir(host), &groups)
     }
 
     /// Sends a signal to all processes of a host. Returns those outside of its groups.
-    fn signal_all(&self, host: Endpoint, servers: &[Native], signal: Signal) -> Vec<Pid> {
+    fn signal_all(&self, host: Endpoint, servers: &[NativeProcess], signal: Signal) -> Vec<Pid> {
         // The search comes first, while the strays still have their ancestors.
         let strays = self.find_strays(host, servers);
         for server in servers {
@@ -181,7 +181,7 @@ impl Hosts for Processes {
         unreachable!("refused before the start: {change:?} from {from} to {to}")
     }
 
-    fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Program>> {
+    fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Process>> {
         self.launch(host, launch)?.attach()
     }
 }

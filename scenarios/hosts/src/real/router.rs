@@ -43,11 +43,11 @@ pub struct Router {
     namespaces: BTreeMap<Ipv4Addr, File>,
     links: Links,
     seed: u64,
-    forwarding: Option<Forwarding>,
+    forwarding: Option<ForwarderThread>,
 }
 
 /// The thread that forwards the packets.
-struct Forwarding {
+struct ForwarderThread {
     /// Dropping it ends the thread.
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
@@ -85,7 +85,7 @@ impl Router {
         let (stop, stopped) = oneshot::channel();
         let forward = move || runtime.block_on(forwarder.run(stopped));
         let thread = thread::Builder::new().name("router".to_owned()).spawn(forward)?;
-        Ok(Self { namespaces, links, seed, forwarding: Some(Forwarding { stop, thread }) })
+        Ok(Self { namespaces, links, seed, forwarding: Some(ForwarderThread { stop, thread }) })
     }
 
     /// Calls a function in the namespace of a host. Its sockets and processes stay there.
@@ -112,7 +112,7 @@ impl Router {
 
 impl Drop for Router {
     fn drop(&mut self) {
-        if let Some(Forwarding { stop, thread }) = self.forwarding.take() {
+        if let Some(ForwarderThread { stop, thread }) = self.forwarding.take() {
             drop(stop);
             let _ = thread.join();
         }
@@ -158,12 +158,12 @@ struct Forwarder {
     /// The time from which the links count.
     started: Instant,
     /// Delayed packets, by time of arrival and number.
-    waiting: BTreeMap<(Instant, u64), Delayed>,
+    waiting: BTreeMap<(Instant, u64), DelayedPacket>,
     /// Number of packets so far.
     packets: u64,
 }
 
-struct Delayed {
+struct DelayedPacket {
     from: Ipv4Addr,
     packet: Vec<u8>,
 }
@@ -229,7 +229,7 @@ impl Forwarder {
                 self.deliver(from, packet);
             } else if self.waiting.len() < WAITING_MAX {
                 self.packets += 1;
-                let delayed = Delayed { from, packet: packet.to_vec() };
+                let delayed = DelayedPacket { from, packet: packet.to_vec() };
                 self.waiting.insert((self.started + arrival, self.packets), delayed);
             }
         }

@@ -27,7 +27,7 @@ struct Group {
 
 /// Number of groups in a scenario.
 pub(super) fn count(scenario: &Scenario) -> usize {
-    scenario.number("groups").unwrap_or(1).unsigned_abs() as usize
+    scenario.stdio_parameter("groups").unwrap_or(1).unsigned_abs() as usize
 }
 
 impl Groups {

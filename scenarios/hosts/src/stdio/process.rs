@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::net::unix::pipe::{Receiver, Sender};
 
 use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
-use crate::host::process::{Process, Signal};
+use crate::host::process::{ProcessGroup, Signal};
 use crate::host::{assertions, strays};
 
 /// Number of bytes that are read at once.
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running node in real time.
 pub(super) struct Real {
-    process: Process,
+    process: ProcessGroup,
     dir: PathBuf,
     stdin: Sender,
     /// The end of stdin that the node reads. It shows how much is unread.
@@ -54,7 +54,7 @@ impl Real {
             .stdin(reader.try_clone()?)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let mut process = Process::spawn(&mut command)?;
+        let mut process = ProcessGroup::spawn(&mut command)?;
 
         let receiver = |pipe: Option<OwnedFd>| pipe.map(Receiver::from_owned_fd).transpose();
         let stdout = receiver(process.child().stdout.take().map(Into::into))?;

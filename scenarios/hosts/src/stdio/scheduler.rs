@@ -279,7 +279,7 @@ impl Scheduler {
         }
 
         let start = Start {
-            program: self.scenario.system().program.as_ref().expect("it has one"),
+            program: self.scenario.system().node_command.as_ref().expect("it has one"),
             id,
             name: &format!("n{id}"),
             dir: &dir,

@@ -13,7 +13,7 @@ use testbed::cluster::Endpoint;
 use testbed::run::assertions::VARIABLE;
 use testbed::run::repeat::Inputs;
 use testbed::seed::stream;
-use testbed::spec::system::Program;
+use testbed::spec::system::NodeCommand;
 use tracer::{Command, Config, Isolation, Machine, TraceeId, Tracer};
 
 use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
@@ -35,7 +35,7 @@ pub(super) fn probe() -> Result<Option<&'static str>, NoVirtualTime> {
 type Variables = BTreeMap<String, String>;
 
 /// The variables that a node may need, and those of `--env`.
-fn environment(program: &Program) -> Variables {
+fn environment(program: &NodeCommand) -> Variables {
     // The selection searches the whole program, so it is made once for all starts and runs.
     static KNOWN: Mutex<BTreeMap<Vec<PathBuf>, Variables>> = Mutex::new(BTreeMap::new());
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use checker::text::shortened;
 use testbed::cluster::Endpoint;
-use testbed::cluster::messages::{Loss, Message, Printed};
+use testbed::cluster::messages::{LogLine, Loss, Message};
 use testbed::run::result::{RunResult, Traffic};
 use testbed::units::nanoseconds;
 
@@ -90,7 +90,7 @@ impl Transcript {
 
     /// Records a line of a node's stderr.
     pub(super) fn print(&mut self, node: u64, text: String, now: Duration) {
-        let line = Printed { time: self.time(now), node, text, ..Printed::default() };
+        let line = LogLine { time: self.time(now), node, text, ..LogLine::default() };
         self.printed.push(Endpoint::Node(node), line);
     }
 

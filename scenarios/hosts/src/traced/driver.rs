@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use checker::text::{seconds, shortened};
 use parking_lot::Mutex;
-use testbed::cluster::messages::Printed;
+use testbed::cluster::messages::LogLine;
 use testbed::interrupt;
 use testbed::run::result::Failure;
 use testbed::units::nanoseconds;
@@ -158,7 +158,7 @@ impl Driver {
     }
 
     /// Takes the lines of all logs, with their times since the start of the workload.
-    pub(super) fn take_printed(&mut self) -> Vec<Printed> {
+    pub(super) fn take_printed(&mut self) -> Vec<LogLine> {
         for job in self.jobs.values_mut() {
             job.end_line(self.now, &mut self.printed);
         }

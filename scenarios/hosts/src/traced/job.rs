@@ -6,12 +6,12 @@ use std::task::Waker;
 use std::time::Duration;
 
 use testbed::cluster::Endpoint;
-use testbed::cluster::messages::Printed;
+use testbed::cluster::messages::LogLine;
 use testbed::units::nanoseconds;
 use tracer::{TraceeId, Tracer};
 
+use crate::host::launch::{Launch, Purpose};
 use crate::host::printed::Lines;
-use crate::host::program::{Launch, Purpose};
 
 /// Bytes of a line that the page of a run gets. The log file has all of them.
 const LINE_BYTES_MAX: usize = 4096;
@@ -109,7 +109,7 @@ impl Job {
         };
         if !text.is_empty() {
             let node = self.host.node().unwrap_or(0);
-            let line = Printed { time: nanoseconds(now), before: 0, node, source, text };
+            let line = LogLine { time: nanoseconds(now), before: 0, node, source, text };
             printed.push(self.host, line);
         }
     }

@@ -20,17 +20,17 @@ use world::{Clock, Network};
 use super::clock::ClockHistory;
 use super::driver::Driver;
 use super::job::Job;
-use super::shared::{SharedDriver, Traced};
+use super::shared::{SharedDriver, TracedProcess};
 use super::view::View;
+use crate::cluster::clock::RunClock;
 use crate::error::Error;
 use crate::host::data::NodeDirs;
 use crate::host::disks::Disks;
+use crate::host::launch::{Launch, Log, Process, Purpose};
 use crate::host::layout::Layout;
 use crate::host::points::Points;
 use crate::host::process::Signal;
-use crate::host::program::{Launch, Log, Program, Purpose};
 use crate::host::{Hardware, Hosts, LinkChange, State, assertions};
-use crate::real::clock::RunClock;
 
 /// The machines of a cluster and of its clients. The fields are dropped in this order.
 pub(super) struct Machines {
@@ -50,7 +50,7 @@ struct Host {
     /// The index of its machine in the tracer.
     machine: usize,
     /// Empty while it is down.
-    servers: Vec<Traced>,
+    servers: Vec<TracedProcess>,
     is_paused: bool,
     is_suspended: bool,
     clock: ClockHistory,
@@ -125,7 +125,7 @@ impl Machines {
     }
 
     /// Starts a program on a host. On a suspended host, it begins paused.
-    fn launch(&self, at: Endpoint, launch: Launch) -> io::Result<Traced> {
+    fn launch(&self, at: Endpoint, launch: Launch) -> io::Result<TracedProcess> {
         let log = Log::rest_of(&launch.log)?;
         let job = Job::new(at, launch);
         let mut host = self.host(at);
@@ -147,7 +147,7 @@ impl Machines {
         let mut driver = self.driver.get();
         let id = driver.spawn(host.machine, &command, job)?;
         driver.change().set_paused(id, host.is_suspended);
-        Ok(Traced { driver: self.driver.clone(), id, log })
+        Ok(TracedProcess { driver: self.driver.clone(), id, log })
     }
 
     /// Lets those programs of a host run that no fault holds. A pause spares probes and roles.
@@ -254,7 +254,7 @@ impl Hosts for Machines {
         Ok(())
     }
 
-    fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Program>> {
+    fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Process>> {
         Ok(Box::new(self.launch(host, launch)?))
     }
 

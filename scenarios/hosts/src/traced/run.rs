@@ -17,12 +17,12 @@ use tracer::Config;
 use super::machines::Machines;
 use super::view::{View, seen_sandbox};
 use super::{Virtual, setup};
+use crate::cluster::ServerCluster;
+use crate::cluster::clock::RunClock as _;
+use crate::cluster::probe::Setup;
 use crate::error::{Error, NoVirtualTime, unusable};
 use crate::host::layout::{Layout, OWN_SUBNET};
 use crate::host::sandbox::Sandbox;
-use crate::real::clock::RunClock as _;
-use crate::real::cluster::RealCluster;
-use crate::real::probe::Setup;
 
 pub(super) fn probe() -> Result<(), NoVirtualTime> {
     tracer::probe_network().map_err(NoVirtualTime::Servers)
@@ -60,7 +60,7 @@ async fn run_cluster(backend: &Virtual, layout: Arc<Layout>) -> Result<RunResult
         machines.driver.get().tracer.capture(create(path)?).map_err(unusable(path))?;
     }
 
-    let cluster = Arc::new(RealCluster::new(machines.clone(), machines.clone()));
+    let cluster = Arc::new(ServerCluster::new(machines.clone(), machines.clone()));
     let phases = async {
         // The clocks must not be behind the files of a setup that has run ahead.
         sleep(done.as_ref().map_or(Duration::ZERO, |done| done.took)).await;

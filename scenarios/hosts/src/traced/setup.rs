@@ -16,17 +16,17 @@ use tracer::Config;
 use super::cache::Entry;
 use super::machines::Machines;
 use super::view::View;
+use crate::cluster::probe::Prober;
 use crate::error::Error;
 use crate::host::layout::Layout;
 use crate::host::{Hosts, data};
-use crate::real::probe::Prober;
 
 /// A setup with fewer system calls is cheaper to run than to look up.
 const CACHED_CALLS_MIN: u64 = 2000;
 
 /// What a run needs to know of a setup besides its files.
 #[derive(serde::Serialize, serde::Deserialize)]
-pub(super) struct Done {
+pub(super) struct SetupResult {
     /// Its virtual time. A certificate that it has made must be valid when the servers start.
     pub(super) took: Duration,
     /// The paths that it has tried to read or to run.
@@ -34,7 +34,10 @@ pub(super) struct Done {
 }
 
 /// Sets the nodes up, unless that is possible only within the run.
-pub(super) async fn ahead(layout: &Arc<Layout>, view: &View) -> Result<Option<Done>, Failure> {
+pub(super) async fn ahead(
+    layout: &Arc<Layout>,
+    view: &View,
+) -> Result<Option<SetupResult>, Failure> {
     let Some(key) = key(layout, view) else { return Ok(None) };
     let sandbox = layout.sandbox().dir();
 
@@ -59,7 +62,7 @@ pub(super) async fn ahead(layout: &Arc<Layout>, view: &View) -> Result<Option<Do
         return Ok(None);
     }
 
-    let done = Done { took: driver.now, opened: driver.tracer.opened().clone() };
+    let done = SetupResult { took: driver.now, opened: driver.tracer.opened().clone() };
 
     // The cache restores only the sandbox, and would miss a change outside of it.
     let is_cached = footprint.changed.is_empty() && driver.tracer.calls() >= CACHED_CALLS_MIN;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use tracer::TraceeId;
 
 use super::driver::Driver;
-use crate::host::program::{Log, Program, REPLY_BYTES_MAX};
+use crate::host::launch::{Log, Process, REPLY_BYTES_MAX};
 
 /// A driver on the clock of the runtime.
 #[derive(Clone)]
@@ -75,13 +75,13 @@ impl SharedDriver {
 }
 
 /// A program in virtual time.
-pub(super) struct Traced {
+pub(super) struct TracedProcess {
     pub(super) driver: SharedDriver,
     pub(super) id: TraceeId,
     pub(super) log: Log,
 }
 
-impl Traced {
+impl TracedProcess {
     /// Waits until the program has ended, or a look at its stdout returns `true`.
     async fn watch(&self, mut is_done: impl FnMut(&mut Vec<u8>) -> bool) {
         poll_fn(|task| {
@@ -100,7 +100,7 @@ impl Traced {
 }
 
 #[async_trait]
-impl Program for Traced {
+impl Process for TracedProcess {
     fn ended(&mut self) -> Option<ExitStatus> {
         self.driver.get().tracer.status(self.id)
     }
@@ -129,7 +129,7 @@ impl Program for Traced {
     }
 }
 
-impl Drop for Traced {
+impl Drop for TracedProcess {
     fn drop(&mut self) {
         self.driver.get().remove(self.id);
     }

@@ -11,8 +11,8 @@ use tracer::{Command, Config, MOUNT_POINT, User};
 
 use super::job::Job;
 use crate::error::{Error, unusable};
+use crate::host::launch::Purpose;
 use crate::host::layout::{Layout, PROXIES, STAGE};
-use crate::host::program::Purpose;
 use crate::host::{environment, user};
 
 /// The last part of the path at which programs see the sandbox.

@@ -7,7 +7,7 @@ use testbed::error::Error;
 use testbed::run::backend::Backend;
 
 use super::Inspection;
-use crate::cli::selection::{Selected, Selection};
+use crate::cli::selection::{SelectedSystem, Selection};
 
 /// The time that the flags ask for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,14 +71,14 @@ pub(in crate::cli) fn in_virtual_time(
 }
 
 /// Whether a system can run without containers.
-pub(in crate::cli) fn has_processes(systems: &[Selected]) -> bool {
-    systems.iter().any(|selected| !selected.subject.system.base().process.is_empty())
+pub(in crate::cli) fn has_processes(systems: &[SelectedSystem]) -> bool {
+    systems.iter().any(|selected| !selected.sut.system.base().process.is_empty())
 }
 
 /// The backend of servers in real time.
 pub(in crate::cli) fn in_real_time(
     selection: &Selection,
-    systems: &[Selected],
+    systems: &[SelectedSystem],
 ) -> Result<RealBackend, Error> {
     match &selection.backend {
         Some(name) => real_by_name(name),

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use anyhow::Context as _;
 use checker::{
     Analysis, History, NodeEvent,
-    analysis::Named,
+    analysis::NamedVerdict,
     registry::Entry,
     text::{counted, printable},
 };
@@ -70,11 +70,11 @@ fn strictness_note(analysis: &Analysis) -> Option<String> {
 }
 
 /// The verdicts of a check that was given up, as human-readable text.
-pub(crate) fn unfinished_text(name: &str, verdicts: &[Named]) -> String {
+pub(crate) fn unfinished_text(name: &str, verdicts: &[NamedVerdict]) -> String {
     format!("{}: not finished\n{}\n", printable(name), verdict_lines(verdicts).join("\n"))
 }
 
-fn verdict_lines(verdicts: &[Named]) -> Vec<String> {
+fn verdict_lines(verdicts: &[NamedVerdict]) -> Vec<String> {
     let mut lines = Vec::new();
     for named in verdicts {
         let checked = &named.checked;
@@ -110,7 +110,7 @@ pub(crate) fn json(name: &str, history: &History, analysis: &Analysis) -> String
 
 /// The verdicts of a check that was given up, for programs. It has the fields of [`json`], of which
 /// those that may need the whole history are empty.
-pub(crate) fn unfinished_json(name: &str, verdicts: &[Named]) -> String {
+pub(crate) fn unfinished_json(name: &str, verdicts: &[NamedVerdict]) -> String {
     json_line(&serde_json::json!({
         "history": name,
         "format": null,

@@ -14,14 +14,14 @@ use testbed::spec::scenario::{FaultKind, Scenario};
 
 use super::Flags;
 use super::plan::Plan;
-use crate::cli::selection::Selected;
+use crate::cli::selection::SelectedSystem;
 
 /// Plans the runs in virtual time, and passes them to `execute`. If they need real time, starts the
 /// command anew on `local`, and does not return.
 pub(super) fn run(
     named: &[String],
     flags: &Flags,
-    systems: &[Selected],
+    systems: &[SelectedSystem],
     execute: impl FnOnce(Plan<'_>) -> Result<ExitCode, Error>,
 ) -> Result<ExitCode, Error> {
     let backend = Virtual::default();

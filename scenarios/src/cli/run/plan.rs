@@ -9,10 +9,12 @@ use testbed::output::run_dir;
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::runner::Batch;
-use testbed::spec::scenario::{Cost, Expected, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
+use testbed::spec::scenario::{
+    Cost, Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError,
+};
 
 use super::Flags;
-use crate::cli::selection::Selected;
+use crate::cli::selection::SelectedSystem;
 use crate::cli::{Host, default_suite};
 
 /// Number of runs of each scenario if the whole suite runs in a simulator.
@@ -26,8 +28,8 @@ const REAL_RATE_FACTOR: f64 = 8.0;
 
 /// Raises the rate of the clients for servers in real time, unless the user has set it.
 pub(in crate::cli) fn adjust_rate(scenario: &mut Scenario, backend: &dyn Backend) {
-    let has_final_rate = scenario.seed.is_some() || scenario.subject.rate_factor.is_some();
-    if backend.is_real() && scenario.profile().cost == Cost::High && !has_final_rate {
+    let has_final_rate = scenario.seed.is_some() || scenario.sut.rate_factor.is_some();
+    if backend.is_real_time() && scenario.profile().cost == Cost::High && !has_final_rate {
         scenario.workload.ops_per_second *= REAL_RATE_FACTOR;
     }
 }
@@ -47,7 +49,7 @@ impl<'a> Plan<'a> {
         host: Host,
         named: &[String],
         flags: &'a Flags,
-        systems: &[Selected],
+        systems: &[SelectedSystem],
         backend: &'a dyn Backend,
     ) -> Result<Self, Error> {
         let is_suite = named.is_empty();
@@ -93,7 +95,7 @@ impl<'a> Plan<'a> {
             let promises_nothing = scenario
                 .checks()
                 .into_iter()
-                .all(|check| check.is_required() || scenario.expected(check) == Expected::Any);
+                .all(|check| check.is_required() || scenario.expected(check) == Expectation::Any);
             if promises_nothing {
                 eprintln!(
                     "note: {label} promises nothing for the workload {}, so a violation does not \
@@ -105,12 +107,12 @@ impl<'a> Plan<'a> {
     }
 
     /// Adds a scenario on all systems. A scenario that was named must run on one.
-    fn add(&mut self, name: &str, systems: &[Selected]) -> Result<(), Error> {
+    fn add(&mut self, name: &str, systems: &[SelectedSystem]) -> Result<(), Error> {
         let batches_before = self.batches.len();
         let mut first_error = None;
 
         for selected in systems {
-            let scenario = match selected.subject.find(name) {
+            let scenario = match selected.sut.find(name) {
                 Ok(scenario) => scenario,
                 // A line that is invalid for this system may be valid for another.
                 Err(error @ ScenarioError::Line(_)) => {
@@ -196,7 +198,7 @@ impl<'a> Plan<'a> {
 
     fn default_runs(&self, scenario: &Scenario) -> u64 {
         match scenario.profile().cost {
-            _ if self.backend.is_real() => 1,
+            _ if self.backend.is_real_time() => 1,
             Cost::High => 1,
             _ if self.is_suite && !self.flags.matrix => SUITE_RUNS,
             Cost::Medium => PROGRAM_RUNS,
@@ -206,9 +208,9 @@ impl<'a> Plan<'a> {
 }
 
 /// The label of a system whose scenario is invalid. It is taken from an empty scenario.
-fn label_of(selected: &Selected) -> String {
-    match selected.subject.parse("", "", "name = \"x\"") {
+fn label_of(selected: &SelectedSystem) -> String {
+    match selected.sut.parse("", "", "name = \"x\"") {
         Ok(empty) => empty.under(selected.variants.first().unwrap_or(&empty.variant)).label(),
-        Err(_) => selected.subject.system.name.clone(),
+        Err(_) => selected.sut.system.name.clone(),
     }
 }

@@ -10,7 +10,7 @@ use testbed::spec::scenario::{Fault, Scenario};
 
 use super::SoakFlags;
 use crate::cli::run::plan::adjust_rate;
-use crate::cli::selection::Selected;
+use crate::cli::selection::SelectedSystem;
 use crate::cli::{Host, default_suite};
 
 /// Turns of `random` for each turn of a scenario whose fault it does not draw.
@@ -20,7 +20,7 @@ const TURNS_OF_RANDOM: usize = 10;
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
 /// The fields of a plan with the same names.
-pub(super) struct Chosen {
+pub(super) struct SoakScenarios {
     pub(super) scenarios: Vec<Arc<Scenario>>,
     pub(super) crash_points: Option<Arc<Scenario>>,
 }
@@ -29,9 +29,9 @@ pub(super) struct Chosen {
 pub(super) fn choose(
     host: Host,
     flags: &SoakFlags,
-    selected: &Selected,
+    selected: &SelectedSystem,
     backend: &dyn Backend,
-) -> Result<Chosen, Error> {
+) -> Result<SoakScenarios, Error> {
     let read = |name: &str| read(name, flags, selected, backend).map(Arc::new);
     let suite = default_suite(host).names();
 
@@ -44,19 +44,19 @@ pub(super) fn choose(
             [name] => read(name)?,
             _ => return Err(usage("--crash-points takes one scenario; name one")),
         };
-        return Ok(Chosen { scenarios: Vec::new(), crash_points: Some(scenario) });
+        return Ok(SoakScenarios { scenarios: Vec::new(), crash_points: Some(scenario) });
     }
 
     if !flags.scenarios.is_empty() {
         let scenarios = flags.scenarios.iter().map(|name| read(name)).collect::<Result<_, _>>()?;
-        return Ok(Chosen { scenarios, crash_points: None });
+        return Ok(SoakScenarios { scenarios, crash_points: None });
     }
 
     if host.is_some() {
         let applies =
             |read: &_| !matches!(read, Err(Error::Refused { .. } | Error::NeedsVariant { .. }));
         let scenarios = suite.map(read).filter(applies).collect::<Result<_, _>>()?;
-        return Ok(Chosen { scenarios, crash_points: None });
+        return Ok(SoakScenarios { scenarios, crash_points: None });
     }
 
     // A system may survive the loss of a disk only if nothing else fails, so `random` has none.
@@ -67,19 +67,19 @@ pub(super) fn choose(
             .flat_map(read)
             .filter(|scenario| replaces_data(scenario) && scenario.untolerated().is_none()),
     );
-    Ok(Chosen { scenarios, crash_points: backend.sees_calls().then_some(random) })
+    Ok(SoakScenarios { scenarios, crash_points: backend.sees_calls().then_some(random) })
 }
 
 /// Reads a scenario, applies `--faults`, and fits it to the backend.
 fn read(
     name: &str,
     flags: &SoakFlags,
-    selected: &Selected,
+    selected: &SelectedSystem,
     backend: &dyn Backend,
 ) -> Result<Scenario, Error> {
     let mut scenario = selected.find_one(name)?;
     if selected.variants.is_empty() && scenario.profile().is_built_in {
-        scenario = scenario.under(&selected.subject.system.base().name);
+        scenario = scenario.under(&selected.sut.system.base().name);
     }
     adjust_rate(&mut scenario, backend);
 

@@ -21,7 +21,7 @@ const LINE_INTERVAL: u64 = 30;
 /// Shows a soak's progress, and ends it at Ctrl-C, `--for` or `--fail-fast`.
 pub(super) struct Terminal<'a> {
     flags: &'a SoakFlags,
-    is_real: bool,
+    is_real_time: bool,
     is_interrupted: Arc<AtomicBool>,
     has_found: AtomicBool,
     bar: ProgressBar,
@@ -38,7 +38,7 @@ impl<'a> Terminal<'a> {
 
         Ok(Self {
             flags,
-            is_real: backend.is_real(),
+            is_real_time: backend.is_real_time(),
             is_interrupted: stop::requested().map_err(Error::NoSignals)?,
             has_found: AtomicBool::new(false),
             bar,
@@ -79,7 +79,7 @@ impl Control for Terminal<'_> {
     fn found(&self, finding: &Finding) {
         self.has_found.store(true, Ordering::Relaxed);
 
-        let next = if self.is_real { "trying it again" } else { "shrinking it" };
+        let next = if self.is_real_time { "trying it again" } else { "shrinking it" };
         let time = FormattedDuration(self.elapsed());
         self.print(&format!("{time} found: {} (seed {}); {next}\n", finding.what, finding.seed));
     }

@@ -6,14 +6,14 @@ use testbed::error::Error;
 use testbed::problem::{LineError, Problem};
 use testbed::spec::scenario::{Periodic, ScenarioError};
 use testbed::units::HumanDuration;
-use testbed::workload::settings::{Abilities, Setting};
+use testbed::workload::settings::{ClientCapabilities, Setting};
 use testbed::workload::{Check, WorkloadKind};
 
 use super::jepsen::Nodes;
 use super::{Concurrency, Flags};
 
 /// The text of the file, without its [`expectations`].
-pub(super) fn text(flags: &Flags, client: &Abilities) -> Result<String, Error> {
+pub(super) fn text(flags: &Flags, client: &ClientCapabilities) -> Result<String, Error> {
     let nodes = match flags.node_count {
         Some(count) => Nodes { first: 0, count },
         None => flags.jepsen.nodes()?,
@@ -48,9 +48,9 @@ fn cluster(flags: &Flags, Nodes { first, count }: Nodes) -> String {
     )
 }
 
-fn workload(flags: &Flags, clients: u32, client: &Abilities) -> Result<String, Error> {
+fn workload(flags: &Flags, clients: u32, client: &ClientCapabilities) -> Result<String, Error> {
     let kind = flags.workload;
-    let address = toml::Value::from(kind.address());
+    let address = toml::Value::from(kind.source());
     let mut text = format!("\n[workload]\nkind = {address}\nclients = {clients}\n");
 
     // Maelstrom takes these flags for any workload, but a scenario has only those that apply.

@@ -10,7 +10,7 @@ use testbed::run::runner::run_seed;
 
 use super::fake::{FakeBackend, Flaw};
 use super::{faults, run, scenario, summary};
-use crate::subject;
+use crate::sut;
 
 const SECOND_NS: u64 = 1_000_000_000;
 const KILL_LEADER: &str = "[[fault]]\nat = '2s'\nkill = 'leader'\nfor = '1s'\n";
@@ -66,7 +66,7 @@ fn fault_that_meets_no_operation_is_vacuous() {
 #[test]
 fn full_disk_that_no_write_meets_is_vacuous() {
     let text = "name = 'x'\n[[fault]]\nat = '2s'\ndisk = { node = 'leader', fault = 'full' }\n";
-    let scenario = Arc::new(subject("kv").parse("x", "x.toml", text).unwrap());
+    let scenario = Arc::new(sut("kv").parse("x", "x.toml", text).unwrap());
     let (report, _) = run_seed(&FakeBackend(Flaw::DisksHold), &scenario, 7);
     assert!(matches!(report.failures[..], [Failure::NoEffect { .. }]), "{:?}", report.failures);
 }
@@ -87,7 +87,7 @@ fn action_of_the_system_recurs() {
     assert!(scenario(recurring).to_toml().contains("faults = [\"session_loss\"]"));
 
     let text = "name = 'x'\nnemesis = { faults = ['reshard'], interval = '4s' }\n";
-    let refusal = subject("kv").parse("x", "x.toml", text).unwrap_err().to_string();
+    let refusal = sut("kv").parse("x", "x.toml", text).unwrap_err().to_string();
     assert!(refusal.contains("cannot recur") && refusal.contains("session_loss"), "{refusal}");
 }
 

@@ -12,7 +12,7 @@ use testbed::run::runner::run_seed;
 
 use super::fake::{FakeBackend, Flaw};
 use super::run;
-use crate::subject;
+use crate::sut;
 
 /// Calls of the nemesis to the cluster, each with the second in which it happened.
 fn calls(faults: &str) -> Vec<String> {
@@ -348,7 +348,7 @@ fn node_that_need_not_stop_after_a_disk_failure_is_down_only_while_it_is_paused(
         pause = "node(2)"
         until = "8s"
     "#;
-    let scenario = Arc::new(subject("kv").parse("test", "test.toml", text).unwrap());
+    let scenario = Arc::new(sut("kv").parse("test", "test.toml", text).unwrap());
     let (report, result) = run_seed(&FakeBackend(Flaw::NodeGoesOn), &scenario, 7);
     assert_eq!(report.failures, []);
 

@@ -16,14 +16,14 @@ use testbed::error::Error;
 use testbed::output::summary::Outcome;
 use testbed::run::result::Failure;
 use testbed::run::runner::run_seed;
-use testbed::search::shrink::{Options, Progress, Shrunk, Symptom, shrink};
+use testbed::search::shrink::{Options, Progress, ShrinkResult, Symptom, shrink};
 use testbed::search::soak::{self, Control, Finding, Keep, Plan, Tally};
-use testbed::spec::scenario::{End, Rules, Scenario, Start};
+use testbed::spec::scenario::{End, Scenario, Start, SystemHooks};
 use testbed::units::HumanDuration;
 
 use super::fake::{FakeBackend, Flaw};
 use super::scenario;
-use crate::subject;
+use crate::sut;
 
 /// A failover, and many unrelated faults. The event does not occur at a round time.
 const CROWDED: &str = r#"
@@ -40,7 +40,11 @@ const CROWDED: &str = r#"
     until = "8s"
 "#;
 
-fn shrunk(flaw: Flaw, scenario: &Scenario, symptom: Option<Symptom>) -> Result<Shrunk, Error> {
+fn shrunk(
+    flaw: Flaw,
+    scenario: &Scenario,
+    symptom: Option<Symptom>,
+) -> Result<ShrinkResult, Error> {
     let options = Options { symptom, runs_max: 1000 };
     let go_on = |_: Progress| ControlFlow::Continue(());
     shrink(&FakeBackend(flaw), scenario, 7, options, &go_on)
@@ -63,9 +67,9 @@ fn times(scenario: &Scenario) -> Vec<Duration> {
 }
 
 /// Parses the written file and runs it, as a user with only that file would.
-fn again(flaw: Flaw, shrunk: &Shrunk) -> Option<String> {
+fn again(flaw: Flaw, shrunk: &ShrinkResult) -> Option<String> {
     let file = shrunk.file("small.toml");
-    let scenario = subject("kv").parse("small", "small.toml", &file).unwrap();
+    let scenario = sut("kv").parse("small", "small.toml", &file).unwrap();
     assert_eq!(scenario.seed, Some(shrunk.seed), "{file}");
     let (report, _) = run_seed(&FakeBackend(flaw), &Arc::new(scenario), shrunk.seed);
     shrunk.symptom.why(&report)
@@ -74,7 +78,7 @@ fn again(flaw: Flaw, shrunk: &Shrunk) -> Option<String> {
 /// Makes a system part of the program, as a simulator does. Its runs then count as cheap.
 struct BuiltIn;
 
-impl Rules for BuiltIn {
+impl SystemHooks for BuiltIn {
     fn program(&self) -> Option<&'static str> {
         Some("fake")
     }
@@ -85,7 +89,7 @@ fn a_violation_shrinks_to_the_fault_and_the_operation_that_it_needs() {
     let flaw = Flaw::ForgetsAtFailover;
     let costly = Scenario::clone(&scenario(CROWDED));
     let mut cheap = costly.clone();
-    cheap.subject.rules = &BuiltIn;
+    cheap.sut.hooks = &BuiltIn;
 
     for crowded in [costly, cheap] {
         let small = shrunk(flaw, &crowded, None).unwrap();
@@ -266,7 +270,7 @@ fn soak_stopped_during_shrinking_keeps_its_finding() {
     assert_eq!((tally.runs, tally.found), (1, 1));
 
     let dir = out.path().join("found/test-kv_epoch-101-abc");
-    assert!(subject("kv").load(&dir.join("shrunk.toml")).is_ok());
+    assert!(sut("kv").load(&dir.join("shrunk.toml")).is_ok());
     let found = std::fs::read_dir(out.path().join("found")).unwrap();
     assert_eq!(found.count(), 1, "nothing unfinished stays behind");
 

@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use super::{Cell, Matrix, Row};
 use crate::output::run_dir::PAGE;
 use crate::output::summary::Outcome;
-use crate::spec::scenario::Expected;
+use crate::spec::scenario::Expectation;
 
 /// The bytes of a path that a link encodes.
 const IN_LINK: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
@@ -188,7 +188,7 @@ fn reason(why: &str, is_left_out: bool) -> Markup {
 fn cell(row: &Row, out: &Path) -> Markup {
     // What must hold comes first, and of the rest what clients see.
     let mut cells: Vec<_> = row.cells.iter().rev().collect();
-    cells.sort_by_key(|(_, cell)| (!cell.expects(Expected::Holds), cell.violated == 0));
+    cells.sort_by_key(|(_, cell)| (!cell.expects(Expectation::Holds), cell.violated == 0));
     let findings: Vec<Markup> =
         cells.into_iter().filter_map(|(check, cell)| finding(row, check, cell, out)).collect();
     let (first, more) = findings.split_at(findings.len().min(SHOWN_MAX));
@@ -220,7 +220,7 @@ fn cell(row: &Row, out: &Path) -> Markup {
 /// A line about one guarantee. `None` if there is nothing to remark.
 fn finding(row: &Row, check: &str, cell: &Cell, out: &Path) -> Option<Markup> {
     let lacks_violation =
-        cell.expects(Expected::Violated) && row.outcome == Some(Outcome::NotAsExpected);
+        cell.expects(Expectation::Violated) && row.outcome == Some(Outcome::NotAsExpected);
 
     if cell.violated > 0 {
         Some(html! { (link(row, cell.page, check, out)) (in_runs(row, cell.violated)) })

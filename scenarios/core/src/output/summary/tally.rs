@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 use super::Outcome;
 use crate::problem::listed;
 use crate::run::result::SeedReport;
-use crate::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario};
+use crate::spec::scenario::{Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
 
@@ -20,7 +20,7 @@ pub struct Tally {
     pub guarantee: Check,
     /// Expected result.
     #[serde(serialize_with = "as_word")]
-    pub expected: Expected,
+    pub expected: Expectation,
     /// Number of seeds in which the guarantee holds.
     pub holds: usize,
     /// Number of seeds in which it is violated.
@@ -48,7 +48,7 @@ pub struct Tally {
     pub outcome: Outcome,
 }
 
-fn as_word<S: Serializer>(expected: &Expected, serializer: S) -> Result<S::Ok, S::Error> {
+fn as_word<S: Serializer>(expected: &Expectation, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(expected)
 }
 
@@ -82,10 +82,12 @@ impl Tally {
         let expected = scenario.expected(guarantee);
         let has_enough_seeds = reports.len() >= SEEDS_TO_SHOW_VIOLATION;
         let outcome = match expected {
-            Expected::Holds if !violated.is_empty() => Outcome::NotAsExpected,
-            Expected::Holds if !unknown.is_empty() => Outcome::Unknown,
-            Expected::Violated if violated.is_empty() && has_enough_seeds => Outcome::NotAsExpected,
-            Expected::Holds | Expected::Violated | Expected::Any => Outcome::AsExpected,
+            Expectation::Holds if !violated.is_empty() => Outcome::NotAsExpected,
+            Expectation::Holds if !unknown.is_empty() => Outcome::Unknown,
+            Expectation::Violated if violated.is_empty() && has_enough_seeds => {
+                Outcome::NotAsExpected
+            }
+            Expectation::Holds | Expectation::Violated | Expectation::Any => Outcome::AsExpected,
         };
 
         Self {
@@ -108,7 +110,8 @@ impl Tally {
     /// Whether the guarantee gets a line in the summary. It needs none if it simply holds, as
     /// expected.
     pub(super) fn is_worth_a_line(&self) -> bool {
-        self.violated + self.unknown > 0 || (self.holds > 0 && self.expected == Expected::Violated)
+        self.violated + self.unknown > 0
+            || (self.holds > 0 && self.expected == Expectation::Violated)
     }
 
     /// Describes a result that is not as expected.
@@ -126,15 +129,15 @@ impl Tally {
     pub(super) fn sentence(&self, seeds: usize) -> String {
         let verdict = format!("{} is {}", self.guarantee, self.verdict(seeds));
         match self.expected {
-            Expected::Holds => verdict,
-            Expected::Any if self.needs_strict => {
+            Expectation::Holds => verdict,
+            Expectation::Any if self.needs_strict => {
                 format!("{verdict} (Maelstrom does not check this; it counts with --strict)")
             }
-            Expected::Any => format!("{verdict} (not promised)"),
-            Expected::Violated if self.violated == 0 && seeds < SEEDS_TO_SHOW_VIOLATION => {
+            Expectation::Any => format!("{verdict} (not promised)"),
+            Expectation::Violated if self.violated == 0 && seeds < SEEDS_TO_SHOW_VIOLATION => {
                 format!("{verdict} (expected: violated, within {SEEDS_TO_SHOW_VIOLATION} seeds)")
             }
-            Expected::Violated => format!("{verdict} (expected: violated)"),
+            Expectation::Violated => format!("{verdict} (expected: violated)"),
         }
     }
 
@@ -162,7 +165,7 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::scenario::Subject;
+    use crate::spec::scenario::SystemUnderTest;
     use crate::spec::system::System;
 
     #[test]
@@ -173,7 +176,7 @@ mod tests {
             ..SeedReport::default()
         };
         let reports = [report(1, Verdict::Holds), report(2, Verdict::unknown("no cas was ok"))];
-        let etcd = Subject::new(System::find("etcd").unwrap().leak());
+        let etcd = SystemUnderTest::new(System::find("etcd").unwrap().leak());
         let outcome = |name| Tally::new(PROGRESS, &etcd.find(name).unwrap(), &reports).outcome;
 
         assert_eq!(outcome("random"), Outcome::AsExpected);

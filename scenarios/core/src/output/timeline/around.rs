@@ -20,7 +20,7 @@ const CLOSE_NS: u64 = 20_000_000;
 
 /// Focus of a timeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Around {
+pub enum Focus {
     /// Events that prove the violations.
     Verdict,
     /// Event with that index in `history.jsonl` or `events.jsonl`.
@@ -31,7 +31,7 @@ pub enum Around {
     Key(String),
 }
 
-impl FromStr for Around {
+impl FromStr for Focus {
     type Err = Infallible;
 
     fn from_str(text: &str) -> Result<Self, Infallible> {
@@ -47,7 +47,7 @@ impl FromStr for Around {
     }
 }
 
-impl std::fmt::Display for Around {
+impl std::fmt::Display for Focus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Verdict => f.write_str("verdict"),
@@ -60,7 +60,7 @@ impl std::fmt::Display for Around {
 
 /// Returns the indexes of the events to include, or `None` if the run does not contain the focus.
 pub(super) fn cut(
-    around: &Around,
+    around: &Focus,
     result: &RunResult,
     evidence: &BTreeSet<u64>,
 ) -> Option<BTreeSet<u64>> {
@@ -124,22 +124,22 @@ pub(super) fn nearest(
 }
 
 /// The indexes of the events that `around` names.
-fn focus(around: &Around, result: &RunResult, evidence: &BTreeSet<u64>) -> BTreeSet<u64> {
+fn focus(around: &Focus, result: &RunResult, evidence: &BTreeSet<u64>) -> BTreeSet<u64> {
     let of_clients = result.history.iter().filter_map(|event| Some((event.time, event.index?)));
     let of_nodes = result.events.iter().map(|event| (event.time, event.index));
     let placed = of_clients.chain(of_nodes);
 
     match around {
-        Around::Verdict => evidence.clone(),
-        Around::Index(index) => {
+        Focus::Verdict => evidence.clone(),
+        Focus::Index(index) => {
             placed.map(|(_, known)| known).filter(|known| known == index).collect()
         }
-        Around::Time(HumanDuration(time)) => {
+        Focus::Time(HumanDuration(time)) => {
             let time = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
             let nearest = placed.min_by_key(|(at, _)| at.abs_diff(time));
             nearest.map(|(_, index)| index).into_iter().collect()
         }
-        Around::Key(key) => result
+        Focus::Key(key) => result
             .history
             .iter()
             .filter(|event| event.key.as_ref() == Some(key))

@@ -7,7 +7,7 @@ use checker::text::shortened;
 use checker::{Event, EventKind, NodeEvent, NodeEventKind};
 
 use super::CLOSE_NS;
-use crate::cluster::messages::{Message, Printed};
+use crate::cluster::messages::{LogLine, Message};
 use crate::run::result::RunResult;
 use crate::workload::script::level_name;
 
@@ -67,7 +67,7 @@ fn of_events(result: &RunResult, evidence: &BTreeSet<u64>) -> Vec<Line> {
     lines
 }
 
-fn of_stderr(printed: &Printed) -> Line {
+fn of_stderr(printed: &LogLine) -> Line {
     Line {
         time: printed.time,
         index: None,

@@ -48,7 +48,7 @@ pub(super) fn scripted(scenario: &Scenario, history: &[Event], unit: Duration) -
         })
     });
 
-    let default = WorkloadSettings::default_of(scenario.description().client());
+    let default = WorkloadSettings::default_of(scenario.variant().client());
     let workload = WorkloadSettings {
         script: steps.collect(),
         together: false,
@@ -101,7 +101,7 @@ pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
     }
 
     // A drawn fault may be skipped, but one in a file would fail the run.
-    let is_kept = |index: usize| fired.contains(&index) || !scenario.drawn.contains(index);
+    let is_kept = |index: usize| fired.contains(&index) || !scenario.generated.contains(index);
     smaller.faults = smaller
         .faults
         .into_iter()
@@ -252,7 +252,7 @@ pub(super) fn about_the_evidence(scenario: &Scenario, verdict: &Verdict) -> Opti
 /// Keeps a single shard and the faults that affect it.
 pub(super) fn only_shard(scenario: &Scenario, result: &RunResult, shard: u16) -> Scenario {
     let mut smaller = scenario.clone();
-    if let Some(sharding) = &scenario.description().sharding {
+    if let Some(sharding) = &scenario.variant().sharding {
         smaller.cluster.parameters.insert(sharding.shards.get_ref().clone(), 1.into());
     }
     smaller.cluster.nodes = scenario.members();

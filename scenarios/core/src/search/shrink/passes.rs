@@ -191,7 +191,7 @@ impl Shrinker<'_> {
 
     /// Removes all shards but one, and the idle nodes.
     fn drop_shards(&mut self) {
-        if self.best.description().sharding.is_none() {
+        if self.best.variant().sharding.is_none() {
             return;
         }
 

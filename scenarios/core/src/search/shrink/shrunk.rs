@@ -23,7 +23,7 @@ pub struct Size {
 
 /// Small scenario that reproduces a failure.
 #[derive(Clone, Debug)]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// The scenario with its seed. Its expectations match the verdicts of its run.
     pub scenario: Scenario,
     /// The seed with which it fails.
@@ -44,16 +44,16 @@ pub struct Shrunk {
     pub(super) origin: String,
 }
 
-impl Shrunk {
+impl ShrinkResult {
     /// Formats the file: its origin, the commands that run it, and the scenario. The commands refer
-    /// to the file as `address`.
+    /// to the file as `source`.
     #[must_use]
-    pub fn file(&self, address: &str) -> String {
+    pub fn file(&self, source: &str) -> String {
         let Self { origin, before, after, symptom, .. } = self;
         let why = self.why.replace('\n', " ");
         let why = why.trim_end_matches('.');
 
-        let scenario = self.scenario.saved_as(address);
+        let scenario = self.scenario.saved_as(source);
         let run = command("run", &scenario, self.seed);
         let replay = command("replay", &scenario, self.seed);
 

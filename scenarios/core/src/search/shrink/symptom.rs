@@ -6,7 +6,7 @@ use std::fmt;
 use checker::{Event, Guarantee, Verdict, Witness};
 
 use crate::run::result::{Failure, SeedReport};
-use crate::spec::scenario::{Expectations, Expected, Scenario};
+use crate::spec::scenario::{Expectation, Expectations, Scenario};
 use crate::workload::Check;
 
 /// Symptom of a failing run.
@@ -99,11 +99,11 @@ impl Symptom {
     /// Expectations of a scenario that must show the symptom.
     pub(super) fn expected(&self, variant: &'static str) -> Expectations {
         let (check, expected) = match self {
-            Self::Violated(guarantee) => (*guarantee, Expected::Violated),
-            Self::Unknown(guarantee) => (*guarantee, Expected::Holds),
+            Self::Violated(guarantee) => (*guarantee, Expectation::Violated),
+            Self::Unknown(guarantee) => (*guarantee, Expectation::Holds),
             // A run without recovery fails only if its scenario expects recovery.
             Self::Failed(Failure::NotRecovered { shard: Some(_), .. }) => {
-                (Guarantee::Recovery.into(), Expected::Holds)
+                (Guarantee::Recovery.into(), Expectation::Holds)
             }
             Self::Asserted(_) | Self::Failed(_) => return Expectations::new(),
         };
@@ -122,19 +122,19 @@ fn main_violation(scenario: &Scenario, report: &SeedReport) -> Option<Check> {
     // Without a file of promises, only the scenario says what the user looks for.
     let profile = scenario.profile();
     if !profile.has_system_file {
-        violated.retain(|check| scenario.expected(*check) != Expected::Any);
+        violated.retain(|check| scenario.expected(*check) != Expectation::Any);
     }
 
-    let has_events = scenario.description().events.is_some();
+    let has_events = scenario.variant().events.is_some();
     violated.into_iter().min_by_key(|&check| {
         let expected = scenario.expected(check);
         let preferences = [
             // To a user, a broken promise matters most.
-            !profile.is_built_in && expected == Expected::Holds,
+            !profile.is_built_in && expected == Expectation::Holds,
             // Without the logs as evidence, a lost write is one that clients have seen, and
             // explains the other violations.
             profile.has_system_file && !has_events && check == Guarantee::NoLostWrite,
-            expected == Expected::Violated,
+            expected == Expectation::Violated,
             // Clients see this violation. Others may show only in logs.
             check == Guarantee::Linearizable,
         ];

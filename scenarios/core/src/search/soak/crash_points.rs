@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Plan, check_works};
-use crate::cluster::calls::MadeCall;
+use crate::cluster::calls::CallRecord;
 use crate::error::Error;
 use crate::run::backend::Backend;
 use crate::run::runner::run_seed;
 use crate::run::survey::survey;
 use crate::spec::scenario::{
-    Call, DiskFault, End, Expected, Fault, FaultKind, Point, Scenario, ScheduledFault, Side, Start,
-    Target,
+    Call, DiskFault, End, Expectation, Fault, FaultKind, Point, Scenario, ScheduledFault, Side,
+    Start, Target,
 };
 use crate::workload::limits::PROGRESS;
 use crate::workload::settings::Setting;
@@ -104,7 +104,7 @@ fn base(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Scenario 
 
     // The first points come before any operation has succeeded.
     base.workload.stated_min_ok = Some(0);
-    base.expect.entry(base.variant).or_default().insert(PROGRESS, Expected::Any);
+    base.expect.entry(base.variant).or_default().insert(PROGRESS, Expectation::Any);
     base
 }
 
@@ -113,7 +113,7 @@ fn short_run(scenario: &Scenario, duration: Duration) -> Scenario {
     let mut short = Scenario { random: None, ..scenario.clone() };
     short.title = "a crash at one system call".to_owned();
     short.workload.duration = duration;
-    if short.workload.kind.obeys(Setting::Keys, &short.abilities()) {
+    if short.workload.kind.obeys(Setting::Keys, &short.client_capabilities()) {
         short.workload.keys = 3;
     }
 
@@ -128,7 +128,7 @@ fn short_run(scenario: &Scenario, duration: Duration) -> Scenario {
 
 /// Both points of each call. The kinds of calls take turns, so that a soak that ends early has seen
 /// the rare ones, too. Of one kind the last call comes first, since it has most data to lose.
-fn points<'a>(calls: impl Iterator<Item = &'a MadeCall>) -> Vec<Point> {
+fn points<'a>(calls: impl Iterator<Item = &'a CallRecord>) -> Vec<Point> {
     // A point names its call by a number, which counts the same calls of its node.
     let mut counts = BTreeMap::new();
     let mut by_kind: BTreeMap<_, Vec<_>> = BTreeMap::new();

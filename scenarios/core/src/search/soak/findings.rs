@@ -22,8 +22,8 @@ use crate::run::backend::Backend;
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::run_seed;
 use crate::search::second_run;
-use crate::search::shrink::{self, Budget, Shrunk, Symptom, shrink};
-use crate::spec::scenario::{Expected, Scenario, Start};
+use crate::search::shrink::{self, Budget, ShrinkResult, Symptom, shrink};
+use crate::spec::scenario::{Expectation, Scenario, Start};
 use crate::units::HumanDuration;
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
@@ -57,7 +57,7 @@ pub(super) enum Outcome {
 
 impl Outcome {
     pub(super) fn of(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Self {
-        let must_hold = |check: &Check| scenario.expected(*check) == Expected::Holds;
+        let must_hold = |check: &Check| scenario.expected(*check) == Expectation::Holds;
         let with = |is_wanted: fn(&Verdict) -> bool| {
             report
                 .verdicts
@@ -202,7 +202,7 @@ impl Keeper<'_> {
         self.write(&finding, UNCONFIRMED, None)?;
         self.control.found(&finding);
 
-        let Diagnosis { needs, lines } = if self.backend.is_real() {
+        let Diagnosis { needs, lines } = if self.backend.is_real_time() {
             Diagnosis { needs: None, lines: self.retry(&finding, symptom, report, result)? }
         } else {
             self.confirm_and_shrink(finding, symptom, result)?
@@ -237,7 +237,8 @@ impl Keeper<'_> {
             Ok(shrunk) => (shrunk, None),
             Err(error) => (None, Some(format!("not shrunk: {error}"))),
         };
-        let needs = shrunk.as_ref().filter(|shrunk| shrunk.is_finished).map(Shrunk::fault_names);
+        let needs =
+            shrunk.as_ref().filter(|shrunk| shrunk.is_finished).map(ShrinkResult::fault_names);
         finding.form = needs.as_ref().map(form);
         let replay = replay_command(&scenario.saved_as("scenario.toml"), *seed);
         self.write(&finding, &replay, shrunk.as_ref())?;
@@ -255,7 +256,7 @@ impl Keeper<'_> {
     }
 
     /// Shrinks the trial. Returns `None` if that is pointless, or if there is no time for it.
-    fn shrink(&self, symptom: &Symptom) -> Result<Option<Shrunk>, Error> {
+    fn shrink(&self, symptom: &Symptom) -> Result<Option<ShrinkResult>, Error> {
         let Trial { scenario, seed, .. } = self.trial;
         if !symptom.can_shrink() || self.control.stops_shrinking() {
             return Ok(None);
@@ -316,7 +317,7 @@ impl Keeper<'_> {
     /// The command that runs a saved scenario.
     fn again(&self, scenario: &Scenario, seed: u64, path: &Path) -> String {
         let saved = scenario.saved_as(&path.to_string_lossy());
-        if !self.backend.is_real() {
+        if !self.backend.is_real_time() {
             return format!("replay: {}", replay_command(&saved, seed));
         }
 
@@ -350,7 +351,12 @@ impl Keeper<'_> {
         comment + &with_seed.to_toml()
     }
 
-    fn write(&self, finding: &Finding, remark: &str, shrunk: Option<&Shrunk>) -> Result<(), Error> {
+    fn write(
+        &self,
+        finding: &Finding,
+        remark: &str,
+        shrunk: Option<&ShrinkResult>,
+    ) -> Result<(), Error> {
         let mut files = vec![
             ("scenario.toml", self.scenario_file(remark)),
             ("finding.json", format!("{:#}\n", serde_json::json!(finding))),
@@ -369,7 +375,7 @@ fn form(needs: &BTreeSet<String>) -> String {
 }
 
 /// The summary's lines about a shrunk failure: its reason, its size and its faults.
-fn describe(shrunk: &Shrunk) -> Vec<String> {
+fn describe(shrunk: &ShrinkResult) -> Vec<String> {
     let faults = &shrunk.scenario.faults;
     let size = format!(
         "shrunk to {} and {}{}",

@@ -34,16 +34,16 @@ impl Tally {
 
     /// The summary of a soak that has written to `out`.
     #[must_use]
-    pub fn summary(&self, out: &Path, is_real: bool) -> String {
+    pub fn summary(&self, out: &Path, is_real_time: bool) -> String {
         let mut text = String::new();
-        self.write_coverage(&mut text, is_real)
+        self.write_coverage(&mut text, is_real_time)
             .and_then(|()| self.write_results(&mut text, out))
             .expect("writing to a string cannot fail");
         text
     }
 
     /// Writes what the soak has tested, as a table.
-    fn write_coverage(&self, text: &mut String, is_real: bool) -> std::fmt::Result {
+    fn write_coverage(&self, text: &mut String, is_real_time: bool) -> std::fmt::Result {
         write!(text, "\n{} in {}, {} found", self.counted_runs(), clock(self.elapsed), self.found)?;
         match self.seeds {
             None => return writeln!(text),
@@ -52,7 +52,7 @@ impl Tally {
         }
 
         let mut row = |name: &str, value: String| writeln!(text, "  {name:<15}{value}");
-        let time = if is_real { "real time" } else { "virtual time" };
+        let time = if is_real_time { "real time" } else { "virtual time" };
         row(time, clock(self.tested))?;
         row(
             "ok operations",

@@ -52,7 +52,7 @@ impl Scenario {
     /// The check `answers_again`, with a hint: a server that refuses reads may simply be a
     /// follower, and only its file can say so.
     fn answers_again(&self) -> Judge {
-        let client = self.description().client();
+        let client = self.variant().client();
         let may_be_intended = client.run.is_some() && client.serves.is_none();
 
         Judge::new(Promise::AnswersAgain, move |recorded| {
@@ -69,7 +69,7 @@ impl Scenario {
 
     /// The facts about the system and the scenario from which a workload selects its checks.
     pub(crate) fn claims(&self) -> Claims {
-        let system = self.description();
+        let system = self.variant();
 
         // An isolation level in [expect] overrides the strongest one that the system promises.
         let stated = self.expect.get(self.variant).into_iter().flat_map(|stated| stated.keys());
@@ -98,13 +98,13 @@ impl Scenario {
     pub fn unchecked_promises(&self) -> Vec<Check> {
         let checks = self.checks();
         let is_checked = |promise: &Check| checks.iter().any(|check| check.covers(*promise));
-        self.description().named_promises().filter(|promise| !is_checked(promise)).collect()
+        self.variant().named_promises().filter(|promise| !is_checked(promise)).collect()
     }
 
     /// The promises in the system file, if neither they nor the scenario ask for any check of the
     /// workload. Such a run could not fail.
     pub(crate) fn uncheckable_promises(&self) -> Option<Vec<Check>> {
-        let promises: Vec<Check> = self.description().named_promises().collect();
+        let promises: Vec<Check> = self.variant().named_promises().collect();
         let counts = |judge: &Judge| !judge.check.is_required() && self.is_promised(judge.check);
         let can_fail = self.expect.contains_key(self.variant) || self.judges().iter().any(counts);
 
@@ -115,7 +115,7 @@ impl Scenario {
 
     /// Whether the system promises that a check holds, by its name or by a stronger promise.
     pub(super) fn is_promised(&self, check: Check) -> bool {
-        let system = self.description();
+        let system = self.variant();
         check.is_required()
             || check.is_custom()
             || system.is_promised(check)

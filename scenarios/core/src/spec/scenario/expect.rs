@@ -12,7 +12,7 @@ use crate::workload::Check;
 /// Expected verdict of a guarantee over all seeds of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Display, EnumString, IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
-pub enum Expected {
+pub enum Expectation {
     /// Holds in every seed.
     Holds,
     /// Violated in at least one of [`SEEDS_TO_SHOW_VIOLATION`] seeds.
@@ -25,7 +25,7 @@ pub enum Expected {
 /// proves nothing.
 pub const SEEDS_TO_SHOW_VIOLATION: usize = 100;
 
-impl Expected {
+impl Expectation {
     /// Name in a file.
     #[must_use]
     pub fn word(self) -> &'static str {
@@ -34,13 +34,13 @@ impl Expected {
 }
 
 /// Expectations that a scenario states, by the name of the variant. No table is empty.
-pub type Expectations = BTreeMap<&'static str, BTreeMap<Check, Expected>>;
+pub type Expectations = BTreeMap<&'static str, BTreeMap<Check, Expectation>>;
 
 impl Scenario {
     /// Expected verdict of a check. Unless the scenario states one, it must hold if the system
     /// promises it.
     #[must_use]
-    pub fn expected(&self, check: impl Into<Check>) -> Expected {
+    pub fn expected(&self, check: impl Into<Check>) -> Expectation {
         let check = check.into();
         let stated = self.expect.get(self.variant);
         if let Some(expected) = stated.and_then(|stated| stated.get(&check)) {
@@ -51,17 +51,17 @@ impl Scenario {
         let is_excused = stated
             .into_iter()
             .flatten()
-            .any(|(other, expected)| *expected != Expected::Holds && other.excuses(check));
-        if self.is_promised(check) && !is_excused { Expected::Holds } else { Expected::Any }
+            .any(|(other, expected)| *expected != Expectation::Holds && other.excuses(check));
+        if self.is_promised(check) && !is_excused { Expectation::Holds } else { Expectation::Any }
     }
 
     /// Whether a run fails if the cluster does not serve again after the last fault.
     #[must_use]
     pub fn must_recover(&self) -> bool {
-        let check = match self.description().events {
+        let check = match self.variant().events {
             Some(_) => Check::from(Guarantee::Recovery),
             None => Promise::AnswersAgain.into(),
         };
-        self.expected(check) == Expected::Holds
+        self.expected(check) == Expectation::Holds
     }
 }

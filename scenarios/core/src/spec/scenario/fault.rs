@@ -346,13 +346,13 @@ impl Fault {
         let Self::Kill(group) = self else { return false };
         let [Target::Service(name)] = group.0[..] else { return false };
 
-        scenario.description().services.get(name).is_some_and(|service| service.optional)
+        scenario.variant().services.get(name).is_some_and(|service| service.optional)
     }
 
     /// Describes the fault, and names the services that a partition affects by default.
     #[must_use]
     pub fn describe(&self, scenario: &Scenario) -> String {
-        let services = scenario.description().services.names();
+        let services = scenario.variant().services.names();
         let others: Vec<&str> = [OTHERS].into_iter().chain(services).collect();
         self.to_string().replace(OTHERS, &others.join(" and "))
     }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
 use self::fault::FaultFields;
-use super::random::Varied;
-use crate::spec::system::{DiskModel, Named};
+use super::random::Dimension;
+use crate::spec::system::{DiskModel, OrderedTable};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{Levels, Mix, Values};
@@ -30,7 +30,7 @@ pub(super) struct File {
     /// The model of the disks; default that of the system.
     pub(super) disk_model: Option<DiskModel>,
     /// `nodes`, the variant, and the system's parameters.
-    pub(super) cluster: Option<Spanned<Named<Spanned<toml::Value>>>>,
+    pub(super) cluster: Option<Spanned<OrderedTable<Spanned<toml::Value>>>>,
     pub(super) workload: Option<Spanned<Workload>>,
     #[serde(default)]
     pub(super) fault: Vec<Spanned<FaultFields>>,
@@ -51,7 +51,7 @@ pub(super) struct Random {
     pub(super) quiet_period: HumanDuration,
     /// The settings that each seed draws, too; default none.
     #[serde(default)]
-    pub(super) vary: Vec<Varied>,
+    pub(super) vary: Vec<Dimension>,
     /// The faults to draw from, by their names in `tolerates`; default those that are tolerated.
     pub(super) kinds: Option<Vec<String>>,
 }

@@ -38,7 +38,7 @@ impl Scenario {
     #[must_use]
     pub fn installed_version(&self) -> Option<Result<String, NotInstalled>> {
         let system = self.system();
-        let install = self.description().install.as_ref()?;
+        let install = self.variant().install.as_ref()?;
 
         let output = Command::new("sh")
             .args(["-c", &install.version.render(|name| self.parameter(name).map(text))])

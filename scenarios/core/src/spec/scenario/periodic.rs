@@ -14,12 +14,12 @@ use rand::rngs::StdRng;
 use super::file::{WrittenPeriodic, inline};
 use super::random::{Generator, Random};
 use super::{
-    Action, DiskFault, Drawn, End, Fault, FaultKind, LinkConditions, Scenario, ScheduledFault,
-    Target,
+    Action, DiskFault, End, Fault, FaultKind, GeneratedFaults, LinkConditions, Scenario,
+    ScheduledFault, Target,
 };
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
-use crate::spec::system::{System, Takes};
+use crate::spec::system::{ArgumentKind, System};
 use crate::units::{HumanDuration, millis};
 
 /// Minimum time in milliseconds for which a fault lasts, and between two.
@@ -32,7 +32,7 @@ const DRIFT_PPM_MAX: i64 = 500_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Periodic {
     /// Their types.
-    pub faults: Vec<Recurring>,
+    pub faults: Vec<PeriodicFault>,
     /// Mean time for which a fault lasts, and until the next.
     pub interval: HumanDuration,
 }
@@ -40,17 +40,17 @@ pub struct Periodic {
 impl WrittenPeriodic {
     /// Finds the faults by their names. An action can recur if it has a command and takes nodes.
     pub(super) fn read(self, system: &'static System) -> Result<Periodic, Problem> {
-        let mut known = Recurring::value_variants().to_vec();
+        let mut known = PeriodicFault::value_variants().to_vec();
         for (name, rule) in system.base().actions.entries() {
-            if rule.run.is_some() && rule.takes != Takes::Argument {
-                known.push(Recurring::Action(name));
+            if rule.run.is_some() && rule.takes != ArgumentKind::Argument {
+                known.push(PeriodicFault::Action(name));
             }
         }
 
         let mut faults = Vec::new();
         for name in &self.faults {
             let by_name = known.iter().copied().find(|recurring| recurring.name() == *name);
-            let by_alias = Recurring::from_str(name, false).ok();
+            let by_alias = PeriodicFault::from_str(name, false).ok();
             let Some(recurring) = by_name.or(by_alias) else {
                 let allowed = listed(known.iter().map(|recurring| recurring.name()));
                 let message = format!("the fault \"{name}\" cannot recur; allowed: {allowed}");
@@ -64,7 +64,7 @@ impl WrittenPeriodic {
 
 /// A type of recurring fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum Recurring {
+pub enum PeriodicFault {
     /// Cut off one node, a minority or half of the nodes, or leave only a ring
     Partition,
     /// Drop all messages from one node, or to it
@@ -100,7 +100,7 @@ pub enum Recurring {
     Action(&'static str),
 }
 
-impl Recurring {
+impl PeriodicFault {
     /// Its name in a file.
     fn name(self) -> String {
         match self.to_possible_value() {
@@ -166,7 +166,7 @@ impl Periodic {
 
         let mut actions = Vec::new();
         for recurring in &self.faults {
-            if let Recurring::Action(name) = *recurring {
+            if let PeriodicFault::Action(name) = *recurring {
                 let rule = known.get(name).expect("only the system's actions recur");
                 actions.push(Action {
                     name,
@@ -185,7 +185,7 @@ impl Periodic {
         types.retain(|recurring| recurring.affects(scenario.cluster.nodes));
         types.sort();
         // One fault sets all conditions of a link.
-        let is_network = |recurring: &Recurring| recurring.kind() == FaultKind::Network;
+        let is_network = |recurring: &PeriodicFault| recurring.kind() == FaultKind::Network;
         types.dedup_by(|one, other| one == other || (is_network(one) && is_network(other)));
 
         let mut faults = Vec::new();
@@ -194,7 +194,7 @@ impl Periodic {
         }
         faults.sort_by_key(ScheduledFault::due);
 
-        scenario.drawn = Drawn::after(&scenario);
+        scenario.generated = GeneratedFaults::after(&scenario);
         scenario.faults.extend(faults);
         scenario
     }
@@ -202,7 +202,7 @@ impl Periodic {
     /// Draws all faults of one type. Times are in milliseconds.
     fn schedule(
         &self,
-        recurring: Recurring,
+        recurring: PeriodicFault,
         scenario: &Scenario,
         rng: &mut StdRng,
     ) -> Vec<ScheduledFault> {
@@ -246,31 +246,31 @@ impl Periodic {
     }
 
     /// The generator's fault, narrowed to what the name of the type promises.
-    fn fault(&self, recurring: Recurring, mut generator: Generator<'_>) -> Fault {
+    fn fault(&self, recurring: PeriodicFault, mut generator: Generator<'_>) -> Fault {
         let node = generator.one_node();
 
         match recurring {
-            Recurring::Partition => loop {
+            PeriodicFault::Partition => loop {
                 let fault = generator.partition();
                 if !matches!(fault, Fault::OneWay { .. } | Fault::Bridge(_)) {
                     break fault;
                 }
             },
-            Recurring::OneWay => generator.one_way(node),
-            Recurring::Loss | Recurring::Duplicate | Recurring::Reorder => {
+            PeriodicFault::OneWay => generator.one_way(node),
+            PeriodicFault::Loss | PeriodicFault::Duplicate | PeriodicFault::Reorder => {
                 let mut share = |recurring| {
                     let percent = generator.rng.random_range(10..=30);
                     if self.faults.contains(&recurring) { f64::from(percent) / 100.0 } else { 0.0 }
                 };
                 let conditions = LinkConditions {
-                    loss: share(Recurring::Loss),
-                    duplicate: share(Recurring::Duplicate),
-                    reorder: share(Recurring::Reorder),
+                    loss: share(PeriodicFault::Loss),
+                    duplicate: share(PeriodicFault::Duplicate),
+                    reorder: share(PeriodicFault::Reorder),
                     ..LinkConditions::default()
                 };
                 Fault::Network { conditions, from: None, to: None }
             }
-            Recurring::Restart | Recurring::PowerLoss => generator.fault(recurring.kind()),
+            PeriodicFault::Restart | PeriodicFault::PowerLoss => generator.fault(recurring.kind()),
             _ => {
                 generator.disk_faults = recurring.disk_fault().into_iter().collect();
                 generator.drift_ppm_max = DRIFT_PPM_MAX;

@@ -81,9 +81,9 @@ impl Scenario {
     }
 
     fn kind(&self) -> Kind {
-        if self.subject.rules.program().is_some() {
+        if self.sut.hooks.program().is_some() {
             Kind::Simulated
-        } else if self.system().program.is_some() {
+        } else if self.system().node_command.is_some() {
             Kind::Stdio
         } else {
             Kind::Servers

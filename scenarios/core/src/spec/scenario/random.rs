@@ -24,12 +24,12 @@ use rand::rngs::StdRng;
 use serde_json::json;
 
 pub use self::generator::{Generator, Rhythm};
-pub use self::settings::Varied;
+pub use self::settings::Dimension;
 use self::style::{Composer, Style};
 use super::{CallKind, DiskFault, Fault, FaultKind, Scenario, ScheduledFault, Target};
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
-use crate::spec::system::{NEW_LEADER, Takes};
+use crate::spec::system::{ArgumentKind, NEW_LEADER};
 use crate::units::{HumanDuration, millis};
 
 /// The faults of disks that are drawn. Those that destroy synced data are not among them, since two
@@ -44,7 +44,7 @@ pub struct Random {
     /// Time without faults at the end of the workload.
     pub quiet_period: Duration,
     /// The settings that are drawn, too.
-    pub vary: Vec<Varied>,
+    pub vary: Vec<Dimension>,
     /// The names of the faults to draw from, in place of those that the system tolerates.
     pub kinds: Option<Vec<String>>,
     /// The types that the backend does not support.
@@ -94,9 +94,9 @@ impl Random {
 /// A file does not say where its faults come from. So all values are equal, and a drawn scenario
 /// equals the one that is read from its file.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Drawn(Option<usize>);
+pub struct GeneratedFaults(Option<usize>);
 
-impl Drawn {
+impl GeneratedFaults {
     /// All faults that are added to this scenario.
     pub(super) fn after(scenario: &Scenario) -> Self {
         Self(Some(scenario.faults.len()))
@@ -113,7 +113,7 @@ impl Drawn {
     }
 }
 
-impl PartialEq for Drawn {
+impl PartialEq for GeneratedFaults {
     fn eq(&self, _other: &Self) -> bool {
         true
     }
@@ -129,14 +129,14 @@ impl Scenario {
 
         let Some(limits) = &self.random else { return self.clone() };
         let plain = Self { random: None, ..Self::clone(self) };
-        Arc::new(self.subject.rules.draw(plain, limits, seed))
+        Arc::new(self.sut.hooks.draw(plain, limits, seed))
     }
 
     /// Whether a fault is among the stated `kinds`, or else among those that the system tolerates.
     fn may_draw(&self, limits: &Random, name: &str) -> bool {
         match &limits.kinds {
             Some(kinds) => kinds.iter().any(|kind| kind == name),
-            None => self.description().tolerates(name),
+            None => self.variant().tolerates(name),
         }
     }
 
@@ -174,10 +174,10 @@ impl Scenario {
     /// The common faults, and those of the system. The commands of operators are not among them.
     fn drawable_kinds(&self) -> impl Iterator<Item = FaultKind> {
         let actions = self
-            .description()
+            .variant()
             .actions
             .entries()
-            .filter(|(_, rule)| rule.takes != Takes::Argument && !rule.is_command());
+            .filter(|(_, rule)| rule.takes != ArgumentKind::Argument && !rule.is_command());
         let common = FaultKind::COMMON.into_iter().filter(|kind| *kind != FaultKind::Clone);
         common.chain(actions.map(|(name, _)| FaultKind::Action(name)))
     }
@@ -217,7 +217,7 @@ fn names(kinds: impl IntoIterator<Item = FaultKind>, of_disks: &[DiskFault]) -> 
 pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
     let style = Style::of(seed, scenario.cluster.nodes);
     settings::draw(&mut scenario, limits, style, &mut stream(seed, "settings", 0));
-    scenario.drawn = Drawn::after(&scenario);
+    scenario.generated = GeneratedFaults::after(&scenario);
 
     let mut faults = faults(&scenario, limits, style, &mut stream(seed, "scenario", 0));
     faults.sort_by_key(ScheduledFault::due);
@@ -247,7 +247,7 @@ fn faults(
 
     let mut generator = Generator::new(scenario, limits, rng);
     generator.earliest_ms = millis(survey.warm_up);
-    if survey.knows_leaders && scenario.description().roles.get(NEW_LEADER).is_some() {
+    if survey.knows_leaders && scenario.variant().roles.get(NEW_LEADER).is_some() {
         generator.role = Some(NEW_LEADER);
     }
     if !survey.timeouts.is_empty() {
@@ -262,14 +262,14 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::spec::scenario::{Call, Subject};
+    use crate::spec::scenario::{Call, SystemUnderTest};
     use crate::spec::system::{SHIPPED, System};
 
     #[test]
     fn drawn_scenarios_are_valid_and_have_every_tolerated_kind() {
         for (name, _) in SHIPPED {
-            let subject = Subject::new(System::find(name).unwrap().leak());
-            let scenario = Arc::new(subject.find("random").unwrap());
+            let sut = SystemUnderTest::new(System::find(name).unwrap().leak());
+            let scenario = Arc::new(sut.find("random").unwrap());
             let calls = vec![CallKind::of(Call::Sync, "wal/1.log")];
             let timeouts = [30, 700, 20_000].map(Duration::from_millis).into();
             let survey = Survey { calls, timeouts, ..Survey::default() };
@@ -278,10 +278,10 @@ mod tests {
             let mut kinds = BTreeSet::new();
             for seed in 0..200 {
                 let drawn = scenario.drawn(seed);
-                let again = subject.parse("random", "random", &drawn.to_toml()).unwrap();
+                let again = sut.parse("random", "random", &drawn.to_toml()).unwrap();
                 assert_eq!(again, *drawn);
                 for fault in drawn.faults.iter().map(|scheduled| &scheduled.fault) {
-                    assert!(drawn.description().tolerates(&fault.name()), "{name}: {fault}");
+                    assert!(drawn.variant().tolerates(&fault.name()), "{name}: {fault}");
                     kinds.insert(fault.kind());
                 }
             }

@@ -146,13 +146,13 @@ pub struct Count {
     /// Number of operations.
     pub count: u64,
     /// Operations to count.
-    pub what: Counted,
+    pub what: CountUnit,
 }
 
 /// Operations that a [`Count`] counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
 #[strum(serialize_all = "lowercase")]
-pub enum Counted {
+pub enum CountUnit {
     /// Acknowledged sets and deletes.
     Writes,
     /// Completed reads.
@@ -161,7 +161,7 @@ pub enum Counted {
     Operations,
 }
 
-impl Counted {
+impl CountUnit {
     /// All values.
     pub const ALL: [Self; 3] = [Self::Writes, Self::Reads, Self::Operations];
 }

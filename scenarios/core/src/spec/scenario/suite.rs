@@ -176,7 +176,7 @@ impl Suite {
 
 /// The file of a shipped scenario.
 #[derive(Clone, Copy, Debug)]
-pub struct Shipped {
+pub struct ShippedScenario {
     /// Its directory in `suite/`.
     pub dir: &'static str,
     /// Its text.
@@ -185,10 +185,10 @@ pub struct Shipped {
 
 /// The shipped scenario of a name.
 #[must_use]
-pub fn find(name: &str) -> Option<Shipped> {
+pub fn find(name: &str) -> Option<ShippedScenario> {
     for (dir, files) in [("common", COMMON), ("kv", KV)] {
         if let Some((_, text)) = files.iter().find(|(id, _)| *id == name) {
-            return Some(Shipped { dir, text });
+            return Some(ShippedScenario { dir, text });
         }
     }
     None

@@ -148,7 +148,7 @@ impl Target {
         let shards = scenario.shards_max();
         let members = scenario.members();
         let nodes = scenario.cluster.nodes;
-        let sharding = scenario.description().sharding.as_ref();
+        let sharding = scenario.variant().sharding.as_ref();
         let part = match (sharding, shards) {
             (Some(_), _) => "shard",
             (None, 1) => "cluster",
@@ -325,7 +325,7 @@ impl fmt::Display for Group {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::scenario::Subject;
+    use crate::spec::scenario::SystemUnderTest;
 
     fn kv() -> &'static System {
         System::find("kv").unwrap().leak()
@@ -355,7 +355,7 @@ mod tests {
 
     #[test]
     fn targets_exist_only_within_the_cluster() {
-        let scenario = Subject::new(kv()).parse("x", "x.toml", "name = \"x\"").unwrap();
+        let scenario = SystemUnderTest::new(kv()).parse("x", "x.toml", "name = \"x\"").unwrap();
         let check = |text: &str| Target::parse(scenario.system(), text).unwrap().check(&scenario);
         for text in ["writer(1)", "replica(1,1)", "node(6)", "minority(0)", "clients"] {
             assert_eq!(check(text), Ok(()), "{text}");

@@ -15,7 +15,7 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 use super::file::{self, WrittenPeriodic};
-use super::{Cluster, Periodic, Random, Scenario, Subject, Transport};
+use super::{Cluster, Periodic, Random, Scenario, SystemUnderTest, Transport};
 use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
 use crate::units::HumanDuration;
 use crate::workload::limits::Limits;
@@ -26,46 +26,46 @@ const ROOM_FOR_FAULTS: Duration = Duration::from_secs(5);
 
 /// Reads a scenario from its text. Errors refer to the file as `file`.
 pub(super) fn parse(
-    subject: Subject,
+    sut: SystemUnderTest,
     id: &str,
     file: &str,
     text: &str,
 ) -> Result<Scenario, LineError> {
-    scenario(subject, id, file, text).map_err(|error| LineError::new(file, text, error))
+    scenario(sut, id, file, text).map_err(|error| LineError::new(file, text, error))
 }
 
-fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Scenario> {
+fn scenario(sut: SystemUnderTest, id: &str, source: &str, text: &str) -> Located<Scenario> {
     let mut document = DeTable::parse(text).map_err(of_toml)?;
 
-    // The format refuses unknown fields, so those that only this subject has are taken out first.
+    // The format refuses unknown fields, so those that only this system has are taken out first.
     let mut has_sections = false;
-    for name in subject.rules.sections() {
+    for name in sut.hooks.sections() {
         has_sections |= document.get_mut().remove(*name).is_some();
     }
-    let actions = faults::take_actions(subject.system, document.get_mut());
+    let actions = faults::take_actions(sut.system, document.get_mut());
     let expect = document.get_ref().get("expect").cloned();
 
     let written: file::File =
-        deserialize(document).map_err(|error| faults::with_actions(subject.system, error))?;
+        deserialize(document).map_err(|error| faults::with_actions(sut.system, error))?;
     if written.name.get_ref().trim().is_empty() || written.name.get_ref().contains(char::is_control)
     {
         return Err(out_of_range(&written.name, "name", "one line that says what happens"));
     }
 
     let mut scenario = Scenario {
-        subject,
-        variant: &subject.system.base().name,
-        id: subject.workload.map_or_else(|| id.to_owned(), |kind| format!("{id}.{kind}")),
-        address: address.to_owned(),
+        sut,
+        variant: &sut.system.base().name,
+        id: sut.workload.map_or_else(|| id.to_owned(), |kind| format!("{id}.{kind}")),
+        source: source.to_owned(),
         title: written.name.into_inner(),
         seed: written.seed,
         random: None,
         nemesis: None,
         disk_model: written.disk_model,
-        drawn: super::Drawn::default(),
+        generated: super::GeneratedFaults::default(),
         limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },
-        workload: WorkloadSettings::default_of(subject.system.base().client()),
+        workload: WorkloadSettings::default_of(sut.system.base().client()),
         faults: Vec::new(),
         sections: String::new(),
         expect: BTreeMap::new(),
@@ -92,7 +92,7 @@ fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Sc
 
     scenario.faults = faults::all(&scenario, written.fault, actions)?;
     if has_sections {
-        subject.rules.read_sections(text, &mut scenario)?;
+        sut.hooks.read_sections(text, &mut scenario)?;
     }
     if let Some(expect) = expect {
         scenario.expect = expect::all(&scenario, &expect, is_replaced)?;

@@ -9,7 +9,9 @@ use super::file::inline;
 use super::{End, Scenario, ScheduledFault, Start};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::limits::Limits;
-use crate::workload::settings::{Abilities, Levels, Mix, Setting, Values, WorkloadSettings};
+use crate::workload::settings::{
+    ClientCapabilities, Levels, Mix, Setting, Values, WorkloadSettings,
+};
 
 /// The text of a scenario's file.
 pub(super) fn write(scenario: &Scenario) -> String {
@@ -21,7 +23,7 @@ pub(super) fn write(scenario: &Scenario) -> String {
 fn sections(text: &mut String, scenario: &Scenario) -> fmt::Result {
     head(text, scenario)?;
     cluster(text, scenario)?;
-    workload(text, &scenario.workload, &scenario.abilities())?;
+    workload(text, &scenario.workload, &scenario.client_capabilities())?;
     limits(text, scenario.limits)?;
 
     for scheduled in &scenario.faults {
@@ -55,7 +57,7 @@ fn cluster(text: &mut String, scenario: &Scenario) -> fmt::Result {
     writeln!(text, "nodes = {}", scenario.cluster.nodes)?;
 
     // Parameters keep the order of the system file.
-    for name in scenario.description().parameters.names() {
+    for name in scenario.variant().parameters.names() {
         if let Some(value) = scenario.cluster.parameters.get(name) {
             writeln!(text, "{name} = {value}")?;
         }
@@ -87,8 +89,12 @@ fn limits(text: &mut String, limits: Limits) -> fmt::Result {
     Ok(())
 }
 
-fn workload(text: &mut String, workload: &WorkloadSettings, client: &Abilities) -> fmt::Result {
-    writeln!(text, "\n[workload]\nkind = {}", inline(&workload.kind.address()))?;
+fn workload(
+    text: &mut String,
+    workload: &WorkloadSettings,
+    client: &ClientCapabilities,
+) -> fmt::Result {
+    writeln!(text, "\n[workload]\nkind = {}", inline(&workload.kind.source()))?;
     writeln!(text, "clients = {}", workload.clients)?;
 
     // A setting that the workload does not obey would be refused when the file is read.
@@ -137,7 +143,11 @@ fn workload(text: &mut String, workload: &WorkloadSettings, client: &Abilities) 
 }
 
 /// Writes the script, or the parameters of random operations.
-fn operations(text: &mut String, workload: &WorkloadSettings, client: &Abilities) -> fmt::Result {
+fn operations(
+    text: &mut String,
+    workload: &WorkloadSettings,
+    client: &ClientCapabilities,
+) -> fmt::Result {
     if !workload.script.is_empty() {
         writeln!(text, "script = [")?;
         for step in &workload.script {

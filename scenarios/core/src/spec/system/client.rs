@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 use super::Template;
 use crate::problem::listed;
 use crate::workload::protocol::Message;
-use crate::workload::settings::{Abilities, Levels};
+use crate::workload::settings::{ClientCapabilities, Levels};
 use crate::workload::{Function, request_types};
 
 /// `[client]`. It has `builtin` or `run`.
@@ -108,7 +108,7 @@ impl Client {
 
     /// What the client can do.
     #[must_use]
-    pub fn abilities(&self) -> Abilities {
+    pub fn capabilities(&self) -> ClientCapabilities {
         let requests = if let Some(operations) = &self.operations {
             operations.clone()
         } else if let Some(builtin) = self.builtin {
@@ -120,13 +120,17 @@ impl Client {
             request_types().into_iter().filter(|name| !matches!(*name, "delete" | "scan")).collect()
         };
 
-        Abilities { requests, has_levels: self.levels.is_some(), has_odd_keys: self.odd_keys }
+        ClientCapabilities {
+            requests,
+            has_levels: self.levels.is_some(),
+            has_odd_keys: self.odd_keys,
+        }
     }
 
     /// Whether the client supports an operation.
     #[must_use]
     pub fn has(&self, function: Function) -> bool {
-        self.abilities().has(function)
+        self.capabilities().has(function)
     }
 
     /// Whether the client can send a message.

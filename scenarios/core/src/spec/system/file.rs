@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
-use super::{Client, Named, Parameter, Template};
+use super::{Client, OrderedTable, Parameter, Template};
 use crate::spec::pattern::Pattern;
 use crate::spec::scenario::suite::Suite;
 use crate::units::{ByteSize, HumanDuration};
@@ -54,19 +54,19 @@ pub struct Description {
     pub sharding: Option<Sharding>,
     /// Values that a scenario or `--set` can change.
     #[serde(default)]
-    pub parameters: Named<Parameter>,
+    pub parameters: OrderedTable<Parameter>,
     /// Placeholders that stand for all nodes.
     #[serde(default)]
-    pub lists: Named<List>,
+    pub lists: OrderedTable<List>,
     /// The processes of each node.
     #[serde(default)]
     pub process: Vec<Process>,
     /// Files of each node, by their paths in its directory.
     #[serde(default)]
-    pub files: Named<Template>,
+    pub files: OrderedTable<Template>,
     /// Machines that are not nodes, by their names as targets.
     #[serde(default)]
-    pub services: Named<Service>,
+    pub services: OrderedTable<Service>,
     /// Helper processes, which no fault affects. They print events.
     #[serde(default)]
     pub observer: Vec<Process>,
@@ -78,13 +78,13 @@ pub struct Description {
     pub probe: Probes,
     /// Targets of faults.
     #[serde(default)]
-    pub roles: Named<Role>,
+    pub roles: OrderedTable<Role>,
     /// Events at which a fault can start, by their text in `when`.
     #[serde(default)]
-    pub triggers: Named<TriggerRule>,
+    pub triggers: OrderedTable<TriggerRule>,
     /// Further kinds of faults.
     #[serde(default)]
-    pub actions: Named<ActionRule>,
+    pub actions: OrderedTable<ActionRule>,
     /// Files in which the nodes record what they do.
     pub events: Option<Events>,
     /// The client of a session.
@@ -146,7 +146,7 @@ pub struct Service {
     pub ready: Option<Template>,
     /// Its files, by their paths in its directory.
     #[serde(default)]
-    pub files: Named<Template>,
+    pub files: OrderedTable<Template>,
     /// Whether every kind of operation must succeed while the service is down.
     #[serde(default)]
     pub optional: bool,
@@ -247,7 +247,7 @@ pub struct ActionRule {
     pub title: Option<Template>,
     /// The value of the fault in a scenario.
     #[serde(default)]
-    pub takes: Takes,
+    pub takes: ArgumentKind,
     /// The command.
     pub run: Option<Template>,
     /// The command that undoes it at the end of the fault.
@@ -280,7 +280,7 @@ impl ActionRule {
 /// The value of an action in a scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Takes {
+pub enum ArgumentKind {
     /// A target. The command runs for each of its nodes.
     #[default]
     Nodes,
@@ -312,7 +312,7 @@ pub struct Docker {
     pub node: Container,
     /// The container of each service.
     #[serde(default)]
-    pub services: Named<Container>,
+    pub services: OrderedTable<Container>,
 }
 
 /// A service of the compose file, and what is changed in it.

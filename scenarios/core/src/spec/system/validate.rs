@@ -2,7 +2,7 @@
 
 use toml::Spanned;
 
-use super::{Builtin, Client, Description, Named, Role, Serves, Takes, Template};
+use super::{ArgumentKind, Builtin, Client, Description, OrderedTable, Role, Serves, Template};
 use crate::problem::{Located, Problem, Span, listed, out_of_range};
 use crate::workload;
 
@@ -107,10 +107,10 @@ fn client(system: &Description) -> Located<()> {
         return invalid(span, format!("{field} does not apply to this client; remove it"));
     }
 
-    let abilities = client.abilities();
+    let capabilities = client.capabilities();
     let has_workload = workload::ALL
         .iter()
-        .any(|kind| kind.required(&abilities).iter().all(|message| client.knows(message)));
+        .any(|kind| kind.required(&capabilities).iter().all(|message| client.knows(message)));
     if !has_workload {
         let why = "operations fit no workload; list all requests of one, such as read and write, \
                    read and add, or txn";
@@ -124,7 +124,8 @@ fn misplaced_field(client: &Client) -> Option<&'static str> {
     let is = |builtin| client.builtin == Some(builtin);
     let is_sql = is(Builtin::Postgres) || is(Builtin::Mysql);
     let known = client.builtin.map(Builtin::requests).unwrap_or_default();
-    let foreign = client.abilities().requests.into_iter().find(|request| !known.contains(request));
+    let foreign =
+        client.capabilities().requests.into_iter().find(|request| !known.contains(request));
 
     let fields = [
         ("address", client.address.is_some() && client.run.is_some()),
@@ -147,7 +148,7 @@ fn misplaced_field(client: &Client) -> Option<&'static str> {
 }
 
 /// The names in a table, with their positions.
-fn keys<T>(table: &Named<T>) -> impl Iterator<Item = &Spanned<String>> {
+fn keys<T>(table: &OrderedTable<T>) -> impl Iterator<Item = &Spanned<String>> {
     table.iter().map(|(name, _)| name)
 }
 
@@ -271,7 +272,7 @@ fn actions(system: &Description, variants: &[String]) -> Located<()> {
         for variant in action.variants.iter().flatten() {
             among(variant, "the variant", variants.iter().map(String::as_str).collect())?;
         }
-        if action.isolates.is_some() && action.takes == Takes::Argument {
+        if action.isolates.is_some() && action.takes == ArgumentKind::Argument {
             return invalid(name.span(), "isolates needs a target; remove `takes`");
         }
     }
@@ -332,7 +333,7 @@ fn placeholders(system: &Description) -> Located<()> {
     let at_node = [&of_node[..], &everywhere].concat();
     let with_argument = [&["argument".to_owned()], &everywhere[..]].concat();
     for (_, action) in system.actions.entries() {
-        let takes_argument = action.takes == Takes::Argument;
+        let takes_argument = action.takes == ArgumentKind::Argument;
         for command in action.run.iter().chain(&action.heal) {
             command.check(if takes_argument { &with_argument } else { &at_node })?;
         }

@@ -25,7 +25,7 @@ const SHARED: [&str; 8] = [
 const SHARED_OF_CLIENT: [&str; 3] = ["operations", "levels", "odd_keys"];
 
 /// One `[variant.NAME]`.
-struct Written<'a> {
+struct VariantSection<'a> {
     /// Position of its name in the file, in bytes.
     position: usize,
     name: String,
@@ -41,12 +41,16 @@ pub(super) fn read(texts: &[String]) -> Located<Vec<Variant>> {
 
     let mut written = take_variants(base.get_mut())?;
     if written.is_empty() {
-        written.push(Written { position: 0, name: UNNAMED.to_owned(), changes: DeTable::new() });
+        written.push(VariantSection {
+            position: 0,
+            name: UNNAMED.to_owned(),
+            changes: DeTable::new(),
+        });
     }
     let names: Vec<String> = written.iter().map(|variant| variant.name.clone()).collect();
 
     let mut variants = Vec::new();
-    for Written { name, changes, .. } in written {
+    for VariantSection { name, changes, .. } in written {
         let mut document = base.clone();
         merge(document.get_mut(), changes);
 
@@ -58,7 +62,7 @@ pub(super) fn read(texts: &[String]) -> Located<Vec<Variant>> {
 }
 
 /// Removes the variants from a file, and returns them.
-fn take_variants<'a>(file: &mut DeTable<'a>) -> Located<Vec<Written<'a>>> {
+fn take_variants<'a>(file: &mut DeTable<'a>) -> Located<Vec<VariantSection<'a>>> {
     let Some(all) = file.remove("variant") else { return Ok(Vec::new()) };
     let invalid = |span| (span, Problem::invalid("write a variant as [variant.NAME]"));
     let tables = all.get_ref().as_table().ok_or_else(|| invalid(all.span()))?;
@@ -70,7 +74,7 @@ fn take_variants<'a>(file: &mut DeTable<'a>) -> Located<Vec<Written<'a>>> {
             _ => return Err(invalid(name.span())),
         };
         check_changes(file, &changes)?;
-        variants.push(Written {
+        variants.push(VariantSection {
             position: name.span().start,
             name: name.get_ref().to_string(),
             changes,

@@ -7,10 +7,10 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::json;
 
-use super::program::{AnswerError, Running, Script};
+use super::program::{AnswerError, Script, ScriptProcess};
 use crate::workload::check::{Claims, Judge};
 use crate::workload::protocol::{Message, content, field};
-use crate::workload::settings::Abilities;
+use crate::workload::settings::ClientCapabilities;
 use crate::workload::{Completion, Function, Generator, Invocation, Shared, Workload};
 
 /// `[generator]` of a workload file, as a workload without checks.
@@ -34,11 +34,11 @@ impl Workload for Requests {
     }
 
     /// A system file cannot list them. A client that lacks one ends the run.
-    fn required(&self, _: &Abilities) -> &'static [Message] {
+    fn required(&self, _: &ClientCapabilities) -> &'static [Message] {
         &[]
     }
 
-    fn readiness(&self, _: &Abilities) -> Invocation {
+    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
         self.ready.clone()
     }
 
@@ -49,7 +49,7 @@ impl Workload for Requests {
             state.clients - 1
         });
 
-        Box::new(Asker {
+        Box::new(ScriptGenerator {
             shared,
             script: self.script.clone(),
             messages: self.messages,
@@ -85,11 +85,11 @@ struct State {
     /// Number of sessions so far.
     clients: u64,
     /// The program. The first question starts it.
-    running: Option<Running>,
+    running: Option<ScriptProcess>,
 }
 
 /// Asks the program for the operations of one client.
-struct Asker {
+struct ScriptGenerator {
     shared: Arc<Shared>,
     script: Script,
     messages: &'static [Message],
@@ -99,7 +99,7 @@ struct Asker {
     last: serde_json::Value,
 }
 
-impl Asker {
+impl ScriptGenerator {
     /// Asks one question. Returns `None` if the program does not work, which ends the run.
     fn ask<T>(
         &self,
@@ -129,7 +129,7 @@ impl Asker {
     }
 }
 
-impl Generator for Asker {
+impl Generator for ScriptGenerator {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
         let seed = rng.random::<u32>();
         let last = self.last.take();

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::program::{AnswerError, Script};
-use crate::workload::check::Undecided;
+use crate::workload::check::UnknownReason;
 
 /// Maximum length of a reason, in characters.
 const WHY_MAX: usize = 1000;
@@ -30,7 +30,7 @@ enum Answer {
 }
 
 /// Starts the program of a check, sends it all operations, and reads its verdict.
-pub(super) fn ask(script: &Script, history: &History) -> Result<Verdict, Undecided> {
+pub(super) fn ask(script: &Script, history: &History) -> Result<Verdict, UnknownReason> {
     let operations = history.operations();
     if !operations.iter().any(Operation::is_ok) {
         return Ok(Verdict::unknown("no operation has succeeded"));

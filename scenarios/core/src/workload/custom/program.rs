@@ -61,7 +61,7 @@ enum Output {
 }
 
 /// A started program. It is killed when this is dropped, with all that it has started.
-pub(super) struct Running {
+pub(super) struct ScriptProcess {
     script: Script,
     input: Option<Sender<String>>,
     output: Receiver<Output>,
@@ -72,11 +72,11 @@ pub(super) struct Running {
 }
 
 impl Script {
-    pub(super) fn start(&self) -> Result<Running, Breakdown> {
+    pub(super) fn start(&self) -> Result<ScriptProcess, Breakdown> {
         self.spawn().map_err(|error| self.breakdown(&format!("cannot be started: {error}")))
     }
 
-    fn spawn(&self) -> io::Result<Running> {
+    fn spawn(&self) -> io::Result<ScriptProcess> {
         let (stdin, mut to_stdin) = io::pipe()?;
         let (from_stderr, stderr) = io::pipe()?;
         let (guard_input, lifeline) = io::pipe()?;
@@ -103,7 +103,7 @@ impl Script {
         let (logged, log) = mpsc::channel();
         thread::spawn(move || logged.send(last_lines(from_stderr)));
 
-        Ok(Running {
+        Ok(ScriptProcess {
             script: self.clone(),
             input: Some(input),
             output,
@@ -161,7 +161,7 @@ fn last_lines(source: impl Read) -> Vec<String> {
     last
 }
 
-impl Running {
+impl ScriptProcess {
     pub(super) fn send(&self, line: String) {
         if let Some(input) = &self.input {
             let _ = input.send(line); // If the program is gone, its missing answer tells more.

@@ -14,7 +14,7 @@ use crate::error::DockerError;
 use crate::host::layout::Layout;
 
 /// The compose file of a cluster.
-pub(super) struct Converted {
+pub(super) struct ComposeFile {
     pub(super) file: Value,
     /// The names of its services that are not hosts.
     pub(super) other_services: Vec<String>,
@@ -26,7 +26,7 @@ pub(super) fn convert(
     layout: &Layout,
     docker: &Docker,
     project: &str,
-) -> Result<Converted, DockerError> {
+) -> Result<ComposeFile, DockerError> {
     let originals = file["services"].as_object().cloned().unwrap_or_default();
     let mut others = originals.clone();
     let mut builder = Builder {
@@ -68,7 +68,7 @@ pub(super) fn convert(
     if let Some(fields) = file.as_object_mut() {
         fields.retain(|field, _| field != "name" && field != "version");
     }
-    Ok(Converted { file, other_services: others.keys().cloned().collect() })
+    Ok(ComposeFile { file, other_services: others.keys().cloned().collect() })
 }
 
 /// Collects the services and the volumes of the new file.

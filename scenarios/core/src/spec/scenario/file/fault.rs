@@ -264,12 +264,12 @@ fn disk_to_toml(node: Names, fault: DiskFault) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::spec::scenario::Subject;
+    use crate::spec::scenario::SystemUnderTest;
     use crate::spec::system::System;
 
     #[test]
     fn faults_are_written_as_they_were_read() {
-        let etcd = Subject::new(System::find("etcd").unwrap().leak());
+        let etcd = SystemUnderTest::new(System::find("etcd").unwrap().leak());
 
         for line in [
             r#"partition = { isolate = "leader", from = ["follower", "clients"] }"#,

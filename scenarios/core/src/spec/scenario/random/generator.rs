@@ -16,7 +16,7 @@ use crate::spec::scenario::{
     Action, DiskFault, Fault, FaultKind, Group, GroupTarget, Holds, LinkConditions, Scenario,
     ShortTarget, Target, Transport,
 };
-use crate::spec::system::{LEADER_OR_ANY, Takes};
+use crate::spec::system::{ArgumentKind, LEADER_OR_ANY};
 use crate::units::millis;
 
 /// The timeout of a system that has shown none.
@@ -144,7 +144,8 @@ impl<'a> Generator<'a> {
                 let found = self.scenario.system().base().actions.find(name);
                 let (name, rule) = found.expect("the system has the action");
                 // What a command of the user does to several nodes at once is unknown.
-                let is_single = rule.takes == Takes::Node || !self.scenario.profile().is_built_in;
+                let is_single =
+                    rule.takes == ArgumentKind::Node || !self.scenario.profile().is_built_in;
                 let target = Some(if is_single { self.one_node() } else { self.group() });
                 Fault::Action(Action { name, rule, target, argument: None })
             }
@@ -286,7 +287,7 @@ impl<'a> Generator<'a> {
 
     /// Translates a target of a shard into the nearest one that the system has.
     pub(super) fn translate(&self, target: Target) -> Target {
-        let system = self.scenario.description();
+        let system = self.scenario.variant();
         let has_groups = system.groups.is_some();
 
         match target {

@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::Random;
 use super::style::Style;
 use crate::seed::one_of;
-use crate::spec::scenario::{Expected, Scenario, Transport};
+use crate::spec::scenario::{Expectation, Scenario, Transport};
 use crate::workload::limits::PROGRESS;
 use crate::workload::settings::{Setting, Values};
 
 /// Settings that a seed can draw. What `--set` states is never drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Varied {
+pub enum Dimension {
     /// The number of nodes, from `sizes` of the system.
     Nodes,
     /// The latency of stdio nodes and their services. Servers get theirs as a fault `network`.
@@ -32,23 +32,23 @@ pub enum Varied {
 pub(super) fn draw(scenario: &mut Scenario, limits: &Random, style: Style, rng: &mut StdRng) {
     for varied in &limits.vary {
         match varied {
-            Varied::Nodes => nodes(scenario, rng),
-            Varied::Latency => latency(scenario, rng),
-            Varied::Rate => rate(scenario, style, rng),
-            Varied::Contention => contention(scenario, style, rng),
-            Varied::Values => values(scenario, rng),
+            Dimension::Nodes => nodes(scenario, rng),
+            Dimension::Latency => latency(scenario, rng),
+            Dimension::Rate => rate(scenario, style, rng),
+            Dimension::Contention => contention(scenario, style, rng),
+            Dimension::Values => values(scenario, rng),
         }
     }
 
     // With few operations, or many on one key, every `cas` of a correct system may fail.
-    if limits.vary.iter().any(|varied| matches!(varied, Varied::Rate | Varied::Contention)) {
+    if limits.vary.iter().any(|varied| matches!(varied, Dimension::Rate | Dimension::Contention)) {
         let expected = scenario.expect.entry(scenario.variant).or_default();
-        expected.entry(PROGRESS).or_insert(Expected::Any);
+        expected.entry(PROGRESS).or_insert(Expectation::Any);
     }
 }
 
 fn nodes(scenario: &mut Scenario, rng: &mut StdRng) {
-    if let Some(size) = scenario.description().sizes.choose(rng)
+    if let Some(size) = scenario.variant().sizes.choose(rng)
         && !scenario.system().settings.contains_key("nodes")
         && !scenario.has_groups()
     {
@@ -142,11 +142,11 @@ fn values(scenario: &mut Scenario, rng: &mut StdRng) {
     }
 
     // Only a record of several sectors can be torn in the middle.
-    if scenario.description().client().pads_values() && scenario.workload.value_bytes == 0 {
+    if scenario.variant().client().pads_values() && scenario.workload.value_bytes == 0 {
         scenario.workload.value_bytes = one_of(&[0, 0, 0, 600, 5_000], rng);
     }
 }
 
 fn obeys(scenario: &Scenario, setting: Setting) -> bool {
-    scenario.workload.kind.obeys(setting, &scenario.abilities())
+    scenario.workload.kind.obeys(setting, &scenario.client_capabilities())
 }

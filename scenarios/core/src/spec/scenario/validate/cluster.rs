@@ -5,12 +5,12 @@ use toml::{Spanned, Value};
 use super::trust;
 use crate::problem::{Located, Problem};
 use crate::spec::scenario::Scenario;
-use crate::spec::system::{Named, text};
+use crate::spec::system::{OrderedTable, text};
 
 /// Sets the variant and the cluster of a scenario.
 pub(super) fn read(
     scenario: &mut Scenario,
-    written: Option<Spanned<Named<Spanned<Value>>>>,
+    written: Option<Spanned<OrderedTable<Spanned<Value>>>>,
 ) -> Located<()> {
     let table_at = written.as_ref().map_or(0..0, Spanned::span);
     let written = written.map(Spanned::into_inner).unwrap_or_default();
@@ -27,8 +27,8 @@ pub(super) fn read(
     scenario.cluster.nodes =
         nodes(scenario, stated).map_err(|problem| (span_of("nodes"), problem))?;
 
-    let rules = scenario.subject.rules;
-    rules.check_cluster(scenario).map_err(|(field, problem)| (span_of(field), problem))
+    let hooks = scenario.sut.hooks;
+    hooks.check_cluster(scenario).map_err(|(field, problem)| (span_of(field), problem))
 }
 
 /// Applies one field of the table.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use checker::Guarantee;
 
-use crate::spec::scenario::{Count, Counted};
+use crate::spec::scenario::{Count, CountUnit};
 use crate::workload::Function;
 use crate::workload::script::Step;
 use crate::workload::settings::{Levels, WorkloadSettings};
@@ -15,11 +15,11 @@ use crate::workload::settings::{Levels, WorkloadSettings};
 ///
 /// For random operations this is a conservative estimate: over a whole workload, no client is twice
 /// as fast as its mean rate.
-pub(super) fn operations_max(workload: &WorkloadSettings, what: Counted) -> u64 {
+pub(super) fn operations_max(workload: &WorkloadSettings, what: CountUnit) -> u64 {
     let is_counted = |function: Function| match what {
-        Counted::Writes => function != Function::READ,
-        Counted::Reads => function == Function::READ,
-        Counted::Operations => true,
+        CountUnit::Writes => function != Function::READ,
+        CountUnit::Reads => function == Function::READ,
+        CountUnit::Operations => true,
     };
     if !workload.script.is_empty() {
         return workload.script.iter().filter(|step| is_counted(step.function)).count() as u64;

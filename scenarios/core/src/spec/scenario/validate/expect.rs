@@ -8,7 +8,7 @@ use toml::de::{DeString, DeValue};
 
 use super::exercise;
 use crate::problem::{Located, Problem, contradiction, listed};
-use crate::spec::scenario::{Expectations, Expected, Scenario};
+use crate::spec::scenario::{Expectation, Expectations, Scenario};
 use crate::workload::{Check, WorkloadKind};
 
 /// One line of `[expect]` or `[expect.NAME]`, such as `linearizable = "holds"`.
@@ -80,7 +80,7 @@ fn lines<'a>(scenario: &Scenario, written: &'a Spanned<DeValue<'a>>) -> Located<
     Ok(lines)
 }
 
-fn parse(scenario: &Scenario, line: &Line<'_>) -> Located<(Check, Expected)> {
+fn parse(scenario: &Scenario, line: &Line<'_>) -> Located<(Check, Expectation)> {
     let Line { name, value, .. } = line;
     let kind = scenario.workload.kind;
     let check =
@@ -101,7 +101,7 @@ fn parse(scenario: &Scenario, line: &Line<'_>) -> Located<(Check, Expected)> {
 fn applies(
     scenario: &Scenario,
     check: Check,
-    expected: Expected,
+    expected: Expectation,
     is_replaced: bool,
 ) -> Result<bool, Problem> {
     let kind = scenario.workload.kind;
@@ -111,9 +111,9 @@ fn applies(
         && let Some(guarantee) = check.guarantee()
     {
         if !checks.contains(&check) {
-            return Err(Problem::Invalid(scenario.description().needs_events(check)));
+            return Err(Problem::Invalid(scenario.variant().needs_events(check)));
         }
-        if expected != Expected::Any
+        if expected != Expectation::Any
             && let Some(why) = exercise::why_not_exercised(&scenario.workload, guarantee)
         {
             return Err(Problem::contradiction(check.name(), why));

@@ -98,7 +98,7 @@ fn scheduled_fault(
     if let Fault::Disk { fault: DiskFault::OldCopy(age), .. } = scheduled.fault {
         scheduled.check_age("age", age, &scenario.workload).map_err(at_fault)?;
     }
-    scenario.subject.rules.check_fault(scenario, &scheduled).map_err(at_fault)?;
+    scenario.sut.hooks.check_fault(scenario, &scheduled).map_err(at_fault)?;
     if let Fault::Action(action) = &scheduled.fault {
         trust::check_argument(scenario.system(), action).map_err(at_fault)?;
     }

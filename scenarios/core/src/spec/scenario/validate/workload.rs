@@ -10,7 +10,7 @@ use toml::Spanned;
 
 use super::{exercise, script, trust};
 use crate::problem::{Located, Problem, Span, contradiction, out_of_range};
-use crate::spec::scenario::{Counted, Scenario, Transport, file};
+use crate::spec::scenario::{CountUnit, Scenario, Transport, file};
 use crate::spec::system::{Client, text};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::settings::{Levels, Mix, Setting, Values, WorkloadSettings};
@@ -30,7 +30,7 @@ const KEYS_OF_OLD_FILES: [u32; 2] = [10, 16];
 /// What the defaults of a workload depend on, outside of its table.
 #[derive(Clone, Copy)]
 pub(super) struct RestOfFile {
-    /// Whether sections of the subject's own say what the clients do.
+    /// Whether sections of the system's own say what the clients do.
     pub(super) has_sections: bool,
     /// Whether the run has faults, scripted or drawn.
     pub(super) gets_faults: bool,
@@ -41,9 +41,9 @@ pub(super) struct RestOfFile {
 /// Whether `--workload` replaces the workload of the scenario. It does not if it only permits the
 /// file that the scenario names.
 pub(super) fn is_replaced(scenario: &Scenario, written: Option<&Spanned<file::Workload>>) -> bool {
-    let Some(kind) = &scenario.subject.workload else { return false };
+    let Some(kind) = &scenario.sut.workload else { return false };
     let stated = written.and_then(|table| table.get_ref().kind.as_ref());
-    let dir = Path::new(&scenario.address).parent();
+    let dir = Path::new(&scenario.source).parent();
     !stated.is_some_and(|name| trust::is_in_file(kind, dir, name.get_ref()))
 }
 
@@ -71,14 +71,14 @@ pub(super) fn read(
 
     let mut workload = settings(scenario, kind, &written, &default)?;
     let is_random = written.script.is_none() && !rest.has_sections;
-    workload.script = script::steps(written.script, &workload, scenario.description().client())?;
+    workload.script = script::steps(written.script, &workload, scenario.variant().client())?;
 
     // The default of `min_ok` follows from the rate, which only random operations have.
     if written.min_ok.is_none() && !is_random {
         workload.stated_min_ok = Some(0);
     }
 
-    let most = exercise::operations_max(&workload, Counted::Operations);
+    let most = exercise::operations_max(&workload, CountUnit::Operations);
     if workload.min_ok() > most {
         let allowed = format!("0 to {most}; the clients never do more operations");
         let problem = Problem::range("min_ok", workload.min_ok(), allowed);
@@ -103,7 +103,7 @@ fn runnable_kind(
     }
     trust::check_workload(scenario, &kind).map_err(|problem| (kind_at.clone(), problem))?;
 
-    let client = scenario.description().client();
+    let client = scenario.variant().client();
     if client.builtin.is_none() && client.run.is_none() {
         // Nothing says which requests stdio nodes know.
         if chosen.is_none() {
@@ -147,11 +147,11 @@ fn chosen_kind(
             .map_err(|error| (span, Problem::invalid(error)))
     };
 
-    if let Some(kind) = scenario.subject.workload {
+    if let Some(kind) = scenario.sut.workload {
         Ok(Some(kind))
     } else if let Some(name) = stated {
-        load(name.get_ref(), Path::new(&scenario.address).parent(), name.span())
-    } else if let Some(name) = &scenario.description().workload {
+        load(name.get_ref(), Path::new(&scenario.source).parent(), name.span())
+    } else if let Some(name) = &scenario.variant().workload {
         load(name.get_ref(), scenario.system().dir.as_deref(), 0..0)
     } else {
         Ok(None)
@@ -163,7 +163,7 @@ fn lacking(kind: WorkloadKind, client: &Client) -> Vec<&'static str> {
     // A system file can list only the requests of the built-in workloads.
     let listable = request_types();
 
-    kind.required(&client.abilities())
+    kind.required(&client.capabilities())
         .iter()
         .filter(|message| !client.knows(message))
         .map(|message| message.function.request_type())
@@ -183,8 +183,8 @@ fn refuse_other_settings(
         field.take_if(|_| !is_obeyed).map(|value| value.span())
     }
 
-    let abilities = scenario.abilities();
-    let obeys = |setting| kind.obeys(setting, &abilities);
+    let capabilities = scenario.client_capabilities();
+    let obeys = |setting| kind.obeys(setting, &capabilities);
 
     // These values ask for nothing, so any workload accepts them.
     written
@@ -231,13 +231,13 @@ fn settings(
     written: &file::Workload,
     default: &WorkloadSettings,
 ) -> Located<WorkloadSettings> {
-    let client = scenario.description().client();
+    let client = scenario.variant().client();
     let value_bytes = written.value_bytes.as_ref().map_or(Ok(0), value_bytes)?;
     let deadline =
         time_in(&written.deadline, "deadline", MILLISECOND..=MINUTE)?.unwrap_or(default.deadline);
 
     // Files of version 0.2 have two of the settings in [cluster].
-    let of_cluster = |name| u32::try_from(scenario.number(name)?).ok();
+    let of_cluster = |name| u32::try_from(scenario.stdio_parameter(name)?).ok();
 
     Ok(WorkloadSettings {
         kind,
@@ -372,7 +372,7 @@ fn availability_timeout(scenario: &Scenario, deadline: Duration) -> Duration {
 
 /// Time that the system takes to notice a failure, if its file states one.
 fn failure_detection(scenario: &Scenario) -> Option<Duration> {
-    let template = scenario.description().failure_detection.as_ref()?;
+    let template = scenario.variant().failure_detection.as_ref()?;
     let HumanDuration(time) =
         template.render(|name| scenario.parameter(name).map(text)).parse().ok()?;
     Some(time)

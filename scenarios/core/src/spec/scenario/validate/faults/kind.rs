@@ -10,7 +10,7 @@ use super::Actions;
 use crate::problem::{Located, Problem, Span, contradiction, listed, of_toml};
 use crate::spec::scenario::file::fault::{self as file, FaultFields, Names};
 use crate::spec::scenario::{Action, DiskFault, Fault, FaultKind, Holds, LinkConditions, Scenario};
-use crate::spec::system::Takes;
+use crate::spec::system::ArgumentKind;
 use crate::units::HumanDuration;
 
 /// Maximum time for which a thread is held back. A hold may outlast its fault.
@@ -85,7 +85,7 @@ fn action(
     };
 
     let mut action = Action { name, rule, target: None, argument: None };
-    if rule.takes == Takes::Argument {
+    if rule.takes == ArgumentKind::Argument {
         action.argument = Some(toml::Value::deserialize(value).map_err(at_value)?);
     } else {
         action.target = Some(Names::deserialize(value).map_err(at_value)?);

@@ -3,7 +3,7 @@
 use crate::problem::{Problem, listed};
 use crate::spec::scenario::file::fault::Names;
 use crate::spec::scenario::{Action, Fault, FaultKind, Group, Scenario, Target, target};
-use crate::spec::system::Takes;
+use crate::spec::system::ArgumentKind;
 
 /// Minimum size of a ring. In a smaller one, each node still reaches all others.
 const RING_NODES_MIN: usize = 4;
@@ -124,7 +124,7 @@ fn check_action(scenario: &Scenario, action: &Action) -> Result<(), Problem> {
     }
 
     let is_one = |group: &Group| matches!(group.0[..], [one] if one.is_single());
-    if action.rule.takes == Takes::Node && !action.target.as_ref().is_some_and(is_one) {
+    if action.rule.takes == ArgumentKind::Node && !action.target.as_ref().is_some_and(is_one) {
         return Err(Problem::contradiction(action.name, "takes one member at a time; name one"));
     }
     Ok(())

@@ -46,7 +46,7 @@ fn trigger(scenario: &Scenario, text: &str) -> Result<Trigger, Problem> {
     let trigger = Trigger::parse(scenario.system(), text)?;
     Target::Writer(trigger.shard.unwrap_or(0)).check(scenario)?;
 
-    // The rules check only whole faults, so they get one that targets the role.
+    // The hooks check only whole faults, so they get one that targets the role.
     if let Some(role) = &trigger.rule.role {
         let kill = ScheduledFault {
             start: Start::When(trigger),
@@ -55,7 +55,7 @@ fn trigger(scenario: &Scenario, text: &str) -> Result<Trigger, Problem> {
             fault: Fault::Kill(Target::Role(role, trigger.shard).into()),
             end: End::WithTheWorkload,
         };
-        scenario.subject.rules.check_fault(scenario, &kill)?;
+        scenario.sut.hooks.check_fault(scenario, &kill)?;
     }
     Ok(trigger)
 }

@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use crate::error::{Error, NotYet};
 use crate::host::Hosts;
 use crate::host::excerpt::{last_lines, last_lines_of};
+use crate::host::launch::{Launch, Process, Purpose};
 use crate::host::layout::Layout;
 use crate::host::process::tail;
-use crate::host::program::{Launch, Program, Purpose};
 
 /// Pause before a probe is tried again.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -60,7 +60,7 @@ impl Output {
     }
 
     /// Collects the result of a program that has ended, or has used up this timeout.
-    fn of(program: &mut dyn Program, stdout: &File, timeout: Duration) -> Self {
+    fn of(program: &mut dyn Process, stdout: &File, timeout: Duration) -> Self {
         let status = program.ended();
         let stderr = program.log();
         let stdout = tail(stdout, 0, OUTPUT_BYTES_MAX);

@@ -22,7 +22,7 @@ const HEAD_BYTES: u64 = 256;
 
 /// A program with its arguments.
 #[derive(Clone, Debug)]
-pub struct Program {
+pub struct NodeCommand {
     /// Its absolute path.
     pub path: PathBuf,
     /// Its arguments.
@@ -59,7 +59,7 @@ pub enum NotRunnable {
     NoInterpreter,
 }
 
-impl Program {
+impl NodeCommand {
     /// Finds a file by its path, or else in `PATH`.
     ///
     /// # Errors
@@ -116,20 +116,20 @@ fn check_runnable(name: &str, path: &Path) -> Result<(), NotRunnable> {
 }
 
 impl System {
-    /// The system whose nodes are a program. `address` is its name on the command line.
+    /// The system whose nodes are a program. `source` is its name on the command line.
     #[must_use]
-    pub fn of_program(address: &str, program: Program) -> Self {
+    pub fn of_node_command(source: &str, program: NodeCommand) -> Self {
         let text = DeTable::parse(include_str!("../../../../systems/stdio.toml"));
         let description = deserialize(text.expect("the file is TOML")).expect("the file is valid");
         let variants = vec![Variant { name: UNNAMED.to_owned(), description }];
 
         // `python3 raft.py` is called raft.py.
         let file = match program.arguments.iter().map(Path::new).find(|path| path.is_file()) {
-            Some(script) if !Path::new(address).is_file() => script,
+            Some(script) if !Path::new(source).is_file() => script,
             _ => &program.path,
         };
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
 
-        Self { program: Some(program), ..Self::new(&name, address, variants) }
+        Self { node_command: Some(program), ..Self::new(&name, source, variants) }
     }
 }

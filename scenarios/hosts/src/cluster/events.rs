@@ -100,7 +100,7 @@ mod tests {
     use std::io::Write as _;
 
     use super::*;
-    use crate::real::clock::MachineClock;
+    use crate::cluster::clock::MachineClock;
 
     #[test]
     fn events_are_read_once_and_only_from_complete_lines() {

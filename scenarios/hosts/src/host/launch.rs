@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::excerpt::last_lines;
 use super::layout::Layout;
-use super::process::{Process, ending, tail};
+use super::process::{ProcessGroup, ending, tail};
 use super::{assertions, strays};
 use crate::error::{Error, cannot_start};
 
@@ -82,7 +82,7 @@ impl Launch {
 
 /// A running command with all its descendants. Dropping it kills them.
 #[async_trait]
-pub(crate) trait Program: Send {
+pub(crate) trait Process: Send {
     /// The exit status of its first process, if that has ended.
     fn ended(&mut self) -> Option<ExitStatus>;
 
@@ -124,8 +124,8 @@ impl Log {
 }
 
 /// A program in real time.
-pub(crate) struct Native {
-    pub(crate) process: Process,
+pub(crate) struct NativeProcess {
+    pub(crate) process: ProcessGroup,
     log: Log,
     pipes: Option<Pipes>,
 }
@@ -136,7 +136,7 @@ struct Pipes {
     replies: BufReader<Receiver>,
 }
 
-impl Native {
+impl NativeProcess {
     /// Starts a command in the network of the calling thread.
     pub(crate) fn start(layout: &Layout, host: Endpoint, launch: Launch) -> io::Result<Self> {
         let Launch { script, purpose, log } = launch;
@@ -159,11 +159,11 @@ impl Native {
         };
 
         let log = Log::rest_of(&log)?;
-        Ok(Self { process: Process::spawn(&mut command)?, log, pipes: None })
+        Ok(Self { process: ProcessGroup::spawn(&mut command)?, log, pipes: None })
     }
 
     /// Registers its pipes, if it has any, with the runtime of the calling thread.
-    pub(crate) fn attach(mut self) -> io::Result<Box<dyn Program>> {
+    pub(crate) fn attach(mut self) -> io::Result<Box<dyn Process>> {
         let child = self.process.child();
         if let Some((stdin, stdout)) = child.stdin.take().zip(child.stdout.take()) {
             self.pipes = Some(Pipes {
@@ -176,7 +176,7 @@ impl Native {
 }
 
 #[async_trait]
-impl Program for Native {
+impl Process for NativeProcess {
     fn ended(&mut self) -> Option<ExitStatus> {
         self.process.ended()
     }

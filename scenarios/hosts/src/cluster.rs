@@ -1,6 +1,19 @@
 //! A running cluster of a system file: its faults, its roles, and what its nodes record.
+//!
+//! It is the same in real and in virtual time.
+//!
+//! | file | content |
+//! |---|---|
+//! | `phases.rs` | start, actions and end of a run |
+//! | `faults.rs`, `roles.rs`, `records.rs` | faults, roles and logs |
+//! | `probe.rs`, `events.rs`, `clock.rs`, `fault_log.rs` | what is observed, and in which order |
 
+pub(crate) mod clock;
+mod events;
+mod fault_log;
 mod faults;
+pub(crate) mod phases;
+pub(crate) mod probe;
 mod records;
 mod roles;
 
@@ -19,27 +32,27 @@ use testbed::spec::system::Serves;
 use testbed::workload::Client;
 use tokio::time::sleep;
 
+use self::clock::RunClock;
+use self::events::EventTail;
+use self::fault_log::FaultLog;
+use self::probe::Prober;
 use self::roles::KnownRoles;
-use super::clock::RunClock;
-use super::disk::Ballast;
-use super::events::EventTail;
-use super::fault_log::FaultLog;
-use super::probe::Prober;
 use crate::client::{self, Alarm};
 use crate::host::disks::Disks;
+use crate::host::launch::Process;
 use crate::host::layout::Layout;
 use crate::host::process::Signal;
-use crate::host::program::Program;
 use crate::host::{Hardware, Hosts};
+use crate::real::disk::Ballast;
 
 /// Poll interval for processes that exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A cluster of real servers, in real or virtual time. The fields are dropped in this order.
-pub(crate) struct RealCluster {
-    pub(super) clock: Arc<dyn RunClock>,
-    pub(super) fault_log: FaultLog,
-    pub(super) alarm: Alarm,
+pub(crate) struct ServerCluster {
+    clock: Arc<dyn RunClock>,
+    fault_log: FaultLog,
+    alarm: Alarm,
     state: Mutex<State>,
     hosts: Arc<dyn Hosts>,
     layout: Arc<Layout>,
@@ -47,12 +60,12 @@ pub(crate) struct RealCluster {
 
 /// What changes during a run.
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) observers: Vec<Box<dyn Program>>,
+struct State {
+    observers: Vec<Box<dyn Process>>,
     /// The event files of the nodes and of the observers.
-    pub(super) tails: Vec<EventTail>,
+    tails: Vec<EventTail>,
     /// The leader of each group after the last fault.
-    pub(super) last_leaders: Vec<Option<u64>>,
+    last_leaders: Vec<Option<u64>>,
     /// Events that were read, but not returned yet.
     events: Vec<NodeEvent>,
     roles: KnownRoles,
@@ -66,7 +79,7 @@ pub(super) struct State {
     ballast: BTreeMap<Endpoint, Arc<Ballast>>,
 }
 
-impl RealCluster {
+impl ServerCluster {
     pub(crate) fn new(hosts: Arc<dyn Hosts>, clock: Arc<dyn RunClock>) -> Self {
         let layout = hosts.layout().clone();
         let mut state = State::default();
@@ -86,15 +99,15 @@ impl RealCluster {
         }
     }
 
-    pub(super) fn layout(&self) -> &Arc<Layout> {
+    pub(crate) fn layout(&self) -> &Arc<Layout> {
         &self.layout
     }
 
-    pub(super) fn prober(&self) -> Prober<'_> {
+    fn prober(&self) -> Prober<'_> {
         Prober { layout: &self.layout, hosts: &self.hosts }
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 
@@ -137,7 +150,7 @@ impl RealCluster {
     }
 
     /// Waits until a process exits without a fault, or a client or an observer does not work.
-    pub(super) async fn broken(&self) -> Failure {
+    async fn broken(&self) -> Failure {
         loop {
             if let Some(failure) = self.check_hosts().await {
                 return failure;
@@ -177,7 +190,7 @@ impl RealCluster {
     }
 
     /// Adds to the failures of a run what only the cluster knows.
-    pub(super) fn explain(&self, failures: &mut Vec<Failure>) {
+    fn explain(&self, failures: &mut Vec<Failure>) {
         if let Some(vacancy) = self.state().roles.vacancy.take() {
             for failure in failures.iter_mut() {
                 if let Failure::NoTarget { why, .. } = failure {
@@ -200,7 +213,7 @@ impl RealCluster {
 }
 
 #[async_trait]
-impl Cluster for RealCluster {
+impl Cluster for ServerCluster {
     fn now(&self) -> Duration {
         self.clock.now()
     }
@@ -225,7 +238,7 @@ impl Cluster for RealCluster {
         let scenario = self.layout.scenario();
         let group = session.checked_sub(scenario.workload.clients.into());
         let leader = group
-            .filter(|_| scenario.description().serves() == Serves::Leader)
+            .filter(|_| scenario.variant().serves() == Serves::Leader)
             .and_then(|group| *self.state().last_leaders.get(group as usize)?);
 
         let node = leader.unwrap_or(session % u64::from(scenario.cluster.nodes) + 1);

@@ -18,13 +18,13 @@ use testbed::spec::system::Template;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::ServerCluster;
 use super::clock::number_from_one;
-use super::cluster::RealCluster;
 use super::events::{self, EventTail, InvalidEvent};
 use super::probe::{Output, Prober, RETRY_AFTER, Setup};
 use crate::client::{self, Alarm};
 use crate::error::{Error, NotYet, cannot_start, of_host};
-use crate::host::program::{Launch, Program, Purpose};
+use crate::host::launch::{Launch, Process, Purpose};
 use crate::host::{Hosts, assertions, data};
 
 /// Time that the commands at the end of a run have beyond `recovery_timeout`.
@@ -55,7 +55,10 @@ async fn serves(
     let attempts = waiting.iter().map(|&node| async move {
         let mut client = client::new(hosts, u64::from(scenario.workload.clients), node, alarm);
         client.prepare().await;
-        (node, client.invoke(&scenario.workload.kind.readiness(&scenario.abilities())).await)
+        (
+            node,
+            client.invoke(&scenario.workload.kind.readiness(&scenario.client_capabilities())).await,
+        )
     });
     let mut failed = join_all(attempts).await;
     failed.retain(|(_, completion)| completion.kind != EventKind::Ok);
@@ -70,7 +73,7 @@ async fn serves(
     Ok(())
 }
 
-impl RealCluster {
+impl ServerCluster {
     /// Starts the cluster, and takes it through the phases of a run. `stop` is first polled when
     /// the workload begins, and ends the run early if it completes.
     pub(crate) async fn run(
@@ -126,7 +129,7 @@ impl RealCluster {
     }
 
     /// Starts all processes, and waits until the cluster is ready.
-    pub(super) async fn start(&self, setup: Setup) -> Result<(), Error> {
+    pub(crate) async fn start(&self, setup: Setup) -> Result<(), Error> {
         let layout = self.layout();
         let prober = self.prober();
         prober.start_hosts(setup).await?;
@@ -152,7 +155,7 @@ impl RealCluster {
         name: &str,
         command: &Template,
         stdout: &Path,
-    ) -> io::Result<Box<dyn Program>> {
+    ) -> io::Result<Box<dyn Process>> {
         let layout = self.layout();
         let launch = Launch {
             script: layout.render(command, Endpoint::Clients, &[]),
@@ -238,7 +241,7 @@ impl RealCluster {
 }
 
 #[async_trait]
-impl Ending for RealCluster {
+impl Ending for ServerCluster {
     async fn settle(&self, _record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure> {
         let system = self.layout().system();
         let scenario = self.layout().scenario();

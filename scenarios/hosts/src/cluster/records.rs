@@ -7,7 +7,7 @@ use std::path::Path;
 use testbed::cluster::Endpoint;
 use testbed::cluster::messages::Message;
 
-use super::RealCluster;
+use super::ServerCluster;
 use crate::error::Error;
 use crate::host::data;
 use crate::host::process::tail;
@@ -17,7 +17,7 @@ const LOG_BYTES_MAX: u64 = 16 << 20;
 /// The same for all logs together in virtual time, where each core has a run in memory.
 const VIRTUAL_LOGS_BYTES_MAX: u64 = 24 << 20;
 
-impl RealCluster {
+impl ServerCluster {
     /// The messages that the nodes have recorded, in the order of their times.
     pub(crate) fn messages(&self) -> Vec<Message> {
         let Some(file) =

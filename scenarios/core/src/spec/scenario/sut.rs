@@ -1,4 +1,4 @@
-//! The subject of a scenario: the system for which it is read, and rules that no file can state.
+//! The system under test (SUT): a system with its hooks, and with overrides for its scenarios.
 
 use std::fmt;
 use std::path::Path;
@@ -13,19 +13,19 @@ use crate::workload::WorkloadKind;
 
 /// The system and the workload for which a scenario is parsed.
 #[derive(Clone, Copy)]
-pub struct Subject {
+pub struct SystemUnderTest {
     /// The system.
     pub system: &'static System,
-    /// Its further rules.
-    pub rules: &'static dyn Rules,
+    /// What no system file can state.
+    pub hooks: &'static dyn SystemHooks,
     /// A workload that replaces the one of the scenario.
     pub workload: Option<WorkloadKind>,
-    /// Factor by which [`Subject::find`] multiplies the rate of the clients.
+    /// Factor by which [`SystemUnderTest::find`] multiplies the rate of the clients.
     pub rate_factor: Option<f64>,
 }
 
 /// The part of a system that is written in Rust. The defaults are those of a system file.
-pub trait Rules: Sync {
+pub trait SystemHooks: Sync {
     /// The program that has this system built in, for printed commands. These then omit `--system`.
     fn program(&self) -> Option<&'static str> {
         None
@@ -93,16 +93,16 @@ pub trait Rules: Sync {
     }
 }
 
-/// The rules of a system that is nothing but its file.
-struct OfFile;
+/// The hooks of a system that is nothing but its file.
+struct NoHooks;
 
-impl Rules for OfFile {}
+impl SystemHooks for NoHooks {}
 
-impl Subject {
-    /// A system without further rules.
+impl SystemUnderTest {
+    /// A system without hooks.
     #[must_use]
     pub fn new(system: &'static System) -> Self {
-        Self { system, rules: &OfFile, workload: None, rate_factor: None }
+        Self { system, hooks: &NoHooks, workload: None, rate_factor: None }
     }
 
     /// Reads a scenario file.
@@ -123,7 +123,7 @@ impl Subject {
     /// Reads a scenario from the text of a file. Error messages refer to the file as `file`.
     ///
     /// # Errors
-    /// As [`Subject::load`].
+    /// As [`SystemUnderTest::load`].
     pub fn parse(self, id: &str, file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         Ok(validate::parse(self, id, file, text)?)
     }
@@ -132,7 +132,7 @@ impl Subject {
     ///
     /// # Errors
     /// If no scenario has the name and it does not look like a path; otherwise as
-    /// [`Subject::load`].
+    /// [`SystemUnderTest::load`].
     pub fn find(self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
         let mut scenario = self.find_as_written(name_or_file)?;
         scenario.workload.ops_per_second *= self.rate_factor.unwrap_or(1.0);
@@ -140,10 +140,10 @@ impl Subject {
     }
 
     fn find_as_written(self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
-        if let Some(suite::Shipped { dir, text }) = suite::find(name_or_file) {
+        if let Some(suite::ShippedScenario { dir, text }) = suite::find(name_or_file) {
             let file = format!("scenarios/suite/{dir}/{name_or_file}.toml");
             let scenario = self.parse(name_or_file, &file, text)?;
-            return Ok(Scenario { address: name_or_file.to_owned(), ..scenario });
+            return Ok(Scenario { source: name_or_file.to_owned(), ..scenario });
         }
 
         // A bare word that names no file is more likely a misspelled scenario.
@@ -165,13 +165,13 @@ impl Subject {
     }
 }
 
-impl PartialEq for Subject {
+impl PartialEq for SystemUnderTest {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self.system, other.system)
     }
 }
 
-impl fmt::Debug for Subject {
+impl fmt::Debug for SystemUnderTest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.system.fmt(f)
     }

@@ -10,16 +10,16 @@ use testbed::units::HumanDuration;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
-use super::{POLL_INTERVAL, RealCluster};
+use super::{POLL_INTERVAL, ServerCluster};
 use crate::error::Error;
 use crate::host::process::Signal;
 use crate::host::{Hosts, LinkChange, data};
-use crate::real::disk::{Ballast, Witness};
+use crate::real::disk::{Ballast, FullDiskDetector};
 
 /// Time after `SIGSTOP` until no thread is inside a write any more.
 const PAUSE_TAKES: Duration = Duration::from_millis(100);
 
-impl RealCluster {
+impl ServerCluster {
     /// Injects or heals a fault. An error of the hosts goes to the log, which fails the run.
     pub(super) async fn change(
         &self,
@@ -165,7 +165,7 @@ impl RealCluster {
         let began = self.now();
         let ballast = Arc::new(Ballast::new(&self.layout, host)?);
         let ballast = self.state().ballast.entry(host).or_insert(ballast).clone();
-        let mut witness = Witness::new(self.layout.dir(host), self.layout.data(host));
+        let mut witness = FullDiskDetector::new(self.layout.dir(host), self.layout.data(host));
 
         self.state().faulty.insert(host);
         block_in_place(|| ballast.grow());

@@ -29,14 +29,14 @@ pub(crate) trait RunClock: Send + Sync {
 
 /// The monotonic clock of this machine, which all hosts share in real time.
 #[derive(Debug)]
-pub(super) struct MachineClock {
+pub(crate) struct MachineClock {
     start: u64,
     last: Mutex<u64>,
 }
 
 impl MachineClock {
     /// Starts the clock of a run.
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let start = monotonic();
         Self { start, last: Mutex::new(start) }
     }

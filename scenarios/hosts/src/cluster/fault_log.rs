@@ -10,10 +10,10 @@ use crate::error::Error;
 
 /// Faults of a run, in the order in which they ended.
 #[derive(Debug, Default)]
-pub(super) struct FaultLog(Mutex<Noted>);
+pub(super) struct FaultLog(Mutex<Entries>);
 
 #[derive(Debug, Default)]
-struct Noted {
+struct Entries {
     lines: String,
     failed: Vec<String>,
 }
@@ -34,13 +34,13 @@ impl FaultLog {
             "action": action,
         });
 
-        let mut noted = self.0.lock();
+        let mut entries = self.0.lock();
         if let Some(error) = error {
-            noted.failed.push(format!("{action}: {error}"));
+            entries.failed.push(format!("{action}: {error}"));
             line["error"] = error.to_string().into();
         }
-        noted.lines.push_str(&line.to_string());
-        noted.lines.push('\n');
+        entries.lines.push_str(&line.to_string());
+        entries.lines.push('\n');
     }
 
     /// Failed actions, with their errors.

@@ -13,8 +13,8 @@ use testbed::spec::scenario::{Action, End};
 use testbed::spec::system::text;
 use tokio::time::{Instant, sleep};
 
-use crate::real::cluster::RealCluster;
-use crate::real::probe::RETRY_AFTER;
+use crate::cluster::ServerCluster;
+use crate::cluster::probe::RETRY_AFTER;
 
 /// Time that the command of an action has beyond the timeout that it is given.
 const GRACE: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ enum Step {
 }
 
 #[async_trait]
-impl Actions for RealCluster {
+impl Actions for ServerCluster {
     async fn perform(
         &self,
         nemesis: &Nemesis,
@@ -47,7 +47,7 @@ impl Actions for RealCluster {
     }
 }
 
-impl RealCluster {
+impl ServerCluster {
     /// Performs an action on one target, which is cut off meanwhile from the service that the
     /// action `isolates`.
     async fn perform_one(

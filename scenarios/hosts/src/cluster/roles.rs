@@ -10,9 +10,9 @@ use testbed::spec::scenario::Target;
 use testbed::spec::system::{Role, Template};
 use tokio::time::sleep;
 
-use super::RealCluster;
+use super::ServerCluster;
+use crate::cluster::probe::RETRY_AFTER;
 use crate::error::NotYet;
-use crate::real::probe::RETRY_AFTER;
 
 /// Time within which the command of a role must end. A node that does not answer has no role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,7 +72,7 @@ impl Backoff {
     }
 }
 
-impl RealCluster {
+impl ServerCluster {
     /// The present roles, as far as these targets need them.
     pub(super) async fn find_roles(&self, wanted: &[Target]) -> Roles {
         let system = self.layout.system();
