@@ -44,10 +44,15 @@ pub(crate) struct Cluster {
 /// An action of one program that may end a wait in another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Notice {
-    Signal(Recipient),
+    Signal {
+        machine: usize,
+        recipient: Recipient,
+    },
     /// A futex in shared memory was woken.
     SharedFutex,
-    ProcessEnded,
+    ProcessEnded {
+        machine: usize,
+    },
 }
 
 /// Who was sent a signal. Ids are those that programs see.

@@ -11,6 +11,10 @@ use world::Network;
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::hook::Hook;
+use crate::launch::Init;
+
+/// No program gets an id up to this one. Tools take the lowest ids for those of the kernel.
+const RESERVED_PIDS: i32 = 10;
 
 /// The machines of a [`Tracer`](crate::Tracer), and what their programs share.
 #[derive(Default)]
@@ -19,16 +23,15 @@ pub struct Config {
     pub directory: PathBuf,
     /// The last part of that path.
     pub name: String,
-    /// Tracers with different numbers below 300 give out different process ids.
-    pub number: u32,
-    /// Whether programs get a private `/tmp` and System V IPC. This needs namespaces.
-    pub has_private_tmp: bool,
-    /// Paths below `/tmp` that stay visible in a private one. Other paths are ignored.
+    /// Existing paths in the [`PRIVATE_DIRECTORIES`](crate::PRIVATE_DIRECTORIES) of the real
+    /// machine that all machines see, too. Other paths are ignored.
     pub visible: Vec<PathBuf>,
+    /// The bytes that the private directories of a machine hold together. The default is 4 GiB.
+    pub private_bytes_max: Option<u64>,
     /// The user that programs appear to run as. They keep the caller's access to files.
     pub user: Option<User>,
     /// The network between the machines. This needs namespaces. Without a network, a program that
-    /// uses a socket is stopped. With one, programs also get a private `/dev/shm`.
+    /// uses a socket is stopped.
     pub network: Option<Network>,
     /// The machines. Their indexes name them.
     pub machines: Vec<Machine>,
@@ -48,6 +51,10 @@ pub struct User {
 }
 
 /// A virtual machine. It outlives the programs that run on it.
+///
+/// It has its own process ids, [`PRIVATE_DIRECTORIES`](crate::PRIVATE_DIRECTORIES), System V IPC,
+/// abstract sockets, and locks on files outside [`Config::directory`]. That needs namespaces: under
+/// [`Isolation::None`](crate::Isolation::None), all of these are the real machine's.
 pub struct Machine {
     /// Its host name.
     pub name: String,
@@ -57,8 +64,16 @@ pub struct Machine {
     pub clock: world::Clock,
     /// Its disk. Without one, all writes are durable at once.
     pub disk: Option<Disk>,
+    /// The subdirectories of [`Config::directory`] that it sees, by name. `None` is all of that
+    /// directory. They must exist, and must not be replaced by others while the tracer lives.
+    pub directories: Option<Vec<PathBuf>>,
     /// Its time as programs read it.
     pub(crate) time: Clock,
+    /// Its first process, from its first program until it loses power.
+    pub(crate) init: Option<Init>,
+    pub(crate) power_losses: u32,
+    /// The id of its newest process or thread, as programs see it.
+    pub(crate) last_pid: i32,
 }
 
 impl Machine {
@@ -69,8 +84,17 @@ impl Machine {
             address,
             clock: world::Clock::default(),
             disk: None,
+            directories: None,
             time: Clock::default(),
+            init: None,
+            power_losses: 0,
+            last_pid: RESERVED_PIDS,
         }
+    }
+
+    /// The real device of its private directories, if it has any.
+    pub(crate) fn private_device(&self) -> Option<u64> {
+        self.init.as_ref()?.private_device
     }
 }
 

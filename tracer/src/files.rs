@@ -18,7 +18,7 @@ use crate::sys;
 /// The files of the run get inode numbers from here on, above those of real files.
 const FIRST_NUMBER: u64 = 1 << 44;
 
-/// The device of what is only in memory: pipes, `/proc`, and a private `/tmp` or `/dev/shm`.
+/// The device of what is only in memory: pipes, `/proc`, and the private directories.
 /// MariaDB does not sync files that are on the same device as `/dev/shm`.
 const MEMORY_DEVICE: u64 = 255;
 
@@ -140,7 +140,7 @@ impl Files {
 
         let origin = if path.starts_with(&self.seen_directory) {
             Origin::Run
-        } else if path.is_relative() || path.starts_with("/proc") || path.starts_with("/sys") {
+        } else if path.is_relative() || path.starts_with("/proc") {
             Origin::Kernel
         } else if let Ok(real) = fs::symlink_metadata(path)
             && FileId::of(&real) == id
@@ -176,6 +176,17 @@ impl Files {
         FileInfo { id, machine, inode }
     }
 
+    /// Forgets the files of a file system that ends. The next one may get the same numbers.
+    pub(crate) fn forget_device(&mut self, device: u64) {
+        self.others.forget_device(device);
+    }
+
+    /// The inode number that programs see of a socket or a pipe.
+    pub(crate) fn seen_inode(&mut self, id: FileId) -> u64 {
+        let file = self.find(id, 1).unwrap_or_else(|| self.add_existing(id, Path::new("")));
+        self.seen_id(file).inode
+    }
+
     pub(crate) fn update(&mut self, file: FileInfo, change: impl FnOnce(&mut Inode)) {
         self.with_table(file.machine, |table| table.get_mut(file.id).map(change));
     }
@@ -186,9 +197,14 @@ impl Files {
             return file.id;
         }
 
+        // Tools such as `ss` expect the number of a socket to have 32 bits.
+        let is_stored = [self.device, self.real_device].contains(&file.id.device);
+        if file.inode.origin == Origin::Kernel && !is_stored {
+            return FileId { device: MEMORY_DEVICE, inode: file.inode.serial.0 };
+        }
+
         // Serials are unique only within a table, so each table has its own range of numbers.
         let table = file.machine.map_or(0, |machine| machine as u64 + 1);
-        let is_stored = [self.device, self.real_device].contains(&file.id.device);
         let device = if is_stored { self.device } else { MEMORY_DEVICE };
         FileId { device, inode: FIRST_NUMBER + (table << 32) + file.inode.serial.0 }
     }

@@ -1,11 +1,9 @@
 //! The paths that programs have looked at and changed, for a caller that caches their work.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
-/// The directories that [`Config::has_private_tmp`](crate::Config::has_private_tmp) replaces.
-const PRIVATE: [&str; 2] = ["tmp", "dev/shm"];
+use crate::launch::Init;
 
 /// The directories that the kernel makes up.
 const SYNTHETIC: [&str; 3] = ["/proc", "/sys", "/dev"];
@@ -17,7 +15,7 @@ pub struct Footprint {
     pub seen: BTreeMap<PathBuf, Access>,
     /// The paths that they may have created, written or removed.
     pub changed: BTreeSet<PathBuf>,
-    /// Whether they have left something in the private `/tmp` or `/dev/shm`.
+    /// Whether they have left something in a private directory, such as `/tmp`.
     pub leaves_private_files: bool,
 }
 
@@ -31,21 +29,17 @@ pub enum Access {
 }
 
 impl Footprint {
-    /// Leaves out the paths that belong to the run. `root` is the programs' root directory.
-    pub(crate) fn outside(&self, seen_directory: &Path, root: &Path) -> Self {
-        let inside = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
-        let device = |path: &Path| Some(path.symlink_metadata().ok()?.dev());
-
-        // A private directory is a file system of its own, so its device is not the machine's.
-        let private_devices = PRIVATE.map(|dir| {
-            device(&root.join(dir)).filter(|own| device(&Path::new("/").join(dir)) != Some(*own))
-        });
-
-        // A path that does not exist belongs to its nearest ancestor that does.
+    /// Leaves out the paths that belong to the run, or to the machine of one of the `inits`.
+    pub(crate) fn outside(&self, seen_directory: &Path, inits: &[&Init]) -> Self {
+        // All machines have the same private directories. A path that does not exist belongs to
+        // its nearest ancestor that does.
         let is_private = |path: &Path| {
-            let nearest = inside(path).ancestors().find_map(device);
-            nearest.is_some() && private_devices.contains(&nearest)
+            inits.first().is_some_and(|init| {
+                path.ancestors().find_map(|ancestor| init.device_of(ancestor))
+                    == init.private_device
+            })
         };
+        let exists = |path: &Path| inits.iter().any(|init| init.device_of(path).is_some());
         let is_of_run = |path: &Path| {
             let path = without_parents(path);
             path.starts_with(seen_directory) || seen_directory.starts_with(path)
@@ -55,8 +49,7 @@ impl Footprint {
                 && !is_private(path)
                 && !SYNTHETIC.iter().any(|dir| path.starts_with(dir))
         };
-        let is_left =
-            |path: &Path| !is_of_run(path) && is_private(path) && device(&inside(path)).is_some();
+        let is_left = |path: &Path| !is_of_run(path) && is_private(path) && exists(path);
 
         let mut seen = self.seen.clone();
         seen.retain(|path, _| is_outside(path));

@@ -106,4 +106,8 @@ impl Inodes {
     pub(crate) fn forget(&mut self, id: FileId) {
         self.known.remove(&id);
     }
+
+    pub(crate) fn forget_device(&mut self, device: u64) {
+        self.known.retain(|id, _| id.device != device);
+    }
 }

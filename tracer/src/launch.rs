@@ -1,18 +1,19 @@
-//! Creates the namespaces of a tracer, and starts programs in them.
+//! Creates the namespaces of a machine, and starts programs in them.
 //!
 //! ```text
 //! this thread ── clone ──► init: namespaces, mounts, filter ── clone ──► exec of each program
 //! ```
 //!
-//! A PID namespace makes process ids the same in every run. In a mount namespace, the directory of
-//! the run has a fixed path. A network namespace without interfaces keeps every packet inside. The
-//! first process of a PID namespace ignores signals and must collect orphans, so that is a small
-//! `init`, which runs only when the tracer has an order for it.
+//! A PID namespace makes process ids the same in every run. A mount namespace has the directories
+//! of `mounts.rs`. A network namespace without interfaces keeps every packet inside, and has the
+//! abstract sockets. The first process of a PID namespace ignores signals and must collect orphans,
+//! so that is a small `init`, which runs only when the tracer has an order for it.
 
 mod init;
+mod mounts;
 mod pin;
+mod sysfs;
 
-use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, OsStr};
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -28,24 +29,24 @@ use nix::unistd::{Pid, getegid, geteuid};
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 use seccompiler::BpfProgram;
 
-use self::init::{Namespaces, Order, Plan, Visible};
+use self::init::{Order, Plan};
+use self::mounts::Mounts;
+pub use self::mounts::{MOUNT_POINT, PRIVATE_DIRECTORIES};
 pub use self::pin::dedicate_thread;
 use crate::abi::Ptr;
-use crate::config::{Command, Config, User};
+use crate::config::{Command, Config, Machine, User};
 use crate::error::{Error, failed};
 use crate::sys::{self, Registers, Resume, Stop};
-
-/// Where programs see the directory of their run. On the machine itself, it stays empty.
-pub const MOUNT_POINT: &str = "/tmp/splitbrain-nodes";
 
 /// The namespaces that programs get on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// PID and mount namespaces, which root may create.
+    /// PID, mount, IPC and network namespaces, which root may create.
     Privileged,
     /// The same, inside a user namespace.
     User,
-    /// None. Process ids and the path of the directory then differ from run to run.
+    /// None. Process ids and the path of the directory then differ from run to run, and a
+    /// machine has no private directories.
     None,
 }
 
@@ -57,9 +58,21 @@ pub fn seen_directory(config: &Config, isolation: Isolation) -> PathBuf {
     }
 }
 
-/// The first process of the namespaces. Dropping it kills it.
+/// Boots the machines of a tracer.
+pub(crate) struct Launcher {
+    /// The `CLONE_NEW*` flags.
+    flags: i32,
+    id_maps: Vec<(&'static CStr, String)>,
+    /// `None` without namespaces.
+    mounts: Option<Mounts>,
+    filter: &'static BpfProgram,
+}
+
+/// The first process of a machine. Dropping it kills it, which ends its namespaces.
 pub(crate) struct Init {
-    pid: Pid,
+    pub(crate) pid: Pid,
+    /// The device of the private directories. `None` without namespaces.
+    pub(crate) private_device: Option<u64>,
     has_ended: bool,
 }
 
@@ -72,26 +85,43 @@ pub(crate) struct Child {
     pub(crate) stderr: OwnedFd,
 }
 
-impl Init {
-    pub(crate) fn start(
+impl Launcher {
+    pub(crate) fn new(
         config: &Config,
         isolation: Isolation,
         filter: &'static BpfProgram,
     ) -> Result<Self, Error> {
-        dedicate_thread();
-        let (mut handshake, other_end) = UnixStream::pair().map_err(failed("socketpair"))?;
+        pin::pin_thread();
         let flags = namespace_flags(config, isolation)?;
+        Ok(Self {
+            flags,
+            id_maps: if flags & libc::CLONE_NEWUSER == 0 { Vec::new() } else { id_maps(config) },
+            mounts: (flags != 0).then(|| Mounts::new(config, seen_directory(config, isolation))),
+            filter,
+        })
+    }
 
+    /// The `init` of a machine, which is started unless it runs.
+    pub(crate) fn boot<'m>(&self, machine: &'m mut Machine) -> Result<&'m mut Init, Error> {
+        let init = match machine.init.take() {
+            Some(init) => init,
+            None => self.start_init(machine)?,
+        };
+        Ok(machine.init.insert(init))
+    }
+
+    fn start_init(&self, machine: &Machine) -> Result<Init, Error> {
+        let (mut handshake, other_end) = UnixStream::pair().map_err(failed("socketpair"))?;
         let plan = Plan {
             handshake: other_end.as_raw_fd(),
-            id_maps: if flags & libc::CLONE_NEWUSER == 0 { Vec::new() } else { id_maps(config) },
-            namespaces: if flags == 0 { None } else { Some(namespaces(config, isolation)?) },
-            filter,
+            id_maps: &self.id_maps,
+            mounts: self.mounts.as_ref().map(|mounts| mounts.steps(machine)).transpose()?,
+            filter: self.filter,
         };
 
-        let pid =
-            Errno::result(init::create(flags, &plan)).map_err(failed("creating namespaces"))?;
-        let mut init = Self { pid: Pid::from_raw(pid), has_ended: false };
+        let pid = Errno::result(init::create(self.flags, &plan))
+            .map_err(failed("creating namespaces"))?;
+        let mut init = Init { pid: Pid::from_raw(pid), private_device: None, has_ended: false };
         drop(other_end);
 
         // If it has ended instead of reporting, the wait below returns its error.
@@ -107,22 +137,30 @@ impl Init {
             handshake.write_all(&[0]).map_err(failed("write"))?;
         }
         init.follow()?;
+
+        if self.mounts.is_some() {
+            init.private_device = init.device_of(Path::new("/tmp"));
+        }
         Ok(init)
     }
+}
 
-    /// The root directory of the programs, with their mounts.
-    pub(crate) fn root(&self) -> PathBuf {
-        format!("/proc/{}/root", self.pid).into()
+impl Init {
+    /// The real device of a path of this machine, if the path exists.
+    pub(crate) fn device_of(&self, path: &Path) -> Option<u64> {
+        let file = sys::resolve(self.pid, path, libc::AT_SYMLINK_NOFOLLOW)?;
+        Some(rustix::fs::fstat(file).ok()?.st_dev)
     }
 
-    /// Starts a program.
-    pub(crate) fn spawn(&mut self, command: &Command) -> Result<Child, Error> {
+    /// Starts a program. With namespaces it gets the id `inner_id`, which must exceed the last id
+    /// of the machine by two or more.
+    pub(crate) fn spawn(&mut self, command: &Command, inner_id: i32) -> Result<Child, Error> {
         // `init` waits in a call whose first argument is the address for the order.
         let address = registers(self.pid)?.rdi;
         let order = encode(command, address)?;
         sys::write(self.pid, Ptr::new(address), &order).map_err(failed("process_vm_writev"))?;
 
-        let pid = self.order(init::SPAWN)?.ok_or_else(|| failed("clone")(Errno::EAGAIN))?;
+        let pid = self.order(inner_id.into())?.ok_or_else(|| failed("clone")(Errno::EAGAIN))?;
         let child = follow_to_exec(pid);
 
         // The child has shared the memory of `init` until now. Even if it has failed, `init` must
@@ -171,6 +209,7 @@ impl Init {
 impl Drop for Init {
     fn drop(&mut self) {
         if !self.has_ended {
+            self.reap();
             sys::kill(self.pid, libc::SIGKILL);
             // It ends only after all processes of its namespace, so the wait collects any of them.
             let wait = || sys::wait(None, |thread| thread == self.pid);
@@ -283,9 +322,6 @@ fn id_maps(config: &Config) -> Vec<(&'static CStr, String)> {
 /// The `CLONE_NEW*` flags that a config needs. Fails if the isolation does not allow them.
 fn namespace_flags(config: &Config, isolation: Isolation) -> Result<i32, Error> {
     let mut flags = 0;
-    if config.has_private_tmp {
-        flags |= libc::CLONE_NEWIPC;
-    }
     if config.network.is_some() {
         flags |= libc::CLONE_NEWNET;
     }
@@ -296,37 +332,6 @@ fn namespace_flags(config: &Config, isolation: Isolation) -> Result<i32, Error> 
     match isolation {
         Isolation::None if flags == 0 => Ok(0),
         Isolation::None => Err(failed("creating namespaces")(Errno::EPERM)),
-        _ => Ok(flags | libc::CLONE_NEWPID | libc::CLONE_NEWNS),
+        _ => Ok(flags | libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWIPC),
     }
-}
-
-fn namespaces(config: &Config, isolation: Isolation) -> Result<Namespaces, Error> {
-    let tmp = Path::new("/tmp");
-    let names: BTreeSet<&OsStr> = config
-        .visible
-        .iter()
-        .filter_map(|path| path.strip_prefix(tmp).ok()?.iter().next())
-        .collect();
-
-    let mut visible = Vec::new();
-    for name in names {
-        let path = tmp.join(name);
-        if (path.is_dir() || path.is_file()) && path != Path::new(MOUNT_POINT) {
-            let is_directory = path.is_dir();
-            visible.push(Visible { name: c_string(name)?, path: c_string(path)?, is_directory });
-        }
-    }
-
-    // Servers may need large temporary files. A system that lives in /tmp itself needs all of it.
-    let size = if config.network.is_some() { c"size=4g" } else { c"size=32m" };
-    let is_private = config.has_private_tmp && !config.visible.iter().any(|path| path == tmp);
-    Ok(Namespaces {
-        last_pid: (1000 + config.number % 300 * 100).to_string(),
-        mount_point: c_string(MOUNT_POINT)?,
-        directory: c_string(&config.directory)?,
-        seen_directory: c_string(seen_directory(config, isolation))?,
-        private_tmp: is_private.then_some(size),
-        has_private_shm: config.network.is_some(),
-        visible,
-    })
 }

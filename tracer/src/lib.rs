@@ -13,7 +13,7 @@
 //!
 //! # if splitbrain_tracer::probe().is_err() { return Ok(()); }
 //! let mut tracer = Tracer::start(Config {
-//!     directory: std::env::temp_dir(),
+//!     directory: std::env::current_dir()?,
 //!     name: "example".into(),
 //!     machines: vec![Machine::new("n1", Ipv4Addr::LOCALHOST)],
 //!     ..Config::default()
@@ -44,9 +44,9 @@
 //! | `tracee.rs` | processes, threads, descriptors and timers |
 //! | `cluster.rs`, `log.rs`, `capture.rs` | what all programs share; records of calls and packets |
 //! | `footprint.rs` | the files of the machine that programs have used, for a cache |
-//! | `launch.rs`, `config.rs` | namespaces, and `exec` |
+//! | `launch.rs`, `config.rs` | the namespaces and the directories of a machine, and `exec` |
 //! | `hook.rs` | how the caller follows a program, and stops it at a call |
-//! | `disk.rs`, `vdso.rs`, `clock.rs` | the disk and the clock of a machine |
+//! | `disk.rs`, `vdso.rs`, `clock.rs`, `interface.rs` | a machine's disk, clock and interfaces |
 //! | `files.rs`, `inodes.rs` | on whose disk a file is; the numbers and times that it shows |
 //! | `watchdog.rs` | threads that never reach their next call |
 //! | `sys.rs`, `abi.rs` | `ptrace`, `wait` and the memory of a thread; the types of arguments |
@@ -64,6 +64,7 @@ mod files;
 mod footprint;
 mod hook;
 mod inodes;
+mod interface;
 mod launch;
 mod log;
 mod probe;
@@ -81,7 +82,9 @@ pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Los
 pub use self::error::Error;
 pub use self::footprint::{Access, Footprint};
 pub use self::hook::{Effect, Hook};
-pub use self::launch::{Isolation, MOUNT_POINT, dedicate_thread, seen_directory};
+pub use self::launch::{
+    Isolation, MOUNT_POINT, PRIVATE_DIRECTORIES, dedicate_thread, seen_directory,
+};
 pub use self::probe::{probe, probe_network};
 pub use self::tracee::Streams;
 pub use self::tracer::{TraceeError, TraceeId, Tracer};

@@ -9,7 +9,7 @@ use world::Network;
 
 use crate::config::{Command, Config, Machine};
 use crate::error::Error;
-use crate::launch::{Isolation, MOUNT_POINT};
+use crate::launch::Isolation;
 use crate::tracer::Tracer;
 
 /// Maximum number of open files that is asked for. The tracer holds a few for each thread.
@@ -29,7 +29,6 @@ pub fn probe() -> Result<Isolation, Error> {
     let limit = getrlimit(Resource::Nofile);
     let current = Some(limit.maximum.unwrap_or(FILES_MAX).min(FILES_MAX));
     let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
-    let _ = std::fs::create_dir(MOUNT_POINT); // If it is missing, the mount fails.
 
     let attempt = |isolation| run_shell(Config::default(), isolation).map(|()| isolation);
     let isolation = attempt(Isolation::Privileged)
@@ -44,7 +43,7 @@ pub fn probe() -> Result<Isolation, Error> {
 /// As [`probe`], or if namespaces are forbidden.
 pub fn probe_network() -> Result<(), Error> {
     let network = Some(Network::new(0));
-    run_shell(Config { network, has_private_tmp: true, ..Config::default() }, probe()?)
+    run_shell(Config { network, ..Config::default() }, probe()?)
 }
 
 fn run_shell(config: Config, isolation: Isolation) -> Result<(), Error> {

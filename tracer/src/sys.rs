@@ -5,10 +5,11 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{IoSlice, IoSliceMut, Read as _};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 use bytemuck::Pod;
@@ -18,6 +19,7 @@ use nix::sys::ptrace;
 use nix::sys::uio::{RemoteIoVec, process_vm_readv, process_vm_writev};
 use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::process::{PidfdFlags, WaitOptions, pidfd_open};
 
 use crate::abi::{Ptr, SignalSet};
@@ -176,6 +178,22 @@ pub(crate) fn path_of(file: &impl AsRawFd) -> PathBuf {
     format!("/proc/thread-self/fd/{}", file.as_raw_fd()).into()
 }
 
+/// Opens an absolute path of a thread with `O_PATH`. `flags` may have `AT_SYMLINK_NOFOLLOW`.
+/// `None` if there is no such file, or if the path leads through a link of `/proc`.
+pub(crate) fn resolve(thread: Pid, path: &Path, flags: i32) -> Option<File> {
+    let mut how = OFlags::PATH | OFlags::CLOEXEC;
+    let root = rustix::fs::open(format!("/proc/{thread}/root"), how, Mode::empty()).ok()?;
+
+    how.set(OFlags::NOFOLLOW, flags & libc::AT_SYMLINK_NOFOLLOW != 0);
+    loop {
+        match openat2(&root, path, how, Mode::empty(), ResolveFlags::IN_ROOT) {
+            // Any rename on the real machine can disturb the lookup of `..`.
+            Err(rustix::io::Errno::AGAIN) => {}
+            opened => return opened.ok().map(File::from),
+        }
+    }
+}
+
 /// Fills a buffer from the memory of a thread. Returns the number of bytes that could be read.
 pub(crate) fn read_bytes(thread: Pid, address: u64, buffer: &mut [u8]) -> usize {
     let remote = RemoteIoVec { base: address as usize, len: buffer.len() };
@@ -232,7 +250,7 @@ pub(crate) struct Status(String);
 impl Status {
     pub(crate) fn of(thread: Pid) -> Self {
         let mut bytes = Vec::with_capacity(4096);
-        if let Ok(file) = std::fs::File::open(format!("/proc/{thread}/status")) {
+        if let Ok(file) = File::open(format!("/proc/{thread}/status")) {
             let _ = file.take(u64::MAX).read_to_end(&mut bytes);
         }
         Self(String::from_utf8_lossy(&bytes).into_owned())

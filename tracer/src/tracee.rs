@@ -102,6 +102,8 @@ impl Tracee {
         cluster: &mut Cluster,
     ) -> Result<Self, Error> {
         let inner_id = Status::of(child.pid).inner_id();
+        cluster.machines[machine].last_pid = inner_id;
+
         let mut tracee = Self {
             name: command.name.clone(),
             machine,
@@ -226,7 +228,7 @@ impl Tracee {
             self.status = Some(status);
         }
 
-        cluster.notices.insert(Notice::ProcessEnded);
+        cluster.notices.insert(Notice::ProcessEnded { machine: self.machine });
         self.release_parent(number);
         for thread in self.threads.values_mut() {
             thread.alert();
@@ -255,6 +257,7 @@ impl Tracee {
         let Ok(pid) = ptrace::getevent(self.thread(parent).pid) else { return Ok(()) };
         let pid = Pid::from_raw(pid as i32);
         let status = Status::of(pid);
+        cluster.machines[self.machine].last_pid = status.inner_id();
         self.last_thread += 1;
         let number = self.last_thread;
 

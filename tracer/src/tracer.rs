@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::config::{Command, Config, Machine};
 use crate::error::Error;
 use crate::files::Files;
 use crate::footprint::Footprint;
-use crate::launch::{Init, Isolation, seen_directory};
+use crate::launch::{Isolation, Launcher, seen_directory};
 use crate::log::Log;
 use crate::scheduler::{RunState, Scheduler};
 use crate::tracee::thread::Thread;
@@ -46,14 +46,14 @@ pub struct TraceeError {
 
 /// Machines that run programs in virtual time. Dropping it kills all their processes.
 ///
-/// Only the thread that started it may use it. That thread is
-/// [dedicated](crate::dedicate_thread), and must not have other children that exit meanwhile. A
-/// method panics if its program was removed.
+/// Only the thread that started it may use it. That thread is pinned to a processor, and must not
+/// have other children that exit meanwhile. If other threads start processes, it should be
+/// [dedicated](crate::dedicate_thread). A method panics if its program was removed.
 pub struct Tracer {
     jobs: BTreeMap<TraceeId, Job>,
     spawned: u64,
     cluster: Cluster,
-    init: Init,
+    launcher: Launcher,
     capture: Option<Capture>,
 }
 
@@ -123,7 +123,12 @@ impl Tracer {
     pub(crate) fn start_with(mut config: Config, isolation: Isolation) -> Result<Self, Error> {
         let filter =
             if config.records_footprint { &syscall::FOOTPRINT_FILTER } else { &syscall::FILTER };
-        let init = Init::start(&config, isolation, filter)?;
+        let launcher = Launcher::new(&config, isolation, filter)?;
+
+        // One machine shows whether the namespaces are allowed. The others boot when they are used.
+        if let Some(first) = config.machines.first_mut() {
+            launcher.boot(first)?;
+        }
         if let Some(network) = &mut config.network {
             for machine in &config.machines {
                 network.add_host(machine.address);
@@ -144,7 +149,7 @@ impl Tracer {
             log: Log::new(config.call_log),
             watchdog: Watchdog::new(),
         };
-        Ok(Self { jobs: BTreeMap::new(), spawned: 0, cluster, init, capture: None })
+        Ok(Self { jobs: BTreeMap::new(), spawned: 0, cluster, launcher, capture: None })
     }
 
     /// Loads a program on a machine. It starts executing in the next [`run`](Self::run).
@@ -152,7 +157,8 @@ impl Tracer {
     /// # Errors
     /// If its `exec` fails, or the real machine has no room for it.
     pub fn spawn(&mut self, machine: usize, command: &Command) -> Result<TraceeId, Error> {
-        let child = self.init.spawn(command)?;
+        let pid = self.next_pid(machine);
+        let child = self.launcher.boot(&mut self.cluster.machines[machine])?.spawn(command, pid)?;
         let tracee = Tracee::new(child, command, machine, &mut self.cluster)?;
         self.cluster.opened.extend(std::path::absolute(&command.program));
 
@@ -161,6 +167,13 @@ impl Tracer {
             Job { tracee, is_paused: false, has_events: true, deadline: None, stops: 0, busy: 0 };
         self.jobs.insert(TraceeId(self.spawned), job);
         Ok(TraceeId(self.spawned))
+    }
+
+    /// The id for the next program of a machine. Nodes make unique ids of it, so it grows also
+    /// across a power loss, and its remainder is the index of the machine.
+    fn next_pid(&self, machine: usize) -> i32 {
+        let lowest = self.cluster.machines[machine].last_pid + 2;
+        lowest + (machine as i32 - lowest).rem_euclid(self.cluster.machines.len() as i32)
     }
 
     /// Takes one step: sets the time of the run, which must not go back, and runs the programs
@@ -202,19 +215,22 @@ impl Tracer {
     /// Tells the programs what the network and the other programs have done.
     fn deliver_events(&mut self) -> Result<(), TraceeError> {
         while let Some(notice) = self.cluster.notices.pop_first() {
-            if notice == Notice::ProcessEnded {
-                self.init.reap();
+            if let Notice::ProcessEnded { machine } = notice
+                && let Some(init) = &mut self.cluster.machines[machine].init
+            {
+                init.reap();
             }
 
             for (&id, Job { tracee, has_events, .. }) in &mut self.jobs {
                 *has_events |= match notice {
-                    Notice::Signal(recipient) => {
+                    Notice::Signal { machine, .. } if machine != tracee.machine => false,
+                    Notice::Signal { recipient, .. } => {
                         tracee.on_signal(recipient, &mut self.cluster).map_err(|error| {
                             TraceeError { tracee: id, machine: tracee.machine, error }
                         })?
                     }
                     Notice::SharedFutex => tracee.wake_changed_futexes(),
-                    Notice::ProcessEnded => true,
+                    Notice::ProcessEnded { .. } => true,
                 };
             }
         }
@@ -325,6 +341,24 @@ impl Tracer {
         job.deadline = None;
     }
 
+    /// Kills all programs of a machine, and ends what it has in memory, such as its `/tmp`. It
+    /// boots again for its next program. Its disk and the network have their own power losses.
+    pub fn power_off(&mut self, machine: usize) {
+        for job in self.jobs.values_mut().filter(|job| job.tracee.machine == machine) {
+            job.tracee.kill(&mut self.cluster);
+            job.deadline = None;
+        }
+
+        let machine = &mut self.cluster.machines[machine];
+        machine.power_losses += 1;
+        if let Some(init) = machine.init.take() {
+            for device in init.private_device.into_iter().chain(init.device_of(Path::new("/proc")))
+            {
+                self.cluster.files.forget_device(device);
+            }
+        }
+    }
+
     /// Kills a program, and forgets it.
     pub fn remove(&mut self, tracee: TraceeId) {
         self.kill(tracee);
@@ -384,7 +418,9 @@ impl Tracer {
     /// Without [`Config::records_footprint`].
     pub fn footprint(&self) -> Footprint {
         let all = self.cluster.footprint.as_ref().expect("the footprint is recorded");
-        all.outside(&self.cluster.seen_directory, &self.init.root())
+        let inits: Vec<_> =
+            self.cluster.machines.iter().flat_map(|machine| &machine.init).collect();
+        all.outside(&self.cluster.seen_directory, &inits)
     }
 
     /// A hash of all emulated calls so far, with their times, their results and the bytes sent.
@@ -403,6 +439,5 @@ impl Drop for Tracer {
         for job in self.jobs.values_mut() {
             job.tracee.kill(&mut self.cluster);
         }
-        self.init.reap();
     }
 }

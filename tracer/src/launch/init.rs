@@ -5,11 +5,14 @@
 #![expect(unsafe_code)]
 
 use std::ffi::{CStr, CString, c_int, c_void};
+use std::io::{Cursor, Write as _};
 use std::os::fd::RawFd;
 use std::ptr::{null, null_mut};
 
 use bytemuck::{Pod, Zeroable};
 use nix::libc;
+use rustix::fs::{Mode, mkdir, symlink};
+use rustix::process::umask;
 use seccompiler::BpfProgram;
 
 /// Size of the memory for an [`Order`] and its strings, and of the stack of a new process.
@@ -17,10 +20,12 @@ pub(super) const ORDER_BYTES: usize = 4 << 20;
 const STACK_BYTES: usize = 256 << 10;
 
 /// The call at which `init` waits, with the address for an order as its argument. The tracer makes
-/// it return [`SPAWN`] or [`REAP`].
+/// it return [`REAP`], or the process id for the program of the order.
 pub(super) const WAIT_FOR_ORDER: i64 = libc::SYS_sched_yield;
-pub(super) const SPAWN: i64 = 1;
 pub(super) const REAP: i64 = 0;
+
+/// The first descriptor after the standard streams.
+pub(super) const FIRST_FREE: usize = 3;
 
 /// The ends of a new program's pipes that the tracer copies before the `exec` closes them.
 pub(super) const STDIN_READER: RawFd = 3;
@@ -40,36 +45,44 @@ pub(super) struct Order {
 }
 
 /// All that `init` needs.
-pub(super) struct Plan {
+pub(super) struct Plan<'a> {
     /// The socket on which it reports that it is ready, and waits until it is traced.
     pub(super) handshake: RawFd,
     /// Paths and contents of the files that map the ids of a user namespace.
-    pub(super) id_maps: Vec<(&'static CStr, String)>,
-    pub(super) namespaces: Option<Namespaces>,
+    pub(super) id_maps: &'a [(&'static CStr, String)],
+    /// `None` without namespaces.
+    pub(super) mounts: Option<Vec<Step>>,
     pub(super) filter: &'static BpfProgram,
 }
 
-/// The contents of the PID and mount namespaces.
-pub(super) struct Namespaces {
-    pub(super) last_pid: String,
-    pub(super) mount_point: CString,
-    pub(super) directory: CString,
-    pub(super) seen_directory: CString,
-    /// The mount options of a private `/tmp`.
-    pub(super) private_tmp: Option<&'static CStr>,
-    pub(super) has_private_shm: bool,
-    pub(super) visible: Vec<Visible>,
-}
-
-/// An entry of the real `/tmp` that the private one has, too.
-pub(super) struct Visible {
-    pub(super) name: CString,
-    pub(super) path: CString,
-    pub(super) is_directory: bool,
+/// A step in making the directories of a machine.
+pub(super) enum Step {
+    /// Opens a path that a later step may cover. The descriptors count from [`FIRST_FREE`].
+    Open(CString),
+    /// Creates a directory that every user may write to, unless it exists.
+    Directory(CString),
+    /// Creates a file, unless it exists.
+    File {
+        path: CString,
+        content: String,
+    },
+    Symlink {
+        target: CString,
+        path: CString,
+    },
+    Tmpfs {
+        path: CString,
+        options: CString,
+    },
+    Bind {
+        source: CString,
+        path: CString,
+    },
+    ReadOnly(CString),
 }
 
 /// Creates `init` in new namespaces. Returns its id, or -1.
-pub(super) fn create(namespaces: c_int, plan: &Plan) -> i32 {
+pub(super) fn create(namespaces: c_int, plan: &Plan<'_>) -> i32 {
     let flags = libc::c_long::from(namespaces | libc::SIGCHLD);
     // SAFETY: Without a stack and CLONE_VM, this is a fork. The child never returns.
     let id = unsafe { libc::syscall(libc::SYS_clone, flags, 0_usize, 0_usize, 0_usize, 0_usize) };
@@ -78,15 +91,14 @@ pub(super) fn create(namespaces: c_int, plan: &Plan) -> i32 {
     }
 
     leave_caller(plan.handshake);
-    for (path, text) in &plan.id_maps {
-        check(write_file(path, text));
+    for (path, text) in plan.id_maps {
+        check(write_file(path, 0, text.as_bytes()));
     }
-    if let Some(namespaces) = &plan.namespaces {
-        mount_directories(namespaces);
-        skip_pids(&namespaces.last_pid);
+    if let Some(steps) = &plan.mounts {
+        mount_directories(steps);
     }
     become_traced(plan.filter);
-    serve()
+    serve(plan.mounts.is_some())
 }
 
 /// Exits with the number of the last error, unless a call has succeeded.
@@ -97,10 +109,10 @@ fn check(is_ok: bool) {
     }
 }
 
-fn write_file(path: &CStr, text: &str) -> bool {
+fn write_file(path: &CStr, flags: c_int, text: &[u8]) -> bool {
     // SAFETY: The path ends with a zero, and the text has the stated length.
     unsafe {
-        let file = libc::open(path.as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC);
+        let file = libc::open(path.as_ptr(), libc::O_WRONLY | flags, 0o444);
         let written = libc::write(file, text.as_ptr().cast(), text.len());
         libc::close(file) == 0 && written > 0
     }
@@ -120,13 +132,14 @@ fn leave_caller(handshake: RawFd) {
     // in this process again.
     unsafe {
         libc::setsid(); // Ctrl-C in the terminal must not reach it.
+        libc::prctl(libc::PR_SET_NAME, c"init".as_ptr());
         libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_usize);
         libc::setrlimit(libc::RLIMIT_CORE, &libc::rlimit { rlim_cur: 0, rlim_max: 0 });
 
         for number in 0..3 {
             check(libc::dup2(handshake, number) == number);
         }
-        check(libc::syscall(libc::SYS_close_range, 3_usize, u32::MAX as usize, 0_usize) == 0);
+        close_others();
 
         for signal in 1..=64 {
             libc::signal(signal, libc::SIG_DFL);
@@ -135,57 +148,74 @@ fn leave_caller(handshake: RawFd) {
     }
 }
 
-fn mount_directories(plan: &Namespaces) {
-    let bind = libc::MS_BIND | libc::MS_REC;
+/// Closes all descriptors but the standard streams.
+fn close_others() {
+    // SAFETY: No owner of a descriptor runs in this process again.
+    check(
+        unsafe { libc::syscall(libc::SYS_close_range, FIRST_FREE, u32::MAX as usize, 0_usize) }
+            == 0,
+    );
+}
 
+fn mount_directories(steps: &[Step]) {
     // The mounts below must not propagate to the real machine.
     check(mount(c"none", c"/", libc::MS_REC | libc::MS_SLAVE, None));
 
-    // SAFETY: The calls take numbers, and strings that end with a zero.
-    unsafe {
-        // Both may be below /tmp, so they are opened before that is covered.
-        let working = libc::open(c".".as_ptr(), libc::O_PATH);
-        let directory = libc::open(plan.directory.as_ptr(), libc::O_PATH);
-        check(working >= 0 && directory >= 0);
+    let mask = umask(Mode::empty());
+    steps.iter().for_each(perform);
+    umask(mask);
+    close_others();
 
-        if plan.private_tmp.is_some() {
-            // Relative names still lead into the real /tmp.
-            check(libc::chdir(c"/tmp".as_ptr()) == 0);
-            check(mount(c"tmpfs", c"/tmp", 0, plan.private_tmp));
-            for Visible { name, path, is_directory } in &plan.visible {
-                if *is_directory {
-                    libc::mkdir(path.as_ptr(), 0o700);
-                } else {
-                    libc::mknod(path.as_ptr(), libc::S_IFREG | 0o600, 0);
-                }
-                check(mount(name, path, bind, None));
-            }
-            check(libc::mkdir(plan.mount_point.as_ptr(), 0o700) == 0);
-        } else {
-            check(mount(c"tmpfs", &plan.mount_point, 0, None));
-        }
-
-        check(libc::mkdir(plan.seen_directory.as_ptr(), 0o700) == 0);
-        check(libc::fchdir(directory) == 0 && mount(c".", &plan.seen_directory, bind, None));
-        check(libc::fchdir(working) == 0);
-        libc::close(working);
-        libc::close(directory);
-    }
-
-    if plan.has_private_shm {
-        mount(c"tmpfs", c"/dev/shm", 0, None); // A container may have none.
-    }
     mount(c"proc", c"/proc", 0, None); // A container may forbid it.
 }
 
-/// Gives the programs of different tracers different ids, as on one machine.
-fn skip_pids(last_pid: &str) {
-    if !write_file(c"/proc/sys/kernel/ns_last_pid", last_pid) {
-        // Use up some ids instead.
-        for _ in 0..last_pid.parse().unwrap_or(0) / 100 {
-            // SAFETY: The child exits at once.
-            check(unsafe { libc::syscall(libc::SYS_fork) } != 0 && reap(0));
+/// If a mount point cannot be created, the mount reports that.
+fn perform(step: &Step) {
+    match step {
+        // SAFETY: The path ends with a zero.
+        Step::Open(path) => check(unsafe { libc::open(path.as_ptr(), libc::O_PATH) } >= 0),
+        Step::Directory(path) => _ = mkdir(path, Mode::from_raw_mode(0o1777)),
+        Step::File { path, content } => {
+            write_file(path, libc::O_CREAT | libc::O_EXCL, content.as_bytes());
         }
+        Step::Symlink { target, path } => _ = symlink(target, path),
+        Step::Tmpfs { path, options } => check(mount(c"tmpfs", path, 0, Some(options))),
+        Step::Bind { source, path } => {
+            check(mount(source, path, libc::MS_BIND | libc::MS_REC, None))
+        }
+        Step::ReadOnly(path) => {
+            check(mount(c"none", path, libc::MS_REMOUNT | libc::MS_BIND | libc::MS_RDONLY, None));
+        }
+    }
+}
+
+/// Lets the next process get the id after `last`.
+///
+/// # Safety
+/// `stack` must be the end of memory that nothing else uses.
+unsafe fn skip_pids(last: c_int, stack: *mut c_void) {
+    extern "C" fn end(_: *mut c_void) -> c_int {
+        // SAFETY: The call takes only a number. Unlike a return, it passes the filter.
+        unsafe { libc::_exit(0) }
+    }
+
+    let mut text = Cursor::new([0; 16]);
+    let _ = write!(text, "{last}");
+    if write_file(c"/proc/sys/kernel/ns_last_pid", 0, &text.get_ref()[..text.position() as usize]) {
+        return;
+    }
+
+    // In a container that file is read-only, so the ids are used up instead.
+    let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::CLONE_UNTRACED;
+    let mut previous = 0;
+    while previous < last {
+        // SAFETY: This process sleeps until the child, which only uses the stack, has ended.
+        let id = unsafe { libc::clone(end, stack, flags, null_mut()) };
+        reap(libc::__WCLONE);
+        if id < previous {
+            return; // The ids have wrapped around, or there is no room for a process.
+        }
+        previous = id;
     }
 }
 
@@ -211,7 +241,7 @@ fn become_traced(filter: &BpfProgram) {
 }
 
 /// Follows the orders of the tracer.
-fn serve() -> ! {
+fn serve(has_namespaces: bool) -> ! {
     let protection = libc::PROT_READ | libc::PROT_WRITE;
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
 
@@ -223,11 +253,16 @@ fn serve() -> ! {
         let stack = order.byte_add(ORDER_BYTES + STACK_BYTES);
 
         loop {
-            if libc::syscall(WAIT_FOR_ORDER, order) == SPAWN {
-                libc::clone(execute, stack, libc::CLONE_VM | libc::SIGCHLD, order);
-            } else {
+            let id = libc::syscall(WAIT_FOR_ORDER, order);
+            if id == REAP {
                 while reap(libc::WNOHANG) {}
+                continue;
             }
+
+            if has_namespaces {
+                skip_pids(id as c_int - 1, stack);
+            }
+            libc::clone(execute, stack, libc::CLONE_VM | libc::SIGCHLD, order);
         }
     }
 }

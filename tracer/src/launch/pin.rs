@@ -46,21 +46,39 @@ impl Drop for Pin {
     }
 }
 
-/// Pins the calling thread to a processor, and gives it a descriptor table of its own.
+/// Pins the calling thread to a processor.
+pub(super) fn pin_thread() {
+    // The watchdog outlives this thread, so it must inherit neither its processor nor its table.
+    watchdog::start();
+    PIN.with(|_| ());
+}
+
+/// Gives the calling thread a descriptor table of its own. Runs need that to repeat if other
+/// threads start processes meanwhile, as other tracers do.
 ///
 /// The tracer holds copies of its programs' descriptors. In a shared table, the `fork` of another
 /// thread would inherit them, and keep a pipe or a file lock open for a moment of real time.
 ///
-/// From now on the thread must not exchange descriptors with other threads. It keeps what is open
-/// now until it ends, so call this first in a new thread. Starting a tracer calls it, too.
+/// The thread keeps what is open now until it ends, so call this first in a new thread.
+///
+/// # Safety
+/// A number then names different files in the two tables. So a descriptor that this thread opens
+/// from now on must not be used or dropped by a thread with another table, nor the other way round.
+/// That includes those in a `static`, a [`Tracer`](crate::Tracer) or a [`Disk`](crate::Disk). No
+/// wrapper can enforce it, because a `File` is `Send`:
+///
+/// ```compile_fail,E0133
+/// let file = std::thread::spawn(|| {
+///     splitbrain_tracer::dedicate_thread();
+///     std::fs::File::create("a.txt")
+/// });
+/// ```
 #[expect(unsafe_code)]
-pub fn dedicate_thread() {
-    // The watchdog outlives this thread, so it must inherit neither its processor nor its table.
-    watchdog::start();
-    PIN.with(|_| ());
+pub unsafe fn dedicate_thread() {
+    pin_thread();
 
     // Containers allow this call, unlike `unshare`.
     let none = u32::MAX as usize;
-    // SAFETY: The range has no descriptor, so nothing is closed.
+    // SAFETY: The range has no descriptor, so nothing is closed. The caller keeps the tables apart.
     unsafe { libc::syscall(libc::SYS_close_range, none, none, libc::CLOSE_RANGE_UNSHARE as usize) };
 }

@@ -4,12 +4,20 @@
 use nix::libc;
 
 use super::file;
-use crate::abi::Fd;
+use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome};
 
 /// The commands of `fcntl` that need a stop.
-pub(super) const COMMANDS: &[i32] =
-    &[libc::F_DUPFD, libc::F_DUPFD_CLOEXEC, libc::F_SETLKW, libc::F_OFD_SETLKW];
+pub(super) const COMMANDS: &[i32] = &[
+    libc::F_DUPFD,
+    libc::F_DUPFD_CLOEXEC,
+    libc::F_GETLK,
+    libc::F_SETLK,
+    libc::F_SETLKW,
+    libc::F_OFD_GETLK,
+    libc::F_OFD_SETLK,
+    libc::F_OFD_SETLKW,
+];
 
 pub(super) fn close(call: &mut Call, fd: Fd) -> Handled {
     call.set_descriptor(fd, None);
@@ -48,8 +56,7 @@ pub(super) fn dup(call: &mut Call, old: Fd) -> Handled {
 pub(super) fn fcntl(call: &mut Call, fd: Fd, command: i32, argument: u64) -> Handled {
     match command {
         libc::F_DUPFD | libc::F_DUPFD_CLOEXEC => dup(call, fd),
-        libc::F_SETLKW => file::wait_for_lock(call, fd, libc::F_SETLK, argument),
-        libc::F_OFD_SETLKW => file::wait_for_lock(call, fd, libc::F_OFD_SETLK, argument),
+        _ if COMMANDS.contains(&command) => file::lock_range(call, fd, command, Ptr::new(argument)),
         _ => Ok(Outcome::Pass),
     }
 }

@@ -10,7 +10,7 @@
 //! | `write.rs`, `sync.rs` | changes of the content, and their durability |
 //! | `status.rs`, `list.rs` | `stat`, `statfs` and times; the entries of directories |
 //! | `mapping.rs` | the shared mappings of a process |
-//! | `lock.rs` | locks that block |
+//! | `lock.rs` | locks, of which each machine has its own |
 
 mod list;
 mod lock;

@@ -1,7 +1,11 @@
 //! What a program can learn about its machine: name, processors, memory and load.
 //!
 //! Servers send such figures to their peers, and size their caches by them. So the files of `/proc`
-//! that change in real time are replaced by fixed ones.
+//! that change in real time are replaced by fixed ones: here those of the machine, in `process.rs`
+//! those of a process, and in `net.rs` those of the network.
+
+mod net;
+mod process;
 
 use std::path::Path;
 
@@ -11,9 +15,11 @@ use nix::libc;
 use rand::Rng as _;
 use syscalls::Sysno;
 
+pub(super) use self::process::{readlink, readlinkat};
 use crate::abi::{Fd, Ptr, SECOND};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::clock::{UPTIME, WALL};
+use crate::sys;
 
 /// The processors, as a mask. There are two, so that runtimes use threads.
 const PROCESSORS: u64 = 0b11;
@@ -21,9 +27,9 @@ const PROCESSORS: u64 = 0b11;
 /// Bytes of memory. Half of it is free.
 const MEMORY: u64 = 4 << 30;
 
-/// Pages that a process has mapped, and has in memory.
-const MAPPED_PAGES: u64 = 25_000;
-const RESIDENT_PAGES: u64 = 5000;
+/// The files in `/proc` that describe the kernel, and do not change.
+const CONSTANT_FILES: [&str; 7] =
+    ["cmdline", "config.gz", "crypto", "devices", "filesystems", "version", "version_signature"];
 
 /// Length of each field of `struct utsname`. The second is the host name.
 const UTSNAME_FIELD: usize = 65;
@@ -91,10 +97,6 @@ pub(super) fn open_substitute(
     name: Ptr<u8>,
     flags: i32,
 ) -> Result<Option<Fd>, Failure> {
-    // Without control groups, runtimes use the figures above.
-    if path.starts_with("/sys/fs/cgroup") || path == "/proc/cgroups" {
-        return Err(Errno::ENOENT.into());
-    }
     let Some(content) = substitute(call, path) else { return Ok(None) };
 
     let flags = if flags & libc::O_CLOEXEC == 0 { 0 } else { libc::MFD_CLOEXEC };
@@ -120,16 +122,46 @@ fn substitute(call: &mut Call, path: &Path) -> Option<String> {
         // Nothing listens there, so other names fail at once.
         ["etc", "resolv.conf"] => "nameserver 127.0.0.1\n".to_owned(),
         ["proc", "sys", "kernel", "random", "uuid"] => uuid(call.tracee.random.random()),
-        ["proc", "sys", "kernel", "random", "boot_id"] => uuid(call.tracee.machine as u128),
-        // Java uses IPv6 only if this lists an address.
-        ["proc", "net", "if_inet6"] => format!("{:032x} 01 80 10 80       lo\n", 1),
-        ["proc", "sys", ..] => return None,
-        ["proc", file] => of_machine(call, file)?,
-        ["proc", process, file] | ["proc", _, "task", process, file] => {
-            of_process(call, process, file)?
+        ["proc", "sys", "kernel", "random", "boot_id"] => {
+            uuid((u128::from(call.machine().power_losses) << 32) + call.tracee.machine as u128)
+        }
+        ["proc", "sys", "kernel", "random", "entropy_avail"] => "256\n".to_owned(),
+        ["proc", "sys", "fs", "file-nr"] => "1024\t0\t1048576\n".to_owned(),
+        ["proc", "sys", "fs", "aio-nr" | "inode-nr" | "inode-state" | "dentry-state"]
+        | ["proc", "sys", "kernel", "pty", "nr"] => {
+            let figures = std::fs::read_to_string(path).ok()?.split_whitespace().count();
+            vec!["0"; figures].join("\t") + "\n"
+        }
+        // Settings, and the objects of the machine's own namespace.
+        ["proc", "sys" | "sysvipc", ..] => return None,
+
+        ["etc", "mtab"] | ["proc", "mounts"] => process::content(call, "self", &["mounts"])?,
+        ["proc", "net", ..] => process::content(call, "self", &parts[1..])?,
+        ["proc", _, "task", name, ref file @ ..] | ["proc", name, ref file @ ..]
+            if process::is_name(name) =>
+        {
+            process::content(call, name, file)?
+        }
+        ["proc", ref file @ ..] if is_file(call, path) => of_machine(call, file)?,
+
+        // Without namespaces, `/sys` is the real one. The limits in it are constant.
+        ["sys", "fs", "cgroup", .., file] if is_file(call, path) => {
+            match file.rsplit('.').next()? {
+                "current" | "peak" | "usage" | "usage_in_bytes" | "max_usage_in_bytes" => {
+                    "0\n".to_owned()
+                }
+                "stat" | "events" | "pressure" | "procs" => String::new(),
+                _ => return None,
+            }
         }
         _ => return None,
     })
+}
+
+/// Whether the caller finds a regular file at a path.
+fn is_file(call: &Call, path: &Path) -> bool {
+    let metadata = sys::resolve(call.pid, path, 0).and_then(|file| file.metadata().ok());
+    metadata.is_some_and(|metadata| metadata.is_file())
 }
 
 fn uuid(bits: u128) -> String {
@@ -137,9 +169,9 @@ fn uuid(bits: u128) -> String {
     format!("{}-{}-4{}-8{}-{}\n", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
 }
 
-/// The fixed content of a file in `/proc`.
-fn of_machine(call: &Call, file: &str) -> Option<String> {
-    Some(match file {
+/// The fixed content of a file in `/proc`. One that is unknown here is empty.
+fn of_machine(call: &Call, path: &[&str]) -> Option<String> {
+    Some(match *path.first()? {
         "meminfo" => format!(
             "MemTotal: {} kB\nMemFree: {free} kB\nMemAvailable: {free} kB\nBuffers: 0 kB\n\
              Cached: 0 kB\nSwapTotal: 0 kB\nSwapFree: 0 kB\nHugepagesize: 2048 kB\n",
@@ -153,70 +185,32 @@ fn of_machine(call: &Call, file: &str) -> Option<String> {
         ),
         "cpuinfo" => {
             let real = std::fs::read_to_string("/proc/cpuinfo").ok()?;
-            real.split_inclusive('\n').map(fixed_cpuinfo).collect()
+            let first = real.lines().take_while(|line| !line.is_empty());
+            let describe =
+                |cpu| first.clone().chain([""]).map(move |line| fixed_cpuinfo(line, cpu));
+            (0..PROCESSORS.count_ones()).flat_map(describe).collect()
         }
         "loadavg" => "0.00 0.00 0.00 1/1 1\n".to_owned(),
         "uptime" => format!("{:.2} 0.00\n", (UPTIME + call.clock().now()) as f64 / 1e9),
-        "vmstat" | "diskstats" => String::new(),
-        _ => return None,
+        "cgroups" => "#subsys_name\thierarchy\tnum_cgroups\tenabled\n".to_owned(),
+        "swaps" => "Filename\tType\tSize\tUsed\tPriority\n".to_owned(),
+        "pressure" => format!(
+            "some {none}\nfull {none}\n",
+            none = "avg10=0.00 avg60=0.00 avg300=0.00 total=0"
+        ),
+        ".." => return None,
+        file if CONSTANT_FILES.contains(&file) => return None,
+        _ => String::new(),
     })
 }
 
-/// A line of `/proc/cpuinfo` without the frequency, which varies.
-fn fixed_cpuinfo(line: &str) -> &str {
-    if line.starts_with("cpu MHz") { "cpu MHz\t\t: 1000.000\n" } else { line }
-}
-
-/// The fixed content of a file in `/proc/PID`.
-fn of_process(call: &mut Call, process: &str, file: &str) -> Option<String> {
-    let id = match process {
-        "self" => call.process().inner_id,
-        "thread-self" => call.thread().inner_id,
-        _ => process.parse().ok()?,
-    };
-    // Tools such as `pgrep` need the real names and ids.
-    let real = || std::fs::read_to_string(format!("/proc/{}/root/proc/{id}/{file}", call.pid)).ok();
-
-    Some(match file {
-        "cgroup" | "mountinfo" | "smaps" | "smaps_rollup" | "numa_maps" => String::new(),
-        "statm" => format!("{MAPPED_PAGES} {RESIDENT_PAGES} 0 0 0 0 0\n"),
-        "schedstat" => "0 0 0\n".to_owned(),
-        "io" => "rchar: 0\nwchar: 0\nsyscr: 0\nsyscw: 0\nread_bytes: 0\nwrite_bytes: 0\n\
-                 cancelled_write_bytes: 0\n"
-            .to_owned(),
-        "stat" => {
-            // A container may forbid a /proc with the ids that programs see.
-            let real = real().unwrap_or_else(|| format!("{id} (program) S 1 1 1"));
-            let (name, fields) = real.rsplit_once(") ")?;
-
-            // After the state come the ids of the parent, the group and the session.
-            let family: Vec<&str> = fields.split(' ').skip(1).take(3).collect();
-            format!(
-                "{name}) S {} 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 0 {} {RESIDENT_PAGES}{}\n",
-                family.join(" "),
-                MAPPED_PAGES * 4096,
-                " 0".repeat(28)
-            )
-        }
-        "status" => real()?.lines().map(|line| fixed_status(line) + "\n").collect(),
-        _ => return None,
-    })
-}
-
-/// A line of `/proc/PID/status` without figures that depend on the real machine.
-fn fixed_status(line: &str) -> String {
-    let (name, real) = line.split_once(":\t").unwrap_or((line, ""));
-    let value = match name {
-        "VmRSS" | "VmHWM" | "RssAnon" => &format!("{} kB", RESIDENT_PAGES * 4),
-        "VmSize" | "VmPeak" => &format!("{} kB", MAPPED_PAGES * 4),
-        _ if real.ends_with(" kB") => "0 kB",
-        "State" => "S (sleeping)",
-        "SigQ" => "0/0",
-        "FDSize" => "1024",
-        "Cpus_allowed" => "3",
-        "Cpus_allowed_list" => "0-1",
-        "TracerPid" | "Ngid" | "voluntary_ctxt_switches" | "nonvoluntary_ctxt_switches" => "0",
-        _ => real,
-    };
-    format!("{name}:\t{value}")
+/// A line of the real `/proc/cpuinfo`, for a processor of the machine.
+fn fixed_cpuinfo(line: &str, cpu: u32) -> String {
+    let name = line.split(':').next().unwrap_or_default();
+    match name.trim_end() {
+        "processor" | "core id" | "apicid" | "initial apicid" => format!("{name}: {cpu}\n"),
+        "siblings" | "cpu cores" => format!("{name}: {}\n", PROCESSORS.count_ones()),
+        "cpu MHz" => format!("{name}: 1000.000\n"),
+        _ => format!("{line}\n"),
+    }
 }

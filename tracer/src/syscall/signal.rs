@@ -37,7 +37,7 @@ fn send(call: &mut Call, recipient: Recipient, signal: i32) -> Handled {
 
     // The sender may have killed itself, along with others.
     call.tracee.on_signal(recipient, call.cluster)?;
-    call.cluster.notices.insert(Notice::Signal(recipient));
+    call.cluster.notices.insert(Notice::Signal { machine: call.tracee.machine, recipient });
     sent.map(Outcome::Return)
 }
 

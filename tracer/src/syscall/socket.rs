@@ -8,13 +8,12 @@
 //! |---|---|
 //! | `send.rs`, `receive.rs`, `options.rs`, `ioctl.rs` | the other handlers |
 //! | `unix.rs` | what keeps the kernel's sockets within the run and out of real time |
-//! | `netlink.rs`, `interface.rs` | the interfaces of a machine |
+//! | `netlink.rs` | the interfaces of a machine |
 //! | `endpoint.rs` | the kinds of sockets, and how a call waits for one |
 //! | `message.rs`, `address.rs` | `struct msghdr` and `struct sockaddr` |
 
 mod address;
 mod endpoint;
-mod interface;
 mod ioctl;
 mod message;
 mod netlink;
@@ -31,7 +30,7 @@ use nix::libc;
 use rustix::event::PollFlags;
 use rustix::net::sockopt::socket_acceptconn;
 use syscalls::Sysno;
-use world::network::{Family, Protocol, SocketError, TcpState};
+use world::network::{Family, Protocol, SocketError, SocketId, TcpState};
 
 use self::address::Address;
 use self::endpoint::{Endpoint, Kind};
@@ -42,6 +41,7 @@ pub(super) use self::receive::{read, recvfrom, recvmmsg, recvmsg};
 pub(super) use self::send::{sendfile, sendmmsg, sendmsg, sendto, write};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
+use crate::inodes::FileId;
 use crate::tracee::descriptor::Description;
 
 /// The flags that `socket` takes in its type, and `accept4` as an argument.
@@ -75,13 +75,23 @@ pub(super) fn socket(call: &mut Call, domain: i32, kind: i32, protocol: i32) -> 
     let fd = create_placeholder(call, kind & CREATION_FLAGS)?;
     let host = call.machine().address;
     let socket = call.network().open(host, family, protocol);
-    call.install(fd, Description::Socket(socket));
+    install(call, fd, socket)?;
     Ok(Outcome::Return(fd.into()))
 }
 
 fn create_placeholder(call: &mut Call, flags: i32) -> Result<Fd, Failure> {
     let arguments = [libc::AF_UNIX as u64, (libc::SOCK_STREAM | flags) as u64];
     Ok(call.perform_as(Sysno::socket, &arguments)? as Fd)
+}
+
+/// Connects a new socket with its placeholder.
+fn install(call: &mut Call, placeholder: Fd, socket: SocketId) -> Result<(), Failure> {
+    call.install(placeholder, Description::Socket(socket));
+
+    let file = FileId::of_status(&call.examine(placeholder)?.status);
+    let inode = call.cluster.files.seen_inode(file);
+    call.network().set_inode(socket, inode);
+    Ok(())
 }
 
 pub(super) fn bind(call: &mut Call, fd: Fd, address: Ptr<u8>, length: u32) -> Handled {
@@ -135,7 +145,7 @@ pub(super) fn accept4(
     // The descriptor comes first: after `EMFILE`, the connection must still be in the queue.
     let accepted = create_placeholder(call, flags)?;
     let (socket, peer) = call.network().accept(listener)?;
-    call.install(accepted, Description::Socket(socket));
+    install(call, accepted, socket)?;
     if !address.is_null() {
         address::write(call, &address::encode(peer), address, length)?;
     }

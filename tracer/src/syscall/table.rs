@@ -162,10 +162,12 @@ pub(super) fn rule(call: Sysno) -> Rule {
         utimes | utime => emulate(file::utimes),
         futimesat => emulate(file::futimesat),
         utimensat => emulate(file::utimensat),
-        access | faccessat | faccessat2 | readlink | readlinkat | getcwd | chdir | fchdir
-        | umask | chmod | fchmod | fchmodat | fchmodat2 | chown | fchown | lchown | fchownat
-        | getxattr | lgetxattr | fgetxattr | listxattr | llistxattr | flistxattr | setxattr
-        | lsetxattr | fsetxattr | removexattr | lremovexattr | fremovexattr => Pass,
+        readlink => emulate(machine::readlink),
+        readlinkat => emulate(machine::readlinkat),
+        access | faccessat | faccessat2 | getcwd | chdir | fchdir | umask | chmod | fchmod
+        | fchmodat | fchmodat2 | chown | fchown | lchown | fchownat | getxattr | lgetxattr
+        | fgetxattr | listxattr | llistxattr | flistxattr | setxattr | lsetxattr | fsetxattr
+        | removexattr | lremovexattr | fremovexattr => Pass,
 
         // The machine.
         getrandom => emulate(random::getrandom),

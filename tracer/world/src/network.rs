@@ -24,6 +24,7 @@ mod setup;
 mod socket;
 mod status;
 mod storm;
+mod table;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -45,6 +46,7 @@ use self::socket::{Owner, Socket, State};
 pub use self::status::{Readiness, SocketError, Status, TcpState};
 pub use self::storm::MESSAGES_PER_SECOND_MAX;
 use self::storm::StormDetector;
+pub use self::table::SocketEntry;
 use crate::{Link, Queue};
 
 /// Time that a packet takes within a host. Without it, two programs that talk to each other would

@@ -6,7 +6,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::libc;
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
 use super::mapping::SharedMapping;
 use crate::abi::{Fd, Ptr};
@@ -15,21 +14,11 @@ use crate::clock::WALL;
 use crate::disk::{Cache, OpenFile};
 use crate::files::{FileInfo, seen_path};
 use crate::inodes::Origin;
+use crate::sys;
 
-/// Opens an absolute path of the caller with `O_PATH`. `flags` may have `AT_SYMLINK_NOFOLLOW`.
-/// `None` if there is no such file, or if the path leads through a link of `/proc`.
+/// [`sys::resolve`] for the caller.
 pub(super) fn resolve(call: &Call, path: &Path, flags: i32) -> Option<File> {
-    let mut how = OFlags::PATH | OFlags::CLOEXEC;
-    let root = rustix::fs::open(format!("/proc/{}/root", call.pid), how, Mode::empty()).ok()?;
-
-    how.set(OFlags::NOFOLLOW, flags & libc::AT_SYMLINK_NOFOLLOW != 0);
-    loop {
-        match openat2(&root, path, how, Mode::empty(), ResolveFlags::IN_ROOT) {
-            // Any rename on the real machine can disturb the lookup of `..`.
-            Err(rustix::io::Errno::AGAIN) => {}
-            opened => return opened.ok().map(File::from),
-        }
-    }
+    sys::resolve(call.pid, path, flags)
 }
 
 /// The file of a call that ends in `at`, before it is looked up.
@@ -167,7 +156,9 @@ impl Target {
 
     /// Tells the disk of the caller about a change that no power loss will undo.
     fn note_outside(&self, call: &Call) {
-        if self.metadata.nlink() > 0 && self.info.inode.origin != Origin::Kernel {
+        let machine = &call.cluster.machines[call.tracee.machine];
+        let is_in_memory = machine.private_device() == Some(self.info.id.device);
+        if !is_in_memory && self.metadata.nlink() > 0 && self.info.inode.origin != Origin::Kernel {
             let path = seen_path(&self.file);
             if !call.cluster.files.is_in_a_disk(&path) {
                 with_disk(call, Some(call.tracee.machine), |cache| cache.note_outside(path));

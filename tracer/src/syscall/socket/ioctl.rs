@@ -9,9 +9,9 @@ use world::network::TcpState;
 
 use super::address::{self, leading, until_nul};
 use super::endpoint::Endpoint;
-use super::interface::Interface;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome};
+use crate::interface::Interface;
 
 const UNREAD: i32 = libc::FIONREAD as i32;
 const UNACKNOWLEDGED: i32 = libc::TIOCOUTQ as i32;

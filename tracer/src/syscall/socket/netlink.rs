@@ -1,6 +1,6 @@
 //! The queries of rtnetlink(7) with which programs list links, addresses and routes.
 //!
-//! The kernel would describe the one empty network namespace that all machines share.
+//! The kernel would describe the network namespace of the machine, which is empty.
 
 use std::collections::VecDeque;
 use std::net::Ipv6Addr;
@@ -10,9 +10,9 @@ use nix::errno::Errno;
 use nix::libc;
 
 use super::address::leading;
-use super::interface::Interface;
 use crate::abi::Fd;
 use crate::call::Call;
+use crate::interface::Interface;
 use crate::tracee::descriptor::Description;
 
 pub(super) const KERNEL_PORT: u32 = 0;

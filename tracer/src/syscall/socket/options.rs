@@ -15,9 +15,9 @@ use world::network::{Family, MSS, Options, Protocol, Status, TcpState};
 use world::{Network, SocketId};
 
 use super::address::leading;
-use super::interface::ETHERNET_MTU;
 use crate::abi::{Fd, Ptr, TimeVal};
 use crate::call::{Call, Failure, Handled, Outcome};
+use crate::interface::ETHERNET_MTU;
 
 /// No option has a longer value.
 const VALUE_MAX: usize = 256;

@@ -10,11 +10,11 @@ use rustix::net::RecvFlags;
 use world::{Readiness, SocketId};
 
 use super::endpoint::{Endpoint, Kind};
-use super::interface::Interface;
 use super::message::{BatchEntry, Header, control_message};
 use super::{address, netlink, unix};
 use crate::abi::{Fd, IoVec, Ptr, TimeSpec};
 use crate::call::{Call, Failure, Handled, Outcome};
+use crate::interface::Interface;
 
 /// Bytes that the tracer takes from a socket of the kernel in one step.
 const STEP_BYTES: usize = 64 << 10;

@@ -22,6 +22,16 @@ pub enum Family {
     V6,
 }
 
+impl Family {
+    /// The address of a socket that is not bound.
+    pub(super) fn unspecified(self) -> SocketAddr {
+        match self {
+            Self::V4 => (Ipv4Addr::UNSPECIFIED, 0).into(),
+            Self::V6 => (Ipv6Addr::UNSPECIFIED, 0).into(),
+        }
+    }
+}
+
 /// The transport protocol of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
@@ -88,14 +98,12 @@ pub(super) struct Socket {
     pub(super) has_sent: bool,
     pub(super) timer: Option<Ticket>,
     pub(super) wakeups: u64,
+    pub(super) inode: u64,
 }
 
 impl Socket {
     pub(super) fn new(host: Ipv4Addr, family: Family, state: State) -> Self {
-        let unbound = match family {
-            Family::V4 => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
-            Family::V6 => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
-        };
+        let unbound = family.unspecified();
         Self {
             host,
             family,
@@ -110,6 +118,7 @@ impl Socket {
             has_sent: false,
             timer: None,
             wakeups: 0,
+            inode: 0,
         }
     }
 

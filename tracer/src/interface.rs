@@ -7,25 +7,25 @@ use world::network::{NETMASK, broadcast_address};
 
 use crate::capture::hardware_address;
 
-pub(super) const ETHERNET_MTU: u32 = 1500;
+pub(crate) const ETHERNET_MTU: u32 = 1500;
 
-pub(super) struct Interface {
-    pub(super) index: u32,
-    pub(super) name: &'static str,
+pub(crate) struct Interface {
+    pub(crate) index: u32,
+    pub(crate) name: &'static str,
     /// Its `IFF_*` flags.
-    pub(super) flags: i32,
-    pub(super) mtu: u32,
+    pub(crate) flags: i32,
+    pub(crate) mtu: u32,
     /// Its `ARPHRD_*` type.
-    pub(super) hardware: u16,
-    pub(super) hardware_address: [u8; 6],
-    pub(super) address: Ipv4Addr,
-    pub(super) netmask: Ipv4Addr,
-    pub(super) broadcast: Option<Ipv4Addr>,
+    pub(crate) hardware: u16,
+    pub(crate) hardware_address: [u8; 6],
+    pub(crate) address: Ipv4Addr,
+    pub(crate) netmask: Ipv4Addr,
+    pub(crate) broadcast: Option<Ipv4Addr>,
 }
 
 impl Interface {
     /// The loopback and the Ethernet interface of the machine with this address.
-    pub(super) fn of(machine: Ipv4Addr) -> [Self; 2] {
+    pub(crate) fn of(machine: Ipv4Addr) -> [Self; 2] {
         let up = libc::IFF_UP | libc::IFF_RUNNING | libc::IFF_LOWER_UP;
         let loopback = Self {
             index: 1,

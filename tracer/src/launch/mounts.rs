@@ -1,0 +1,168 @@
+//! The directories of a machine, as steps for its `init`.
+//!
+//! One file system in memory has its private directories and its `/sys`. Its part of the run's
+//! directory is mounted in its `/tmp`, so nothing is created on the real machine.
+
+use std::collections::BTreeSet;
+use std::ffi::CString;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::init::{FIRST_FREE, Step};
+use super::{c_string, sysfs};
+use crate::config::{Config, Machine};
+use crate::error::Error;
+
+/// Where programs see the directory of their run. The real machine needs no such path.
+pub const MOUNT_POINT: &str = "/tmp/splitbrain-nodes";
+
+/// The directories of which each machine has its own, if the real machine has them. They are in
+/// memory, so a power loss empties them.
+pub const PRIVATE_DIRECTORIES: [&str; 4] = [TMP, "/var/tmp", RUN, "/dev/shm"];
+
+const TMP: &str = "/tmp";
+const RUN: &str = "/run";
+const SYS: &str = "/sys";
+
+/// The default of [`Config::private_bytes_max`].
+const PRIVATE_BYTES_MAX: u64 = 4 << 30;
+
+/// What the mounts of all machines have in common.
+pub(super) struct Mounts {
+    directory: PathBuf,
+    seen_directory: PathBuf,
+    /// The directories that are replaced.
+    covered: Vec<&'static str>,
+    visible: BTreeSet<PathBuf>,
+    bytes_max: u64,
+}
+
+impl Mounts {
+    pub(super) fn new(config: &Config, seen_directory: PathBuf) -> Self {
+        // A link, such as one from `/var/tmp` to `/tmp`, stays a link.
+        let is_directory = |path| fs::symlink_metadata(path).is_ok_and(|file| file.is_dir());
+        let mut covered = [&PRIVATE_DIRECTORIES[..], &[SYS]].concat();
+        covered.retain(|dir| *dir == TMP || is_directory(*dir));
+
+        let is_hidden = |path: &&PathBuf| {
+            covered.iter().any(|dir| path.starts_with(dir) && path != dir)
+                && !path.starts_with(MOUNT_POINT)
+                && (path.is_dir() || path.is_file())
+        };
+        Self {
+            directory: config.directory.clone(),
+            seen_directory,
+            visible: config.visible.iter().filter(is_hidden).cloned().collect(),
+            covered,
+            bytes_max: config.private_bytes_max.unwrap_or(PRIVATE_BYTES_MAX),
+        }
+    }
+
+    pub(super) fn steps(&self, machine: &Machine) -> Result<Vec<Step>, Error> {
+        let mut steps = Steps::default();
+        steps.cover(&self.covered, self.bytes_max)?;
+        if self.covered.contains(&RUN) {
+            steps.fill_run()?;
+        }
+        if self.covered.contains(&SYS) {
+            steps.fill_sys(machine)?;
+        }
+
+        for path in self.visible.iter().filter(|path| path.exists()) {
+            steps.show(path, path)?;
+        }
+        match &machine.directories {
+            None => steps.show(&self.directory, &self.seen_directory)?,
+            Some(names) => {
+                for name in names {
+                    steps.show(&self.directory.join(name), &self.seen_directory.join(name))?;
+                }
+            }
+        }
+        Ok(steps.sources.into_iter().map(Step::Open).chain(steps.changes).collect())
+    }
+}
+
+#[derive(Default)]
+struct Steps {
+    /// The real paths that are opened before any change.
+    sources: Vec<CString>,
+    changes: Vec<Step>,
+    /// The directories that the changes provide.
+    directories: BTreeSet<PathBuf>,
+}
+
+impl Steps {
+    /// Replaces directories by empty ones. The first is `/tmp`.
+    fn cover(&mut self, directories: &[&str], bytes_max: u64) -> Result<(), Error> {
+        let options = c_string(format!("size={bytes_max}"))?;
+        self.changes.push(Step::Tmpfs { path: c_string(TMP)?, options });
+
+        // `/tmp` comes last, and hides the root of the file system.
+        for (number, directory) in directories.iter().enumerate().rev() {
+            let source = c_string(format!("{TMP}/{number}"))?;
+            self.changes.push(Step::Directory(source.clone()));
+            self.changes.push(Step::Bind { source, path: c_string(directory)? });
+            self.directories.insert(directory.into());
+        }
+        Ok(())
+    }
+
+    /// Packages expect their directories, such as `/run/mysqld`. NixOS reaches all programs through
+    /// a link.
+    fn fill_run(&mut self) -> Result<(), Error> {
+        for entry in fs::read_dir(RUN).into_iter().flatten().flatten() {
+            let path = entry.path();
+            if let Ok(target) = fs::read_link(&path) {
+                self.changes
+                    .push(Step::Symlink { target: c_string(target)?, path: c_string(path)? });
+            } else if path.is_dir() {
+                self.directory(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn fill_sys(&mut self, machine: &Machine) -> Result<(), Error> {
+        for directory in sysfs::EMPTY_DIRECTORIES {
+            self.directory(&Path::new(SYS).join(directory))?;
+        }
+        for (path, line) in sysfs::files(machine.address) {
+            self.file(&Path::new(SYS).join(path), line + "\n")?;
+        }
+        self.changes.push(Step::ReadOnly(c_string(SYS)?));
+        Ok(())
+    }
+
+    /// Mounts a file or a directory of the real machine.
+    fn show(&mut self, real: &Path, seen: &Path) -> Result<(), Error> {
+        if real.is_dir() {
+            self.directory(seen)?;
+        } else {
+            self.file(seen, String::new())?;
+        }
+
+        let source = c_string(format!("/proc/self/fd/{}", FIRST_FREE + self.sources.len()))?;
+        self.sources.push(c_string(real)?);
+        self.changes.push(Step::Bind { source, path: c_string(seen)? });
+        Ok(())
+    }
+
+    fn directory(&mut self, path: &Path) -> Result<(), Error> {
+        if self.directories.insert(path.to_owned()) {
+            self.parents(path)?;
+            self.changes.push(Step::Directory(c_string(path)?));
+        }
+        Ok(())
+    }
+
+    fn file(&mut self, path: &Path, content: String) -> Result<(), Error> {
+        self.parents(path)?;
+        self.changes.push(Step::File { path: c_string(path)?, content });
+        Ok(())
+    }
+
+    fn parents(&mut self, path: &Path) -> Result<(), Error> {
+        path.parent().map_or(Ok(()), |parent| self.directory(parent))
+    }
+}

@@ -1,0 +1,177 @@
+//! The files and links in `/proc/PID`, without what differs between runs.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use nix::libc;
+
+use super::net;
+use crate::abi::{Fd, Ptr};
+use crate::call::{Call, Handled, Outcome};
+use crate::inodes::FileId;
+use crate::launch::PRIVATE_DIRECTORIES;
+
+/// Pages that a process has mapped, and has in memory.
+const MAPPED_PAGES: u64 = 25_000;
+const RESIDENT_PAGES: u64 = 5000;
+
+/// Whether an entry of `/proc` stands for a process.
+pub(super) fn is_name(name: &str) -> bool {
+    matches!(name, "self" | "thread-self") || name.parse::<u32>().is_ok()
+}
+
+/// The id of the process with this entry, as programs see it.
+fn id_of(call: &mut Call, name: &str) -> Option<i32> {
+    match name {
+        "self" => Some(call.process().inner_id),
+        "thread-self" => Some(call.thread().inner_id),
+        _ => name.parse().ok(),
+    }
+}
+
+/// Where the tracer finds the directory of a process of the caller's machine.
+fn directory_of(call: &Call, id: i32) -> PathBuf {
+    // The first works also where a container forbids a `/proc` with the ids that programs see.
+    match call.tracee.threads.values().find(|thread| thread.inner_id == id) {
+        Some(thread) => format!("/proc/{}", thread.pid).into(),
+        None => format!("/proc/{}/root/proc/{id}", call.pid).into(),
+    }
+}
+
+/// The fixed content of a file in `/proc/PID`.
+pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<String> {
+    let id = id_of(call, name)?;
+    let real_path = directory_of(call, id).join(path.join("/"));
+
+    // Java uses IPv6 only if this lists an address. A machine has it even if the real one has not.
+    if path == ["net", "if_inet6"] {
+        return Some(format!("{:032x} 01 80 10 80       lo\n", 1));
+    }
+    if !real_path.is_file() {
+        return None;
+    }
+
+    // Tools such as `pgrep` need the real names, and the ids that programs see.
+    let file = *path.first()?;
+    let real = || fs::read_to_string(format!("/proc/{}/root/proc/{id}/{file}", call.pid)).ok();
+
+    Some(match file {
+        "net" => net::content(call, path.get(1)?, &real_path)?,
+        "mounts" => own_mounts(call, &fs::read_to_string(real_path).ok()?),
+        // `init` is a copy of the tracer's process.
+        "cmdline" if id == 1 => "init\0".to_owned(),
+        "environ" | "maps" if id == 1 => String::new(),
+        "autogroup" | "cgroup" | "cpuset" | "mountinfo" | "mountstats" | "numa_maps" | "sched"
+        | "smaps" | "smaps_rollup" => String::new(),
+        "oom_score" => "0\n".to_owned(),
+        "fdinfo" => {
+            let is_repeatable =
+                |line: &&str| line.starts_with("pos:") || line.starts_with("flags:");
+            fs::read_to_string(real_path)
+                .ok()?
+                .split_inclusive('\n')
+                .filter(is_repeatable)
+                .collect()
+        }
+        "statm" => format!("{MAPPED_PAGES} {RESIDENT_PAGES} 0 0 0 0 0\n"),
+        "schedstat" => "0 0 0\n".to_owned(),
+        "io" => "rchar: 0\nwchar: 0\nsyscr: 0\nsyscw: 0\nread_bytes: 0\nwrite_bytes: 0\n\
+                 cancelled_write_bytes: 0\n"
+            .to_owned(),
+        "stat" => {
+            // A container may forbid a /proc with the ids that programs see.
+            let real = real().unwrap_or_else(|| format!("{id} (program) S 1 1 1"));
+            let (name, fields) = real.rsplit_once(") ")?;
+
+            // After the state come the ids of the parent, the group and the session.
+            let family: Vec<&str> = fields.split(' ').skip(1).take(3).collect();
+            format!(
+                "{name}) S {} 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 0 {} {RESIDENT_PAGES}{}\n",
+                family.join(" "),
+                MAPPED_PAGES * 4096,
+                " 0".repeat(28)
+            )
+        }
+        "status" => real()?.lines().map(|line| fixed_status(line) + "\n").collect(),
+        _ => return None,
+    })
+}
+
+/// A line of `/proc/PID/status` without figures that depend on the real machine.
+fn fixed_status(line: &str) -> String {
+    let (name, real) = line.split_once(":\t").unwrap_or((line, ""));
+    let value = match name {
+        "VmRSS" | "VmHWM" | "RssAnon" => &format!("{} kB", RESIDENT_PAGES * 4),
+        "VmSize" | "VmPeak" => &format!("{} kB", MAPPED_PAGES * 4),
+        _ if real.ends_with(" kB") => "0 kB",
+        "State" => "S (sleeping)",
+        "SigQ" => "0/0",
+        "FDSize" => "1024",
+        "Cpus_allowed" => "3",
+        "Cpus_allowed_list" => "0-1",
+        "TracerPid" | "Ngid" | "voluntary_ctxt_switches" | "nonvoluntary_ctxt_switches" => "0",
+        _ => real,
+    };
+    format!("{name}:\t{value}")
+}
+
+/// The lines of `/proc/PID/mounts` that programs need to find the file system of their files. Other
+/// mounts come and go, as those of containers do.
+fn own_mounts(call: &Call, real: &str) -> String {
+    let working_dir = fs::read_link(format!("/proc/{}/cwd", call.pid)).unwrap_or_default();
+    let run = &call.cluster.seen_directory;
+
+    let is_needed = |line: &&str| {
+        let point = line.split(' ').nth(1).unwrap_or_default();
+        point.rfind('/') == Some(0)
+            || PRIVATE_DIRECTORIES.contains(&point)
+            || Path::new(point).starts_with(run)
+            || run.starts_with(point)
+            || working_dir.starts_with(point)
+    };
+    real.split_inclusive('\n').filter(is_needed).collect()
+}
+
+pub(in crate::syscall) fn readlink(
+    call: &mut Call,
+    path: Ptr<u8>,
+    buffer: Ptr<u8>,
+    size: i32,
+) -> Handled {
+    readlinkat(call, libc::AT_FDCWD, path, buffer, size)
+}
+
+pub(in crate::syscall) fn readlinkat(
+    call: &mut Call,
+    directory: Fd,
+    path: Ptr<u8>,
+    buffer: Ptr<u8>,
+    size: i32,
+) -> Handled {
+    let path = call.read_path_at(directory, path)?;
+    let Some(target) = numbered_target(call, &path).filter(|_| size > 0) else {
+        return Ok(Outcome::Pass);
+    };
+
+    let length = target.len().min(size as usize);
+    call.write_array(buffer, &target.as_bytes()[..length])?;
+    Ok(Outcome::Return(length as i64))
+}
+
+/// The target of a descriptor's link, if it has an inode number. By `socket:[NUMBER]`, tools find
+/// the process that has a socket.
+fn numbered_target(call: &mut Call, path: &Path) -> Option<String> {
+    let parts: Vec<&str> = path.iter().skip(1).filter_map(|part| part.to_str()).collect();
+    let (name, fd) = match parts[..] {
+        ["proc", name, "fd", fd] | ["proc", _, "task", name, "fd", fd] => (name, fd),
+        ["dev", "fd", fd] => ("self", fd),
+        _ => return None,
+    };
+    let id = id_of(call, name)?;
+    let link = directory_of(call, id).join("fd").join(fd);
+
+    let real = fs::read_link(&link).ok()?;
+    let (kind @ ("socket" | "pipe"), _) = real.to_str()?.split_once(':')? else { return None };
+    let inode = call.cluster.files.seen_inode(FileId::of(&fs::metadata(link).ok()?));
+    Some(format!("{kind}:[{inode}]"))
+}
