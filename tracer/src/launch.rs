@@ -173,7 +173,8 @@ impl Init {
     /// Collects the orphans that have ended. Their ids are free afterwards, and their processor
     /// time counts for the caller once `init` has ended.
     pub(crate) fn reap(&mut self) {
-        let _ = self.order(init::REAP); // If `init` is gone, so are they.
+        // If `init` is gone, so are they.
+        if !self.has_ended { let _ = self.order(init::REAP); }
     }
 
     /// Ends the wait of `init` with an order as its result. Returns the process that it creates.
@@ -208,8 +209,8 @@ impl Init {
 
 impl Drop for Init {
     fn drop(&mut self) {
+        self.reap();
         if !self.has_ended {
-            self.reap();
             sys::kill(self.pid, libc::SIGKILL);
             // It ends only after all processes of its namespace, so the wait collects any of them.
             let wait = || sys::wait(None, |thread| thread == self.pid);

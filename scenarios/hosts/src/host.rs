@@ -12,6 +12,7 @@
 //! | `points.rs` | the system calls of nodes in virtual time, and faults at one of them |
 //! | `assertions.rs` | what programs assert themselves |
 //! | `user.rs` | the user of servers that refuse root |
+//! | `visible.rs` | what hosts with their own `/tmp` see of the real one |
 
 pub(crate) mod assertions;
 pub(crate) mod confined;
@@ -29,6 +30,8 @@ pub(crate) mod process;
 pub mod sandbox;
 pub(crate) mod strays;
 pub(crate) mod user;
+#[cfg(target_os = "linux")]
+pub(crate) mod visible;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

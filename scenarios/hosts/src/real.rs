@@ -12,10 +12,13 @@
 //! |---|---|
 //! | `processes.rs`, `disk.rs` | hosts as processes; their data |
 //! | `namespaces.rs`, `router.rs` | a network for these, without root |
+//! | `isolation.rs` | the name, the IPC and the `/tmp` of each of them |
 //! | `docker.rs` | hosts as containers |
 
 pub(crate) mod disk;
 mod docker;
+#[cfg(target_os = "linux")]
+mod isolation;
 #[cfg(target_os = "linux")]
 pub mod namespaces;
 pub(crate) mod processes;

@@ -257,13 +257,13 @@ impl Backend for Stdio {
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
         interrupt::listen();
-        #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-        if self.is_virtual {
-            tracer::dedicate_thread();
-        }
+        let run = || self.run_here(scenario, seed);
+        if self.is_virtual { crate::traced::on_tracing_thread(run) } else { run() }
+    }
+}
 
-        let prepared =
-            Sandbox::private().and_then(|dir| Ok((self.prepare().map_err(Error::Sandbox)?, dir)));
+impl Stdio {
+    fn run_here(&self, scenario: &Scenario, seed: u64) -> RunResult {
         let (runtime, dir) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => return RunResult::failed(error.into()),

@@ -53,6 +53,8 @@ mod run {
 use std::path::PathBuf;
 use std::time::Duration;
 
+use testbed::interrupt;
+use testbed::run::runner::on_new_thread;
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{Fault, FaultKind, Scenario};
@@ -114,10 +116,28 @@ impl Backend for Virtual {
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        run::run(self, scenario, seed).unwrap_or_else(RunResult::failed)
+        on_tracing_thread(|| run::run(self, scenario, seed).unwrap_or_else(RunResult::failed))
     }
 
     fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
         Self::default().run(scenario, seed)
     }
+}
+
+/// Performs a run in virtual time on a thread with its own descriptors. The run must open and close
+/// all its files itself.
+pub(crate) fn on_tracing_thread(run: impl FnOnce() -> RunResult + Send) -> RunResult {
+    // What listens for signals outlives the run, so it must not start there.
+    interrupt::listen();
+
+    on_new_thread(|| {
+        #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+        #[expect(unsafe_code)]
+        // SAFETY: The thread ends with the run. Neither a scenario nor a result has a descriptor,
+        // and no run keeps one in a `static`. `Workload` asks the same of its implementations.
+        unsafe {
+            tracer::dedicate_thread();
+        }
+        run()
+    })
 }

@@ -11,6 +11,7 @@
 //! | `socket.rs`, `options.rs`, `status.rs` | a socket, and what a program sets and learns of it |
 //! | `connection.rs`, `mailbox.rs` | one end of a TCP connection; the queue of a UDP socket |
 //! | `host.rs`, `route.rs`, `packet.rs` | addresses and ports; when a packet arrives |
+//! | `table.rs` | the list of a host's sockets |
 //! | `storm.rs` | the limit on the rate of messages |
 
 mod connection;

@@ -137,6 +137,22 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
     Ok(())
 }
 
+/// Does the work of a run on a further thread, for a backend that changes its thread for good. A
+/// panic continues on the calling thread.
+pub fn on_new_thread(work: impl FnOnce() -> RunResult + Send) -> RunResult {
+    let name = thread::current().name().unwrap_or_default().to_owned();
+    let work = || catch_unwind(AssertUnwindSafe(work)).map_err(|panic| (panic, LAST_PANIC.take()));
+
+    let outcome = thread::scope(|scope| {
+        let run = thread::Builder::new().name(name).spawn_scoped(scope, work);
+        run.expect("the machine has room for one more thread").join()
+    });
+    outcome.expect("a panic is caught inside").unwrap_or_else(|(panic, message)| {
+        LAST_PANIC.set(message);
+        std::panic::resume_unwind(panic)
+    })
+}
+
 /// The result of a run whose thread has just panicked.
 fn panicked(seed: u64) -> (SeedReport, RunResult) {
     let message = LAST_PANIC.take().unwrap_or_else(|| "without a message".to_owned());

@@ -3,7 +3,7 @@
 //! ```text
 //! launcher   enters new user, mount and PID namespaces, and starts the program again as
 //! └ init     process 1 of them. It dies with the launcher, and the kernel then kills all others.
-//!   └ runner does the work. Its threads create the network namespaces (`router.rs`).
+//!   └ runner does the work. Its threads create those of the hosts (`router.rs`, `isolation.rs`).
 //! ```
 //!
 //! The user keeps their id, since some servers refuse to run as root. The capabilities of the new
@@ -135,7 +135,7 @@ fn create() -> io::Result<()> {
 /// Makes the capabilities that a run needs ambient, so that they survive `execve`.
 fn keep_capabilities() -> io::Result<()> {
     let needed =
-        [CapabilitySet::SYS_ADMIN, CapabilitySet::NET_ADMIN, CapabilitySet::NET_BIND_SERVICE];
+        [CapabilitySet::SYS_ADMIN, CapabilitySet::SYS_CHROOT, CapabilitySet::NET_ADMIN, CapabilitySet::NET_BIND_SERVICE];
 
     // Only an inheritable capability can become ambient.
     let mut sets = capabilities(None)?;

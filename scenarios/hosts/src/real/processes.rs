@@ -1,4 +1,4 @@
-//! Hosts as processes of this machine: each in a network namespace of its own, or all on loopback.
+//! Hosts as processes of this machine: each in namespaces of its own, or all on loopback.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 
 #[cfg(target_os = "linux")]
-use super::{disk, router::Router};
+use super::{disk, isolation::Isolation, router::Router};
 use crate::error::Error;
 use crate::host::launch::{Launch, NativeProcess, Process};
 use crate::host::layout::Layout;
@@ -22,6 +22,8 @@ pub(crate) struct Processes {
     running: Mutex<BTreeMap<Endpoint, Vec<NativeProcess>>>,
     #[cfg(target_os = "linux")]
     router: Option<Router>,
+    #[cfg(target_os = "linux")]
+    isolation: Option<Isolation>,
     #[cfg(target_os = "linux")]
     disks: Vec<disk::SmallDisk>,
     layout: Arc<Layout>,
@@ -35,6 +37,8 @@ impl Processes {
             running: Mutex::default(),
             #[cfg(target_os = "linux")]
             router: None,
+    #[cfg(target_os = "linux")]
+    isolation: None,
             #[cfg(target_os = "linux")]
             disks: Vec::new(),
             layout,
@@ -59,6 +63,7 @@ impl Processes {
         let mut processes = Self::on_loopback(layout)?;
         processes.router = Some(router);
         processes.disks = disks;
+        processes.isolation = Some(Isolation::create(&processes.layout).map_err(Error::Isolation)?);
         Ok(processes)
     }
 
@@ -67,12 +72,12 @@ impl Processes {
         Err(Error::NeedsLinux)
     }
 
-    /// Starts a command in the network of a host.
+    /// Starts a command in the namespaces of a host.
     fn launch(&self, host: Endpoint, launch: Launch) -> io::Result<NativeProcess> {
         let start = || NativeProcess::start(&self.layout, host, launch);
         #[cfg(target_os = "linux")]
-        if let Some(router) = &self.router {
-            return router.at(self.layout.ip(host), start)?;
+        if let Some(router) = &self.router && let Some(isolation) = &self.isolation {
+            return router.at(self.layout.ip(host), || isolation.enter(host).and_then(|()| start()))?;
         }
         start()
     }

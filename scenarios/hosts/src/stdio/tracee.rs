@@ -18,7 +18,7 @@ use tracer::{Command, Config, Isolation, Machine, TraceeId, Tracer};
 
 use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
 use crate::error::NoVirtualTime;
-use crate::host::{assertions, environment};
+use crate::host::{assertions, environment, visible};
 
 /// Implements [`Stdio::probe_virtual_time`](super::Stdio::probe_virtual_time).
 pub(super) fn probe() -> Result<Option<&'static str>, NoVirtualTime> {
@@ -70,11 +70,14 @@ impl Virtual {
 
         let mut machine = Machine::new(start.name, Ipv4Addr::LOCALHOST);
         machine.disk = start.disks.map(|disks| disks.of(Endpoint::Node(start.id)).clone());
+        let mut visible = vec![program.path.clone(), ".".into()];
+        visible.extend(program.arguments.iter().map(PathBuf::from));
+        let visible = visible.into_iter().filter_map(|path| path.canonicalize().ok());
         let config = Config {
             directory: start.dir.to_owned(),
             name: start.name.to_owned(),
-            number: start.number,
-            has_private_tmp: program.has_private_tmp,
+            visible: visible.into_iter().filter_map(|path| visible::mount_for(&path)).collect(),
+            private_bytes_max: program.has_private_tmp.then_some(32 << 20),
             machines: vec![machine],
             call_log: call_log.map(|file| Box::new(file) as _),
             ..Config::default()

@@ -96,6 +96,10 @@ impl Machines {
             let mut machine = Machine::new(host.to_string(), layout.ip(host));
             machine.disk = (host != Endpoint::Clients).then(|| disks.of(host).clone());
 
+            // Clients and actions may use the directory of any node.
+            machine.directories = (host != Endpoint::Clients)
+                .then(|| [host, Endpoint::Clients].map(|owner| owner.to_string().into()).to_vec());
+
             let earlier_nodes = host.node().map_or(0, |node| node as u32 - 1);
             machine.clock.jump(Duration::ZERO, earlier_nodes * CLOCK_SKEW);
 
@@ -182,13 +186,12 @@ impl Machines {
     fn cut_power(&self, at: Endpoint) {
         // The logs that a server writes itself may lose their end.
         assertions::search_logs(&self.layout, at);
+        let machine = self.host(at).machine;
         let mut driver = self.driver.get();
 
         // The network goes first, so that no peer hears of the end of a connection.
         driver.change().network().power_off(self.layout.ip(at));
-        for program in driver.programs(|job| job.host == at) {
-            driver.change().kill(program);
-        }
+        driver.change().power_off(machine);
     }
 }
 

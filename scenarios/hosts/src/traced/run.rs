@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use testbed::interrupt;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::Scenario;
@@ -30,9 +29,6 @@ pub(super) fn probe() -> Result<(), NoVirtualTime> {
 
 /// Runs a scenario on the calling thread. An error means that its cluster was not created.
 pub(super) fn run(backend: &Virtual, scenario: &Scenario, seed: u64) -> Result<RunResult, Failure> {
-    interrupt::listen();
-    tracer::dedicate_thread();
-
     let layout = lay_out(scenario, seed)?;
 
     // The paused clock jumps to the next timer whenever all tasks wait.
