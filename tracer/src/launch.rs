@@ -174,7 +174,9 @@ impl Init {
     /// time counts for the caller once `init` has ended.
     pub(crate) fn reap(&mut self) {
         // If `init` is gone, so are they.
-        if !self.has_ended { let _ = self.order(init::REAP); }
+        if !self.has_ended {
+            let _ = self.order(init::REAP);
+        }
     }
 
     /// Ends the wait of `init` with an order as its result. Returns the process that it creates.

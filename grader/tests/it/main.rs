@@ -123,9 +123,10 @@ def read(path):
 found = [it for it in SECRETS if os.path.exists(it)]
 found += [it for it in glob.glob("/proc/*/cmdline") + glob.glob("/proc/*/environ") if SEED in read(it)]
 found += glob.glob("/proc/*/root/tmp/runs") + glob.glob("/tmp/runs") + glob.glob("/tmp/splitbrain-run-*")
-found += [it for it in ["/", "/usr", "/dev", "/dev/shm", "/grader"] if os.access(it, os.W_OK)]
-found += ["a file of another node"] * os.path.exists("/tmp/shared")
-open("/tmp/shared", "w")
+found += [it for it in ["/", "/usr", "/dev", "/grader"] if os.access(it, os.W_OK)]
+for path in "/tmp/shared", "/dev/shm/shared":
+    found += ["a file of another node"] * os.path.exists(path)
+    open(path, "w")
 assert not found, found
 "#;
 

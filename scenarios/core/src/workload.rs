@@ -83,6 +83,9 @@ pub const ALL: &[WorkloadKind] = &[
 ];
 
 /// The operations of the clients, and the checks that fit their history.
+///
+/// A run in virtual time has its own table of file descriptors. So a workload must not share open
+/// files or sockets between runs, or with other threads.
 pub trait Workload: Sync {
     /// Name in files and on the command line.
     fn name(&self) -> &'static str;

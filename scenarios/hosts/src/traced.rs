@@ -54,9 +54,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use testbed::interrupt;
-use testbed::run::runner::on_new_thread;
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
+use testbed::run::runner::on_new_thread;
 use testbed::spec::scenario::{Fault, FaultKind, Scenario};
 
 use crate::error::NoVirtualTime;

@@ -77,7 +77,8 @@ fn system_that_differs_only_in_its_log_gets_no_replay_but_a_cause() {
     site(TICKS).line("repeats short.toml --system mine.toml --seed 1").assert(0, &["repeats on"]);
 
     for (reads, cause) in [
-        ("echo $(cat /proc/softirqs)", "/proc/softirqs"),
+        // By this detour, the real file is read.
+        ("echo $(cat /proc/self/root/proc/softirqs)", "/proc/softirqs"),
         ("echo >> starts; wc -l starts", "starts changed"),
     ] {
         let site = site(&format!("{reads}; sleep 600"));

@@ -147,3 +147,40 @@ fn servers_that_start_together_read_different_times() {
     site.write("x.toml", &format!("client.builtin = 'etcd'\n[[process]]\nrun = '{server}'"));
     site.line("run no-faults --system x.toml --virtual-time").assert(2, &["| 3 times"]);
 }
+
+#[test]
+#[ignore = "needs virtual time"]
+fn each_node_has_its_own_name_and_temporary_directories() {
+    assert_nodes_are_isolated("virtual");
+}
+
+#[test]
+#[ignore = "needs servers"]
+fn each_node_has_its_own_name_and_temporary_directories_in_real_time() {
+    assert_nodes_are_isolated("local");
+}
+
+fn assert_nodes_are_isolated(backend: &str) {
+    let site = Site::new();
+    let server = "mkdir /tmp/my-server /run/my-server /dev/shm/my-server && \
+                  getent hosts $(uname -n) | grep {ip} >> {shared}/names; echo >> {shared}/all; \
+                  until [ $(wc -l < {shared}/all) = 3 ]; do sleep 0.1; done; \
+                  echo $(wc -l < {shared}/names) machines";
+    site.write("x.toml", &format!("client.builtin = 'etcd'\n[[process]]\nrun = '{server}'"));
+    site.line(&format!("run no-faults --system x.toml --backend {backend}"))
+        .assert(2, &["| 3 machines"]);
+}
+
+#[test]
+fn command_that_needs_the_files_of_another_machine_is_refused() {
+    let site = Site::new();
+    for (server, advice) in [
+        ("cp -r {dir}/../n1/data {dir}", "through {shared}"),
+        ("serve --socket=/tmp/{name}.sock", "in {dir} or {shared}"),
+    ] {
+        let system =
+            format!("client.run = 'ask /tmp/{{name}}.sock'\n[[process]]\nrun = '{server}'");
+        site.write("x.toml", &system);
+        site.line("run no-faults --system x.toml").assert(2, &[advice]);
+    }
+}

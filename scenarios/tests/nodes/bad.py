@@ -71,5 +71,5 @@ for count, line in enumerate(sys.stdin):
             while True:
                 os.fork()
         elif way == "outside":  # Something that no seed covers.
-            reply["echo"] = open("/proc/softirqs").read()
+            reply["echo"] = open("/proc/self/root/proc/softirqs").read()  # The real file.
     send(message)

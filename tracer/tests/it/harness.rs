@@ -19,14 +19,24 @@ pub(crate) fn one_machine() -> Config {
     Config {
         directory: env!("CARGO_TARGET_TMPDIR").into(),
         name: "n1".into(),
+        // The repository may be in /tmp.
+        visible: vec![env!("CARGO_MANIFEST_DIR").into(), env!("CARGO_TARGET_TMPDIR").into()],
         machines: vec![Machine::new("n1", Ipv4Addr::new(10, 77, 0, 1))],
         ..Config::default()
     }
 }
 
+/// Starts a tracer that the other tests cannot disturb.
+#[expect(unsafe_code)]
+pub(crate) fn start(config: Config) -> Result<Tracer, Error> {
+    // SAFETY: No test passes a descriptor between threads.
+    unsafe { splitbrain_tracer::dedicate_thread() };
+    Tracer::start(config)
+}
+
 /// Runs a program on the first machine. Unless the tracer stops it, it must succeed.
 pub(crate) fn traced(config: Config, command: &Command) -> Result<Execution, Error> {
-    let mut tracer = Tracer::start(config)?;
+    let mut tracer = start(config)?;
     let program = tracer.spawn(0, command)?;
 
     let mut time = Duration::ZERO;

@@ -5,4 +5,5 @@
 mod calls;
 mod files;
 mod harness;
+mod isolation;
 mod sockets;

@@ -11,7 +11,7 @@ use pcap_file::pcap::PcapReader;
 use splitbrain_tracer::{Command, Config, Error, Machine, TraceeId, Tracer};
 use world::Network;
 
-use crate::harness::{native, one_machine, traced};
+use crate::harness::{native, one_machine, start, traced};
 
 const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 const SERVER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
@@ -80,7 +80,7 @@ struct Pair {
 
 impl Pair {
     fn start(client: &str) -> Self {
-        let mut tracer = Tracer::start(two_machines()).unwrap();
+        let mut tracer = start(two_machines()).unwrap();
         let client = tracer.spawn(0, &python(&format!("machines.py {client}"))).unwrap();
         let server = tracer.spawn(1, &python("machines.py echo_server")).unwrap();
         Self { tracer, now: Duration::ZERO, client, server }
@@ -156,10 +156,12 @@ fn nothing_outside_the_run_is_reached() {
     assert!(matches!(error, Error::Outside(address) if address.port() == 443), "{error}");
     assert!(matches!(traced(one_machine(), &outside), Err(Error::Unsupported(_))));
 
-    let path = std::env::temp_dir().join(format!("splitbrain-service-{}", std::process::id()));
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("service");
     let _service = UnixListener::bind(&path).unwrap();
-    let ran = traced(two_machines(), &python(&format!("machines.py outside_service {path:?}")));
-    std::fs::remove_file(path).unwrap();
+    let mut config = two_machines();
+    config.visible.push(dir.path().into());
+    let ran = traced(config, &python(&format!("machines.py outside_service {path:?}")));
     assert_eq!(ran.unwrap().stdout, "ECONNREFUSED\n");
 }
 

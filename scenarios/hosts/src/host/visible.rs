@@ -38,7 +38,11 @@ pub(crate) fn sources(layout: &Layout, working_dir: &Path) -> Vec<Vec<u8>> {
 
 /// The paths in the private directories that all hosts must see: this program, the working
 /// directory, and what the sources or the environment name, also through links.
-pub(crate) fn paths(sources: &[Vec<u8>], environment: &BTreeMap<String, String>, working_dir: &Path) -> BTreeSet<PathBuf> {
+pub(crate) fn paths(
+    sources: &[Vec<u8>],
+    environment: &BTreeMap<String, String>,
+    working_dir: &Path,
+) -> BTreeSet<PathBuf> {
     let texts = sources.iter().map(Vec::as_slice).chain(environment.values().map(String::as_bytes));
     let words: BTreeSet<&str> = texts.flat_map(path_words).collect();
 
@@ -57,7 +61,8 @@ pub(crate) fn paths(sources: &[Vec<u8>], environment: &BTreeMap<String, String>,
 
     // Of a system in /tmp itself, a script may import another one without its extension.
     if PRIVATE_DIRECTORIES.iter().any(|dir| working_dir == *dir) {
-        let neighbours = fs::read_dir(working_dir).into_iter().flatten().flatten().map(|entry| entry.path());
+        let neighbours =
+            fs::read_dir(working_dir).into_iter().flatten().flatten().map(|entry| entry.path());
         paths.extend(neighbours.filter(|path| {
             path.file_stem().and_then(|stem| stem.to_str()).is_some_and(|stem| words.contains(stem))
         }));

@@ -63,7 +63,8 @@ fn visible_paths(layout: &Layout) -> io::Result<BTreeSet<PathBuf>> {
     let environment = env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
         .collect();
-    let mut paths = visible::paths(&visible::sources(layout, &working_dir), &environment, &working_dir);
+    let mut paths =
+        visible::paths(&visible::sources(layout, &working_dir), &environment, &working_dir);
 
     for dir in [layout.sandbox().dir(), layout.working_dir(), Path::new(".")] {
         paths.extend(visible::mount_for(&std::path::absolute(dir)?));
@@ -74,7 +75,11 @@ fn visible_paths(layout: &Layout) -> io::Result<BTreeSet<PathBuf>> {
 }
 
 /// Moves the calling thread into new namespaces, and returns them. `names` is their `/etc/hosts`.
-fn enter_new_namespaces(host: Endpoint, visible: &BTreeSet<PathBuf>, names: &str) -> io::Result<Vec<File>> {
+fn enter_new_namespaces(
+    host: Endpoint,
+    visible: &BTreeSet<PathBuf>,
+    names: &str,
+) -> io::Result<Vec<File>> {
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)?;
 
     // These are opened before they are covered.
@@ -100,7 +105,10 @@ fn enter_new_namespaces(host: Endpoint, visible: &BTreeSet<PathBuf>, names: &str
         bind(format!("/proc/thread-self/fd/{}", source.as_raw_fd()).as_ref(), path)?;
     }
 
-    ["mnt", "ipc", "uts"].iter().map(|kind| File::open(format!("/proc/thread-self/ns/{kind}"))).collect()
+    ["mnt", "ipc", "uts"]
+        .iter()
+        .map(|kind| File::open(format!("/proc/thread-self/ns/{kind}")))
+        .collect()
 }
 
 /// Replaces the private directories by empty ones. `/run` keeps its links, and the directories that

@@ -134,8 +134,12 @@ fn create() -> io::Result<()> {
 
 /// Makes the capabilities that a run needs ambient, so that they survive `execve`.
 fn keep_capabilities() -> io::Result<()> {
-    let needed =
-        [CapabilitySet::SYS_ADMIN, CapabilitySet::SYS_CHROOT, CapabilitySet::NET_ADMIN, CapabilitySet::NET_BIND_SERVICE];
+    let needed = [
+        CapabilitySet::SYS_ADMIN,
+        CapabilitySet::SYS_CHROOT,
+        CapabilitySet::NET_ADMIN,
+        CapabilitySet::NET_BIND_SERVICE,
+    ];
 
     // Only an inheritable capability can become ambient.
     let mut sets = capabilities(None)?;

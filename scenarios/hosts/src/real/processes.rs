@@ -37,8 +37,8 @@ impl Processes {
             running: Mutex::default(),
             #[cfg(target_os = "linux")]
             router: None,
-    #[cfg(target_os = "linux")]
-    isolation: None,
+            #[cfg(target_os = "linux")]
+            isolation: None,
             #[cfg(target_os = "linux")]
             disks: Vec::new(),
             layout,
@@ -76,8 +76,11 @@ impl Processes {
     fn launch(&self, host: Endpoint, launch: Launch) -> io::Result<NativeProcess> {
         let start = || NativeProcess::start(&self.layout, host, launch);
         #[cfg(target_os = "linux")]
-        if let Some(router) = &self.router && let Some(isolation) = &self.isolation {
-            return router.at(self.layout.ip(host), || isolation.enter(host).and_then(|()| start()))?;
+        if let Some(router) = &self.router
+            && let Some(isolation) = &self.isolation
+        {
+            return router
+                .at(self.layout.ip(host), || isolation.enter(host).and_then(|()| start()))?;
         }
         start()
     }

@@ -55,6 +55,10 @@ impl Template {
         Self(Spanned::new(span, text.to_owned()))
     }
 
+    pub(super) fn span(&self) -> Span {
+        self.0.span()
+    }
+
     /// The text as it is written.
     #[must_use]
     pub fn text(&self) -> &str {

@@ -63,6 +63,7 @@ pub(super) fn check(system: &Description, variants: &[String]) -> Located<()> {
     client(system)?;
     names(system)?;
     paths(system)?;
+    isolation(system)?;
     scenario_defaults(system)?;
     promises(system)?;
     sharding(system)?;
@@ -191,6 +192,30 @@ fn paths(system: &Description) -> Located<()> {
     for path in keys(&system.files).chain(of_services) {
         if path.get_ref().split('/').any(|part| matches!(part, "" | "." | "..")) {
             return Err(out_of_range(path, "the file", "a path in {dir}, such as \"data/myid\""));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses commands that reach another machine through its files.
+fn isolation(system: &Description) -> Located<()> {
+    let is_socket = |word: &&str| word.starts_with("/tmp/") && word.contains(".sock");
+    let client = system.client().run.as_ref().map_or("", Template::text);
+
+    for command in system.process.iter().map(|process| &process.run).chain(&system.setup) {
+        if command.text().contains("{dir}/../") {
+            let why = "a node sees only its own {dir}, and nothing in {dir}/..; pass files between \
+                       nodes through {shared}";
+            return invalid(command.span(), why);
+        }
+
+        let words = command.text().split([' ', '\n', '=', ':', '"', '\'']);
+        if let Some(socket) = words.filter(is_socket).find(|socket| client.contains(socket)) {
+            let why = format!(
+                "the client cannot reach {socket}, because each machine has its own /tmp; put the \
+                 socket in {{dir}} or {{shared}}"
+            );
+            return invalid(command.span(), why);
         }
     }
     Ok(())
