@@ -264,6 +264,8 @@ impl Backend for Stdio {
 
 impl Stdio {
     fn run_here(&self, scenario: &Scenario, seed: u64) -> RunResult {
+        let prepared =
+            Sandbox::private().and_then(|dir| Ok((self.prepare().map_err(Error::Sandbox)?, dir)));
         let (runtime, dir) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => return RunResult::failed(error.into()),
