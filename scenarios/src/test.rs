@@ -46,7 +46,7 @@ impl Test {
             path: NodeCommand::locate(name)?,
             arguments: arguments.iter().map(ToString::to_string).collect(),
             environment: Vec::new(),
-            has_private_tmp: false,
+            is_sandboxed: false,
         };
         Ok(Self::of(System::of_node_command(name, program)))
     }

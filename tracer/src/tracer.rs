@@ -52,6 +52,8 @@ pub struct TraceeError {
 pub struct Tracer {
     jobs: BTreeMap<TraceeId, Job>,
     spawned: u64,
+    /// The programs that have run in the last step.
+    active: Vec<TraceeId>,
     cluster: Cluster,
     launcher: Launcher,
     capture: Option<Capture>,
@@ -149,7 +151,14 @@ impl Tracer {
             log: Log::new(config.call_log),
             watchdog: Watchdog::new(),
         };
-        Ok(Self { jobs: BTreeMap::new(), spawned: 0, cluster, launcher, capture: None })
+        Ok(Self {
+            jobs: BTreeMap::new(),
+            spawned: 0,
+            active: Vec::new(),
+            cluster,
+            launcher,
+            capture: None,
+        })
     }
 
     /// Loads a program on a machine. It starts executing in the next [`run`](Self::run).
@@ -184,6 +193,7 @@ impl Tracer {
     /// If a program cannot continue.
     pub fn run(&mut self, now: Duration) -> Result<Option<Duration>, TraceeError> {
         self.set_time(now);
+        self.active.clear();
         for job in self.jobs.values_mut() {
             job.stops = 0;
             job.has_events |= job.tracee.stdio.feed();
@@ -195,10 +205,18 @@ impl Tracer {
             let due = self.jobs.iter_mut().find(|(_, job)| job.is_due(&self.cluster));
             let Some((&tracee, job)) = due else { return Ok(self.next_event()) };
 
+            if !self.active.contains(&tracee) {
+                self.active.push(tracee);
+            }
             let machine = job.tracee.machine;
             job.run(&mut self.cluster).map_err(|error| TraceeError { tracee, machine, error })?;
-            self.poll_other_programs(tracee);
+            self.poll_other_programs(tracee, machine);
         }
+    }
+
+    /// The programs that have run in the last step, in the order of their first turns.
+    pub fn active(&self) -> &[TraceeId] {
+        &self.active
     }
 
     /// Sets the time of the run, at most to the next event, for a change between two steps.
@@ -249,11 +267,20 @@ impl Tracer {
     }
 
     /// Finds the programs that one has reached through the kernel, as with a Unix socket.
-    fn poll_other_programs(&mut self, sender: TraceeId) {
+    fn poll_other_programs(&mut self, sender: TraceeId, machine: usize) {
+        // Without a network there are no sockets, and a cluster may have hundreds of machines.
+        let is_in_reach =
+            |job: &Job| self.cluster.network.is_some() || job.tracee.machine == machine;
+
         let mut files = Vec::new();
         let mut owners = Vec::new();
         for (&id, job) in &self.jobs {
-            if id != sender && !job.is_paused && job.busy == 0 && !job.has_events {
+            if id != sender
+                && is_in_reach(job)
+                && !job.is_paused
+                && job.busy == 0
+                && !job.has_events
+            {
                 let watches = job.tracee.threads.values().flat_map(Thread::watches);
                 files.extend(watches.filter_map(|watch| job.tracee.descriptions.in_kernel(watch)));
                 owners.resize(files.len(), id);
@@ -290,9 +317,9 @@ impl Tracer {
         &mut self.job(tracee).tracee.stdio.streams
     }
 
-    /// Number of unread bytes in the pipe of a program's stdin.
+    /// Bytes of input that a program has not read.
     pub fn unread(&self, tracee: TraceeId) -> u64 {
-        self.jobs[&tracee].tracee.stdio.unread()
+        self.jobs[&tracee].input()
     }
 
     /// How the first process of a program has ended, if it has.

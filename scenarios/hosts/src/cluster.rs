@@ -6,9 +6,8 @@
 //! |---|---|
 //! | `phases.rs` | start, actions and end of a run |
 //! | `faults.rs`, `roles.rs`, `records.rs` | faults, roles and logs |
-//! | `probe.rs`, `events.rs`, `clock.rs`, `fault_log.rs` | what is observed, and in which order |
+//! | `probe.rs`, `events.rs`, `fault_log.rs` | what is observed |
 
-pub(crate) mod clock;
 mod events;
 mod fault_log;
 mod faults;
@@ -32,12 +31,12 @@ use testbed::spec::system::Serves;
 use testbed::workload::Client;
 use tokio::time::sleep;
 
-use self::clock::RunClock;
 use self::events::EventTail;
 use self::fault_log::FaultLog;
 use self::probe::Prober;
 use self::roles::KnownRoles;
 use crate::client::{self, Alarm};
+use crate::host::clock::RunClock;
 use crate::host::disks::Disks;
 use crate::host::launch::Process;
 use crate::host::layout::Layout;
@@ -190,7 +189,7 @@ impl ServerCluster {
     }
 
     /// Adds to the failures of a run what only the cluster knows.
-    fn explain(&self, failures: &mut Vec<Failure>) {
+    pub(crate) fn explain(&self, failures: &mut Vec<Failure>) {
         if let Some(vacancy) = self.state().roles.vacancy.take() {
             for failure in failures.iter_mut() {
                 if let Failure::NoTarget { why, .. } = failure {

@@ -3,9 +3,11 @@
 //! | file | content |
 //! |---|---|
 //! | `sandbox.rs`, `layout.rs` | a cluster's directory, addresses, files and placeholders |
+//! | `clock.rs` | the order of all events of a run |
 //! | `confined.rs` | changes of files that cannot leave that directory |
 //! | `launch.rs` | a command that runs on a host, in real or virtual time |
 //! | `process.rs`, `strays.rs` | a process and its descendants |
+//! | `relay.rs`, `pipes.rs` | the streams of nodes that have no network; those in real time |
 //! | `environment.rs` | the variables of programs in virtual time |
 //! | `excerpt.rs`, `printed.rs` | the lines of a log that a message shows; those of a page |
 //! | `data.rs`, `disks.rs` | the data of a node; its disk in virtual time, and the faults of that |
@@ -15,6 +17,7 @@
 //! | `visible.rs` | what hosts with their own `/tmp` see of the real one |
 
 pub(crate) mod assertions;
+pub(crate) mod clock;
 pub(crate) mod confined;
 pub(crate) mod data;
 #[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64")), path = "host/disks/absent.rs")]
@@ -24,9 +27,11 @@ pub(crate) mod environment;
 pub(crate) mod excerpt;
 pub(crate) mod launch;
 pub mod layout;
+pub(crate) mod pipes;
 pub(crate) mod points;
 pub(crate) mod printed;
 pub(crate) mod process;
+pub(crate) mod relay;
 pub mod sandbox;
 pub(crate) mod strays;
 pub(crate) mod user;
@@ -35,16 +40,18 @@ pub(crate) mod visible;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
 use testbed::spec::scenario::{LinkConditions, Point};
 use tokio::sync::oneshot;
 
+use self::clock::RunClock;
 use self::disks::Disks;
 use self::launch::{Launch, NativeProcess, Process};
 use self::layout::Layout;
 use self::process::Signal;
+use self::relay::Relay;
 use crate::error::Error;
 
 /// The hosts of a cluster. In real time, all calls may block. Dropping the value removes the hosts.
@@ -87,6 +94,14 @@ pub(crate) trait Hosts: Send + Sync {
         NativeProcess::start(self.layout(), host, launch)?.attach()
     }
 
+    /// Connects the nodes on pipes to a relay from now on. Containers have no such nodes.
+    fn relay_to(self: Arc<Self>, _relay: Weak<dyn Relay>, _clock: Arc<dyn RunClock>) {}
+
+    /// Bytes from the relay that a node has not read.
+    fn unread_input(&self, _node: Endpoint) -> u64 {
+        0
+    }
+
     /// Completes the logs in the directories of the hosts.
     fn write_logs(&self) {}
 
@@ -110,6 +125,9 @@ pub(crate) trait Hardware: Sync {
     /// [`Hosts::start`].
     fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported>;
 
+    /// Whether a host may be waiting for a slow disk, or for threads that are held back.
+    fn is_slowed_down(&self, host: Endpoint) -> bool;
+
     /// The disks of the hosts.
     fn disks(&self) -> &Disks;
 
@@ -129,11 +147,12 @@ pub(crate) struct State {
 impl State {
     /// The state of a host with these programs, which come from [`Launch::start_servers`].
     pub(crate) fn of(layout: &Layout, host: Endpoint, programs: &mut [impl Process]) -> Self {
-        let mut servers = layout.servers(host).into_iter().zip(programs.iter_mut());
-        let ended = servers.find_map(|(server, program)| {
+        let mut servers = layout.servers(host).into_iter();
+        let ended = programs.iter_mut().find_map(|program| {
+            let name = servers.next().and_then(|server| server.name);
             let hint =
                 if program.ended()?.success() { "it must stay in the foreground; " } else { "" };
-            let name = server.name.map_or(String::new(), |name| format!("{name}: "));
+            let name = name.map_or(String::new(), |name| format!("{name}: "));
             Some(format!("{name}{hint}{}", program.exit_summary()?))
         });
 

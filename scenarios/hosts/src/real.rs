@@ -41,10 +41,11 @@ use self::layout::{Layout, NODES_MAX, OWN_SUBNET};
 use self::processes::Processes;
 use self::sandbox::Sandbox;
 use crate::cluster::ServerCluster;
-use crate::cluster::clock::MachineClock;
+use crate::cluster::phases::Phases;
 use crate::cluster::probe::Setup;
 use crate::error::{Error, cannot_start};
 use crate::host::Hosts;
+use crate::host::clock::{MachineClock, RunClock};
 pub use crate::host::{layout, sandbox};
 
 /// Where the processes of a system run.
@@ -166,7 +167,19 @@ impl Backend for RealBackend {
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        let (cluster, runtime) = match self.create(scenario, seed) {
+        self.run_cluster(scenario, seed, ServerCluster::new)
+    }
+}
+
+impl RealBackend {
+    /// Runs a scenario on the cluster that `new_cluster` makes of this backend's hosts.
+    pub(crate) fn run_cluster<C: Phases>(
+        self,
+        scenario: &Scenario,
+        seed: u64,
+        new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
+    ) -> RunResult {
+        let (cluster, runtime) = match self.create(scenario, seed, new_cluster) {
             Ok(created) => created,
             Err(error) => return RunResult::failed(error.into()),
         };
@@ -183,16 +196,15 @@ impl Backend for RealBackend {
         cluster.complete(&mut result);
         result
     }
-}
 
-impl RealBackend {
     /// Creates a cluster whose processes do not run yet. With `local`, the calling thread and the
     /// threads of the runtime are in the network of the clients afterwards.
-    fn create(
+    fn create<C>(
         self,
         scenario: &Scenario,
         seed: u64,
-    ) -> Result<(Arc<ServerCluster>, Runtime), Error> {
+        new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
+    ) -> Result<(Arc<C>, Runtime), Error> {
         interrupt::listen();
 
         let sandbox = Sandbox::claim(None)?;
@@ -215,7 +227,7 @@ impl RealBackend {
             .enable_all()
             .build()
             .map_err(cannot_start("threads"))?;
-        Ok((Arc::new(ServerCluster::new(hosts, Arc::new(MachineClock::start()))), runtime))
+        Ok((Arc::new(new_cluster(hosts, Arc::new(MachineClock::start()))), runtime))
     }
 
     /// Starts the scenario's cluster, calls `is_up` once it is ready, and keeps it running until
@@ -228,7 +240,7 @@ impl RealBackend {
         scenario: &Scenario,
         is_up: impl FnOnce(&Layout) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let (cluster, runtime) = self.create(scenario, 0)?;
+        let (cluster, runtime) = self.create(scenario, 0, ServerCluster::new)?;
         let keep = async {
             cluster.start(Setup::Due).await?;
             is_up(cluster.layout())?;

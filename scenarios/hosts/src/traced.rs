@@ -45,12 +45,18 @@ mod run {
         Err(NoVirtualTime::Platform)
     }
 
-    pub(super) fn run(_: &Virtual, _: &Scenario, _seed: u64) -> Result<RunResult, Failure> {
+    pub(super) fn run(
+        _: &Virtual,
+        _: &Scenario,
+        _seed: u64,
+        _new_cluster: impl Sized,
+    ) -> Result<RunResult, Failure> {
         Err(Failure::NeedsRealTime { what: NoVirtualTime::Platform.to_string() })
     }
 }
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use testbed::interrupt;
@@ -59,7 +65,11 @@ use testbed::run::result::RunResult;
 use testbed::run::runner::on_new_thread;
 use testbed::spec::scenario::{Fault, FaultKind, Scenario};
 
+use crate::cluster::ServerCluster;
+use crate::cluster::phases::Phases;
 use crate::error::NoVirtualTime;
+use crate::host::Hosts;
+use crate::host::clock::RunClock;
 use crate::host::data::unsupported_in_virtual_time;
 use crate::real::RealBackend;
 
@@ -81,6 +91,18 @@ impl Virtual {
     /// The reason why they cannot.
     pub fn probe() -> Result<(), NoVirtualTime> {
         run::probe()
+    }
+
+    /// Runs a scenario on the cluster that `new_cluster` makes of the machines.
+    pub(crate) fn run_cluster<C: Phases>(
+        &self,
+        scenario: &Scenario,
+        seed: u64,
+        new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C + Send,
+    ) -> RunResult {
+        on_tracing_thread(|| {
+            run::run(self, scenario, seed, new_cluster).unwrap_or_else(RunResult::failed)
+        })
     }
 }
 
@@ -116,7 +138,7 @@ impl Backend for Virtual {
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        on_tracing_thread(|| run::run(self, scenario, seed).unwrap_or_else(RunResult::failed))
+        self.run_cluster(scenario, seed, ServerCluster::new)
     }
 
     fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
@@ -126,7 +148,7 @@ impl Backend for Virtual {
 
 /// Performs a run in virtual time on a thread with its own descriptors. The run must open and close
 /// all its files itself.
-pub(crate) fn on_tracing_thread(run: impl FnOnce() -> RunResult + Send) -> RunResult {
+fn on_tracing_thread(run: impl FnOnce() -> RunResult + Send) -> RunResult {
     // What listens for signals outlives the run, so it must not start there.
     interrupt::listen();
 

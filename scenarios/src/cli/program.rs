@@ -40,7 +40,7 @@ impl ProgramFlags {
             path: NodeCommand::locate(name)?,
             arguments: arguments.to_vec(),
             environment: self.env.clone(),
-            has_private_tmp: false,
+            is_sandboxed: false,
         };
         Ok(Some(System::of_node_command(name, program)))
     }

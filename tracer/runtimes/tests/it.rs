@@ -27,7 +27,7 @@ workload = { kind = "broadcast", clients = 3, duration = "6s", deadline = "5s", 
 fn bytes(command: &[&str], seed: u64) -> String {
     let arguments = command[1..].iter().map(ToString::to_string).collect();
     let program = NodeCommand {
-        has_private_tmp: false,
+        is_sandboxed: false,
         path: NodeCommand::locate(command[0]).unwrap(),
         arguments,
         environment: Vec::new(),

@@ -52,12 +52,6 @@ impl<E> Queue<E> {
         let (ticket, event) = next.remove_entry();
         Some((ticket.time, event))
     }
-
-    /// Number of events that were ever scheduled, which is the number of the next ticket.
-    #[must_use]
-    pub fn scheduled(&self) -> u64 {
-        self.scheduled
-    }
 }
 
 #[cfg(test)]

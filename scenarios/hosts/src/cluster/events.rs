@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use checker::NodeEvent;
 use serde_json::{Map, Value};
 
-use super::clock::RunClock;
+use crate::host::clock::RunClock;
 
 /// JSON that is not an event which the checker reads.
 #[derive(Debug, thiserror::Error)]
@@ -100,7 +100,7 @@ mod tests {
     use std::io::Write as _;
 
     use super::*;
-    use crate::cluster::clock::MachineClock;
+    use crate::host::clock::MachineClock;
 
     #[test]
     fn events_are_read_once_and_only_from_complete_lines() {

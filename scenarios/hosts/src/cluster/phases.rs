@@ -19,11 +19,11 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::ServerCluster;
-use super::clock::number_from_one;
 use super::events::{self, EventTail, InvalidEvent};
 use super::probe::{Output, Prober, RETRY_AFTER, Setup};
 use crate::client::{self, Alarm};
 use crate::error::{Error, NotYet, cannot_start, of_host};
+use crate::host::clock::number_from_one;
 use crate::host::launch::{Launch, Process, Purpose};
 use crate::host::{Hosts, assertions, data};
 
@@ -73,14 +73,18 @@ async fn serves(
     Ok(())
 }
 
-impl ServerCluster {
+/// A cluster as its backend sees it.
+pub(crate) trait Phases {
     /// Starts the cluster, and takes it through the phases of a run. `stop` is first polled when
     /// the workload begins, and ends the run early if it completes.
-    pub(crate) async fn run(
-        self: &Arc<Self>,
-        setup: Setup,
-        stop: impl Future<Output = ()>,
-    ) -> RunResult {
+    async fn run(self: &Arc<Self>, setup: Setup, stop: impl Future<Output = ()>) -> RunResult;
+
+    /// Completes the result of a run whose tasks have ended, with the logs and the data.
+    fn complete(&self, result: &mut RunResult);
+}
+
+impl Phases for ServerCluster {
+    async fn run(self: &Arc<Self>, setup: Setup, stop: impl Future<Output = ()>) -> RunResult {
         if let Err(error) = self.start(setup).await {
             return RunResult { events: self.drain(), ..RunResult::failed(error.into()) };
         }
@@ -110,9 +114,15 @@ impl ServerCluster {
         run.finish(exited, self.messages())
     }
 
-    /// Completes the result of a run whose tasks have ended, with the logs and the data.
-    pub(crate) fn complete(&self, result: &mut RunResult) {
+    fn complete(&self, result: &mut RunResult) {
         result.artifacts = self.artifacts();
+        self.complete_without_logs(result);
+    }
+}
+
+impl ServerCluster {
+    /// Adds the assertions and the data to a result, and numbers its events.
+    pub(crate) fn complete_without_logs(&self, result: &mut RunResult) {
         result.assertions = assertions::collect(self.layout());
 
         let is_aborted = result

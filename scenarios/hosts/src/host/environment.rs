@@ -2,6 +2,12 @@
 //! variables that they may need.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use parking_lot::Mutex;
+use testbed::spec::system::NodeCommand;
+
+type Variables = BTreeMap<String, String>;
 
 /// Beginnings of the variables that runtimes and version managers need.
 const NEEDED: &str = "PATH HOME LANG LC_ TZ LD_ PYTHON PYENV VIRTUAL_ENV CONDA UV_ RUBY RBENV \
@@ -17,7 +23,7 @@ const FIXED: [(&str, &str); 2] =
     [("PYTHONDONTWRITEBYTECODE", "1"), ("_JAVA_OPTIONS", "-XX:-UsePerfData")];
 
 /// The variables of runtimes, and those whose names occur in these contents of files.
-pub(crate) fn reduced(files: &[Vec<u8>]) -> BTreeMap<String, String> {
+pub(crate) fn reduced(files: &[Vec<u8>]) -> Variables {
     let is_among =
         |name: &str, all: &str| all.split_whitespace().any(|start| name.starts_with(start));
     let is_named =
@@ -28,4 +34,20 @@ pub(crate) fn reduced(files: &[Vec<u8>]) -> BTreeMap<String, String> {
         .filter(|(name, _)| is_among(name, NEEDED) || (!is_among(name, VOLATILE) && is_named(name)))
         .chain(FIXED.map(|(name, value)| (name.into(), value.into())))
         .collect()
+}
+
+/// The same for the program of a node.
+pub(crate) fn of_node(program: &NodeCommand) -> Variables {
+    // The selection searches the whole program, so it is made once for all runs.
+    static KNOWN: Mutex<BTreeMap<Vec<PathBuf>, Variables>> = Mutex::new(BTreeMap::new());
+
+    // The program may be an interpreter, and its script an argument.
+    let mut paths = vec![program.path.clone()];
+    paths.extend(program.arguments.iter().map(PathBuf::from).filter(|path| path.is_file()));
+    let select = |paths: &Vec<PathBuf>| {
+        let files: Vec<_> = paths.iter().filter_map(|path| std::fs::read(path).ok()).collect();
+        reduced(&files)
+    };
+
+    KNOWN.lock().entry(paths).or_insert_with_key(select).clone()
 }

@@ -2,18 +2,20 @@
 
 use std::fs::File;
 use std::io;
-use std::process::{ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::VARIABLE;
+use testbed::spec::system::NodeCommand;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::sleep;
 
 use super::excerpt::last_lines;
 use super::layout::Layout;
+use super::pipes::NodePipes;
 use super::process::{ProcessGroup, ending, tail};
 use super::{assertions, strays};
 use crate::error::{Error, cannot_start};
@@ -24,6 +26,11 @@ pub(crate) const REPLY_BYTES_MAX: usize = 16 << 20;
 const TAIL_BYTES_MAX: u64 = 1 << 20;
 /// Poll interval for the end of a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The environment variables with the directory of a node on pipes, and with the names in each
+/// group. `init` has only the fields that Maelstrom sends, since a node may refuse others.
+const DATA_DIR: &str = "SPLITBRAIN_DATA_DIR";
+const GROUPS: &str = "SPLITBRAIN_GROUPS";
 
 /// A command to start.
 pub(crate) struct Launch {
@@ -39,6 +46,9 @@ pub(crate) enum Purpose {
     /// A process of a node or a service, with its name if there are several. Its stdout goes to
     /// its log.
     Server { name: Option<String> },
+    /// A node whose three streams go to the [`Relay`](super::relay::Relay). It has neither a script
+    /// nor a log.
+    Node(NodeCommand),
     /// The `setup` of a node.
     Setup { stdout: File },
     /// The client of a session, which answers requests.
@@ -52,6 +62,7 @@ impl Purpose {
     pub(crate) fn assertions_file(&self) -> Option<String> {
         let program = match self {
             Self::Server { name } => name.as_deref().unwrap_or("server").replace('/', "_"),
+            Self::Node(_) => String::new(),
             Self::Client { session } => format!("client-{session}"),
             Self::Setup { .. } | Self::Helper { .. } => return None,
         };
@@ -67,6 +78,9 @@ impl Launch {
         start: impl Fn(Self) -> io::Result<P>,
     ) -> Result<Vec<P>, Error> {
         let mut launches = Vec::new();
+        if let Some(node) = layout.node_command() {
+            launches.push(Self::of_node(layout, host, node.clone()).map_err(cannot_start(host))?);
+        }
         for server in layout.servers(host) {
             let log = layout.log(host, server.name.as_deref());
             launches.push(Self {
@@ -77,6 +91,18 @@ impl Launch {
         }
 
         launches.into_iter().map(|launch| start(launch).map_err(cannot_start(host))).collect()
+    }
+
+    fn of_node(layout: &Layout, host: Endpoint, mut node: NodeCommand) -> io::Result<Self> {
+        node.environment.push((DATA_DIR.to_owned(), layout.seen_dir(host).display().to_string()));
+        if layout.scenario().has_groups() {
+            let names: Vec<String> = layout.nodes().map(|node| node.to_string()).collect();
+            let halves = serde_json::json!(names.split_at(names.len() / 2));
+            node.environment.push((GROUPS.to_owned(), halves.to_string()));
+        }
+
+        let log = File::open("/dev/null")?;
+        Ok(Self { script: String::new(), purpose: Purpose::Node(node), log })
     }
 }
 
@@ -126,6 +152,7 @@ impl Log {
 /// A program in real time.
 pub(crate) struct NativeProcess {
     pub(crate) process: ProcessGroup,
+    pub(crate) node_pipes: Option<NodePipes>,
     log: Log,
     pipes: Option<Pipes>,
 }
@@ -140,7 +167,12 @@ impl NativeProcess {
     /// Starts a command in the network of the calling thread.
     pub(crate) fn start(layout: &Layout, host: Endpoint, launch: Launch) -> io::Result<Self> {
         let Launch { script, purpose, log } = launch;
-        let mut command = match purpose {
+        let mut command = match &purpose {
+            Purpose::Node(node) => {
+                let mut command = Command::new(&node.path);
+                command.args(&node.arguments).envs(node.environment.iter().cloned());
+                command
+            }
             Purpose::Server { .. } | Purpose::Setup { .. } => layout.server_shell(&script, host)?,
             Purpose::Client { .. } | Purpose::Helper { .. } => layout.shell(&script),
         };
@@ -150,7 +182,12 @@ impl NativeProcess {
         }
 
         command.stdin(Stdio::null()).stderr(log.try_clone()?);
+        let mut node_pipes = None;
         match purpose {
+            Purpose::Node(_) => {
+                node_pipes = Some(NodePipes::create(&mut command)?);
+                command.env(strays::MARK, layout.dir(host))
+            }
             Purpose::Server { .. } => {
                 command.stdout(log.try_clone()?).env(strays::MARK, layout.dir(host))
             }
@@ -159,7 +196,7 @@ impl NativeProcess {
         };
 
         let log = Log::rest_of(&log)?;
-        Ok(Self { process: ProcessGroup::spawn(&mut command)?, log, pipes: None })
+        Ok(Self { process: ProcessGroup::spawn(&mut command)?, node_pipes, log, pipes: None })
     }
 
     /// Registers its pipes, if it has any, with the runtime of the calling thread.

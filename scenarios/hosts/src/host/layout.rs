@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
 use testbed::spec::scenario::{Scenario, search_path};
-use testbed::spec::system::{Template, Variant, text};
+use testbed::spec::system::{NodeCommand, Template, Variant, text};
 
 use super::sandbox::Sandbox;
 use super::user::User;
@@ -118,6 +118,11 @@ impl Layout {
         self.scenario.variant()
     }
 
+    /// The program of the nodes, if it takes the place of the processes of a system file.
+    pub(crate) fn node_command(&self) -> Option<&NodeCommand> {
+        self.scenario.system().node_command.as_ref()
+    }
+
     pub(crate) fn seed(&self) -> u64 {
         self.seed
     }
@@ -128,13 +133,13 @@ impl Layout {
     }
 
     pub(crate) fn nodes(&self) -> impl Iterator<Item = Endpoint> + Clone + use<> {
-        (1..=u64::from(self.scenario.cluster.nodes)).map(Endpoint::Node)
+        self.scenario.nodes().map(Endpoint::Node)
     }
 
     /// The group of a node. Groups have consecutive nodes, and are numbered from 0.
     fn group_of(&self, host: Endpoint) -> Option<u16> {
         let size = self.scenario.cluster.nodes / self.system().group_count();
-        Some(u16::try_from(host.node()? - 1).ok()? / size)
+        Some(u16::try_from(host.node()? - self.scenario.nodes().start()).ok()? / size)
     }
 
     /// The nodes of a group.
@@ -177,7 +182,8 @@ impl Layout {
 
     /// The data directory of a host.
     pub(crate) fn data(&self, host: Endpoint) -> PathBuf {
-        self.dir(host).join(DATA)
+        // Only a system file puts files and logs beside the data.
+        if self.node_command().is_some() { self.dir(host) } else { self.dir(host).join(DATA) }
     }
 
     /// Path of a log of a host. Its name is that of the artifact.

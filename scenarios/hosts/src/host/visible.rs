@@ -24,9 +24,12 @@ const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 pub(crate) fn sources(layout: &Layout, working_dir: &Path) -> Vec<Vec<u8>> {
     let scenario = layout.scenario();
     let values = layout.system().parameters.names().filter_map(|name| scenario.parameter(name));
-    let own: Vec<_> =
-        values.map(text).chain(scenario.system().text.clone()).map(String::into_bytes).collect();
+    with_scripts(values.map(text).chain(scenario.system().text.clone()).collect(), working_dir)
+}
 
+/// Some texts, and the scripts that they name.
+pub(crate) fn with_scripts(texts: Vec<String>, working_dir: &Path) -> Vec<Vec<u8>> {
+    let own: Vec<_> = texts.into_iter().map(String::into_bytes).collect();
     let named: BTreeSet<_> = own.iter().flat_map(|text| path_words(text)).collect();
     let is_script = |path: &PathBuf| {
         path.metadata()

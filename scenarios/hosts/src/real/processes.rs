@@ -1,8 +1,10 @@
 //! Hosts as processes of this machine: each in namespaces of its own, or all on loopback.
 
+mod relay;
+
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
@@ -12,9 +14,12 @@ use testbed::cluster::Endpoint;
 #[cfg(target_os = "linux")]
 use super::{disk, isolation::Isolation, router::Router};
 use crate::error::Error;
+use crate::host::clock::RunClock;
 use crate::host::launch::{Launch, NativeProcess, Process};
 use crate::host::layout::Layout;
+use crate::host::pipes::NodePipes;
 use crate::host::process::{Signal, wait_for_killed};
+use crate::host::relay::Relay;
 use crate::host::{Hosts, LinkChange, State, strays};
 
 /// The processes of a cluster. The fields are dropped in this order.
@@ -187,6 +192,17 @@ impl Hosts for Processes {
             return Ok(());
         }
         unreachable!("refused before the start: {change:?} from {from} to {to}")
+    }
+
+    fn relay_to(self: Arc<Self>, relay: Weak<dyn Relay>, clock: Arc<dyn RunClock>) {
+        let Some(relay) = relay.upgrade() else { return };
+        tokio::spawn(async move { self.serve_relay(&*relay, &*clock).await });
+    }
+
+    fn unread_input(&self, node: Endpoint) -> u64 {
+        let running = self.running.lock();
+        let processes = running.get(&node).into_iter().flatten();
+        processes.filter_map(|process| process.node_pipes.as_ref()).map(NodePipes::unread).sum()
     }
 
     fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Process>> {

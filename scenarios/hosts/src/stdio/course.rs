@@ -1,10 +1,11 @@
 //! What stage 6 of the course adds to the nodes: the action `move` and the role `second_leader`.
-//! `systems/stdio.toml` declares both. The scheduler and the cluster know neither.
+//! `systems/stdio.toml` declares both.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use checker::NodeEventKind;
 use serde_json::json;
 use testbed::cluster::Endpoint;
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
@@ -12,12 +13,20 @@ use testbed::spec::scenario::{Action, Scenario};
 use testbed::workload::protocol::field;
 use tokio::time::{sleep, timeout};
 
-use super::cluster::{LeaderRole, StdioCluster};
 use super::groups;
+use super::hosts::RoutedHosts;
+use super::session::Session;
+use crate::host::Hosts as _;
 
 /// The group that the keys leave, and the one that takes them.
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
+
+/// A role that stands for the leader of one group.
+pub(super) struct LeaderRole {
+    pub(super) name: &'static str,
+    pub(super) group: usize,
+}
 
 pub(super) const ROLES: &[LeaderRole] = &[LeaderRole { name: "second_leader", group: TARGET }];
 
@@ -36,7 +45,7 @@ pub(super) fn unsupported(scenario: &Scenario) -> Option<&'static str> {
 }
 
 /// Performs `move`: asks the nodes in turn until one confirms it, and then retires the first group.
-pub(super) struct Operator(pub(super) Arc<StdioCluster>);
+pub(super) struct Operator(pub(super) Arc<RoutedHosts>);
 
 #[async_trait]
 impl Actions for Operator {
@@ -46,9 +55,9 @@ impl Actions for Operator {
         _: usize,
         actions: Vec<Action<Endpoint>>,
     ) -> FaultResult {
-        let Self(cluster) = self;
-        let sources = cluster.members(SOURCE);
-        let targets = cluster.members(TARGET);
+        let Self(hosts) = self;
+        let sources = hosts.router.lock().groups.members(SOURCE).to_vec();
+        let targets = hosts.router.lock().groups.members(TARGET).to_vec();
         let first = actions[0].target.and_then(Endpoint::node).expect("it takes one node");
 
         let mut last = "no node was up".to_owned();
@@ -57,7 +66,8 @@ impl Actions for Operator {
                 break;
             }
 
-            let Some(replied) = cluster.ask(node, json!({ "type": "move" })) else {
+            let session = Session { hosts: hosts.clone(), client: hosts.operator(), node };
+            let Some(replied) = session.send(&mut json!({ "type": "move" })) else {
                 sleep(RETRY_AFTER).await;
                 continue;
             };
@@ -68,7 +78,11 @@ impl Actions for Operator {
 
             if field(&reply.body, "type").and_then(checker::Value::as_str) == Some("move_ok") {
                 for (source, target) in sources.iter().zip(&targets) {
-                    cluster.retire(*source, *target);
+                    hosts.router_now().groups.retire(*source, *target);
+                    if let Err(error) = hosts.kill(Endpoint::Node(*source)) {
+                        return FaultResult::Failed(error.to_string());
+                    }
+                    hosts.router_now().note(*source, NodeEventKind::other("stopped for good", []));
                 }
                 return FaultResult::Fired;
             }

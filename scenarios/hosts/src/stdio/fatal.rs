@@ -11,6 +11,7 @@ use testbed::workload::protocol::ReplyError;
 use super::network::Address;
 use super::routing::LineError;
 use crate::host::process::ending;
+use crate::host::relay::End;
 
 /// Number of bytes of an unterminated line that are decoded, and of characters that are shown.
 const DECODED_BYTES_MAX: usize = 1000;
@@ -21,16 +22,11 @@ const SHOWN_CHARS_MAX: usize = 200;
 pub(super) enum Fatal {
     #[error("cannot be started: {0}")]
     Start(io::Error),
-    #[error("cannot log its calls: {0}")]
-    CallLog(io::Error),
     #[error("has ended with {}{}", ending(*.0), exit_advice(*.0))]
     Exited(ExitStatus),
     #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
     #[error("{error}{}", tracer_advice(.error))]
-    Traced {
-        #[from]
-        error: tracer::Error,
-    },
+    Traced { error: tracer::Error },
 
     #[error("has printed this on stdout:\n  {line}\n{error}")]
     WrongMessage { line: String, error: LineError },
@@ -75,6 +71,17 @@ pub(super) enum Fatal {
     LargeDir { limit: ByteSize },
 }
 
+impl From<End> for Fatal {
+    fn from(end: End) -> Self {
+        match end {
+            End::Exited(status) => Self::Exited(status),
+            End::Deadlock => Self::Deadlock,
+            #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+            End::Traced(error) => Self::Traced { error },
+        }
+    }
+}
+
 impl Fatal {
     /// The error of a node that does not end this line.
     pub(super) fn unterminated(line: &[u8]) -> Self {
@@ -85,7 +92,7 @@ impl Fatal {
     /// A short name for what the node did wrong. `None` if it only needs real time.
     pub(super) fn misbehavior(&self) -> Option<&'static str> {
         Some(match self {
-            Self::Start(_) | Self::CallLog(_) => "a node cannot start",
+            Self::Start(_) => "a node cannot start",
             Self::Exited(_) => "a node stopped",
             Self::WrongMessage { .. } | Self::Unterminated { .. } => "a wrong message",
             Self::WrongReply { .. } => "a wrong reply",

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -15,10 +16,11 @@ use testbed::cluster::messages::LogLine;
 use testbed::interrupt;
 use testbed::run::result::Failure;
 use testbed::units::nanoseconds;
-use tracer::{Command, Error, TraceeError, TraceeId, Tracer};
+use tracer::{Command, Error, Streams, TraceeError, TraceeId, Tracer};
 
 use super::job::Job;
 use crate::host::printed::Lines;
+use crate::host::relay::{End, Output, Relay};
 
 /// Time after which the programs notice a change. The runner's stamps, one nanosecond apart, fit in
 /// between.
@@ -38,10 +40,14 @@ const COMMAND_CHARS_MAX: usize = 60;
 pub(super) struct Driver {
     pub(super) tracer: Tracer,
     jobs: BTreeMap<TraceeId, Job>,
+    /// It owns the machines, so they must not own it.
+    pub(super) relay: Option<Weak<dyn Relay>>,
+    /// The programs whose streams go to the relay, by the ids of their nodes.
+    relayed: BTreeMap<u64, TraceeId>,
     /// The time up to which all events are handled.
     pub(super) now: Duration,
-    /// The time of the next event.
-    pub(super) next: Option<Duration>,
+    /// The time of the tracer's next event.
+    next: Option<Duration>,
     /// Wakes the task that waits for that time.
     pub(super) waker: Waker,
     /// The time at which the workload began.
@@ -61,6 +67,8 @@ impl Driver {
         Self {
             tracer,
             jobs: BTreeMap::new(),
+            relay: None,
+            relayed: BTreeMap::new(),
             now: Duration::ZERO,
             next: None,
             waker: Waker::noop().clone(),
@@ -73,10 +81,23 @@ impl Driver {
         }
     }
 
+    fn relay(&self) -> Option<Arc<dyn Relay>> {
+        self.relay.as_ref()?.upgrade()
+    }
+
+    /// The time of the next event of the tracer or the relay.
+    pub(super) fn next_event(&self) -> Option<Duration> {
+        let Some(relay) = self.relay() else { return self.next };
+        if relay.has_failed() {
+            return None;
+        }
+        self.next.into_iter().chain(relay.next_delivery(&self.waker)).min()
+    }
+
     /// Handles all events up to a time.
     pub(super) fn advance(&mut self, to: Duration) {
         while !self.is_over {
-            let Some(next) = self.next.filter(|next| *next <= to) else {
+            let Some(next) = self.next_event().filter(|next| *next <= to) else {
                 self.now = to;
                 return;
             };
@@ -87,17 +108,57 @@ impl Driver {
 
     /// Runs the programs at the present time until all are idle, and collects their output.
     fn step(&mut self) {
+        self.relay_input();
         let next = self.tracer.run(self.now);
-        for (&program, job) in &mut self.jobs {
+        self.relay_output();
+        for (&program, job) in self.jobs.iter_mut().filter(|(_, job)| job.relayed_node().is_none())
+        {
             job.collect(&mut self.tracer, program, self.now, &mut self.printed);
         }
 
         match next {
             _ if interrupt::is_requested() => self.fail(Failure::Interrupted),
             Ok(next) => self.next = next,
-            Err(stopped) => self.fail(self.explain(&stopped)),
+            Err(stopped) => self.report(stopped),
         }
         self.show_progress();
+    }
+
+    fn relay_input(&mut self) {
+        let Some(relay) = self.relay() else { return };
+        relay.deliver(self.now, &mut |node, bytes| {
+            let Some(&program) = self.relayed.get(&node) else { return 0 };
+            let stdin = &mut self.tracer.streams(program).stdin;
+            stdin.extend(bytes);
+            stdin.len()
+        });
+    }
+
+    fn relay_output(&mut self) {
+        let Some(relay) = self.relay() else { return };
+        for program in self.tracer.active().to_vec() {
+            let Some(node) = self.jobs[&program].relayed_node() else { continue };
+            let end = match self.tracer.status(program) {
+                Some(status) => Some(End::Exited(status)),
+                None => self.tracer.is_deadlocked(program).then_some(End::Deadlock),
+            };
+
+            let Streams { stdout, stderr, .. } = self.tracer.streams(program);
+            relay.accept(self.now, node, Output { stdout, stderr, end });
+            stdout.clear();
+            stderr.clear();
+        }
+    }
+
+    /// Ends the run because the tracer has stopped a program.
+    fn report(&mut self, stopped: TraceeError) {
+        let node = self.jobs[&stopped.tracee].relayed_node();
+        let Some((relay, node)) = self.relay().zip(node) else {
+            return self.fail(self.explain(&stopped));
+        };
+
+        let end = Some(End::Traced(stopped.error));
+        relay.accept(self.now, node, Output { stdout: &[], stderr: &[], end });
     }
 
     fn fail(&mut self, failure: Failure) {
@@ -131,6 +192,7 @@ impl Driver {
             Error::Exec(error) => error,
             other => io::Error::other(format!("it {other}")),
         })?;
+        self.relayed.extend(job.relayed_node().map(|node| (node, program)));
         self.jobs.insert(program, job);
         Ok(program)
     }
@@ -138,6 +200,7 @@ impl Driver {
     /// Kills a program, and forgets it.
     pub(super) fn remove(&mut self, program: TraceeId) {
         self.change().remove(program);
+        self.relayed.retain(|_, other| *other != program);
         if let Some(mut job) = self.jobs.remove(&program) {
             job.end_line(self.now, &mut self.printed);
         }

@@ -34,13 +34,19 @@ impl Job {
     }
 
     pub(super) fn is_server(&self) -> bool {
-        matches!(self.purpose, Purpose::Server { .. })
+        matches!(self.purpose, Purpose::Server { .. } | Purpose::Node(_))
+    }
+
+    /// The id of the node, if its streams go to the relay.
+    pub(super) fn relayed_node(&self) -> Option<u64> {
+        self.host.node().filter(|_| matches!(self.purpose, Purpose::Node(_)))
     }
 
     /// Its name in the log of calls.
     pub(super) fn name(&self) -> String {
         match &self.purpose {
             Purpose::Server { name } => name.as_deref().unwrap_or("server").replace(' ', "-"),
+            Purpose::Node(_) => "node".to_owned(),
             Purpose::Setup { .. } => "setup".to_owned(),
             Purpose::Client { session } => format!("client-{session}"),
             Purpose::Helper { .. } => "command".to_owned(),
@@ -50,7 +56,7 @@ impl Job {
     /// Its name as the subject of a sentence.
     pub(super) fn title(&self) -> String {
         match (&self.purpose, self.host) {
-            (Purpose::Server { .. }, host) => host.to_string(),
+            (Purpose::Server { .. } | Purpose::Node(_), host) => host.to_string(),
             (Purpose::Setup { .. }, host) => format!("the setup of {host}"),
             (Purpose::Client { session }, _) => format!("client {session}"),
             (Purpose::Helper { .. }, Endpoint::Clients) => "a command".to_owned(),
@@ -105,7 +111,7 @@ impl Job {
         let source = match (&self.purpose, self.host) {
             (Purpose::Server { name }, Endpoint::Node(_)) => name.clone(),
             (Purpose::Server { .. } | Purpose::Client { .. }, _) => Some(self.title()),
-            (Purpose::Setup { .. } | Purpose::Helper { .. }, _) => return,
+            (Purpose::Node(_) | Purpose::Setup { .. } | Purpose::Helper { .. }, _) => return,
         };
         if !text.is_empty() {
             let node = self.host.node().unwrap_or(0);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -22,14 +22,15 @@ use super::driver::Driver;
 use super::job::Job;
 use super::shared::{SharedDriver, TracedProcess};
 use super::view::View;
-use crate::cluster::clock::RunClock;
 use crate::error::Error;
+use crate::host::clock::RunClock;
 use crate::host::data::NodeDirs;
 use crate::host::disks::Disks;
 use crate::host::launch::{Launch, Log, Process, Purpose};
 use crate::host::layout::Layout;
 use crate::host::points::Points;
 use crate::host::process::Signal;
+use crate::host::relay::Relay;
 use crate::host::{Hardware, Hosts, LinkChange, State, assertions};
 
 /// The machines of a cluster and of its clients. The fields are dropped in this order.
@@ -66,7 +67,7 @@ const CLOCK_SKEW: Duration = Duration::from_millis(1);
 fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     let root = layout.dir(node);
 
-    let mut exempt = Vec::new();
+    let mut exempt = vec![root.join(assertions::SUFFIX)];
     for server in layout.servers(node) {
         exempt.push(layout.log(node, server.name.as_deref()));
         let asserted = Purpose::Server { name: server.name }.assertions_file();
@@ -88,7 +89,8 @@ impl Machines {
         recording: Config,
     ) -> Result<Arc<Self>, Failure> {
         let mut config = view.config(layout, recording);
-        config.network = Some(Network::new(stream(seed, "network", 0).random()));
+        config.network =
+            view.is_connected.then(|| Network::new(stream(seed, "network", 0).random()));
 
         let disks = Disks::new(layout.scenario(), seed, |host| dirs_of(layout, host));
         let mut hosts = BTreeMap::new();
@@ -97,10 +99,11 @@ impl Machines {
             machine.disk = (host != Endpoint::Clients).then(|| disks.of(host).clone());
 
             // Clients and actions may use the directory of any node.
+            let owners = [host].into_iter().chain(view.is_connected.then_some(Endpoint::Clients));
             machine.directories = (host != Endpoint::Clients)
-                .then(|| [host, Endpoint::Clients].map(|owner| owner.to_string().into()).to_vec());
+                .then(|| owners.map(|owner| owner.to_string().into()).collect());
 
-            let earlier_nodes = host.node().map_or(0, |node| node as u32 - 1);
+            let earlier_nodes = layout.nodes().position(|node| node == host).unwrap_or(0) as u32;
             machine.clock.jump(Duration::ZERO, earlier_nodes * CLOCK_SKEW);
 
             let mut state = Host { machine: config.machines.len(), ..Host::default() };
@@ -110,7 +113,7 @@ impl Machines {
         }
 
         let tracer = Tracer::start(config)
-            .map_err(|error| Failure::NeedsRealTime { what: format!("the servers {error}") })?;
+            .map_err(|error| Failure::NeedsRealTime { what: format!("the nodes {error}") })?;
         let title = format!("{}, seed {}", layout.scenario().system().name, layout.seed());
         Ok(Arc::new(Self {
             hosts,
@@ -175,23 +178,28 @@ impl Machines {
         host.clock.push(now, *clock);
     }
 
+    fn change_network(&self, change: impl FnOnce(&mut Network)) {
+        if self.view.is_connected {
+            change(self.driver.get().change().network());
+        }
+    }
+
     /// Stops or resumes a whole machine: its programs, its clock and its network.
     fn set_suspended(&self, at: Endpoint, is_suspended: bool) {
         self.host(at).is_suspended = is_suspended;
         self.hold_programs(at);
         self.change_clock(at, |clock, now| clock.set_stopped(now, is_suspended));
-        self.driver.get().change().network().set_suspended(self.layout.ip(at), is_suspended);
+        self.change_network(|network| network.set_suspended(self.layout.ip(at), is_suspended));
     }
 
     fn cut_power(&self, at: Endpoint) {
         // The logs that a server writes itself may lose their end.
         assertions::search_logs(&self.layout, at);
         let machine = self.host(at).machine;
-        let mut driver = self.driver.get();
 
         // The network goes first, so that no peer hears of the end of a connection.
-        driver.change().network().power_off(self.layout.ip(at));
-        driver.change().power_off(machine);
+        self.change_network(|network| network.power_off(self.layout.ip(at)));
+        self.driver.get().change().power_off(machine);
     }
 }
 
@@ -204,7 +212,7 @@ impl Hosts for Machines {
         if !self.host(host).servers.is_empty() {
             return Ok(());
         }
-        self.driver.get().change().network().power_on(self.layout.ip(host));
+        self.change_network(|network| network.power_on(self.layout.ip(host)));
 
         let servers =
             Launch::start_servers(&self.layout, host, |launch| self.launch(host, launch))?;
@@ -261,6 +269,16 @@ impl Hosts for Machines {
         Ok(Box::new(self.launch(host, launch)?))
     }
 
+    fn relay_to(self: Arc<Self>, relay: Weak<dyn Relay>, _: Arc<dyn RunClock>) {
+        self.driver.get().relay = Some(relay);
+    }
+
+    fn unread_input(&self, node: Endpoint) -> u64 {
+        let host = self.host(node);
+        let driver = self.driver.get();
+        host.servers.iter().map(|server| driver.tracer.unread(server.id)).sum()
+    }
+
     fn hardware(&self) -> Option<&dyn Hardware> {
         Some(self)
     }
@@ -289,6 +307,10 @@ impl Hardware for Machines {
             _ => return Err(Unsupported),
         }
         Ok(())
+    }
+
+    fn is_slowed_down(&self, host: Endpoint) -> bool {
+        self.points.has_slow_threads(host) || self.disks.is_slow(host, self.now())
     }
 
     fn disks(&self) -> &Disks {

@@ -16,10 +16,11 @@ use tracer::Config;
 use super::machines::Machines;
 use super::view::{View, seen_sandbox};
 use super::{Virtual, setup};
-use crate::cluster::ServerCluster;
-use crate::cluster::clock::RunClock as _;
+use crate::cluster::phases::Phases;
 use crate::cluster::probe::Setup;
 use crate::error::{Error, NoVirtualTime, unusable};
+use crate::host::Hosts;
+use crate::host::clock::RunClock;
 use crate::host::layout::{Layout, OWN_SUBNET};
 use crate::host::sandbox::Sandbox;
 
@@ -28,24 +29,37 @@ pub(super) fn probe() -> Result<(), NoVirtualTime> {
 }
 
 /// Runs a scenario on the calling thread. An error means that its cluster was not created.
-pub(super) fn run(backend: &Virtual, scenario: &Scenario, seed: u64) -> Result<RunResult, Failure> {
+pub(super) fn run<C: Phases>(
+    backend: &Virtual,
+    scenario: &Scenario,
+    seed: u64,
+    new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
+) -> Result<RunResult, Failure> {
     let layout = lay_out(scenario, seed)?;
 
     // The paused clock jumps to the next timer whenever all tasks wait.
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("timers need no resources").block_on(run_cluster(backend, Arc::new(layout)))
+    runtime.expect("timers need no resources").block_on(run_cluster(
+        backend,
+        Arc::new(layout),
+        new_cluster,
+    ))
 }
 
 /// Creates the directories and the files of all hosts.
 fn lay_out(scenario: &Scenario, seed: u64) -> Result<Layout, Error> {
     let sandbox = Sandbox::private()?;
-    let layout =
-        Layout::mounted(Arc::new(scenario.clone()), sandbox, seen_sandbox(), OWN_SUBNET, seed)?;
+    let seen_at = seen_sandbox(sandbox.dir());
+    let layout = Layout::mounted(Arc::new(scenario.clone()), sandbox, seen_at, OWN_SUBNET, seed)?;
     layout.write_all_files()?;
     Ok(layout)
 }
 
-async fn run_cluster(backend: &Virtual, layout: Arc<Layout>) -> Result<RunResult, Failure> {
+async fn run_cluster<C: Phases>(
+    backend: &Virtual,
+    layout: Arc<Layout>,
+    new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
+) -> Result<RunResult, Failure> {
     let view = View::of(&layout)?;
     let call_log = backend.call_log.as_deref().map(create).transpose()?;
     let done = setup::ahead(&layout, &view).await?;
@@ -56,7 +70,7 @@ async fn run_cluster(backend: &Virtual, layout: Arc<Layout>) -> Result<RunResult
         machines.driver.get().tracer.capture(create(path)?).map_err(unusable(path))?;
     }
 
-    let cluster = Arc::new(ServerCluster::new(machines.clone(), machines.clone()));
+    let cluster = Arc::new(new_cluster(machines.clone(), machines.clone()));
     let phases = async {
         // The clocks must not be behind the files of a setup that has run ahead.
         sleep(done.as_ref().map_or(Duration::ZERO, |done| done.took)).await;
@@ -65,7 +79,8 @@ async fn run_cluster(backend: &Virtual, layout: Arc<Layout>) -> Result<RunResult
     };
     let mut result = machines.driver.drive(phases).await.unwrap_or_else(RunResult::failed);
 
-    let mut inputs = Inputs { environment: view.environment, ..Inputs::default() };
+    let mut inputs =
+        Inputs { command: view.command_line, environment: view.environment, ..Inputs::default() };
     inputs.files.extend(done.into_iter().flat_map(|done| done.opened));
     add_records(backend, &machines, inputs, &mut result);
     cluster.complete(&mut result);

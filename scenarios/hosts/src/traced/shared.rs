@@ -62,7 +62,7 @@ impl SharedDriver {
             }
 
             driver.waker.clone_from(task.waker());
-            if let Some(next) = driver.next {
+            if let Some(next) = driver.next_event() {
                 timer.as_mut().reset(self.began + next);
                 if timer.as_mut().poll(task).is_ready() {
                     task.waker().wake_by_ref();

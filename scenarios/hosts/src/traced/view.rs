@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::getuid;
 use testbed::spec::scenario::search_path;
-use tracer::{Command, Config, MOUNT_POINT, User};
+use testbed::spec::system::NodeCommand;
+use tracer::{Command, Config, Isolation, MOUNT_POINT, User};
 
 use super::job::Job;
 use crate::error::{Error, unusable};
@@ -17,18 +18,29 @@ use crate::host::{environment, user, visible};
 /// The last part of the path at which programs see the sandbox.
 const SANDBOX_NAME: &str = "run";
 
-/// The path at which programs see the sandbox.
-pub(super) fn seen_sandbox() -> PathBuf {
-    Path::new(MOUNT_POINT).join(SANDBOX_NAME)
+/// Bytes that a node of the grader may keep in its `/tmp` and the like. They are in memory.
+const SANDBOXED_BYTES_MAX: u64 = 32 << 20;
+
+/// The path at which programs see a sandbox. With namespaces, it is the same in every run.
+pub(super) fn seen_sandbox(sandbox: &Path) -> PathBuf {
+    match tracer::probe() {
+        Ok(Isolation::None) => sandbox.to_owned(),
+        _ => Path::new(MOUNT_POINT).join(SANDBOX_NAME),
+    }
 }
 
 /// The environment, the directories and the user of all programs of a run.
-#[derive(Clone, Hash)]
+#[derive(Clone, Default, Hash)]
 pub(super) struct View {
+    /// The program of the nodes and its arguments, unless a system file has them.
+    pub(super) command_line: Vec<String>,
+    /// Whether the machines have a network and `{shared}`.
+    pub(super) is_connected: bool,
     pub(super) environment: BTreeMap<String, String>,
     working_dir: PathBuf,
     /// What the system needs of this machine's `/tmp`, and of the other private directories.
     visible: BTreeSet<PathBuf>,
+    private_bytes_max: Option<u64>,
     /// The `user` of the system file, if this program runs as root.
     account: Option<Account>,
 }
@@ -44,8 +56,11 @@ impl View {
     pub(super) fn of(layout: &Layout) -> Result<Self, Error> {
         let working_dir = layout.working_dir();
         let working_dir = fs::canonicalize(working_dir).map_err(unusable(working_dir))?;
-        let sources = visible::sources(layout, &working_dir);
+        if let Some(node) = layout.node_command() {
+            return Ok(Self::of_node(node, working_dir));
+        }
 
+        let sources = visible::sources(layout, &working_dir);
         let mut environment = environment::reduced(&sources);
         environment.insert("PATH".to_owned(), search_path().to_string_lossy().into_owned());
         environment.retain(|name, _| {
@@ -60,7 +75,35 @@ impl View {
             uid: user.uid.as_raw(),
             gid: user.gid.as_raw(),
         });
-        Ok(Self { environment, working_dir, visible, account })
+        Ok(Self {
+            environment,
+            working_dir,
+            visible,
+            account,
+            is_connected: true,
+            ..Self::default()
+        })
+    }
+
+    /// The view of nodes that have only their pipes.
+    fn of_node(node: &NodeCommand, working_dir: PathBuf) -> Self {
+        let command_line = [&[node.path.display().to_string()], &node.arguments[..]].concat();
+        let mut environment = environment::of_node(node);
+        environment.remove("TMPDIR");
+        environment.extend(node.environment.iter().cloned());
+
+        let view = Self { command_line, environment, working_dir, ..Self::default() };
+        if node.is_sandboxed {
+            return Self { private_bytes_max: Some(SANDBOXED_BYTES_MAX), ..view };
+        }
+
+        let sources = visible::with_scripts(view.command_line.clone(), &view.working_dir);
+        let mut visible = visible::paths(&sources, &view.environment, &view.working_dir);
+
+        // A whole argument is a path even if it has spaces.
+        let arguments = view.command_line.iter().flat_map(fs::canonicalize);
+        visible.extend(arguments.filter_map(|path| visible::mount_for(&path)));
+        Self { visible, ..view }
     }
 
     /// Completes the config of a tracer.
@@ -69,6 +112,7 @@ impl View {
             directory: layout.sandbox().dir().to_owned(),
             name: SANDBOX_NAME.to_owned(),
             visible: self.visible.iter().cloned().collect(),
+            private_bytes_max: self.private_bytes_max,
             user: self.account.as_ref().map(|&Account { uid, gid, .. }| User { uid, gid }),
             ..rest
         }
@@ -85,6 +129,13 @@ impl View {
             environment.insert("LOGNAME".to_owned(), account.name.clone());
         }
 
+        let mut command = Command::shell(&job.script);
+        if let Purpose::Node(node) = &job.purpose {
+            command.program.clone_from(&node.path);
+            command.arguments = node.arguments.iter().map(Into::into).collect();
+            environment.extend(node.environment.iter().cloned());
+        }
+
         Command {
             name: job.name(),
             environment: environment
@@ -92,9 +143,9 @@ impl View {
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
             working_dir: Some(self.working_dir.clone()),
-            has_input: matches!(job.purpose, Purpose::Client { .. }),
-            merges_output: job.is_server(),
-            ..Command::shell(&job.script)
+            has_input: matches!(job.purpose, Purpose::Client { .. } | Purpose::Node(_)),
+            merges_output: matches!(job.purpose, Purpose::Server { .. }),
+            ..command
         }
     }
 }

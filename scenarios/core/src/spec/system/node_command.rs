@@ -29,8 +29,8 @@ pub struct NodeCommand {
     pub arguments: Vec<String>,
     /// The variables of `--env`.
     pub environment: Vec<(String, String)>,
-    /// Whether each node gets a private `/tmp` in virtual time, instead of the machine's.
-    pub has_private_tmp: bool,
+    /// Whether the `/tmp` of each node in virtual time is small, and has nothing of the real one.
+    pub is_sandboxed: bool,
 }
 
 /// Reason why a file cannot be run.

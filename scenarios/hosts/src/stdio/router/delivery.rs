@@ -5,12 +5,12 @@ use std::time::Duration;
 use checker::text::shortened;
 use testbed::cluster::messages::Loss;
 use testbed::units::ByteSize;
-use world::Arrivals;
+use world::{Arrivals, Queue};
 
-use super::{Event, Scheduler};
+use super::Router;
+use crate::host::relay::WriteInput;
 use crate::stdio::fatal::Fatal;
 use crate::stdio::network::{Address, Packet};
-use crate::stdio::node::Node;
 
 /// Maximum bytes of the messages that are on their way or unread, and of the stores of the
 /// services.
@@ -29,7 +29,57 @@ const UNREAD_MAX: usize = 32 << 20;
 /// Maximum number of characters of the message that the report of a storm shows.
 const SHOWN_CHARS_MAX: usize = 120;
 
-impl Scheduler {
+/// The messages that are on their way.
+#[derive(Default)]
+pub(super) struct InFlight {
+    arrivals: Queue<Arrival>,
+    bytes: usize,
+    /// The nodes that have just been set up, so that the input which was held back is due.
+    released: Vec<u64>,
+    /// Number of messages that nodes were given. It is the `id` of the last one.
+    delivered: u64,
+}
+
+struct Arrival {
+    packet: Packet,
+    /// Its index in the transcript, if it is recorded.
+    index: Option<usize>,
+}
+
+impl InFlight {
+    pub(super) fn release(&mut self, node: u64) {
+        self.released.push(node);
+    }
+}
+
+impl Router {
+    /// The time at which the next message arrives.
+    pub(in crate::stdio) fn next_delivery(&self) -> Option<Duration> {
+        if self.failure.initialized() {
+            None
+        } else if self.in_flight.released.is_empty() {
+            self.in_flight.arrivals.first().map(|(ticket, _)| ticket.time)
+        } else {
+            Some(self.now)
+        }
+    }
+
+    /// Passes on all messages that have arrived by now.
+    pub(in crate::stdio) fn deliver_due(&mut self, write: &mut WriteInput<'_>) {
+        while let Some(id) = self.in_flight.released.pop() {
+            if let Some(port) = self.ports.get_mut(&id) {
+                port.given += port.held.len() as u64;
+                write(id, &std::mem::take(&mut port.held));
+            }
+        }
+
+        while !self.failure.initialized()
+            && let Some((_, arrival)) = self.in_flight.arrivals.pop_until(self.now)
+        {
+            self.arrive(arrival, write);
+        }
+    }
+
     /// Puts a message on the network.
     pub(in crate::stdio) fn send(&mut self, packet: Packet) {
         let Packet { from, src, dest, .. } = packet;
@@ -58,32 +108,32 @@ impl Scheduler {
     }
 
     fn schedule_arrival(&mut self, time: Duration, packet: &Packet, index: Option<usize>) {
-        self.in_flight_bytes += packet.body.len() + MESSAGE_OVERHEAD;
-        self.queue.schedule(time, Event::Arrival { packet: packet.clone(), index });
+        self.in_flight.bytes += packet.body.len() + MESSAGE_OVERHEAD;
+        self.in_flight.arrivals.schedule(time, Arrival { packet: packet.clone(), index });
     }
 
     /// Counts a message against the rate of its sender, and ends the run if there are too many.
     fn check_rate(&mut self, id: u64, packet: &Packet) {
         let now = self.now;
-        let Some(running) = &mut self.node(id).process else { return };
-        running.sent_until = running.sent_until.max(now) + SEND_INTERVAL;
+        let Some(port) = self.ports.get_mut(&id) else { return };
+        port.sent_until = port.sent_until.max(now) + SEND_INTERVAL;
 
-        let is_too_fast = running.sent_until > now + SEND_INTERVAL * BURST_MAX;
-        if (self.backend.is_virtual && is_too_fast) || self.in_flight_bytes > BACKLOG_MAX {
+        let is_too_fast = port.sent_until > now + SEND_INTERVAL * BURST_MAX;
+        if (self.backend.is_virtual && is_too_fast) || self.in_flight.bytes > BACKLOG_MAX {
             self.fail(id, storm(packet));
         }
     }
 
     /// Passes a message to its receiver, unless the link is cut by now or the receiver is down.
-    pub(super) fn arrive(&mut self, packet: Packet, index: Option<usize>) {
+    fn arrive(&mut self, Arrival { packet, index }: Arrival, write: &mut WriteInput<'_>) {
         let Packet { from, src, dest, ref body } = packet;
-        self.in_flight_bytes -= body.len() + MESSAGE_OVERHEAD;
+        self.in_flight.bytes -= body.len() + MESSAGE_OVERHEAD;
 
         if self.network.link(from, dest).is_cut {
             return self.transcript.lose(index, Loss::Partition);
         }
         if let Address::Node(id) = dest
-            && self.node(id).is_down()
+            && !self.ports.contains_key(&id)
         {
             return self.transcript.lose(index, Loss::Down);
         }
@@ -95,39 +145,40 @@ impl Scheduler {
 
         match (from, dest) {
             (Address::Node(id), Address::Service(name)) => self.serve(id, name, body),
-            (_, Address::Node(id)) => self.deliver(id, &packet),
+            (_, Address::Node(id)) => self.deliver(id, &packet, write),
             _ => unreachable!("only nodes send to services, and replies to clients take no time"),
         }
     }
 
     /// Adds a message to the input of a node.
-    fn deliver(&mut self, id: u64, packet: &Packet) {
+    fn deliver(&mut self, id: u64, packet: &Packet, write: &mut WriteInput<'_>) {
         let Packet { from, src, dest, ref body } = *packet;
-        self.delivered += 1;
+        self.in_flight.delivered += 1;
         let line = format!(
             "{{\"id\":{},\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}\n",
-            self.delivered
+            self.in_flight.delivered
         );
         let is_setup = from == Address::Client(self.scenario.sessions());
-        let Node { process: Some(running), is_paused, .. } = self.node(id) else { return };
+        let Some(port) = self.ports.get_mut(&id) else { return };
 
         // Few nodes can handle a message before `init`, unless they have asked for it.
         let is_awaited = is_setup
             || matches!(from, Address::Service(_))
-            || (running.has_spoken && matches!(src, Address::Node(_)));
-        if running.setup.is_empty() || is_awaited {
-            running.give(line.as_bytes());
+            || (port.has_spoken && matches!(src, Address::Node(_)));
+        let unread = if port.setup.is_empty() || is_awaited {
+            port.given += line.len() as u64;
+            write(id, line.as_bytes())
         } else {
-            running.held.extend(line.as_bytes());
-        }
+            port.held.extend(line.as_bytes());
+            port.held.len()
+        };
 
         // A paused node cannot read, so more input may wait for it.
-        let unread_max = if *is_paused { BACKLOG_MAX } else { UNREAD_MAX };
-        if running.streams.stdin.len() + running.held.len() > unread_max {
+        let unread_max = if port.is_paused { BACKLOG_MAX } else { UNREAD_MAX };
+        if unread > unread_max {
             let blamed = if let Address::Node(sender) = from { sender } else { id };
             self.fail(blamed, storm(packet));
         }
-        self.wake(id, self.now);
     }
 
     /// Lets a service reply to the request of a node.

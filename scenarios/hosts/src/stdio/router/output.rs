@@ -1,9 +1,9 @@
-//! What the scheduler does with the lines that a node prints.
+//! What the router does with the lines that a node prints.
 
 use checker::Value;
 use testbed::workload::protocol::field;
 
-use super::Scheduler;
+use super::Router;
 use crate::stdio::fatal::Fatal;
 use crate::stdio::network::Address;
 use crate::stdio::routing::{self, LineError, Message, Reply};
@@ -19,23 +19,23 @@ const REPLY_BYTES_MAX: usize = 1 << 30;
 /// The Antithesis SDK for Python prints this on stdout, which its user cannot prevent.
 const SDK_GREETING: &[u8] = b"Assertion output will be sent to: ";
 
-impl Scheduler {
-    /// Routes the complete lines of a node's stdout, and removes them from the buffer. Its first
-    /// `known` bytes are left from earlier turns, and have no newline.
-    pub(super) fn take_stdout(&mut self, id: u64, bytes: &mut Vec<u8>, known: usize) {
-        let complete =
-            memchr::memrchr(b'\n', &bytes[known..]).map_or(0, |newline| known + newline + 1);
-        for line in bytes[..complete].split(|byte| *byte == b'\n') {
-            if self.failure.is_none()
+impl Router {
+    /// Routes the lines that these bytes on a node's stdout complete.
+    pub(in crate::stdio) fn take_stdout(&mut self, id: u64, new: &[u8]) {
+        let Some(port) = self.ports.get_mut(&id).filter(|_| !new.is_empty()) else { return };
+        let lines = complete_lines(&mut port.stdout, new);
+        let too_long = (port.stdout.len() > LINE_MAX).then(|| Fatal::unterminated(&port.stdout));
+
+        for line in lines.split(|byte| *byte == b'\n') {
+            if !self.failure.initialized()
                 && let Err(error) = self.route(id, line)
             {
                 self.fail(id, Fatal::WrongMessage { line: routing::shown(line), error });
             }
         }
 
-        bytes.drain(..complete);
-        if bytes.len() > LINE_MAX {
-            self.fail(id, Fatal::unterminated(bytes));
+        if let Some(fatal) = too_long {
+            self.fail(id, fatal);
         }
     }
 
@@ -54,8 +54,8 @@ impl Scheduler {
             Message::Follower => self.step_down(id),
             Message::ToClient { client, body } => self.reply(id, client, body)?,
             Message::ToServer(packet) => {
-                if let Some(running) = &mut self.node(id).process {
-                    running.has_spoken |= matches!(packet.dest, Address::Node(_));
+                if let Some(port) = self.ports.get_mut(&id) {
+                    port.has_spoken |= matches!(packet.dest, Address::Node(_));
                 }
                 self.send(packet);
             }
@@ -96,8 +96,8 @@ impl Scheduler {
 
     /// Takes a reply to the request of a setup that has this `msg_id`.
     fn continue_setup(&mut self, reply: &Reply, answered: u64) -> Result<(), LineError> {
-        let Some(running) = &mut self.node(reply.node).process else { return Ok(()) };
-        let Some(request) = running.setup.pop_front_if(|open| open["msg_id"] == answered) else {
+        let Some(port) = self.ports.get_mut(&reply.node) else { return Ok(()) };
+        let Some(request) = port.setup.pop_front_if(|open| open["msg_id"] == answered) else {
             return Ok(());
         };
 
@@ -109,15 +109,15 @@ impl Scheduler {
         Ok(())
     }
 
-    /// Records the complete lines of a node's stderr, and removes them from the buffer.
-    pub(super) fn take_stderr(&mut self, id: u64, bytes: &mut Vec<u8>) {
-        let complete = memchr::memrchr(b'\n', bytes).map_or(0, |newline| newline + 1);
-        let complete =
-            if bytes.len() - complete > STDERR_LINE_MAX { bytes.len() } else { complete };
+    /// Records the lines that these bytes on a node's stderr complete.
+    pub(in crate::stdio) fn take_stderr(&mut self, id: u64, new: &[u8]) {
+        let Some(port) = self.ports.get_mut(&id).filter(|_| !new.is_empty()) else { return };
+        let mut lines = complete_lines(&mut port.stderr, new);
+        if port.stderr.len() > STDERR_LINE_MAX {
+            lines.append(&mut port.stderr);
+        }
 
-        for part in bytes[..complete]
-            .split(|byte| *byte == b'\n')
-            .flat_map(|line| line.chunks(STDERR_LINE_MAX))
+        for part in lines.split(|byte| *byte == b'\n').flat_map(|line| line.chunks(STDERR_LINE_MAX))
         {
             let line = String::from_utf8_lossy(part).trim_end().to_owned();
             if self.backend.log.stderr {
@@ -125,14 +125,22 @@ impl Scheduler {
             }
             self.transcript.print(id, line, self.now);
         }
-        bytes.drain(..complete);
     }
 
-    /// The same for a node that has ended. Its last line needs no newline.
-    pub(super) fn flush_stderr(&mut self, id: u64, bytes: &mut Vec<u8>) {
-        if !bytes.is_empty() {
-            bytes.push(b'\n');
-        }
-        self.take_stderr(id, bytes);
+    /// Records the last line of a node that has ended. It needs no newline.
+    pub(in crate::stdio) fn flush_stderr(&mut self, id: u64) {
+        self.take_stderr(id, b"\n");
     }
+}
+
+/// Continues an unfinished line. Returns the lines that are complete now, and keeps the rest.
+fn complete_lines(unfinished: &mut Vec<u8>, new: &[u8]) -> Vec<u8> {
+    let Some(newline) = memchr::memrchr(b'\n', new) else {
+        unfinished.extend_from_slice(new);
+        return Vec::new();
+    };
+
+    let (ends, rest) = new.split_at(newline + 1);
+    unfinished.extend_from_slice(ends);
+    std::mem::replace(unfinished, rest.to_vec())
 }

@@ -64,7 +64,7 @@ impl RunClock for MachineClock {
 
 /// Replaces the indexes by numbers from 1. Nanoseconds make long numbers, and only their order
 /// counts.
-pub(super) fn number_from_one(result: &mut RunResult) {
+pub(crate) fn number_from_one(result: &mut RunResult) {
     let operations = result.history.iter_mut().filter_map(|event| Some((0, event.index.as_mut()?)));
     let events =
         result.events.iter_mut().map(|event| (event.node.unwrap_or_default(), &mut event.index));
