@@ -60,3 +60,8 @@ pub fn quoted(word: &str) -> String {
 pub fn seconds(nanoseconds: u64) -> String {
     format!("{:.3} s", nanoseconds as f64 / 1e9)
 }
+
+/// The name of a host that an event gives as the id of a node, or as the name of a service.
+pub fn host_name(host: &serde_json::Value) -> String {
+    host.as_str().map_or_else(|| format!("n{host}"), str::to_owned)
+}

@@ -188,6 +188,10 @@ impl SystemHooks for StoreHooks {
         }
     }
 
+    fn models_services(&self) -> bool {
+        true
+    }
+
     fn sections(&self) -> &'static [&'static str] {
         &["step"]
     }

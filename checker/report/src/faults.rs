@@ -32,6 +32,11 @@ pub(crate) fn faults(run: &Run) -> Vec<Fault> {
         let NodeEventKind::Other { kind, fields } = &event.kind else {
             continue;
         };
+        // A service has no lane that could show its losses.
+        if kind == "disk_loss" && event.node.is_none() {
+            let text = text::shortened(&event.kind.sentence(false).unwrap_or_default(), TEXT_MAX);
+            faults.push(Fault { from: at, to: at, text, number: None });
+        }
         if kind != "fault" {
             continue;
         }
@@ -143,7 +148,7 @@ fn text(fields: &Map<String, Value>) -> String {
             .filter(|(role, _)| !role.is_empty() && rest.starts_with(*role));
         match here.max_by_key(|(role, _)| role.len()) {
             Some((role, nodes)) => {
-                let nodes = nodes.as_array().into_iter().flatten().map(|node| format!("n{node}"));
+                let nodes = nodes.as_array().into_iter().flatten().map(text::host_name);
                 text += &nodes.collect::<Vec<_>>().join(", ");
                 rest = &rest[role.len()..];
             }

@@ -4,6 +4,7 @@ use serde_json::{Map, Value};
 
 use super::{NodeEventKind, ShardEvent, Transition};
 use crate::history::Version;
+use crate::text::host_name;
 
 impl NodeEventKind {
     /// Describes the event, without its node. Returns `None` for events that occur for every log
@@ -86,7 +87,11 @@ fn test_event(kind: &NodeEventKind, is_evidence: bool) -> Option<String> {
             format!("#### STEP {}: {}", number(fields, "step"), what.replace("  ", " "))
         }
         NodeEventKind::Other { kind, fields } if kind == "disk_loss" => {
-            format!("its disk {}", text(fields, "what").unwrap_or("loses data"))
+            let what = text(fields, "what").unwrap_or("loses data");
+            match text(fields, "service") {
+                Some(service) => format!("the disk of {service} {what}"),
+                None => format!("its disk {what}"),
+            }
         }
         NodeEventKind::Other { kind, .. } if kind == "healed" => {
             "==== the workload is over and all faults are healed".to_owned()
@@ -113,8 +118,8 @@ fn nodes(ids: impl Iterator<Item = u64>) -> String {
 fn fault(fields: &Map<String, Value>) -> String {
     let roles = fields.get("roles").and_then(Value::as_object);
     let role = |(role, ids): (&String, &Value)| {
-        let ids = ids.as_array().into_iter().flatten().filter_map(Value::as_u64);
-        format!("{role} is {}", nodes(ids))
+        let names: Vec<_> = ids.as_array().into_iter().flatten().map(host_name).collect();
+        format!("{role} is {}", names.join(", "))
     };
     let roles: Vec<String> = roles.into_iter().flatten().map(role).collect();
     let roles = match roles.as_slice() {
@@ -122,10 +127,11 @@ fn fault(fields: &Map<String, Value>) -> String {
         roles => format!(" [{}]", roles.join("; ")),
     };
 
+    let target = fields.get("target").map(host_name).unwrap_or_default();
     let phase = match text(fields, "phase").unwrap_or_default() {
         "begin" => String::new(),
-        "hit" => format!(" HITS n{}", number(fields, "target")),
-        "refusal" => format!(" LEAVES n{} DOWN", number(fields, "target")),
+        "hit" => format!(" HITS {target}"),
+        "refusal" => format!(" LEAVES {target} DOWN"),
         _ => " IS OVER".to_owned(),
     };
 

@@ -153,6 +153,12 @@ impl Endpoint {
         }
     }
 
+    /// The target of all endpoints that run the same programs: `all` for a node.
+    #[must_use]
+    pub fn with_peers(self) -> Target {
+        if self.node().is_some() { Target::All } else { self.into() }
+    }
+
     /// Its own random stream for a purpose. `index` distinguishes several of one endpoint.
     #[must_use]
     pub fn stream(self, seed: u64, purpose: &str, index: u64) -> StdRng {

@@ -66,8 +66,8 @@ pub enum Error {
     Runtime(io::Error),
     #[error("cannot start {name}: {error}")]
     Start { name: String, error: io::Error },
-    #[error("`setup` of {node} fails: {how}")]
-    Setup { node: Endpoint, how: String },
+    #[error("`setup` of {host} fails: {how}")]
+    Setup { host: Endpoint, how: String },
     #[error("{host} has exited: {how}")]
     Exited { host: Endpoint, how: String },
     /// The cluster is not ready, and waiting would not help.

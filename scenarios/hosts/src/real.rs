@@ -160,7 +160,7 @@ impl Backend for RealBackend {
         // A disk that can be filled is a file system in memory.
         let may_fill = |host: &Target| {
             disk::is_filled(scenario, *host)
-                || (scenario.random.is_some() && scenario.variant().tolerates("disk-full"))
+                || (scenario.random.is_some() && scenario.variant().tolerates("disk-full", *host))
         };
         let hosts = scenario.nodes().map(Endpoint::Node).chain(scenario.services());
         disk::size(scenario).saturating_mul(hosts.map(Target::from).filter(may_fill).count() as u64)

@@ -186,7 +186,7 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     let tested = SystemUnderTest { workload: own_workload, ..SystemUnderTest::new(system.leak()) };
     let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?;
     text += &scenario::expectations(&flags, &scenario.checks())?;
-    if flags.nemesis.iter().any(|fault| !fault.affects(scenario.cluster.nodes)) {
+    if flags.nemesis.iter().any(|fault| !fault.affects(&scenario)) {
         eprintln!("note: a single node has no links, so network faults have no effect");
     }
 

@@ -21,6 +21,7 @@ mod replay;
 mod runner;
 mod safety;
 mod search;
+mod services;
 mod systems;
 #[path = "../../../examples/workload/tickets.rs"]
 mod tickets;

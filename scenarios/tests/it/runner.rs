@@ -31,9 +31,11 @@ use testbed::workload::limits::PROGRESS;
 use crate::sut;
 
 /// A scenario for our store, whose nodes stop when their disk fails, as those of the backend do.
+/// Drawn faults hit only its nodes.
 fn scenario(faults: &str) -> Arc<Scenario> {
     let (name, file) = SHIPPED.into_iter().find(|(name, _)| *name == "kv").unwrap();
-    let system = System::parse(name, name, &[file, "disk.stops_on_error = true"]).unwrap();
+    let changes = "disk.stops_on_error = true\nservices.coordination.tolerates = []";
+    let system = System::parse(name, name, &[file, changes]).unwrap();
     let text = format!("name = \"a test\"\n{faults}");
     Arc::new(SystemUnderTest::new(system.leak()).parse("test", "test.toml", &text).unwrap())
 }

@@ -1,7 +1,7 @@
 //! The first run of a system, which shows `random` where to aim.
 //!
 //! ```text
-//!  calm │ a node is cut off │ healed │ … │ all are killed │ calm
+//!  calm │ a node is cut off │ healed │ … │ all are killed │ calm │ a service is killed │ …
 //!       └─► time until the nodes do something new, and until a write succeeds again
 //! ```
 //!
@@ -66,13 +66,15 @@ pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a S
         let result = thread::scope(|scope| scope.spawn(|| backend.run_aside(&first, 0)).join());
         let result = result.unwrap_or_default();
         result.discard_data();
-        observe(&first, &result)
+
+        let of_services =
+            scenario.drawn_services().map(|service| (service, observe(&first, &result, service)));
+        Survey { of_services: of_services.collect(), ..observe(&first, &result, Target::All) }
     }))
 }
 
-/// The scenario of the survey: each victim fails in turn, and then all nodes crash.
+/// The scenario of the survey: each victim fails in turn, then all nodes crash, then each service.
 fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
-    let kinds = scenario.drawn_kinds(limits);
     let victims = if scenario.cluster.nodes == 1 {
         Vec::new()
     } else if scenario.variant().always_shows_leader() {
@@ -86,7 +88,8 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
     let mut at = if victims.is_empty() { 10 * CALM } else { CALM };
 
     // Only faults that `random` may draw are allowed, so each step has alternatives.
-    let mut add = |choices: &[Fault], lasts| {
+    let mut add = |target, choices: &[Fault], lasts| {
+        let kinds = scenario.kinds_at(limits, target);
         if let Some(fault) = choices.iter().find(|fault| kinds.contains(&fault.kind())) {
             first.faults.push(ScheduledFault::within(fault.clone(), at, at + lasts));
             at += lasts + CALM;
@@ -95,19 +98,21 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
 
     for victim in victims {
         let cut = Fault::Isolate { group: victim.into(), from: None };
-        add(&[cut, Fault::Pause(victim.into()), Fault::Kill(victim.into())], OUTAGE);
+        add(victim, &[cut, Fault::Pause(victim.into()), Fault::Kill(victim.into())], OUTAGE);
     }
 
     let crashes = [Fault::Kill, Fault::PowerLoss, Fault::Restart];
-    add(&crashes.map(|crash| crash(Target::All.into())), TIMEOUT_MIN);
+    for target in scenario.drawn_targets() {
+        add(target, &crashes.map(|crash| crash(target.into())), TIMEOUT_MIN);
+    }
 
     first.workload.duration = at;
     first.workload.deadline = DEADLINE;
     first
 }
 
-/// Extracts the timeouts and the kinds of calls from the first run.
-fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
+/// Extracts the timeouts and the kinds of calls from the first run, for all nodes or for a service.
+fn observe(scenario: &Scenario, result: &RunResult, target: Target) -> Survey {
     let is_write = |event: &&Event| event.kind == EventKind::Ok && !event.f.contains("read");
     let writes: Vec<Duration> = result
         .history
@@ -119,6 +124,7 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
         .calls
         .made
         .iter()
+        .filter(|made| made.host.with_peers() == target)
         .filter(|made| {
             made.kind.call != Call::Log || scenario.profile().transport == Transport::Tcp
         })
@@ -134,7 +140,12 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
     let is_new = |made: &&CallRecord| {
         !steady.contains_key(&*made.kind) && !is_of_workload(scenario, &made.kind)
     };
-    let failovers = CALM..scenario.workload.duration.saturating_sub(CALM + TIMEOUT_MIN);
+    let is_of_service = |crash: &&ScheduledFault| {
+        scenario.drawn_services().any(|service| crash.fault.targets() == [service.into()])
+    };
+    let of_service = scenario.faults.iter().find(is_of_service);
+    let end_of_nodes = of_service.map_or(scenario.workload.duration, ScheduledFault::due);
+    let failovers = CALM..end_of_nodes.saturating_sub(CALM + TIMEOUT_MIN);
     let news: Vec<&CallRecord> = calls
         .iter()
         .copied()
@@ -155,6 +166,7 @@ fn observe(scenario: &Scenario, result: &RunResult) -> Survey {
         acknowledgements: acknowledgements(&calls, &writes),
         knows_leaders: scenario.variant().always_shows_leader()
             || result.events.iter().any(|event| event.kind.has_name("leader")),
+        of_services: BTreeMap::new(),
     }
 }
 

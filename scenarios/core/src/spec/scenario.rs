@@ -179,10 +179,25 @@ impl Scenario {
     /// A fault of the scenario that its system does not claim to survive.
     #[must_use]
     pub fn untolerated(&self) -> Option<String> {
-        self.faults
-            .iter()
-            .map(|scheduled| scheduled.fault.name())
-            .find(|name| !self.variant().tolerates(name))
+        self.faults.iter().find_map(|ScheduledFault { fault, .. }| {
+            let name = fault.name();
+
+            // A link between a node and a service counts as the service's.
+            let mut targets: Vec<_> =
+                fault.targets().into_iter().flat_map(|group| group.0).collect();
+            if matches!(fault.kind(), FaultKind::Partition | FaultKind::Network) {
+                targets.retain(|target| matches!(target, Target::Service(_)));
+            }
+            if targets.is_empty() {
+                targets.push(Target::All);
+            }
+
+            targets.retain(|target| !self.variant().tolerates(&name, *target));
+            Some(match targets.first()? {
+                Target::Service(service) => format!("{name} of {service}"),
+                _ => name,
+            })
+        })
     }
 
     /// The scenario as it is read from its own file at `source`. That has the multiplied rate.

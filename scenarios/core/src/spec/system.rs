@@ -293,15 +293,17 @@ impl Description {
         self.services.get(name)
     }
 
-    /// Whether the system claims to survive a fault of that name.
+    /// Whether the system claims to survive a fault of that name at a target. Only a service can
+    /// differ from the other targets.
     #[must_use]
-    pub fn tolerates(&self, fault: &str) -> bool {
+    pub fn tolerates(&self, fault: &str, target: Target) -> bool {
         // What may happen to all threads at once may happen to one.
-        if fault == "slow_threads" && self.tolerates("pause") {
+        if fault == "slow_threads" && self.tolerates("pause", target) {
             return true;
         }
 
-        match &self.tolerates {
+        let own = self.service(target).and_then(|service| service.tolerates.as_ref());
+        match own.or(self.tolerates.as_ref()) {
             Some(faults) => faults.iter().any(|name| name.get_ref() == fault),
             None => validate::TOLERATED.contains(&fault),
         }

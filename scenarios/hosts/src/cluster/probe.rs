@@ -101,6 +101,8 @@ fn missing_program(stderr: &str) -> Option<&str> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setup {
     Due,
+    /// That of the services is done. That of the nodes needs them running.
+    DueForNodes,
     Done,
 }
 
@@ -286,6 +288,10 @@ impl Prober<'_> {
 
     /// Starts the services, waits for them, starts the nodes, and runs `bootstrap`.
     pub(crate) async fn start_hosts(self, setup: Setup) -> Result<(), Error> {
+        if setup == Setup::Due {
+            self.set_up(self.layout.services()).await?;
+        }
+
         for service in self.layout.services() {
             self.hosts.start(service)?;
         }
@@ -293,8 +299,8 @@ impl Prober<'_> {
             self.wait(|| self.is_service_ready(service)).await?;
         }
 
-        if setup == Setup::Due {
-            self.set_up_nodes().await?;
+        if setup != Setup::Done {
+            self.set_up(self.layout.nodes()).await?;
         }
 
         for node in self.layout.nodes() {
@@ -303,15 +309,15 @@ impl Prober<'_> {
         self.bootstrap().await
     }
 
-    /// Runs `setup` for one node after the other.
-    pub(crate) async fn set_up_nodes(self) -> Result<(), Error> {
-        let Some(setup) = &self.layout.system().setup else { return Ok(()) };
-        for node in self.layout.nodes() {
-            let script = self.layout.render(setup, node, &[]);
+    /// Runs `setup` for one host after the other.
+    pub(crate) async fn set_up(self, hosts: impl Iterator<Item = Endpoint>) -> Result<(), Error> {
+        for host in hosts {
+            let Some(setup) = self.layout.setup(host) else { continue };
+            let script = self.layout.render(setup, host, &[]);
             let purpose = |stdout| Purpose::Setup { stdout };
-            let output = self.run_as(script, purpose, node, self.start_timeout()).await;
+            let output = self.run_as(script, purpose, host, self.start_timeout()).await;
             if !output.is_ok() {
-                return Err(Error::Setup { node, how: output.how });
+                return Err(Error::Setup { host, how: output.how });
             }
         }
         Ok(())

@@ -49,7 +49,7 @@ pub(crate) enum Purpose {
     /// A node whose three streams go to the [`Relay`](super::relay::Relay). It has neither a script
     /// nor a log.
     Node(NodeCommand),
-    /// The `setup` of a node.
+    /// The `setup` of a node or a service.
     Setup { stdout: File },
     /// The client of a session, which answers requests.
     Client { session: u64 },

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
 use testbed::spec::scenario::{Scenario, search_path};
-use testbed::spec::system::{NodeCommand, Template, Variant, text};
+use testbed::spec::system::{NodeCommand, OrderedTable, Template, Variant, text};
 
 use super::sandbox::Sandbox;
 use super::user::User;
@@ -290,6 +290,18 @@ impl Layout {
         command
     }
 
+    /// The `setup` of a host.
+    pub(crate) fn setup(&self, host: Endpoint) -> Option<&Template> {
+        let system = self.system();
+        system.service(host.into()).map_or(&system.setup, |service| &service.setup).as_ref()
+    }
+
+    /// The `files` of a host.
+    pub(crate) fn files(&self, host: Endpoint) -> &OrderedTable<Template> {
+        let system = self.system();
+        system.service(host.into()).map_or(&system.files, |service| &service.files)
+    }
+
     /// Writes the missing files of all hosts.
     pub(crate) fn write_all_files(&self) -> Result<(), Error> {
         self.hosts().try_for_each(|host| self.write_files(host))
@@ -297,12 +309,7 @@ impl Layout {
 
     /// Writes those files of a host that it lacks.
     pub(crate) fn write_files(&self, host: Endpoint) -> Result<(), Error> {
-        let files = match host {
-            Endpoint::Service(name) => &self.system().services.get(name).expect("it exists").files,
-            _ => &self.system().files,
-        };
-
-        for (name, template) in files.entries() {
+        for (name, template) in self.files(host).entries() {
             let path = self.dir(host).join(name);
             if path.exists() {
                 continue;

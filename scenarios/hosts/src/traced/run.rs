@@ -74,7 +74,7 @@ async fn run_cluster<C: Phases>(
     let phases = async {
         // The clocks must not be behind the files of a setup that has run ahead.
         sleep(done.as_ref().map_or(Duration::ZERO, |done| done.took)).await;
-        let setup = if done.is_some() { Setup::Done } else { Setup::Due };
+        let setup = done.as_ref().map_or(Setup::Due, setup::SetupResult::rest);
         cluster.run(setup, time_workload(&machines, backend.until)).await
     };
     let mut result = machines.driver.drive(phases).await.unwrap_or_else(RunResult::failed);

@@ -2,6 +2,8 @@
 //!
 //! It gets machines of its own and a fixed seed. All that the run sees of it is the files and the
 //! time that it took. So a run is the same whether these come from the cache or not.
+//!
+//! No service runs meanwhile. So if the nodes' setup needs one, only the services' runs ahead.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,7 +18,7 @@ use tracer::Config;
 use super::cache::Entry;
 use super::machines::Machines;
 use super::view::View;
-use crate::cluster::probe::Prober;
+use crate::cluster::probe::{Prober, Setup};
 use crate::error::Error;
 use crate::host::layout::Layout;
 use crate::host::{Hosts, data};
@@ -27,18 +29,55 @@ const CACHED_CALLS_MIN: u64 = 2000;
 /// What a run needs to know of a setup besides its files.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(super) struct SetupResult {
+    /// Whether it includes the setup of the nodes.
+    has_nodes: bool,
     /// Its virtual time. A certificate that it has made must be valid when the servers start.
     pub(super) took: Duration,
     /// The paths that it has tried to read or to run.
     pub(super) opened: BTreeSet<PathBuf>,
 }
 
-/// Sets the nodes up, unless that is possible only within the run.
+impl SetupResult {
+    /// What is left for the run to do.
+    pub(super) fn rest(&self) -> Setup {
+        if self.has_nodes { Setup::Done } else { Setup::DueForNodes }
+    }
+}
+
+/// Sets the hosts up, except those for which that is possible only within the run.
 pub(super) async fn ahead(
     layout: &Arc<Layout>,
     view: &View,
 ) -> Result<Option<SetupResult>, Failure> {
-    let Some(key) = key(layout, view) else { return Ok(None) };
+    if layout.system().setup.is_some()
+        && !may_need_services(layout)
+        && let Some(result) = set_up(layout, view, layout.hosts().collect()).await?
+    {
+        return Ok(Some(result));
+    }
+    set_up(layout, view, layout.services().collect()).await
+}
+
+/// Whether the system file shows a way from the nodes' setup to a running service: it names the
+/// address of one, or one can use `{shared}`.
+fn may_need_services(layout: &Layout) -> bool {
+    let system = layout.system();
+    system.services.entries().any(|(name, service)| {
+        let files = service.files.entries().map(|(_, file)| file);
+        let mut templates =
+            service.run.iter().chain(&service.setup).chain(&service.ready).chain(files);
+        templates.any(|template| template.uses("shared"))
+            || system.setup.iter().any(|setup| setup.uses(&format!("{name}_ip")))
+    })
+}
+
+/// Sets all of these hosts up, or none.
+async fn set_up(
+    layout: &Arc<Layout>,
+    view: &View,
+    wanted: Vec<Endpoint>,
+) -> Result<Option<SetupResult>, Failure> {
+    let Some(key) = key(layout, view, &wanted) else { return Ok(None) };
     let sandbox = layout.sandbox().dir();
 
     let entry = Entry::open(&key, sandbox);
@@ -52,9 +91,24 @@ pub(super) async fn ahead(
     let machines = Machines::create(layout, view, 0, recording)?;
     let hosts: Arc<dyn Hosts> = machines.clone();
     let prober = Prober { layout, hosts: &hosts };
-    machines.driver.drive(prober.set_up_nodes()).await??;
+    let has_nodes = wanted.iter().any(|host| host.node().is_some());
+    let services: Vec<_> = layout.services().map(|service| layout.ip(service)).collect();
+    let lacks_services = has_nodes && !services.is_empty();
 
-    let driver = machines.driver.get();
+    machines.driver.get().tracer.network().set_capturing(lacks_services);
+    let outcome = machines.driver.drive(prober.set_up(wanted.into_iter())).await?;
+
+    // A setup may know an address from a file, and may ignore that nobody answers there.
+    let mut driver = machines.driver.get();
+    let packets = driver.tracer.network().take_captured();
+    let has_called =
+        packets.iter().any(|(_, packet)| packet.from != packet.to && services.contains(&packet.to));
+    if lacks_services && (has_called || outcome.is_err()) {
+        start_afresh(layout)?;
+        return Ok(None);
+    }
+    outcome?;
+
     let footprint = driver.tracer.footprint();
     if footprint.leaves_private_files {
         // They end with these machines, so the run has to make them again.
@@ -62,7 +116,7 @@ pub(super) async fn ahead(
         return Ok(None);
     }
 
-    let done = SetupResult { took: driver.now, opened: driver.tracer.opened().clone() };
+    let done = SetupResult { has_nodes, took: driver.now, opened: driver.tracer.opened().clone() };
 
     // The cache restores only the sandbox, and would miss a change outside of it.
     let is_cached = footprint.changed.is_empty() && driver.tracer.calls() >= CACHED_CALLS_MIN;
@@ -72,21 +126,25 @@ pub(super) async fn ahead(
     Ok(Some(done))
 }
 
-/// A hash of all that the setup gets from the runner. `None` if there is no setup, or if it may
-/// depend on the run: on a service, or on the seed.
-fn key(layout: &Layout, view: &View) -> Option<String> {
-    let system = layout.system();
-    let setup = system.setup.as_ref()?;
-    let templates: Vec<_> = system.files.entries().chain([("", setup)]).collect();
-    if layout.services().next().is_some() || templates.iter().any(|(_, text)| text.uses("seed")) {
-        return None;
-    }
+/// A hash of all that the setup of these hosts gets from the runner. `None` if they have none, or
+/// if it may depend on the seed.
+fn key(layout: &Layout, view: &View, wanted: &[Endpoint]) -> Option<String> {
+    wanted.iter().find_map(|host| layout.setup(*host))?;
 
+    // An entry has the files of the other hosts, too.
     let mut texts = Vec::new();
-    for node in layout.nodes() {
-        texts.extend(templates.iter().map(|(name, text)| (name, layout.render(text, node, &[]))));
+    for host in layout.hosts() {
+        let setup = layout.setup(host).filter(|_| wanted.contains(&host));
+        let mut of_host = Vec::new();
+        for (name, template) in layout.files(host).entries().chain(setup.map(|setup| ("", setup))) {
+            if template.uses("seed") {
+                return None;
+            }
+            of_host.push((name, layout.render(template, host, &[])));
+        }
+        texts.push((host.to_string(), of_host));
     }
-    Some(hash((view, texts, system.start_timeout.map(|timeout| timeout.0))))
+    Some(hash((view, texts, layout.system().start_timeout())))
 }
 
 /// Removes what a setup has made in the directories of the hosts.

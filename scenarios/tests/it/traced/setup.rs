@@ -90,3 +90,28 @@ fn setup_that_depends_on_its_run_or_has_other_effects_is_not_cached() {
         assert_eq!(entries(&site), [], "{setup}");
     }
 }
+
+#[test]
+#[ignore = "needs virtual time"]
+fn setups_of_nodes_and_services_are_cached_unless_they_need_a_running_service() {
+    let service = format!(
+        "files.address = '{{db_ip}}/7000'\n[services.db]\n\
+         setup = '{WORK}; echo ok > {{dir}}/data/made'\n\
+         run = 'cat {{dir}}/data/made && python3 -m http.server 7000'\n\
+         ready = 'bash -c \": </dev/tcp/{{ip}}/7000\"'"
+    );
+
+    let calls = "bash -c \": </dev/tcp/$(cat {dir}/address)\" && echo up || echo down";
+    for (setup, is_cached) in [("echo up", true), (calls, false)] {
+        let site = site(setup, &service);
+        assert_eq!(made(&site, "--seed 1"), "up");
+        let stored = entries(&site);
+        assert_eq!(made(&site, "--seed 2"), "up");
+        assert_eq!(entries(&site), stored);
+
+        let entry = fs::read_dir(site.path(".cache/splitbrain/setup")).unwrap().next().unwrap();
+        let files = entry.unwrap().path().join("files");
+        assert!(files.join("db/data/made").exists());
+        assert_eq!(files.join("n1/data/made").exists(), is_cached);
+    }
+}

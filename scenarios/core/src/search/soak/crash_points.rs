@@ -1,7 +1,7 @@
 //! Every crash point of a short run, one after the other, as in ALICE (Pillai et al., "All file
 //! systems are not created equal", OSDI 2014).
 //!
-//! A first run lists the sends, writes, syncs, renames and removals of all nodes. Each further run
+//! A first run lists the sends, writes, syncs, renames and removals of all hosts. Each further run
 //! is the same up to one of these calls, and has a crash right before or right after it.
 
 use std::collections::BTreeMap;
@@ -15,8 +15,8 @@ use crate::run::backend::Backend;
 use crate::run::runner::run_seed;
 use crate::run::survey::survey;
 use crate::spec::scenario::{
-    Call, DiskFault, End, Expectation, Fault, FaultKind, Point, Scenario, ScheduledFault, Side,
-    Start, Target,
+    Call, DiskFault, End, Expectation, Fault, FaultKind, Group, Point, Scenario, ScheduledFault,
+    Side, Start, Target,
 };
 use crate::workload::limits::PROGRESS;
 use crate::workload::settings::Setting;
@@ -55,9 +55,15 @@ impl CrashPoints {
                     made.time < base.workload.duration && made.kind.call != Call::Log
                 }),
             );
-        let allowed = scenario.drawn_names(&scenario.random.clone().unwrap_or_default());
-        let crashes: Vec<_> =
-            points.iter().flat_map(|point| crashes_at(point, &base, &allowed)).collect();
+        let limits = scenario.random.clone().unwrap_or_default();
+        let allowed: BTreeMap<_, _> = scenario
+            .drawn_targets()
+            .map(|target| (target, scenario.names_at(&limits, target)))
+            .collect();
+        let crashes: Vec<_> = points
+            .iter()
+            .flat_map(|(peers, point)| crashes_at(point, *peers, &base, &allowed[peers]))
+            .collect();
 
         // Beside other scenarios, crash points are only a part of the search.
         let refuse = |why| {
@@ -118,9 +124,12 @@ fn short_run(scenario: &Scenario, duration: Duration) -> Scenario {
     }
 
     // On a fast disk, a sync is over before any other node has acted on what came before it.
-    let allowed = short.drawn_kinds(&scenario.random.clone().unwrap_or_default());
-    if allowed.contains(&FaultKind::SlowDisk) {
-        let slow = Fault::SlowDisk { node: Target::All.into(), delay: SYNC_DELAY };
+    let limits = scenario.random.clone().unwrap_or_default();
+    let may_be_slow =
+        |target: &Target| short.kinds_at(&limits, *target).contains(&FaultKind::SlowDisk);
+    let targets: Vec<_> = short.drawn_targets().filter(may_be_slow).collect();
+    if !targets.is_empty() {
+        let slow = Fault::SlowDisk { node: Group(targets), delay: SYNC_DELAY };
         short.faults.push(ScheduledFault::within(slow, Duration::ZERO, duration));
     }
     short
@@ -128,14 +137,15 @@ fn short_run(scenario: &Scenario, duration: Duration) -> Scenario {
 
 /// Both points of each call. The kinds of calls take turns, so that a soak that ends early has seen
 /// the rare ones, too. Of one kind the last call comes first, since it has most data to lose.
-fn points<'a>(calls: impl Iterator<Item = &'a CallRecord>) -> Vec<Point> {
+/// Each point comes with the target of the caller and its peers.
+fn points<'a>(calls: impl Iterator<Item = &'a CallRecord>) -> Vec<(Target, Point)> {
     // A point names its call by a number, which counts the same calls of its node.
     let mut counts = BTreeMap::new();
     let mut by_kind: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for made in calls {
         let nth = counts.entry((made.host, made.kind.call)).or_insert(0);
         *nth += 1;
-        by_kind.entry(&made.kind).or_default().push((made, *nth));
+        by_kind.entry((made.host.with_peers(), &made.kind)).or_default().push((made, *nth));
     }
 
     let mut ranked: Vec<_> =
@@ -146,7 +156,8 @@ fn points<'a>(calls: impl Iterator<Item = &'a CallRecord>) -> Vec<Point> {
     for (_, (made, nth)) in ranked {
         for side in [Side::After, Side::Before] {
             let node = Target::from(made.host).into();
-            points.push(Point { side, call: made.kind.call, matching: None, nth, node });
+            let point = Point { side, call: made.kind.call, matching: None, nth, node };
+            points.push((made.host.with_peers(), point));
         }
     }
     points
@@ -155,9 +166,14 @@ fn points<'a>(calls: impl Iterator<Item = &'a CallRecord>) -> Vec<Point> {
 /// The crashes to try at a point, as far as their names are `allowed`.
 ///
 /// A kill keeps all that was written, a power loss only what was synced, and a torn write a part.
-fn crashes_at(point: &Point, base: &Scenario, allowed: &[String]) -> Vec<ScheduledFault> {
+fn crashes_at(
+    point: &Point,
+    peers: Target,
+    base: &Scenario,
+    allowed: &[String],
+) -> Vec<ScheduledFault> {
     // Replicas would hide what one node loses.
-    let mut faults = vec![Fault::PowerLoss(Target::All.into()), Fault::Kill(point.node.clone())];
+    let mut faults = vec![Fault::PowerLoss(peers.into()), Fault::Kill(point.node.clone())];
     if (point.side, point.call) == (Side::Before, Call::Write) {
         faults.push(Fault::Disk { node: point.node.clone(), fault: DiskFault::TornTail });
     }

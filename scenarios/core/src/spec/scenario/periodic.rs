@@ -3,7 +3,7 @@
 //!
 //! Each type has its own schedule. A fault lasts between zero and twice the interval, and so does
 //! the time until the next. The first comes early, so that a short run has one, too. A fault
-//! that finds no target in its own period is skipped.
+//! that finds no target in its own period is skipped. The nodes and each service take turns.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::file::{WrittenPeriodic, inline};
-use super::random::{Generator, Random};
+use super::random::{Generator, Random, name_of, services};
 use super::{
     Action, DiskFault, End, Fault, FaultKind, GeneratedFaults, LinkConditions, Scenario,
     ScheduledFault, Target,
@@ -145,10 +145,24 @@ impl PeriodicFault {
         }
     }
 
-    /// Whether it has an effect on a cluster of this size.
+    /// Whether it has an effect on the cluster of a scenario.
     #[must_use]
-    pub fn affects(self, nodes: u16) -> bool {
-        nodes > 1 || !matches!(self.kind(), FaultKind::Partition | FaultKind::Network)
+    pub fn affects(self, scenario: &Scenario) -> bool {
+        !self.targets(scenario).is_empty()
+    }
+
+    /// What it can hit: all nodes as one target, and services.
+    fn targets(self, scenario: &Scenario) -> Vec<Target> {
+        let kind = self.kind();
+        let name = self.disk_fault().map_or(kind.to_string(), name_of);
+        let can_hit = |target: &Target| match kind {
+            FaultKind::Partition | FaultKind::Network if target.is_node() => {
+                scenario.cluster.nodes > 1
+            }
+            FaultKind::Action(_) => target.is_node(),
+            _ => !scenario.spares(&name, *target),
+        };
+        scenario.drawn_targets().filter(can_hit).collect()
     }
 }
 
@@ -182,7 +196,7 @@ impl Periodic {
     /// Adds the faults of a seed to a scenario.
     pub(super) fn draw(&self, mut scenario: Scenario, seed: u64) -> Scenario {
         let mut types = self.faults.clone();
-        types.retain(|recurring| recurring.affects(scenario.cluster.nodes));
+        types.retain(|recurring| recurring.affects(&scenario));
         types.sort();
         // One fault sets all conditions of a link.
         let is_network = |recurring: &PeriodicFault| recurring.kind() == FaultKind::Network;
@@ -220,6 +234,9 @@ impl Periodic {
         let mut at = rng.random_range(first_by / 2..=first_by);
         let mut shortest = interval / 2;
 
+        let targets = recurring.targets(scenario);
+        let first_turn = if targets.len() > 1 { rng.random_range(0..targets.len()) } else { 0 };
+
         let mut faults = Vec::new();
         while at + SHORTEST_MS < end {
             let fault = self.fault(recurring, Generator::new(scenario, &Random::default(), rng));
@@ -236,6 +253,11 @@ impl Periodic {
             );
             if until >= end {
                 scheduled.end = End::WithTheWorkload;
+            }
+
+            let target = targets[(first_turn + faults.len()) % targets.len()];
+            if !target.is_node() {
+                services::redirect(&mut scheduled, target, scenario, rng);
             }
             faults.push(scheduled);
 

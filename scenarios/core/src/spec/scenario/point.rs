@@ -21,7 +21,7 @@ pub struct Point {
     pub matching: Option<Pattern>,
     /// The number of the call, from 1.
     pub nth: u32,
-    /// The nodes whose calls count, together.
+    /// The nodes and services whose calls count, together.
     pub node: Group,
 }
 

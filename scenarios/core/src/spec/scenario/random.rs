@@ -11,12 +11,15 @@
 //! | `generator.rs` | one fault and its target |
 //! | `generator/timing.rs` | when faults come: alone, or in bursts |
 //! | `style.rs` | the faults that belong together, and their points |
+//! | `services.rs` | the seeds that aim at a service, and the links that they hit |
 //! | `settings.rs` | the cluster and the workload |
 
 mod generator;
+pub(super) mod services;
 mod settings;
 mod style;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -24,8 +27,9 @@ use rand::rngs::StdRng;
 use serde_json::json;
 
 pub use self::generator::{Generator, Rhythm};
+use self::services::Aim;
 pub use self::settings::Dimension;
-use self::style::{Composer, Style};
+use self::style::Composer;
 use super::{CallKind, DiskFault, Fault, FaultKind, Scenario, ScheduledFault, Target};
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
@@ -72,6 +76,8 @@ pub struct Survey {
     pub acknowledgements: Vec<CallKind>,
     /// Whether a fault can find out which node leads.
     pub knows_leaders: bool,
+    /// The same for each service. The calls above are those of the nodes.
+    pub of_services: BTreeMap<Target, Survey>,
 }
 
 impl Random {
@@ -132,37 +138,77 @@ impl Scenario {
         Arc::new(self.sut.hooks.draw(plain, limits, seed))
     }
 
+    /// The services that drawn faults may hit.
+    pub(crate) fn drawn_services(&self) -> impl Iterator<Item = Target> + use<> {
+        let has_machines = !self.sut.hooks.models_services();
+        self.services().filter(move |_| has_machines).map(Target::from)
+    }
+
+    /// All nodes as one target, and then each of those services.
+    pub(crate) fn drawn_targets(&self) -> impl Iterator<Item = Target> + use<> {
+        [Target::All].into_iter().chain(self.drawn_services())
+    }
+
+    /// Whether the target is a service whose own `tolerates` lacks a fault. It is spared even if
+    /// the user asks for that fault by name.
+    pub(super) fn spares(&self, name: &str, target: Target) -> bool {
+        let system = self.variant();
+        let has_own = system.service(target).is_some_and(|service| service.tolerates.is_some());
+        has_own && !system.tolerates(name, target)
+    }
+
     /// Whether a fault is among the stated `kinds`, or else among those that the system tolerates.
-    fn may_draw(&self, limits: &Random, name: &str) -> bool {
+    fn may_draw(&self, limits: &Random, name: &str, target: Target) -> bool {
         match &limits.kinds {
-            Some(kinds) => kinds.iter().any(|kind| kind == name),
-            None => self.variant().tolerates(name),
+            Some(kinds) => kinds.iter().any(|kind| kind == name) && !self.spares(name, target),
+            None => self.variant().tolerates(name, target),
         }
     }
 
-    /// The faults of disks that `random` may draw.
-    #[must_use]
-    pub fn drawn_disk_faults(&self, limits: &Random) -> Vec<DiskFault> {
+    /// The faults of disks that `random` may draw for the nodes, or for a service.
+    fn disk_faults_at(&self, limits: &Random, target: Target) -> Vec<DiskFault> {
         let mut faults = DISK_FAULTS.to_vec();
         faults.retain(|&fault| {
-            self.may_draw(limits, &name_of(fault)) && !limits.without_disk.contains(&fault)
+            self.may_draw(limits, &name_of(fault), target) && !limits.without_disk.contains(&fault)
         });
         faults
     }
 
-    /// The types of faults that `random` may draw for a system file.
-    #[must_use]
-    pub fn drawn_kinds(&self, limits: &Random) -> Vec<FaultKind> {
+    /// The types of faults that `random` may draw for the nodes, or for a service.
+    pub(crate) fn kinds_at(&self, limits: &Random, target: Target) -> Vec<FaultKind> {
+        let is_alone = target.is_node() && self.cluster.nodes < 2;
         let is_possible = |kind: &FaultKind| match kind {
-            FaultKind::Disk => !self.drawn_disk_faults(limits).is_empty(),
-            FaultKind::Partition | FaultKind::Network if self.cluster.nodes < 2 => false,
-            _ => self.may_draw(limits, kind.name()),
+            FaultKind::Disk => !self.disk_faults_at(limits, target).is_empty(),
+            FaultKind::Partition | FaultKind::Network if is_alone => false,
+            FaultKind::Action(_) if !target.is_node() => false,
+            _ => self.may_draw(limits, kind.name(), target),
         };
 
         self.drawable_kinds()
             .filter(is_possible)
             .filter(|kind| !limits.without.contains(kind))
             .collect()
+    }
+
+    /// The names of both, as `tolerates` has them.
+    pub(crate) fn names_at(&self, limits: &Random, target: Target) -> Vec<String> {
+        names(self.kinds_at(limits, target), &self.disk_faults_at(limits, target))
+    }
+
+    /// The faults of disks that `random` may draw for some target.
+    #[must_use]
+    pub fn drawn_disk_faults(&self, limits: &Random) -> Vec<DiskFault> {
+        let drawn: Vec<_> =
+            self.drawn_targets().flat_map(|target| self.disk_faults_at(limits, target)).collect();
+        DISK_FAULTS.into_iter().filter(|fault| drawn.contains(fault)).collect()
+    }
+
+    /// The types of faults that `random` may draw for some target.
+    #[must_use]
+    pub fn drawn_kinds(&self, limits: &Random) -> Vec<FaultKind> {
+        let drawn: Vec<_> =
+            self.drawn_targets().flat_map(|target| self.kinds_at(limits, target)).collect();
+        self.drawable_kinds().filter(|kind| drawn.contains(kind)).collect()
     }
 
     /// The names of all that `random` may draw, as `tolerates` has them.
@@ -203,7 +249,7 @@ impl Scenario {
 }
 
 /// Name of a disk fault in `tolerates`, such as `disk-full`.
-fn name_of(fault: DiskFault) -> String {
+pub(super) fn name_of(fault: DiskFault) -> String {
     Fault::Disk { node: Target::Any, fault }.name()
 }
 
@@ -215,11 +261,13 @@ fn names(kinds: impl IntoIterator<Item = FaultKind>, of_disks: &[DiskFault]) -> 
 
 /// Draws the scenario of a seed for real programs.
 pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
-    let style = Style::of(seed, scenario.cluster.nodes);
-    settings::draw(&mut scenario, limits, style, &mut stream(seed, "settings", 0));
+    let aims = services::aims(&scenario, limits, seed);
+    settings::draw(&mut scenario, limits, aims[0].style, &mut stream(seed, "settings", 0));
     scenario.generated = GeneratedFaults::after(&scenario);
 
-    let mut faults = faults(&scenario, limits, style, &mut stream(seed, "scenario", 0));
+    let mut rng = stream(seed, "scenario", 0);
+    let mut faults: Vec<_> =
+        aims.into_iter().flat_map(|aim| faults(&scenario, limits, aim, &mut rng)).collect();
     faults.sort_by_key(ScheduledFault::due);
 
     // A file with two equal faults is refused, and this scenario must be valid as a file.
@@ -234,18 +282,22 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
 fn faults(
     scenario: &Scenario,
     limits: &Random,
-    style: Style,
+    Aim { target, style, is_shared }: Aim,
     rng: &mut StdRng,
 ) -> Vec<ScheduledFault> {
-    let allowed = scenario.drawn_kinds(limits);
+    // The command of an action may need the service that the other faults take away.
+    let mut allowed = scenario.kinds_at(limits, target);
+    allowed.retain(|kind| !(is_shared && matches!(kind, FaultKind::Action(_))));
     if allowed.is_empty() {
         return Vec::new();
     }
 
     let unknown = Survey { warm_up: Duration::from_secs(1), ..Survey::default() };
     let survey = limits.survey.get().unwrap_or(&unknown);
+    let survey = survey.of_services.get(&target).unwrap_or(survey);
 
     let mut generator = Generator::new(scenario, limits, rng);
+    generator.disk_faults = scenario.disk_faults_at(limits, target);
     generator.earliest_ms = millis(survey.warm_up);
     if survey.knows_leaders && scenario.variant().roles.get(NEW_LEADER).is_some() {
         generator.role = Some(NEW_LEADER);
@@ -254,7 +306,14 @@ fn faults(
         generator.timeouts.clone_from(&survey.timeouts);
     }
 
-    Composer { generator, survey, allowed: &allowed }.faults(style, limits.faults)
+    let most = if is_shared { limits.faults / 2 } else { limits.faults };
+    let mut faults = Composer { generator, survey, allowed: &allowed }.faults(style, most);
+    if !target.is_node() {
+        for fault in &mut faults {
+            services::redirect(fault, target, scenario, rng);
+        }
+    }
+    faults
 }
 
 #[cfg(test)]
@@ -280,10 +339,8 @@ mod tests {
                 let drawn = scenario.drawn(seed);
                 let again = sut.parse("random", "random", &drawn.to_toml()).unwrap();
                 assert_eq!(again, *drawn);
-                for fault in drawn.faults.iter().map(|scheduled| &scheduled.fault) {
-                    assert!(drawn.variant().tolerates(&fault.name()), "{name}: {fault}");
-                    kinds.insert(fault.kind());
-                }
+                assert_eq!(drawn.untolerated(), None, "{name}, seed {seed}");
+                kinds.extend(drawn.faults.iter().map(|scheduled| scheduled.fault.kind()));
             }
             let all = scenario.drawn_kinds(scenario.random.as_ref().unwrap());
             assert_eq!(kinds, all.into_iter().collect());

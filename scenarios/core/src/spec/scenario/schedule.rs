@@ -30,7 +30,7 @@ pub struct ScheduledFault {
 
 impl ScheduledFault {
     /// The earliest time at which the fault can fire.
-    pub(super) fn due(&self) -> Duration {
+    pub(crate) fn due(&self) -> Duration {
         self.start.earliest()
     }
 

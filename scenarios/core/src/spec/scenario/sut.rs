@@ -47,6 +47,12 @@ pub trait SystemHooks: Sync {
         Ok(())
     }
 
+    /// Whether the services are models, and not machines. They can then only be killed, paused and
+    /// cut off, and only [`draw`](Self::draw) aims at them.
+    fn models_services(&self) -> bool {
+        false
+    }
+
     /// Names of further top-level sections of a scenario file.
     fn sections(&self) -> &'static [&'static str] {
         &[]

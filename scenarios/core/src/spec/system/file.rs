@@ -142,6 +142,10 @@ pub struct Process {
 pub struct Service {
     /// The command. It must stay in the foreground.
     pub run: Option<Template>,
+    /// A command that runs once, before any service starts.
+    pub setup: Option<Template>,
+    /// The faults of the service that the system survives. Default: those of the nodes.
+    pub tolerates: Option<Vec<Spanned<String>>>,
     /// A command that succeeds once the service answers. The nodes start after that.
     pub ready: Option<Template>,
     /// Its files, by their paths in its directory.

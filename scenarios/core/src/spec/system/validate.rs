@@ -234,6 +234,11 @@ fn scenario_defaults(system: &Description) -> Located<()> {
     for fault in system.tolerates.iter().flatten() {
         among(fault, "the fault", FAULTS.into_iter().chain(system.actions.names()).collect())?;
     }
+    for (_, service) in system.services.entries() {
+        for fault in service.tolerates.iter().flatten() {
+            among(fault, "the fault", FAULTS.into())?;
+        }
+    }
 
     // The file of a user's workload is read with the scenario.
     if let Some(name) = &system.workload
@@ -372,7 +377,8 @@ fn placeholders(system: &Description) -> Located<()> {
     let at_service = [&OF_HOST.map(str::to_owned), &everywhere[..]].concat();
     for (_, service) in system.services.entries() {
         let files = service.files.entries().map(|(_, file)| file);
-        for template in service.run.iter().chain(&service.ready).chain(files) {
+        for template in service.run.iter().chain(&service.setup).chain(&service.ready).chain(files)
+        {
             template.check(&at_service)?;
         }
     }

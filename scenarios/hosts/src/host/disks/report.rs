@@ -9,7 +9,7 @@ use checker::{NodeEvent, NodeEventKind};
 use serde_json::{Value, json};
 use testbed::cluster::{Cluster, Endpoint};
 use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{DiskFault, Fault, Scenario};
+use testbed::spec::scenario::{DiskFault, Fault, Scenario, Target};
 use testbed::units::nanoseconds;
 use tracer::{Loss, LossKind, Losses};
 
@@ -34,28 +34,40 @@ pub(super) struct Report {
     mapped: BTreeSet<String>,
     /// Files that were written outside a node's directory. The same holds for them.
     outside: BTreeSet<String>,
-    /// For each node, whether all that it had written before its first power loss was out of sight.
+    /// For each host, whether all that it had written before its first power loss was out of sight.
     was_unseen: BTreeMap<Endpoint, bool>,
-    power_loss: Option<PowerLoss>,
+    power_losses: Vec<PowerLoss>,
 }
 
-/// The first fault of a scenario that cuts the power.
+/// A fault of the scenario that cuts the power.
 struct PowerLoss {
     /// Its number, from 1.
     fault: usize,
     what: String,
+    /// Its targets, and those whose calls its point counts if it hits the caller.
+    targets: Vec<Target>,
 }
 
 impl Report {
     pub(super) fn new(scenario: &Scenario) -> Self {
-        let power_loss = (1..).zip(&scenario.faults).find_map(|(fault, scheduled)| {
+        let power_losses = (1..).zip(&scenario.faults).filter_map(|(fault, scheduled)| {
             let cuts_power = matches!(
                 scheduled.fault,
                 Fault::PowerLoss(_) | Fault::Disk { fault: DiskFault::LostWrites, .. }
             );
-            cuts_power.then(|| PowerLoss { fault, what: scheduled.fault.describe(scenario) })
+
+            let mut targets: Vec<_> =
+                scheduled.fault.targets().into_iter().flat_map(|group| group.0).collect();
+            if targets.contains(&Target::Caller) {
+                targets.extend(scheduled.point.iter().flat_map(|point| &point.node.0));
+            }
+            cuts_power.then(|| PowerLoss {
+                fault,
+                what: scheduled.fault.describe(scenario),
+                targets,
+            })
         });
-        Self { power_loss, ..Self::default() }
+        Self { power_losses: power_losses.collect(), ..Self::default() }
     }
 
     /// Records what a disk has lost at one power loss or reboot.
@@ -137,21 +149,33 @@ impl Report {
         });
     }
 
+    /// Whether the data of a service, or that of all nodes together, was out of sight. The files
+    /// of the nodes say nothing about those of a service, and a host without files is normal.
+    fn is_out_of_reach(&self, target: Target) -> bool {
+        let peers = if target.is_node() { Target::All } else { target };
+        let mut hosts =
+            self.was_unseen.iter().filter(|(host, _)| host.with_peers() == peers).peekable();
+        hosts.peek().is_some() && hosts.all(|(_, was_unseen)| *was_unseen)
+    }
+
     /// Adds the failures, the notes and the file [`ARTIFACT`] to the result of the run.
     pub(super) fn complete(self, result: &mut RunResult) {
-        result.failures.extend(self.errors.into_iter().map(|why| Failure::FaultFailed { why }));
+        result.failures.extend(self.errors.iter().cloned().map(|why| Failure::FaultFailed { why }));
 
         // Without this, a store that never syncs would pass.
-        if let Some(PowerLoss { fault, what }) = self.power_loss
-            && !self.was_unseen.is_empty()
-            && self.was_unseen.values().all(|was_unseen| *was_unseen)
-        {
+        let has_no_effect =
+            |loss: &&PowerLoss| loss.targets.iter().any(|target| self.is_out_of_reach(*target));
+        if let Some(loss) = self.power_losses.iter().find(has_no_effect) {
             let why = format!(
                 "the power loss could not affect any file that was written ({}); keep the data in \
-                 the node's directory, and write it without mmap",
+                 the directory of its node or service, and write it without mmap",
                 listed(self.mapped.union(&self.outside).cloned())
             );
-            result.failures.push(Failure::NoEffect { fault, what, why });
+            result.failures.push(Failure::NoEffect {
+                fault: loss.fault,
+                what: loss.what.clone(),
+                why,
+            });
         }
 
         result.notes.extend(self.lines.iter().take(NOTES_MAX).cloned());

@@ -147,9 +147,13 @@ fn point(
         None if hits_caller => Target::All.into(),
         None => fault.targets().into_iter().next().unwrap_or(Target::All.into()),
     };
-    if node.0.is_empty() || is_caller(&node) || !node.0.iter().all(|target| target.is_node()) {
-        let why = "counts the calls of nodes; name some, such as node = \"all\"";
+    if node.0.is_empty() || is_caller(&node) || node.0.contains(&Target::Clients) {
+        let why = "counts the calls of nodes and services; name some, such as node = \"all\"";
         return refuse(Problem::contradiction("point", why));
+    }
+    if hits_caller {
+        let of_watched = fault.clone().map(|_| node.clone());
+        targets::check_types(scenario, &of_watched).map_err(|problem| (point.span(), problem))?;
     }
     for target in &node.0 {
         target.check(scenario).map_err(|problem| (point.span(), problem))?;

@@ -33,12 +33,15 @@ pub(super) fn group(scenario: &Scenario, names: &Names) -> Result<Group, Problem
     Ok(Group(targets))
 }
 
-/// Refuses empty groups, and services or clients in a fault that applies only to nodes.
-fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
-    let needs_nodes = match fault {
-        Fault::Kill(_) | Fault::Pause(_) => false,
-        Fault::Ring(_) => true,
-        _ => fault.kind() != FaultKind::Partition,
+/// Refuses empty groups, and services or clients in a fault that cannot hit them.
+pub(super) fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
+    let has_machines = !scenario.sut.hooks.models_services();
+    let can_hit = |target: &Target| match fault {
+        _ if target.is_node() => true,
+        Fault::Kill(_) | Fault::Pause(_) => true,
+        Fault::Ring(_) | Fault::Clone(_) | Fault::Action(_) => false,
+        Fault::Network { .. } => has_machines,
+        _ => fault.kind() == FaultKind::Partition || (has_machines && *target != Target::Clients),
     };
 
     for Group(targets) in fault.targets() {
@@ -46,8 +49,10 @@ fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
             let allowed = target::allowed(scenario.system());
             return Err(Problem::Invalid(format!("no target is named; allowed: {allowed}")));
         }
-        if needs_nodes && let Some(target) = targets.iter().find(|target| !target.is_node()) {
-            let message = format!("{target} is not a node, and this fault hits nodes only");
+        if let Some(target) = targets.iter().find(|target| !can_hit(target)) {
+            let hits_services = scenario.services().any(|service| can_hit(&service.into()));
+            let hosts = if hits_services { "nodes and services" } else { "nodes" };
+            let message = format!("{target} is not a node, and this fault hits {hosts} only");
             return Err(Problem::Invalid(message));
         }
     }

@@ -1,0 +1,97 @@
+//! Drawn faults of services.
+//!
+//! They are drawn like those of nodes, from what the service tolerates and from its own calls, and
+//! are then redirected to it.
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+
+use super::Random;
+use super::style::Style;
+use crate::spec::scenario::{Fault, FaultKind, Group, Scenario, ScheduledFault, Target};
+
+/// The styles that take turns at a service. It has no failovers, so no ambush can wait for one.
+const STYLES: [Style; 5] =
+    [Style::Crashes, Style::Storm, Style::Mixed, Style::Crashes, Style::Races];
+
+/// What some faults of a seed aim at.
+pub(super) struct Aim {
+    /// All nodes, or a service.
+    pub(super) target: Target,
+    pub(super) style: Style,
+    /// Whether the seed has a second aim, which gets half of its faults.
+    pub(super) is_shared: bool,
+}
+
+/// The one or two aims of a seed. Consecutive seeds take turns: the nodes, a service, and both.
+pub(super) fn aims(scenario: &Scenario, limits: &Random, seed: u64) -> Vec<Aim> {
+    let can_fail = |target: &Target| !scenario.kinds_at(limits, *target).is_empty();
+    let services: Vec<Target> = scenario.drawn_services().filter(can_fail).collect();
+
+    let at_nodes = |is_shared| Aim {
+        target: Target::All,
+        style: Style::of(seed, scenario.cluster.nodes),
+        is_shared,
+    };
+    let at_service = |is_shared| {
+        // Each service has a style before any has the next.
+        let round = (seed / 3) as usize;
+        let style = STYLES[round / services.len() % STYLES.len()];
+        Aim { target: services[round % services.len()], style, is_shared }
+    };
+
+    match seed % 3 {
+        _ if services.is_empty() => vec![at_nodes(false)],
+        0 if can_fail(&Target::All) => vec![at_nodes(false)],
+        2 if limits.faults > 1 => vec![at_service(true), at_nodes(true)],
+        _ => vec![at_service(false)],
+    }
+}
+
+/// Lets a fault that was drawn for nodes hit a service, or its links. Its point counts the calls of
+/// that service.
+pub(in crate::spec::scenario) fn redirect(
+    scheduled: &mut ScheduledFault,
+    service: Target,
+    scenario: &Scenario,
+    rng: &mut StdRng,
+) {
+    if let Some(point) = &mut scheduled.point {
+        point.node = service.into();
+    }
+
+    // A lost request has no effect and a lost reply has, so both directions matter.
+    let peers = peers(service, scenario, rng);
+    let mut ends = [service.into(), peers.clone()];
+    if rng.random_bool(0.5) {
+        ends.reverse();
+    }
+    let [from, to] = ends;
+
+    scheduled.fault = match scheduled.fault.clone() {
+        Fault::Network { conditions, .. } => {
+            Fault::Network { conditions, from: Some(from), to: Some(to) }
+        }
+        Fault::OneWay { .. } => Fault::OneWay { from, to: Some(to) },
+        fault if fault.kind() == FaultKind::Partition => {
+            Fault::Isolate { group: service.into(), from: Some(peers) }
+        }
+        fault => fault.map(|_| service.into()),
+    };
+}
+
+/// The other ends of some links of a service: one node, or all that may use the service.
+fn peers(service: Target, scenario: &Scenario, rng: &mut StdRng) -> Group {
+    if scenario.cluster.nodes > 1 && rng.random_bool(0.5) {
+        return Target::Any.into();
+    }
+    let mut peers: Vec<_> = scenario.drawn_targets().filter(|peer| *peer != service).collect();
+
+    // Observers share the machine of the clients, so its links fail only if the clients need them.
+    let client = scenario.variant().client();
+    let address = format!("{service}_ip");
+    if client.address.iter().chain(&client.run).any(|template| template.uses(&address)) {
+        peers.push(Target::Clients);
+    }
+    Group(peers)
+}
