@@ -85,6 +85,17 @@ fn durable_service_survives_every_fault_that_keeps_its_data() {
     }
 }
 
+/// Regression: Python's `tempfile` writes and removes a file, which counted as data out of reach.
+#[test]
+#[ignore = "needs servers"]
+fn power_loss_of_a_stateless_node_is_conclusive() {
+    for (then, code) in [("rm /tmp/x", 0), ("mv /tmp/x /tmp/y", 3)] {
+        let script = format!("sleep 0.7; echo x > /tmp/x; {then}");
+        let site = site(&[DURABLE, ("echo x > {dir}/data/x", &script)]);
+        with_faults(&site, RUN, &["power_loss = 'all'"]).assert(code, &[]);
+    }
+}
+
 /// The node's file is in reach, which must not cover for the service.
 #[test]
 #[ignore = "needs servers"]

@@ -26,8 +26,9 @@ pub(super) const MEMORY_MAX: usize = 16 << 20;
 /// its program syncs. After that any write will do.
 const TEAR_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of files outside the disk that a report names.
-const OUTSIDE_MAX: usize = 3;
+/// Maximum number of files outside the disk that are remembered, and that a report names.
+const OUTSIDE_MAX: usize = 256;
+pub(super) const OUTSIDE_NAMED_MAX: usize = 3;
 
 /// Config of a disk.
 #[derive(Clone, Debug, Default)]
@@ -113,8 +114,8 @@ pub(crate) struct Cache {
     /// Files that have had a writable shared mapping since the power came on, each with the
     /// processes that may still have it.
     pub(crate) mapped: BTreeMap<Serial, BTreeSet<Pid>>,
-    /// The first files that the programs of the machine have changed elsewhere.
-    pub(super) outside: BTreeSet<PathBuf>,
+    /// The first files that the programs of the machine have changed elsewhere, and not removed.
+    pub(super) outside: BTreeMap<Serial, PathBuf>,
     /// For each file, the sequence number of its last change in the cache of the drive.
     pub(super) in_drive: BTreeMap<Serial, u64>,
     /// For each file, the sequence number of its last truncation or allocation.
@@ -147,7 +148,7 @@ impl Cache {
             names: NameLog::default(),
             memory: 0,
             mapped: BTreeMap::new(),
-            outside: BTreeSet::new(),
+            outside: BTreeMap::new(),
             in_drive: BTreeMap::new(),
             resized: BTreeMap::new(),
             synced: BTreeSet::new(),
@@ -280,9 +281,17 @@ impl Cache {
     }
 
     /// Notes that a program of the machine has changed a file that is on no disk.
-    pub(crate) fn note_outside(&mut self, path: PathBuf) {
+    pub(crate) fn note_outside(&mut self, file: Serial, path: PathBuf) {
         if self.is_tracking && self.outside.len() < OUTSIDE_MAX {
-            self.outside.insert(path);
+            self.outside.insert(file, path);
+        }
+    }
+
+    /// Notes that such a file is gone, so that it keeps no data.
+    pub(crate) fn forget_outside(&mut self, file: Serial) {
+        // Once the list is full, it also stands for the files that it has no room for.
+        if self.outside.len() < OUTSIDE_MAX {
+            self.outside.remove(&file);
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rand::Rng as _;
 use walkdir::WalkDir;
 
-use super::cache::{Cache, DiskFailure};
+use super::cache::{Cache, DiskFailure, OUTSIDE_NAMED_MAX};
 use super::confined::{check_links, check_root, resolve};
 use super::loss::{BitFlip, Losses};
 use super::undo::{PAGE, Survival};
@@ -78,7 +78,7 @@ impl Cache {
         }
 
         let mut losses = Losses {
-            outside: self.outside.iter().cloned().collect(),
+            outside: self.outside.values().take(OUTSIDE_NAMED_MAX).cloned().collect(),
             has_seen_changes: self.has_seen_writes,
             ..Losses::default()
         };

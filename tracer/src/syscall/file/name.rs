@@ -187,6 +187,7 @@ pub(in crate::syscall) fn unlinkat(call: &mut Call, directory: Fd, path: Ptr<u8>
     call.perform()?;
 
     note_links(call, &target);
+    target.note_unlinked(call);
     let change = name.on_disk().zip(removed);
     note_change(call, &[&name], change.map(|(path, removed)| NameChange::Remove { path, removed }));
     Ok(Outcome::Return(0))

@@ -154,6 +154,14 @@ impl Target {
         });
     }
 
+    /// Announces that a name of the file has been removed.
+    pub(super) fn note_unlinked(&self, call: &Call) {
+        if self.info.machine.is_none() && self.metadata.nlink() == 1 {
+            let file = self.info.inode.serial;
+            with_disk(call, Some(call.tracee.machine), |cache| cache.forget_outside(file));
+        }
+    }
+
     /// Tells the disk of the caller about a change that no power loss will undo.
     fn note_outside(&self, call: &Call) {
         let machine = &call.cluster.machines[call.tracee.machine];
@@ -161,7 +169,9 @@ impl Target {
         if !is_in_memory && self.metadata.nlink() > 0 && self.info.inode.origin != Origin::Kernel {
             let path = seen_path(&self.file);
             if !call.cluster.files.is_in_a_disk(&path) {
-                with_disk(call, Some(call.tracee.machine), |cache| cache.note_outside(path));
+                with_disk(call, Some(call.tracee.machine), |cache| {
+                    cache.note_outside(self.info.inode.serial, path)
+                });
             }
         }
     }
