@@ -53,7 +53,8 @@ pub struct Tally {
     pub crash_points_tried: u64,
     /// How often another node was seen to lead.
     pub leader_changes: u64,
-    /// Whether a node was seen to write a file. `None` if no calls were seen.
+    /// Whether a node was seen to write a file. `None` if no calls were seen, or if services may
+    /// keep the data in place of the nodes.
     pub writes_files: Option<bool>,
     /// The programs' own assertions.
     pub assertions: Assertions,
@@ -126,8 +127,10 @@ impl Tally {
         }
 
         self.leader_changes += leader_changes(&result.events);
-        let writes = result.calls.kinds().map(|kind| kind.call == Call::Write).max();
-        self.writes_files = self.writes_files.max(writes);
+        if trial.scenario.services().next().is_none() {
+            let writes = result.calls.kinds().map(|kind| kind.call == Call::Write).max();
+            self.writes_files = self.writes_files.max(writes);
+        }
         self.assertions.merge(&result.assertions);
         self.behaviour.add(result, self.elapsed);
     }
