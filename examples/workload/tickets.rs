@@ -73,7 +73,7 @@ fn unique_tickets(history: &History) -> Verdict {
 fn tickets_survive_a_power_loss_only_with_a_sync() -> Result<(), Box<dyn std::error::Error>> {
     let run = |arguments| {
         let test = Test::of_node("python3", arguments)?.set("nodes", "1")?;
-        test.workload(&Tickets).run("power-loss", 1..=3)
+        test.workload(Tickets).run("power-loss", 1..=3)
     };
 
     let synced = run(&[NODE])?;

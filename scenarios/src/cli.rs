@@ -29,6 +29,7 @@ mod up;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -54,7 +55,7 @@ pub trait Simulator: Sync {
     fn hooks(&self) -> &'static dyn SystemHooks;
 
     /// The backend.
-    fn backend(&self) -> &'static dyn Backend;
+    fn backend(&self) -> Box<dyn Backend>;
 
     /// Runs the suite, and prints the output of the program without arguments.
     ///
@@ -331,11 +332,11 @@ fn list(host: Host, suite: Option<Suite>, json: bool) -> Result<ExitCode, Error>
 fn list_systems() -> Result<(), Error> {
     print("\nSystems, and their variants:\n");
     for (name, _) in SHIPPED {
-        let system = System::find(name)?.leak();
+        let system = Arc::new(System::find(name)?);
         let variants = listed(system.variants().iter().map(|variant| &variant.name));
         print(&format!("{name:<30} {variants}\n"));
 
-        match SystemUnderTest::new(system).find("no-faults")?.installed_version() {
+        match SystemUnderTest::new(system.clone()).find("no-faults")?.installed_version() {
             Some(Ok(version)) => print(&format!("    installed: {version}\n")),
             Some(Err(missing)) => print(&format!("    not installed: {}\n", missing.hint)),
             None => {}

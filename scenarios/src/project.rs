@@ -109,7 +109,7 @@ impl Manifest {
     }
 
     /// The system whose nodes are the built program. Its runs are kept in `runs`.
-    pub(crate) fn system(&self, runs: &Path, is_sandboxed: bool) -> Result<System, Error> {
+    pub(crate) fn system(&self, is_sandboxed: bool) -> Result<System, Error> {
         let Some((name, arguments)) = self.run.split_first() else {
             return Err(Error::Usage(format!(
                 "`run` in {MANIFEST} is empty; name your program, such as \
@@ -123,9 +123,7 @@ impl Manifest {
             environment: Vec::new(),
             is_sandboxed,
         };
-        let mut system = System::of_node_command(name, program);
-        system.runs = Some(runs.to_owned());
-        Ok(system)
+        Ok(System::of_node_command(name, program))
     }
 }
 

@@ -66,8 +66,8 @@ impl Test {
 
     /// Replaces the workload of the scenario.
     #[must_use]
-    pub fn workload(self, workload: &'static dyn Workload) -> Self {
-        Self { workload: Some(WorkloadKind(workload)), ..self }
+    pub fn workload(self, workload: impl Workload + 'static) -> Self {
+        Self { workload: Some(WorkloadKind::Custom(Arc::new(workload))), ..self }
     }
 
     /// Keeps the runs in a directory, with pages for those that fail.
@@ -99,8 +99,7 @@ impl Test {
             Box::new(Virtual::default())
         };
 
-        let sut =
-            SystemUnderTest { workload: self.workload, ..SystemUnderTest::new(self.system.leak()) };
+        let sut = SystemUnderTest { workload: self.workload, ..SystemUnderTest::new(self.system) };
         let scenario = fit(&*backend, sut.find(scenario)?, MEMORY_LIMIT)?;
         let batches = [Batch { scenario: Arc::new(scenario), seeds }];
         let config = RunnerConfig {
@@ -115,7 +114,7 @@ impl Test {
         write_pages(&config, &batches, &summary)?;
 
         // The command line does not know a workload that is written in Rust.
-        if self.workload.is_some() {
+        if sut.workload.is_some() {
             summary.batches[0].replay = None;
         }
         Ok(summary)

@@ -38,8 +38,8 @@ impl Simulator for Store {
         &StoreHooks
     }
 
-    fn backend(&self) -> &'static dyn Backend {
-        &SimBackend
+    fn backend(&self) -> Box<dyn Backend> {
+        Box::new(SimBackend)
     }
 
     fn overview(&self, batches: &[Batch], config: &RunnerConfig) -> Result<Outcome, Error> {

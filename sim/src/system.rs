@@ -6,7 +6,7 @@ pub mod directed;
 mod outage;
 mod random;
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use checker::{Event, Level};
@@ -14,6 +14,7 @@ use kv::config::{ClusterConfig, ConfigError};
 use kv::engine::EngineKind;
 use kv_core::{Fencing, QuorumError};
 use kv_testbed::data::DataShape;
+use testbed::name::Name;
 use testbed::problem::{Located, Problem};
 use testbed::spec::scenario::{
     BitFlipTarget, DiskFault, Fault, FaultKind, Random, Scenario, ScheduledFault, SystemHooks,
@@ -23,9 +24,9 @@ use testbed::spec::system::{SHIPPED, System, text};
 use testbed::units::{ByteSize, HumanDuration};
 
 /// Name of the coordination service as a target.
-pub const COORDINATION: &str = "coordination";
+pub const COORDINATION: Name = Name::new("coordination");
 /// Name of the role of the node that runs an election.
-pub const ELECTOR: &str = "elector";
+pub const ELECTOR: Name = Name::new("elector");
 
 /// Longest wait for a write while no election is needed. A healthy simulated disk takes up to a
 /// second for a sync, and a write may wait for two.
@@ -41,8 +42,8 @@ pub fn system() -> System {
 /// The store with its default parameters, against which scenario files are parsed.
 #[must_use]
 pub fn store() -> SystemUnderTest {
-    static SYSTEM: LazyLock<System> = LazyLock::new(system);
-    SystemUnderTest { hooks: &StoreHooks, ..SystemUnderTest::new(&SYSTEM) }
+    static SYSTEM: LazyLock<Arc<System>> = LazyLock::new(|| Arc::new(system()));
+    SystemUnderTest { hooks: &StoreHooks, ..SystemUnderTest::new(SYSTEM.clone()) }
 }
 
 /// The cluster parameters of a scenario, parsed into the store's types.

@@ -204,7 +204,7 @@ impl Client for Direct {
     async fn invoke(&mut self, invocation: &Invocation) -> Completion {
         const CHECKED: &str = "a scenario has only workloads that fit its client";
 
-        let request = Request::parse(protocol::request(self.workload, invocation)).expect(CHECKED);
+        let request = Request::parse(protocol::request(&self.workload, invocation)).expect(CHECKED);
         self.client.perform(&request).await.expect(CHECKED)
     }
 }

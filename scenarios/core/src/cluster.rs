@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 pub use self::fault::{ResolvedFault, Unsupported};
+use crate::name::Name;
 use crate::seed::stream;
 use crate::spec::scenario::{DiskFault, Point, Target};
 use crate::workload::Client;
@@ -138,7 +139,7 @@ pub enum Endpoint {
     /// The node with this id.
     Node(u64),
     /// The service of this name.
-    Service(&'static str),
+    Service(Name),
     /// Machines of all clients.
     Clients,
 }

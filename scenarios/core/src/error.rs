@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::name::Name;
 use crate::spec::scenario::{FaultKind, ScenarioError};
 use crate::spec::system::SystemError;
 use crate::units::ByteSize;
@@ -72,7 +73,7 @@ pub enum Error {
         /// System and variant.
         system: String,
         /// The action.
-        action: &'static str,
+        action: Name,
         /// The scenario.
         scenario: String,
         /// The flag that selects a variant with the action.

@@ -6,7 +6,7 @@
 //! use testbed::spec::scenario::SystemUnderTest;
 //! use testbed::spec::system::System;
 //!
-//! let etcd = SystemUnderTest::new(System::find("etcd")?.leak());
+//! let etcd = SystemUnderTest::new(System::find("etcd")?);
 //! let scenario = etcd.find("leader-isolated")?.under("serializable");
 //! assert_eq!(scenario.faults[0].fault.to_string(), "leader is cut off from the other nodes");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
@@ -31,8 +31,9 @@ pub mod cluster;
 pub mod error;
 mod fault_event;
 pub mod interrupt;
-mod named;
+pub mod name;
 pub mod nemesis;
+mod ordered_table;
 pub mod output;
 pub mod problem;
 pub mod run;

@@ -229,7 +229,7 @@ impl Nemesis {
             Start::When(trigger) => {
                 let poll_interval =
                     if trigger.rule.role.is_some() { ROLE_POLL_INTERVAL } else { POLL_INTERVAL };
-                while !self.record.has_seen(*trigger).await {
+                while !self.record.has_seen(trigger).await {
                     sleep(poll_interval).await;
                 }
             }

@@ -64,31 +64,31 @@ pub use self::shared::{Breakdown, Keys, Shared};
 /// All workloads. The first that a client can run is its default.
 pub const ALL: &[WorkloadKind] = &[
     WorkloadKind::REGISTER,
-    WorkloadKind(&set::Set),
-    WorkloadKind(&counter::Counter),
-    WorkloadKind(&transactions::Transactions::ListAppend),
-    WorkloadKind(&transactions::Transactions::RwRegister),
-    WorkloadKind(&echo::Echo),
-    WorkloadKind(&unique_ids::UniqueIds),
-    WorkloadKind(&broadcast::Spread::Broadcast),
-    WorkloadKind(&broadcast::Spread::GSet),
-    WorkloadKind(&pn_counter::Counter::GrowOnly),
-    WorkloadKind(&pn_counter::Counter::UpAndDown),
+    WorkloadKind::Builtin(&set::Set),
+    WorkloadKind::Builtin(&counter::Counter),
+    WorkloadKind::Builtin(&transactions::Transactions::ListAppend),
+    WorkloadKind::Builtin(&transactions::Transactions::RwRegister),
+    WorkloadKind::Builtin(&echo::Echo),
+    WorkloadKind::Builtin(&unique_ids::UniqueIds),
+    WorkloadKind::Builtin(&broadcast::Spread::Broadcast),
+    WorkloadKind::Builtin(&broadcast::Spread::GSet),
+    WorkloadKind::Builtin(&pn_counter::Counter::GrowOnly),
+    WorkloadKind::Builtin(&pn_counter::Counter::UpAndDown),
     WorkloadKind::LIN_KV,
-    WorkloadKind(&kafka::Kafka),
-    WorkloadKind(&bank::Bank),
-    WorkloadKind(&queue::Queue),
-    WorkloadKind(&lock::Lock),
-    WorkloadKind(&watch::Watch),
+    WorkloadKind::Builtin(&kafka::Kafka),
+    WorkloadKind::Builtin(&bank::Bank),
+    WorkloadKind::Builtin(&queue::Queue),
+    WorkloadKind::Builtin(&lock::Lock),
+    WorkloadKind::Builtin(&watch::Watch),
 ];
 
 /// The operations of the clients, and the checks that fit their history.
 ///
 /// A run in virtual time has its own table of file descriptors. So a workload must not share open
 /// files or sockets between runs, or with other threads.
-pub trait Workload: Sync {
+pub trait Workload: Send + Sync {
     /// Name in files and on the command line.
-    fn name(&self) -> &'static str;
+    fn name(&self) -> &str;
 
     /// The absolute path of its file, if it is one of the user's.
     fn file(&self) -> Option<&Path> {
@@ -96,13 +96,13 @@ pub trait Workload: Sync {
     }
 
     /// What the clients do, in one line without a full stop.
-    fn summary(&self) -> &'static str;
+    fn summary(&self) -> &str;
 
     /// The requests that it may send, with their replies.
-    fn messages(&self) -> &'static [Message];
+    fn messages(&self) -> &[Message];
 
     /// The messages that this client must know. By default these are all.
-    fn required(&self, _client: &ClientCapabilities) -> &'static [Message] {
+    fn required(&self, _client: &ClientCapabilities) -> &[Message] {
         self.messages()
     }
 
@@ -163,6 +163,11 @@ pub trait Workload: Sync {
         &[]
     }
 
+    /// The names of those checks.
+    fn check_names(&self) -> Vec<Check> {
+        self.explanations().iter().map(Check::of).collect()
+    }
+
     /// The model under which `splitbrain check` and the page read its history. That of `register`
     /// follows from the operations. Of any other workload without one, only a run has the checks.
     fn model(&self) -> Option<ModelName> {
@@ -216,19 +221,24 @@ pub trait Generator: Send {
 }
 
 /// One of [`ALL`], or a workload of the user.
-#[derive(Clone, Copy)]
-pub struct WorkloadKind(pub &'static dyn Workload);
+#[derive(Clone)]
+pub enum WorkloadKind {
+    /// One of [`ALL`].
+    Builtin(&'static dyn Workload),
+    /// That of a workload file, or of a test in Rust.
+    Custom(Arc<dyn Workload>),
+}
 
 impl WorkloadKind {
     /// The workload `register`.
-    pub const REGISTER: Self = Self(&register::Register);
+    pub const REGISTER: Self = Self::Builtin(&register::Register);
     /// The workload `lin-kv`.
-    pub const LIN_KV: Self = Self(&lin_kv::LinKv);
+    pub const LIN_KV: Self = Self::Builtin(&lin_kv::LinKv);
 
     /// The workload of a name.
     #[must_use]
     pub fn find(name: &str) -> Option<Self> {
-        ALL.iter().copied().find(|kind| kind.name() == name)
+        ALL.iter().find(|kind| kind.name() == name).cloned()
     }
 
     /// The workload of a name, or of a file. A relative path begins at `dir`.
@@ -244,7 +254,7 @@ impl WorkloadKind {
 
     /// The text from which [`load`](Self::load) finds it again, in any directory.
     #[must_use]
-    pub fn source(self) -> String {
+    pub fn source(&self) -> String {
         self.file().map_or_else(|| self.name().to_owned(), |path| path.display().to_string())
     }
 
@@ -252,21 +262,22 @@ impl WorkloadKind {
     ///
     /// # Errors
     /// If there is none.
-    pub fn check(self, name: &str) -> Result<Check, UnknownCheck> {
-        match self.explanations().iter().find(|entry| entry.name == name) {
-            Some(entry) => Ok(Check::of(entry)),
-            None => name.parse().map_err(|_| UnknownCheck::new(name, self.explanations())),
+    pub fn check(&self, name: &str) -> Result<Check, UnknownCheck> {
+        let own = self.check_names();
+        match own.iter().find(|check| check.name() == name) {
+            Some(check) => Ok(*check),
+            None => name.parse().map_err(|_| UnknownCheck::new(name, &own)),
         }
     }
 
     /// Whether `splitbrain check` can reach the verdicts of a run from its history.
-    pub(crate) fn fits_the_checker(self) -> bool {
-        self.model().is_some() || self == Self::REGISTER
+    pub(crate) fn fits_the_checker(&self) -> bool {
+        self.model().is_some() || *self == Self::REGISTER
     }
 
     /// Whether the workload obeys a setting.
     #[must_use]
-    pub fn obeys(self, setting: Setting, client: &ClientCapabilities) -> bool {
+    pub fn obeys(&self, setting: Setting, client: &ClientCapabilities) -> bool {
         self.settings(client).contains(&setting)
     }
 }
@@ -287,7 +298,10 @@ impl Deref for WorkloadKind {
     type Target = dyn Workload;
 
     fn deref(&self) -> &Self::Target {
-        self.0
+        match self {
+            Self::Builtin(workload) => *workload,
+            Self::Custom(workload) => &**workload,
+        }
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) fn new(
     let as_process =
         |source| Box::new(ClientProcess::new(hosts.clone(), source, session, node, alarm.clone()));
     let Some(builtin) = section.builtin else {
-        return as_process(Source::Command(section.run.as_ref().expect("the file is valid")));
+        return as_process(Source::Command(section.run.clone().expect("the file is valid")));
     };
 
     let render = |text: &Option<_>| text.as_ref().map(|text| layout.render(text, node, &[]));
@@ -77,6 +77,6 @@ pub(crate) fn new(
     if hosts.is_virtual() || workload.kind.file().is_some() {
         as_process(Source::Builtin(builtin, Box::new(config)))
     } else {
-        clients::new(builtin, config, workload.kind)
+        clients::new(builtin, config, workload.kind.clone())
     }
 }

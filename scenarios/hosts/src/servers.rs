@@ -51,7 +51,7 @@ impl Servers {
         for (name, value) in settings {
             system.set(name, value)?;
         }
-        let scenario = SystemUnderTest::new(system.leak()).find("no-faults")?;
+        let scenario = SystemUnderTest::new(system).find("no-faults")?;
 
         let sandbox = Sandbox::claim(parent)?;
         let subnet = sandbox.loopback();

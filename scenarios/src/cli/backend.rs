@@ -33,10 +33,10 @@ pub(super) fn repeatable(
     host: Host,
     selection: &Selection,
     inspection: &Inspection,
-) -> Result<&'static dyn Backend, Error> {
+) -> Result<Box<dyn Backend>, Error> {
     #[cfg(not(madsim))]
     if host.is_none() {
-        return Ok(Box::leak(programs::in_virtual_time(selection, inspection)?));
+        return programs::in_virtual_time(selection, inspection);
     }
 
     if *inspection != Inspection::default() {

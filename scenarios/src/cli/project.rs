@@ -106,9 +106,10 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
         flags.first_seed
     };
 
-    let sut = SystemUnderTest::new(manifest.system(&out, flags.sandboxed)?.leak());
+    let system = manifest.system(flags.sandboxed)?;
+    let sut = SystemUnderTest { runs: Some(out.clone()), ..SystemUnderTest::new(system) };
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
-    let scorer = Scorer { stage: &stage, sut, backend, first_seed, out: &out };
+    let scorer = Scorer { stage: &stage, sut: &sut, backend, first_seed, out: &out };
 
     print(&format!("Stage {}: {}\n", stage.number, stage.title));
     let mut parts = Vec::new();

@@ -57,7 +57,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     let keeps_data = flags.keep_data || inspection.until.is_some();
     let selected =
         flags.selection.system(host, &OutputFlags { out: flags.out.clone(), keeps_data })?;
-    let backend = repeatable(host, &flags.selection, inspection)?;
+    let backend = &*repeatable(host, &flags.selection, inspection)?;
 
     let scenario = selected.find_one(&flags.scenario)?;
     let Some(seed) = flags.seed.or(scenario.seed) else {

@@ -119,7 +119,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
         }
     }
 
-    run_on(repeatable(host, selection, &Inspection::default())?)
+    run_on(&*repeatable(host, selection, &Inspection::default())?)
 }
 
 /// Performs the runs of a plan, prints their summary, and writes their pages.

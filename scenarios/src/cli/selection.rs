@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use testbed::error::Error;
+use testbed::name::Name;
 use testbed::problem::listed;
 use testbed::run::fit::MEMORY_LIMIT;
 use testbed::spec::scenario::{Scenario, SystemUnderTest, suite};
@@ -83,7 +84,7 @@ pub(super) struct OutputFlags {
 pub(super) struct SelectedSystem {
     pub(super) sut: SystemUnderTest,
     /// Empty if the scenario decides.
-    pub(super) variants: Vec<&'static str>,
+    pub(super) variants: Vec<Name>,
 }
 
 /// A system as the command line names it, before the other flags are applied.
@@ -161,16 +162,7 @@ impl Selection {
             ));
         }
 
-        // A simulator does not compare a replay with a saved run.
-        if host.is_none() {
-            for SystemArgument { system, .. } in &mut systems {
-                system.runs.clone_from(&output.out);
-                system.keep_data_in =
-                    output.keeps_data.then(|| output.out.clone().unwrap_or_else(runs_dir));
-            }
-        }
-
-        systems.into_iter().map(|named| self.select(host, named)).collect()
+        systems.into_iter().map(|named| self.select(host, named, output)).collect()
     }
 
     /// Reads the system of a command that takes only one.
@@ -242,25 +234,37 @@ impl Selection {
         Ok(())
     }
 
-    /// Applies the flags for the workload and the variants.
-    fn select(&self, host: Host, named: SystemArgument<'_>) -> Result<SelectedSystem, Error> {
-        let system = named.system.leak();
+    /// Applies the flags for the workload, the output and the variants.
+    fn select(
+        &self,
+        host: Host,
+        named: SystemArgument<'_>,
+        output: &OutputFlags,
+    ) -> Result<SelectedSystem, Error> {
         let mut sut = SystemUnderTest {
-            workload: self.workload,
+            workload: self.workload.clone(),
             rate_factor: self.rate_factor,
-            ..SystemUnderTest::new(system)
+            ..SystemUnderTest::new(named.system)
         };
         if let Some(simulator) = host {
             sut.hooks = simulator.hooks();
+        } else {
+            // A simulator does not compare a replay with a saved run.
+            sut.runs.clone_from(&output.out);
+            sut.keep_data_in =
+                output.keeps_data.then(|| output.out.clone().unwrap_or_else(runs_dir));
         }
 
+        let system = &sut.system;
         let variants = match named.variant {
-            Some(variant) => vec![system.variant(variant)?.name.as_str()],
+            Some(variant) => vec![system.variant(variant)?.name],
             None => system
                 .variants()
                 .iter()
-                .map(|variant| variant.name.as_str())
-                .filter(|name| self.variant.iter().any(|wanted| wanted == name || wanted == "all"))
+                .map(|variant| variant.name)
+                .filter(|name| {
+                    self.variant.iter().any(|wanted| wanted == name.as_str() || wanted == "all")
+                })
                 .collect(),
         };
         Ok(SelectedSystem { sut, variants })
@@ -269,7 +273,7 @@ impl Selection {
 
 impl SelectedSystem {
     /// The variants under which a scenario runs. A simulator runs a shipped one under all.
-    pub(super) fn variants_of(&self, scenario: &Scenario) -> Vec<&'static str> {
+    pub(super) fn variants_of(&self, scenario: &Scenario) -> Vec<Name> {
         let is_shipped = suite::find(&scenario.source).is_some();
 
         if !self.variants.is_empty() {
@@ -288,7 +292,7 @@ impl SelectedSystem {
         let scenario = self.sut.find(name_or_file)?;
         match self.variants[..] {
             [] => Ok(scenario),
-            [variant] => Ok(scenario.under(variant)),
+            [variant] => Ok(scenario.under(&variant)),
             _ => Err(Error::Usage("this command takes one variant; name one".to_owned())),
         }
     }

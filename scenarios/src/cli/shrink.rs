@@ -60,14 +60,14 @@ pub(super) struct ShrinkFlags {
 /// Shrinks a run, writes the file, and prints it.
 pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let selected = flags.selection.system(host, &OutputFlags::default())?;
-    let backend = repeatable(host, &flags.selection, &Inspection::default())?;
+    let backend = &*repeatable(host, &flags.selection, &Inspection::default())?;
     let scenario = selected.sut.find(&flags.scenario)?;
     let guarantee = flags.guarantee.as_ref().map(|name| scenario.workload.kind.check(name));
     let guarantee = guarantee.transpose().map_err(|error| Error::Usage(error.to_string()))?;
 
     let mut variants = Vec::new();
     for variant in selected.variants_of(&scenario) {
-        variants.push(Arc::new(fit(backend, scenario.under(variant), flags.limit.bytes)?));
+        variants.push(Arc::new(fit(backend, scenario.under(&variant), flags.limit.bytes)?));
     }
     let (scenario, seed) = failing_run(backend, &variants, flags.seed, guarantee);
 

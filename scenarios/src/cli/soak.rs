@@ -120,7 +120,7 @@ impl FromStr for Slice {
 pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     let selected = flags.selection.system(host, &OutputFlags::default())?;
     let run_on = |backend: &dyn Backend| run_on(host, flags, &selected, backend);
-    let in_virtual_time = || run_on(repeatable(host, &flags.selection, &Inspection::default())?);
+    let in_virtual_time = || run_on(&*repeatable(host, &flags.selection, &Inspection::default())?);
 
     #[cfg(not(madsim))]
     if host.is_none() {
@@ -158,7 +158,7 @@ fn run_on(
     }
 
     let jobs = if backend.is_real_time() { 1 } else { testbed::search::batch::cores() };
-    let tested = host.is_none().then(|| hash_of(selected.sut.system));
+    let tested = host.is_none().then(|| hash_of(&selected.sut.system));
     let plan = Plan {
         scenarios: chosen.scenarios,
         crash_points: chosen.crash_points,

@@ -179,11 +179,11 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     let system = flags.program.system(&flags.arguments)?.expect("--bin is required");
 
     // A scenario alone may not name a workload file, so the printed commands must, too.
-    let own_workload = Some(flags.workload).filter(|kind| kind.file().is_some());
+    let own_workload = Some(flags.workload.clone()).filter(|kind| kind.file().is_some());
 
     // The expectations depend on the checks, which only the parsed scenario knows.
     let mut text = scenario::text(&flags, &system.base().client().capabilities())?;
-    let tested = SystemUnderTest { workload: own_workload, ..SystemUnderTest::new(system.leak()) };
+    let tested = SystemUnderTest { workload: own_workload.clone(), ..SystemUnderTest::new(system) };
     let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?;
     text += &scenario::expectations(&flags, &scenario.checks())?;
     if flags.nemesis.iter().any(|fault| !fault.affects(&scenario)) {

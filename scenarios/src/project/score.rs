@@ -33,7 +33,7 @@ const FAILURE_MAX: usize = 200;
 /// Runs the scenarios of a stage on a student's node.
 pub(crate) struct Scorer<'a> {
     pub(crate) stage: &'a Stage,
-    pub(crate) sut: SystemUnderTest,
+    pub(crate) sut: &'a SystemUnderTest,
     pub(crate) backend: Stdio,
     pub(crate) first_seed: u64,
     /// The directory of the failed runs.

@@ -33,5 +33,5 @@ use testbed::spec::system::System;
 
 /// A shipped system.
 fn sut(name: &str) -> SystemUnderTest {
-    SystemUnderTest::new(System::find(name).unwrap().leak())
+    SystemUnderTest::new(System::find(name).unwrap())
 }

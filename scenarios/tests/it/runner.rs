@@ -37,7 +37,7 @@ fn scenario(faults: &str) -> Arc<Scenario> {
     let changes = "disk.stops_on_error = true\nservices.coordination.tolerates = []";
     let system = System::parse(name, name, &[file, changes]).unwrap();
     let text = format!("name = \"a test\"\n{faults}");
-    Arc::new(SystemUnderTest::new(system.leak()).parse("test", "test.toml", &text).unwrap())
+    Arc::new(SystemUnderTest::new(system).parse("test", "test.toml", &text).unwrap())
 }
 
 fn run(flaw: Flaw, faults: &str) -> (SeedReport, RunResult) {
@@ -331,7 +331,7 @@ fn the_dir_of_a_run_runs_again_by_itself() {
 
     let dir = out.path().join("test/kv-none/5");
     let again = sut("kv").load(&dir.join("scenario.toml")).unwrap();
-    assert_eq!((again.seed, again.variant), (Some(5), "none"));
+    assert_eq!((again.seed, again.variant.as_str()), (Some(5), "none"));
     let (report, result) = run_seed(&FakeBackend(Flaw::LosesWrites), &Arc::new(again), 5);
     assert_eq!(report, reports[0][0]);
 

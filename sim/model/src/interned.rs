@@ -34,6 +34,7 @@ pub trait Internable: Hash + Sized + 'static {
         // Uses the middle bits, because the map uses the lowest and highest ones for its buckets.
         let shard = &Self::table()[(hash >> 32) as usize % SHARDS];
         let mut known = shard.lock();
+        #[expect(clippy::disallowed_methods, reason = "a search keeps its states until it exits")]
         let new = || &*Box::leak(Box::new(Hashed { hash, value: *value }));
         known.entry(hash).or_insert_with(new)
     }

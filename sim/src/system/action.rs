@@ -5,27 +5,28 @@ use std::time::Duration;
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_testbed::order::{AdminAction, Order, Resharding};
 use serde::Deserialize;
+use testbed::name::Name;
 use testbed::problem::Problem;
 use testbed::spec::scenario::{Action, Fault, Group, Scenario, ScheduledFault};
 use testbed::spec::system::text;
 use testbed::units::{ByteSize, HumanDuration};
 
 /// Expires the session with the coordination service at once.
-pub const SESSION_LOSS: &str = "session_loss";
+pub const SESSION_LOSS: Name = Name::new("session_loss");
 /// Delays every reply of the coordination service by up to a time.
-pub const SLOW_COORDINATION: &str = "slow_coordination";
+pub const SLOW_COORDINATION: Name = Name::new("slow_coordination");
 /// The nodes lose their disks at once, and start on empty ones at the end. If their shard cannot
 /// elect a writer then, an operator accepts the loss.
-pub const LOST_DISKS: &str = "lost_disks";
+pub const LOST_DISKS: Name = Name::new("lost_disks");
 /// The nodes lose power, and stay down even during the final checks. The others must do without
 /// them, as in TigerBeetle's liveness mode.
-pub const LOST_MACHINE: &str = "lost_machine";
+pub const LOST_MACHINE: Name = Name::new("lost_machine");
 /// The coordination service loses its data. At the end, an operator restores the records as the
 /// runbook says.
-pub const LOST_RECORDS: &str = "lost_records";
+pub const LOST_RECORDS: Name = Name::new("lost_records");
 
 /// A burst of writes from further clients, to keys of their own.
-pub const LOAD: &str = "load";
+pub const LOAD: Name = Name::new("load");
 
 /// Maximum number of clients of a `load`.
 const LOAD_CLIENTS_MAX: u32 = 1024;
@@ -87,8 +88,7 @@ pub fn with(name: &str, argument: impl Into<toml::Value>) -> Fault {
 }
 
 fn new(name: &str, target: Option<Group>, argument: Option<toml::Value>) -> Fault {
-    let (name, rule) = super::store().system.base().actions.find(name).expect("the store has it");
-    Fault::Action(Action { name, rule, target, argument })
+    Fault::Action(Action { target, argument, ..Action::of(&super::store().system, name) })
 }
 
 /// The argument of an action.
@@ -106,7 +106,7 @@ pub fn argument<'a, A: Deserialize<'a>, T>(action: &Action<T>) -> Result<A, Prob
 /// If the argument is not a valid command.
 pub fn order<T>(action: &Action<T>, node: u64) -> Result<Order, Problem> {
     let value = action.argument.as_ref().map_or(node.to_string(), text);
-    Order::parse(action.name, &value).map_err(Problem::Invalid)
+    Order::parse(&action.name, &value).map_err(Problem::Invalid)
 }
 
 /// Checks the value of an action against the cluster of a scenario.
@@ -147,5 +147,5 @@ pub(super) fn check(
             _ => return Ok(()),
         },
     };
-    Err(Problem::contradiction(action.name, why))
+    Err(Problem::contradiction(&action.name, why))
 }

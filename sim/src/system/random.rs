@@ -212,7 +212,7 @@ fn rare_events(fault: &Fault) -> &'static [&'static str] {
             &["slots(S) importing", "slots(S) frozen", "slots(S) imported", "slots(S) adopted"]
         }
         _ if matches!(fault, Fault::Disk { fault, .. } if fault.replaces_data())
-            || fault.kind().name() == LOST_DISKS =>
+            || fault.kind() == FaultKind::Action(LOST_DISKS) =>
         {
             &["repair(S) started", "snapshot(S) installed"]
         }
@@ -224,7 +224,7 @@ fn rare_events(fault: &Fault) -> &'static [&'static str] {
 
 /// The start at a trigger, in whose name `S` stands for the shard.
 fn when(trigger: &str, shard: u16) -> Start {
-    let trigger = Trigger::parse(store().system, &trigger.replace('S', &shard.to_string()));
+    let trigger = Trigger::parse(&store().system, &trigger.replace('S', &shard.to_string()));
     Start::When(trigger.expect("the store has it"))
 }
 
@@ -285,9 +285,10 @@ impl Draw<'_> {
     fn fault(&mut self, kind: FaultKind) -> Fault {
         let common = &mut self.common;
         match kind {
-            FaultKind::Action(SLOW_COORDINATION) => {
-                action::with(SLOW_COORDINATION, HumanDuration(common.delay(10..=2_000)).to_string())
-            }
+            FaultKind::Action(SLOW_COORDINATION) => action::with(
+                &SLOW_COORDINATION,
+                HumanDuration(common.delay(10..=2_000)).to_string(),
+            ),
             FaultKind::Disk if self.replacements_left > 0 && common.rng.random_bool(0.5) => {
                 self.replacements_left -= 1;
                 let age = common.rng.random_range(COPY_AGE_MS);
@@ -337,6 +338,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
 
+    use testbed::name::Name;
     use testbed::spec::scenario::End;
 
     use super::*;
@@ -367,7 +369,8 @@ mod tests {
                 assert!(over <= Duration::from_secs(24), "{fault:?}");
             }
         }
-        let actions = store().system.base().actions.names().map(FaultKind::Action);
+        let store = store();
+        let actions = store.system.base().actions.names().map(Name::new).map(FaultKind::Action);
         assert!(kinds.insert(FaultKind::SlowThreads), "simulated nodes have no threads");
         assert_eq!(kinds, FaultKind::COMMON.into_iter().chain(actions).collect());
         for word in [

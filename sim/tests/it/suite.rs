@@ -146,7 +146,7 @@ fn shows_expected_violations(scenario: Scenario) {
 fn every_scenario_shows_the_violations_that_it_expects() {
     for scenario in all() {
         for fencing in scenario.variants() {
-            shows_expected_violations(scenario.under(fencing));
+            shows_expected_violations(scenario.under(&fencing));
         }
     }
 }
@@ -249,8 +249,8 @@ fn every_kind_of_fault_fires_and_nothing_breaks_under_epoch() {
         let actions = scenario.variant().actions.names();
         let kinds =
             FaultKind::COMMON.into_iter().filter(|kind| SimBackend.unsupported(*kind).is_none());
-        for kind in kinds.map(FaultKind::name).chain(actions) {
-            let fired = fired.iter().any(|event| event.contains(kind));
+        for kind in kinds.map(|kind| kind.to_string()).chain(actions.map(str::to_owned)) {
+            let fired = fired.iter().any(|event| event.contains(&kind));
             assert!(fired, "seed {seed}: no {kind}");
         }
     }

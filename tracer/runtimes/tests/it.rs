@@ -32,7 +32,7 @@ fn bytes(command: &[&str], seed: u64) -> String {
         arguments,
         environment: Vec::new(),
     };
-    let scenario = SystemUnderTest::new(System::of_node_command(command[0], program).leak())
+    let scenario = SystemUnderTest::new(System::of_node_command(command[0], program))
         .parse("x", "x", SCENARIO);
 
     let backend = Stdio { is_virtual: true, ..Stdio::default() };

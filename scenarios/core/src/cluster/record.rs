@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
+use crate::name::Name;
 use crate::spec::scenario::{CountUnit, Scenario, Start, Target, Trigger};
 use crate::units::nanoseconds;
 use crate::workload::protocol::Message as Request;
@@ -81,8 +82,10 @@ impl RunRecorder {
     /// Creates the recorder of a workload that begins now.
     #[must_use]
     pub fn begin(cluster: Arc<dyn Cluster>, scenario: &Scenario) -> Arc<Self> {
-        let triggers = scenario.faults.iter().filter_map(|fault| match fault.start {
-            Start::When(trigger) => Some(Watch { trigger, first: None, is_seen: false }),
+        let triggers = scenario.faults.iter().filter_map(|fault| match &fault.start {
+            Start::When(trigger) => {
+                Some(Watch { trigger: trigger.clone(), first: None, is_seen: false })
+            }
             _ => None,
         });
         let state = State { watches: triggers.collect(), ..State::default() };
@@ -123,7 +126,7 @@ impl RunRecorder {
     /// Records the completion of an operation.
     pub fn complete(&self, client_id: ClientId, invocation: &Invocation, completion: &Completion) {
         let mut event = self.event(client_id, completion.kind, invocation);
-        let request = Request::of(self.shared.settings.kind, invocation);
+        let request = Request::of(&self.shared.settings.kind, invocation);
         if completion.kind == EventKind::Ok && request.is_some_and(Request::has_result) {
             event.value = completion.value.clone();
         }
@@ -226,14 +229,14 @@ impl RunRecorder {
 
     /// Whether the event has happened since the workload began. For a role: whether a node has it
     /// now.
-    pub async fn has_seen(&self, trigger: Trigger) -> bool {
+    pub async fn has_seen(&self, trigger: &Trigger) -> bool {
         if let Some(role) = &trigger.rule.role {
-            let role = Target::Role(role, trigger.shard);
+            let role = Target::Role(Name::new(role), trigger.shard);
             return self.cluster.roles(&[role]).await.named.contains_key(&role);
         }
 
         self.collect();
-        self.state.lock().watches.iter().any(|watch| watch.trigger == trigger && watch.is_seen)
+        self.state.lock().watches.iter().any(|watch| watch.trigger == *trigger && watch.is_seen)
     }
 
     /// The numbers of `ok` operations so far.
@@ -290,7 +293,7 @@ struct Watch {
 impl Watch {
     /// Checks whether an event sets off the trigger.
     fn see(&mut self, event: &NodeEventKind) {
-        let Trigger { rule, shard, .. } = self.trigger;
+        let Trigger { ref rule, shard, .. } = self.trigger;
         if self.is_seen || rule.event.as_ref().is_none_or(|kind| !event.has_name(kind)) {
             return;
         }

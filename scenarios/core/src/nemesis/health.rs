@@ -10,6 +10,7 @@ use checker::limits::LINK_GRACE_NS;
 use super::Nemesis;
 use super::active::ActiveFaults;
 use crate::cluster::{Endpoint, ResolvedFault};
+use crate::name::Name;
 use crate::spec::scenario::{Action, DiskFault, Scenario};
 
 /// Delay of a disk or a link above which it counts as failed. The bound of `availability` includes
@@ -97,14 +98,14 @@ impl Health {
             ResolvedFault::Cut { from, to } => {
                 self.cut.insert((from, to));
             }
-            ResolvedFault::Action(Action { rule, target, .. }) => {
+            ResolvedFault::Action(Action { ref rule, target, .. }) => {
                 if let Some(service) = &rule.isolates
                     && let Some(target) = target
                 {
-                    self.cut.insert((target, Endpoint::Service(service.get_ref())));
+                    self.cut.insert((target, Endpoint::Service(Name::new(service.get_ref()))));
                 }
                 if let Some(service) = &rule.disables {
-                    self.down.insert(Endpoint::Service(service.get_ref()));
+                    self.down.insert(Endpoint::Service(Name::new(service.get_ref())));
                 }
             }
             // No bound says what these cost the nodes that depend on the service.

@@ -99,7 +99,8 @@ fn network(
 /// One action for each endpoint of the target, or a single one if there is no target.
 fn actions(action: &Action, targets: &ResolvedTargets) -> Vec<Action<Endpoint>> {
     let Action { name, rule, target, argument } = action;
-    let at = |target| Action { name, rule, target, argument: argument.clone() };
+    let at =
+        |target| Action { name: *name, rule: rule.clone(), target, argument: argument.clone() };
 
     match target {
         Some(group) => targets.endpoints(group).into_iter().map(Some).map(at).collect(),

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::cluster::messages;
 use crate::error::Error;
+use crate::name::Name;
 use crate::run::repeat;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::{Scenario, Transport};
@@ -253,7 +254,7 @@ struct VerdictFile<'a> {
     scenario: &'a str,
     title: &'a str,
     system: &'a str,
-    variant: &'static str,
+    variant: Name,
     /// Whether the failures leave no guarantee shown.
     inconclusive: bool,
     /// Whether the workload has checks of its own, which the checker cannot repeat.
@@ -431,7 +432,7 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         words.push(format!("--{flag} {}", scenario.variant));
     }
 
-    if let Some(workload) = scenario.sut.workload {
+    if let Some(workload) = &scenario.sut.workload {
         // With a relative path, the command also works in another clone, such as that of CI.
         let address = PathBuf::from(workload.source());
         let here = std::env::current_dir().unwrap_or_default();
@@ -447,7 +448,7 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
 
     // A replay compares itself with the recorded run, so it must find that.
     if name == "replay"
-        && let Some(dir) = &system.runs
+        && let Some(dir) = &scenario.sut.runs
     {
         words.push(format!("--out {}", quoted(&dir.to_string_lossy())));
     }

@@ -12,6 +12,7 @@ use checker::Gap;
 use serde::{Deserialize, Serialize};
 
 pub use self::tally::Tally;
+use crate::name::Name;
 use crate::output::run_dir::{self, Reproduction};
 use crate::run::assertions::Assertions;
 use crate::run::result::{Failure, SeedReport};
@@ -91,7 +92,7 @@ pub struct BatchSummary {
     /// The system.
     pub system: String,
     /// Its variant.
-    pub variant: &'static str,
+    pub variant: Name,
     /// Both, as reports name them.
     #[serde(skip)]
     pub label: String,

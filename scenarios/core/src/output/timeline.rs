@@ -200,7 +200,7 @@ impl TimelineWriter {
 
         let seed = report.seed;
         let cluster = scenario.sut.hooks.describe(scenario);
-        let WorkloadSettings { kind, clients, keys, duration, .. } = scenario.workload;
+        let WorkloadSettings { ref kind, clients, keys, duration, .. } = scenario.workload;
         let duration = HumanDuration(duration);
 
         if scenario.variant().events.is_none() {

@@ -3,6 +3,7 @@
 
 use super::backend::Backend;
 use crate::error::Error;
+use crate::name::Name;
 use crate::problem::listed;
 use crate::spec::scenario::{DiskFault, Fault, FaultKind, Random, Scenario, Target};
 use crate::units::ByteSize;
@@ -50,7 +51,7 @@ fn check_actions(scenario: &Scenario) -> Result<(), Error> {
     let recurring: Vec<_> =
         scenario.nemesis.iter().flat_map(|nemesis| nemesis.actions(scenario)).collect();
     let lacking =
-        scenario.actions().chain(&recurring).find(|action| !action.exists_in(scenario.variant));
+        scenario.actions().chain(&recurring).find(|action| !action.exists_in(&scenario.variant));
     let Some(action) = lacking else { return Ok(()) };
 
     let system = scenario.system();
@@ -58,7 +59,7 @@ fn check_actions(scenario: &Scenario) -> Result<(), Error> {
     Err(Error::NeedsVariant {
         system: format!("{} with {field} {}", system.name, scenario.variant),
         action: action.name,
-        flag: format!("--{field} {}", scenario.variants().first().unwrap_or(&"VARIANT")),
+        flag: format!("--{field} {}", scenario.variants().first().map_or("VARIANT", Name::as_str)),
         scenario: scenario.id.clone(),
     })
 }

@@ -45,6 +45,7 @@ pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, 
 pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, GroupTarget, ShortTarget, Target};
 use crate::cluster::Endpoint;
+use crate::name::Name;
 use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{ClientCapabilities, WorkloadSettings};
@@ -55,7 +56,7 @@ pub struct Scenario {
     /// What the scenario was read for.
     pub sut: SystemUnderTest,
     /// Name of the system's variant.
-    pub variant: &'static str,
+    pub variant: Name,
     /// Name in summaries and directories: the file's stem.
     pub id: String,
     /// Name on the command line: the name in the suite, or the path of the file.
@@ -105,14 +106,14 @@ impl Scenario {
 
     /// The system under test.
     #[must_use]
-    pub fn system(&self) -> &'static System {
-        self.sut.system
+    pub fn system(&self) -> &System {
+        &self.sut.system
     }
 
     /// The system under the scenario's variant.
     #[must_use]
-    pub fn variant(&self) -> &'static Variant {
-        self.system().variant(self.variant).expect("a scenario names a variant of its system")
+    pub fn variant(&self) -> &Variant {
+        self.system().variant(&self.variant).expect("a scenario names a variant of its system")
     }
 
     /// The same scenario under another variant.
@@ -122,14 +123,14 @@ impl Scenario {
     #[must_use]
     pub fn under(&self, variant: &str) -> Self {
         let variant = self.system().variant(variant).expect("the variant exists");
-        Self { variant: &variant.name, ..self.clone() }
+        Self { variant: variant.name, ..self.clone() }
     }
 
     /// System and variant, for reports. A program that has one system names only the variant.
     #[must_use]
     pub fn label(&self) -> String {
         if self.profile().is_built_in {
-            return self.variant.to_owned();
+            return self.variant.to_string();
         }
 
         match self.system().variants() {
@@ -140,18 +141,18 @@ impl Scenario {
 
     /// The variants that have all actions of the scenario.
     #[must_use]
-    pub fn variants(&self) -> Vec<&'static str> {
+    pub fn variants(&self) -> Vec<Name> {
         self.system()
             .variants()
             .iter()
-            .map(|variant| variant.name.as_str())
+            .map(|variant| variant.name)
             .filter(|name| self.actions().all(|action| action.exists_in(name)))
             .collect()
     }
 
     /// The variant that the file names, and any other for which it states expectations.
     #[must_use]
-    pub fn stated_variants(&self) -> Vec<&'static str> {
+    pub fn stated_variants(&self) -> Vec<Name> {
         let others = self.expect.keys().copied().filter(|name| *name != self.variant);
         std::iter::once(self.variant).chain(others).collect()
     }
@@ -173,7 +174,8 @@ impl Scenario {
 
     /// The services of the system.
     pub fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
-        self.variant().services.names().map(Endpoint::Service)
+        let names = Vec::from_iter(self.variant().services.names().map(Name::new));
+        names.into_iter().map(Endpoint::Service)
     }
 
     /// A fault of the scenario that its system does not claim to survive.
@@ -202,7 +204,7 @@ impl Scenario {
 
     /// The scenario as it is read from its own file at `source`. That has the multiplied rate.
     pub(crate) fn saved_as(&self, source: &str) -> Self {
-        let sut = SystemUnderTest { rate_factor: None, ..self.sut };
+        let sut = SystemUnderTest { rate_factor: None, ..self.sut.clone() };
         Self { sut, source: source.to_owned(), ..self.clone() }
     }
 

@@ -22,7 +22,8 @@ pub use self::file::*;
 pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};
 pub use self::parameter::{Parameter, text};
 pub use self::template::Template;
-pub use crate::named::OrderedTable;
+use crate::name::Name;
+pub use crate::ordered_table::OrderedTable;
 use crate::problem::{LineError, Problem, listed};
 use crate::spec::scenario::Target;
 use crate::workload::Check;
@@ -45,7 +46,7 @@ const SHIPPED_FILES: [(&str, &str); 1] =
     [("kv.compose.yml", include_str!("../../../systems/kv.compose.yml"))];
 
 /// Name of the only variant of a file without `[variant.NAME]`.
-pub(crate) const UNNAMED: &str = "default";
+pub(crate) const UNNAMED: Name = Name::new("default");
 
 /// A valid system file.
 pub struct System {
@@ -61,10 +62,6 @@ pub struct System {
     pub node_command: Option<NodeCommand>,
     /// The text of its file, which the directory of a run keeps.
     pub text: Option<String>,
-    /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
-    pub runs: Option<PathBuf>,
-    /// With `--keep-data`: the directory of the runs, into which a backend copies the nodes' data.
-    pub keep_data_in: Option<PathBuf>,
     /// At least one. The first is the default.
     variants: Vec<Variant>,
 }
@@ -73,7 +70,7 @@ pub struct System {
 #[derive(Debug)]
 pub struct Variant {
     /// Its name.
-    pub name: String,
+    pub name: Name,
     description: Description,
 }
 
@@ -179,8 +176,6 @@ impl System {
             settings: BTreeMap::new(),
             node_command: None,
             text: None,
-            runs: None,
-            keep_data_in: None,
             variants,
         }
     }
@@ -217,12 +212,6 @@ impl System {
         let known = base.parameters.names().chain(["nodes", self.variant_field()]);
         let known = listed(known.map(|name| format!("`{name}`")));
         Problem::Invalid(format!("{} has no parameter `{name}`; allowed: {known}", self.name))
-    }
-
-    /// Leaks the system, so that scenarios can refer to it for the rest of the program.
-    #[must_use]
-    pub fn leak(self) -> &'static Self {
-        Box::leak(Box::new(self))
     }
 
     /// The default variant. All variants have its parameters, roles, triggers and actions.
@@ -290,7 +279,7 @@ impl Description {
     #[must_use]
     pub fn service(&self, target: Target) -> Option<&Service> {
         let Target::Service(name) = target else { return None };
-        self.services.get(name)
+        self.services.get(&name)
     }
 
     /// Whether the system claims to survive a fault of that name at a target. Only a service can
@@ -367,7 +356,7 @@ impl Description {
 
     /// Whether a leader need not report itself, so that faults aim at [`LEADER_OR_ANY`].
     pub(crate) fn may_hide_leader(&self) -> bool {
-        self.roles.get(LEADER_OR_ANY).is_some()
+        self.roles.get(&LEADER_OR_ANY).is_some()
     }
 
     /// Whether a fault can rely on finding the leader.

@@ -18,11 +18,12 @@ use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{ALL, Breakdown, Function, WorkloadKind};
+use crate::name::Name;
 use crate::problem::listed;
 
 /// The name of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Check(&'static str);
+pub struct Check(pub(super) Name);
 
 /// The checks that only show a loss of data, each in the terms of one workload.
 const OF_LOSSES: [&str; 7] = [
@@ -48,8 +49,8 @@ pub struct UnknownCheck {
 
 impl UnknownCheck {
     /// Lists the user's checks among `of_workload`, and then all built-in ones.
-    pub(super) fn new(name: &str, of_workload: &[Entry]) -> Self {
-        let custom = of_workload.iter().map(Check::of).filter(|check| check.is_custom());
+    pub(super) fn new(name: &str, of_workload: &[Check]) -> Self {
+        let custom = of_workload.iter().copied().filter(|check| check.is_custom());
         let known = custom.chain(explanations().map(Check::of)).collect();
         Self { name: name.to_owned(), known }
     }
@@ -66,7 +67,7 @@ impl Check {
     ];
 
     /// No two nodes report that they lead the same term.
-    pub const ONE_LEADER_PER_TERM: Self = Self("one_leader_per_term");
+    pub const ONE_LEADER_PER_TERM: Self = Self(Name::new("one_leader_per_term"));
 
     /// The programs' own assertions hold.
     pub const ASSERTIONS: Self = Self::of(&entries::ASSERTIONS);
@@ -74,38 +75,40 @@ impl Check {
     /// The check that an entry explains.
     #[must_use]
     pub const fn of(entry: &Entry) -> Self {
-        Self(entry.name)
+        Self(Name::new(entry.name))
     }
 
     /// Name in files and verdicts.
     #[must_use]
-    pub fn name(self) -> &'static str {
-        self.0
+    pub fn name(&self) -> &str {
+        &self.0
     }
 
     /// The guarantee of registers, if it is one.
     #[must_use]
     pub fn guarantee(self) -> Option<Guarantee> {
-        Guarantee::ALL.into_iter().find(|guarantee| guarantee.name() == self.0)
+        Guarantee::ALL.into_iter().find(|guarantee| guarantee.name() == self.name())
     }
 
     /// The level of isolation, if it is one.
     #[must_use]
     pub fn level(self) -> Option<Consistency> {
-        Consistency::value_variants().iter().copied().find(|level| level.name() == self.0)
+        Consistency::value_variants().iter().copied().find(|level| level.name() == self.name())
     }
 
     /// Whether it is a limit on the statistics of a run.
     #[must_use]
     pub fn is_limit(self) -> bool {
-        entries::LIMITS.iter().any(|entry| entry.name == self.0)
+        entries::LIMITS.iter().any(|entry| entry.name == self.name())
     }
 
     /// Whether it goes beyond Maelstrom's checks.
     #[must_use]
     pub fn is_strict(self) -> bool {
         self == Guarantee::NoLostWrite
-            || Promise::ALL.iter().any(|promise| promise.is_strict() && self.0 == promise.name())
+            || Promise::ALL
+                .iter()
+                .any(|promise| promise.is_strict() && self.name() == promise.name())
     }
 
     /// Whether it can only be checked with the events of the nodes.
@@ -117,12 +120,12 @@ impl Check {
     /// nothing, or would ignore a limit of the scenario.
     #[must_use]
     pub fn is_required(self) -> bool {
-        self.is_limit() || self == Self::ASSERTIONS || self.0 == Promise::AnswersAgain.name()
+        self.is_limit() || self == Self::ASSERTIONS || self.name() == Promise::AnswersAgain.name()
     }
 
     /// Whether it belongs to a workload of the user. No system file can promise such a check.
     pub(crate) fn is_custom(self) -> bool {
-        explanations().all(|entry| entry.name != self.0)
+        explanations().all(|entry| entry.name != self.name())
     }
 
     /// Whether a system that promises this check promises the other one, too.
@@ -131,16 +134,20 @@ impl Check {
             return false;
         }
 
-        match self.0 {
+        match self.name() {
             "linearizable" | "strict-serializable" => true,
-            "no_lost_write" => OF_LOSSES.contains(&other.0),
-            "set" | "counter" | "all_nodes_converge" | "final_count" => other.0 == "no_lost_write",
-            "no_phantom" => OF_INVENTIONS.contains(&other.0),
-            _ if other.0 == "bank" => self.level().is_some_and(|level| {
+            "no_lost_write" => OF_LOSSES.contains(&other.name()),
+            "set" | "counter" | "all_nodes_converge" | "final_count" => {
+                other.name() == "no_lost_write"
+            }
+            "no_phantom" => OF_INVENTIONS.contains(&other.name()),
+            _ if other.name() == "bank" => self.level().is_some_and(|level| {
                 level.implies(Consistency::SnapshotIsolation)
                     || level.implies(Consistency::RepeatableRead)
             }),
-            _ => self.level().is_some() && (other.0 == "reads_own_writes" || self.covers(other)),
+            _ => {
+                self.level().is_some() && (other.name() == "reads_own_writes" || self.covers(other))
+            }
         }
     }
 
@@ -150,11 +157,11 @@ impl Check {
             return checked.implies(promised);
         }
 
-        match promise.0 {
+        match promise.name() {
             "no_phantom" => {
-                matches!(self.0, "no_phantom" | "no_invented_element" | "possible_counts")
+                matches!(self.name(), "no_phantom" | "no_invented_element" | "possible_counts")
             }
-            "no_lost_write" => matches!(self.0, "no_lost_write" | "queue"),
+            "no_lost_write" => matches!(self.name(), "no_lost_write" | "queue"),
             _ => self == promise,
         }
     }
@@ -162,10 +169,10 @@ impl Check {
     /// Whether a scenario that allows a violation of this check allows one of the other, too,
     /// because both report the same fault.
     pub(crate) fn excuses(self, other: Self) -> bool {
-        match other.0 {
-            "no_lost_write" => OF_LOSSES.contains(&self.0) || self.0 == "counter",
-            "keeps_writes" => self.0 == "no_lost_write",
-            "truthful_errors" => self.0 == "linearizable",
+        match other.name() {
+            "no_lost_write" => OF_LOSSES.contains(&self.name()) || self.name() == "counter",
+            "keeps_writes" => self.name() == "no_lost_write",
+            "truthful_errors" => self.name() == "linearizable",
             _ => false,
         }
     }
@@ -198,31 +205,31 @@ fn find(name: &str) -> Option<&'static Entry> {
 
 impl From<Guarantee> for Check {
     fn from(guarantee: Guarantee) -> Self {
-        Self(guarantee.name())
+        Self(Name::new(guarantee.name()))
     }
 }
 
 impl From<Promise> for Check {
     fn from(promise: Promise) -> Self {
-        Self(promise.name())
+        Self(Name::new(promise.name()))
     }
 }
 
 impl From<Consistency> for Check {
     fn from(level: Consistency) -> Self {
-        Self(level.name())
+        Self(Name::new(level.name()))
     }
 }
 
 impl PartialEq<Guarantee> for Check {
     fn eq(&self, guarantee: &Guarantee) -> bool {
-        self.0 == guarantee.name()
+        self.name() == guarantee.name()
     }
 }
 
 impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.0)
+        f.pad(self.name())
     }
 }
 
@@ -242,7 +249,7 @@ impl<'de> Deserialize<'de> for Check {
 
 impl Serialize for Check {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.0)
+        serializer.serialize_str(self.name())
     }
 }
 

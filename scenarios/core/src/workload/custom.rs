@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use checker::Value;
 use checker::outcome::Data;
-use checker::registry::Entry;
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::DeTable;
@@ -30,7 +29,8 @@ use super::check::{Check, Claims, Judge};
 use super::protocol::Message;
 use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{ALL, Client, Function, Generator, Invocation, Shared, Workload, WorkloadKind};
-use crate::named::OrderedTable;
+use crate::name::Name;
+use crate::ordered_table::OrderedTable;
 use crate::problem::{LineError, Located, Problem, deserialize, listed, of_toml, out_of_range};
 use crate::units::HumanDuration;
 
@@ -79,30 +79,29 @@ struct GeneratorTable {
 
 /// The operations of some workload, with the user's checks.
 struct Custom {
-    name: &'static str,
-    path: &'static Path,
+    name: String,
+    path: PathBuf,
     operations: WorkloadKind,
     checks: Vec<(Check, Script)>,
-    explanations: &'static [Entry],
 }
 
-/// Reads a workload file. Like a system, it is kept for the rest of the program.
+/// Reads a workload file.
 pub(super) fn load(path: &Path) -> Result<WorkloadKind, WorkloadError> {
     let unreadable = |source| WorkloadError::Unreadable { path: path.to_owned(), source };
     let text = std::fs::read_to_string(path).map_err(unreadable)?;
     let absolute = path.canonicalize().map_err(unreadable)?;
 
-    let custom = parse(absolute.leak(), &text)
+    let custom = parse(&absolute, &text)
         .map_err(|error| LineError::new(&path.to_string_lossy(), &text, error))?;
-    Ok(WorkloadKind(Box::leak(Box::new(custom))))
+    Ok(WorkloadKind::Custom(Arc::new(custom)))
 }
 
-fn parse(path: &'static Path, text: &str) -> Located<Custom> {
+fn parse(path: &Path, text: &str) -> Located<Custom> {
     let file: File = deserialize(DeTable::parse(text).map_err(of_toml)?)?;
     let script = |role: String, command: &str| Script {
         role,
         command: command.to_owned(),
-        dir: path.parent().unwrap_or(path),
+        dir: path.parent().unwrap_or(path).to_owned(),
         timeout: file.timeout.map_or(DEFAULT_TIMEOUT, |timeout| timeout.0),
     };
 
@@ -111,7 +110,7 @@ fn parse(path: &'static Path, text: &str) -> Located<Custom> {
             .ok_or_else(|| out_of_range(name, "extends", listed(ALL)))?,
         (None, Some(table)) => {
             let script = script("the generator".to_owned(), &table.get_ref().run);
-            WorkloadKind(Box::leak(Box::new(requests(table, script)?)))
+            WorkloadKind::Custom(Arc::new(requests(table, script)?))
         }
         _ => {
             let why = "a workload file needs exactly one of `extends` and [generator]";
@@ -120,19 +119,17 @@ fn parse(path: &'static Path, text: &str) -> Located<Custom> {
     };
 
     let mut checks = Vec::new();
-    let mut explanations = Vec::new();
     for (name, command) in file.checks.get_ref().iter() {
-        let entry = explanation(name)?;
-        checks.push((Check::of(&entry), script(format!("the check {}", entry.name), command)));
-        explanations.push(entry);
+        let check = check_of(name)?;
+        checks.push((check, script(format!("the check {check}"), command)));
     }
     if checks.is_empty() {
         let why = "is empty, so no run could fail; add NAME = \"COMMAND\"";
         return Err((file.checks.span(), Problem::contradiction("[checks]", why)));
     }
 
-    let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned().leak();
-    Ok(Custom { name, path, operations, checks, explanations: explanations.leak() })
+    let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+    Ok(Custom { name, path: path.to_owned(), operations, checks })
 }
 
 /// Validates `[generator]`, and makes a workload of it.
@@ -142,18 +139,21 @@ fn requests(table: &Spanned<GeneratorTable>, script: Script) -> Located<Requests
         let why = "is in both reads and writes; remove one";
         return Err((table.span(), Problem::contradiction(both, why)));
     }
+    for name in writes.iter().chain(reads) {
+        Name::read(name, table.span())?;
+    }
 
-    let writes = writes.iter().map(|name| Function::writing(name.clone().leak()));
-    let reads = reads.iter().map(|name| Function::reading(name.clone().leak()));
-    let messages = Vec::from_iter(writes.chain(reads).map(Message::verbatim)).leak();
+    let writes = writes.iter().map(|name| Function::writing(name));
+    let reads = reads.iter().map(|name| Function::reading(name));
+    let messages: Arc<[Message]> = Arc::from_iter(writes.chain(reads).map(Message::verbatim));
 
-    let ready = generator::invocation(messages, ready.get_ref())
+    let ready = generator::invocation(&messages, ready.get_ref())
         .map_err(|why| (ready.span(), Problem::Invalid(format!("ready: {why}"))))?;
     Ok(Requests { script, messages, ready })
 }
 
-/// Validates the name of a user's check. Its explanation has nothing but that name.
-fn explanation(name: &Spanned<String>) -> Located<Entry> {
+/// Validates the name of a user's check.
+fn check_of(name: &Spanned<String>) -> Located<Check> {
     let text = name.get_ref();
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     if text.is_empty() || !text.chars().all(is_letter) || text.parse::<Check>().is_ok() {
@@ -161,16 +161,16 @@ fn explanation(name: &Spanned<String>) -> Located<Entry> {
         return Err(out_of_range(name, "the name of the check", allowed));
     }
 
-    Ok(Entry::named(text.clone().leak()))
+    Name::read(text, name.span()).map(Check)
 }
 
 impl Workload for Custom {
-    fn name(&self) -> &'static str {
-        self.name
+    fn name(&self) -> &str {
+        &self.name
     }
 
     fn file(&self) -> Option<&Path> {
-        Some(self.path)
+        Some(&self.path)
     }
 
     fn checks(&self, claims: &Claims) -> Vec<Judge> {
@@ -181,19 +181,19 @@ impl Workload for Custom {
         self.operations.checks(claims).into_iter().chain(own).collect()
     }
 
-    fn explanations(&self) -> &'static [Entry] {
-        self.explanations
+    fn check_names(&self) -> Vec<Check> {
+        self.checks.iter().map(|(check, _)| *check).collect()
     }
 
-    fn summary(&self) -> &'static str {
+    fn summary(&self) -> &str {
         self.operations.summary()
     }
 
-    fn messages(&self) -> &'static [Message] {
+    fn messages(&self) -> &[Message] {
         self.operations.messages()
     }
 
-    fn required(&self, client: &ClientCapabilities) -> &'static [Message] {
+    fn required(&self, client: &ClientCapabilities) -> &[Message] {
         self.operations.required(client)
     }
 

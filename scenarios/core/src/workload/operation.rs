@@ -3,10 +3,12 @@
 use async_trait::async_trait;
 use checker::{EventKind, Level, Refusal, Value, Version};
 
+use crate::name::Name;
+
 /// Kind of an operation. The common ones are here. A workload defines its others in its own file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Function {
-    name: &'static str,
+    name: Name,
     is_read: bool,
 }
 
@@ -30,26 +32,26 @@ impl Function {
 
     /// A function that changes nothing.
     #[must_use]
-    pub const fn reading(name: &'static str) -> Self {
-        Self { name, is_read: true }
+    pub const fn reading(name: &str) -> Self {
+        Self { name: Name::new(name), is_read: true }
     }
 
     /// A function that may change something.
     #[must_use]
-    pub const fn writing(name: &'static str) -> Self {
-        Self { name, is_read: false }
+    pub const fn writing(name: &str) -> Self {
+        Self { name: Name::new(name), is_read: false }
     }
 
     /// Name in a history.
     #[must_use]
-    pub fn name(self) -> &'static str {
-        self.name
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// The `type` of its request.
     #[must_use]
-    pub fn request_type(self) -> &'static str {
-        self.name.strip_prefix("final-").unwrap_or(self.name)
+    pub fn request_type(&self) -> &str {
+        self.name.strip_prefix("final-").unwrap_or(&self.name)
     }
 
     /// Whether the operation changes nothing.

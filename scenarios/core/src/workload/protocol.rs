@@ -156,14 +156,14 @@ impl Message {
 
     /// The message of an invocation, unless the workload turns it into other requests.
     #[must_use]
-    pub fn of(workload: WorkloadKind, invocation: &Invocation) -> Option<&'static Self> {
+    pub fn of<'w>(workload: &'w WorkloadKind, invocation: &Invocation) -> Option<&'w Self> {
         workload.messages().iter().find(|message| {
             message.function.request_type() == invocation.function.request_type()
                 && (message.key == Key::None) == invocation.key.is_none()
         })
     }
 
-    fn sent_for(workload: WorkloadKind, invocation: &Invocation) -> &'static Self {
+    fn sent_for<'w>(workload: &'w WorkloadKind, invocation: &Invocation) -> &'w Self {
         Self::of(workload, invocation).expect("a workload lists every request that it sends")
     }
 }
@@ -215,7 +215,7 @@ pub fn error_code(body: &Value) -> Option<u32> {
 
 /// The body of a request, without its `msg_id`.
 #[must_use]
-pub fn request(workload: WorkloadKind, invocation: &Invocation) -> serde_json::Value {
+pub fn request(workload: &WorkloadKind, invocation: &Invocation) -> serde_json::Value {
     let message = Message::sent_for(workload, invocation);
     let mut request = json!({ "type": invocation.function.request_type() });
 
@@ -254,7 +254,7 @@ pub fn request(workload: WorkloadKind, invocation: &Invocation) -> serde_json::V
 /// # Errors
 /// If the reply has the wrong type, or lacks its result or its error code.
 pub fn completion(
-    workload: WorkloadKind,
+    workload: &WorkloadKind,
     invocation: &Invocation,
     body: &Value,
 ) -> Result<Completion, ReplyError> {
@@ -290,7 +290,7 @@ pub fn completion(
 /// # Errors
 /// The field, and those that the reply may have.
 pub fn check_fields(
-    workload: WorkloadKind,
+    workload: &WorkloadKind,
     invocation: &Invocation,
     body: &Value,
 ) -> Result<(), ReplyError> {

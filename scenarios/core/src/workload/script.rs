@@ -55,11 +55,11 @@ impl Step {
     }
 
     /// Name of the function in a file.
-    fn verb(&self) -> &'static str {
+    fn verb(&self) -> &str {
         match self.function {
             Function::READ => "get",
             Function::WRITE => "set",
-            other => other.name(),
+            _ => self.function.name(),
         }
     }
 }

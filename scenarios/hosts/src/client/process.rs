@@ -39,7 +39,7 @@ const SHOWN_CHARS_MAX: usize = 200;
 /// The program of a client.
 pub(super) enum Source {
     /// A command of the system file.
-    Command(&'static Template),
+    Command(Template),
     /// This program, as `splitbrain client`.
     Builtin(Builtin, Box<Config>),
 }
@@ -231,7 +231,7 @@ impl Client for ClientProcess {
         }
 
         let workload = &self.layout.scenario().workload;
-        let kind = workload.kind;
+        let kind = &workload.kind.clone();
         let deadline = workload.deadline;
         let is_builtin = matches!(self.source, Source::Builtin(..));
         let convert = |reply: &Value| match protocol::error_code(reply) {

@@ -129,7 +129,7 @@ impl ServerCluster {
             .failures
             .iter()
             .any(|failure| matches!(failure, Failure::Interrupted | Failure::NeedsRealTime { .. }));
-        if let Some(parent) = &self.layout().scenario().system().keep_data_in
+        if let Some(parent) = &self.layout().scenario().sut.keep_data_in
             && !is_aborted
         {
             result.data = data::keep(parent, |dir| self.copy_data(dir));

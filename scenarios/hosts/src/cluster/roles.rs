@@ -94,7 +94,7 @@ impl ServerCluster {
 
         for target in wanted {
             if let Target::Role(name, shard) = *target
-                && let Some(holders) = self.holders_for_fault(name, shard.unwrap_or(0)).await
+                && let Some(holders) = self.holders_for_fault(&name, shard.unwrap_or(0)).await
             {
                 roles.named.insert(*target, holders);
             }

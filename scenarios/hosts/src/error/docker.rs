@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use testbed::cluster::Endpoint;
+use testbed::name::Name;
 use testbed::problem::listed;
 
 /// Error of the Docker engine, of a command that controls containers, or of a compose file.
@@ -39,7 +40,7 @@ pub enum DockerError {
     #[error("cannot read {file}: {error}")]
     InvalidFile { file: PathBuf, error: serde_norway::Error },
     #[error("the service {service} has no container; add [docker.services.{service}]")]
-    NoContainer { service: &'static str },
+    NoContainer { service: Name },
     #[error("{file} has no service {service} for {host}; it has: {}", listed(.known))]
     NoService { file: String, service: String, host: Endpoint, known: Vec<String> },
 }

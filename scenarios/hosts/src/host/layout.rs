@@ -42,10 +42,10 @@ pub(crate) const OWN_SUBNET: [u8; 3] = [10, 77, 0];
 pub(crate) const PROXIES: [&str; 3] = ["http_proxy", "https_proxy", "all_proxy"];
 
 /// A process of a node or a service.
-pub(crate) struct Server {
+pub(crate) struct Server<'a> {
     /// Its name, if the host has several.
     pub(crate) name: Option<String>,
-    pub(crate) run: &'static Template,
+    pub(crate) run: &'a Template,
 }
 
 /// Addresses and directories of a cluster.
@@ -114,7 +114,7 @@ impl Layout {
         &self.scenario
     }
 
-    pub(crate) fn system(&self) -> &'static Variant {
+    pub(crate) fn system(&self) -> &Variant {
         self.scenario.variant()
     }
 
@@ -220,7 +220,7 @@ impl Layout {
             "nodes" => self.scenario.cluster.nodes.to_string(),
             "first_ip" => self.ip(Endpoint::Node(1)).to_string(),
             "shared" => self.seen_dir(Endpoint::Clients).display().to_string(),
-            "variant" => self.scenario.variant.to_owned(),
+            "variant" => self.scenario.variant.to_string(),
             "seed" => self.seed.to_string(),
             "user" => format!("{}:{}", getuid(), getgid()),
             "timeout_ms" => self.scenario.workload.deadline.as_millis().to_string(),
@@ -253,10 +253,10 @@ impl Layout {
     }
 
     /// The processes of a host.
-    pub(crate) fn servers(&self, host: Endpoint) -> Vec<Server> {
+    pub(crate) fn servers(&self, host: Endpoint) -> Vec<Server<'_>> {
         let system = self.system();
         if let Endpoint::Service(name) = host {
-            let run = system.services.get(name).and_then(|service| service.run.as_ref());
+            let run = system.services.get(&name).and_then(|service| service.run.as_ref());
             return Vec::from_iter(run.map(|run| Server { name: None, run }));
         }
 

@@ -67,7 +67,7 @@ impl Containers {
             firewall: Mutex::default(),
             started: Mutex::default(),
             _guard: guard,
-            layout,
+            layout: layout.clone(),
         };
 
         if let Err(error) =

@@ -11,6 +11,7 @@ use checker::NodeEvent;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Roles, Shard, Unsupported};
+use testbed::name::Name;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::seed::stream;
@@ -141,7 +142,7 @@ impl Cluster for StdioCluster {
         let any = stream(self.hosts.layout().seed(), "any", nanoseconds(now))
             .random_range(self.scenario.nodes());
 
-        let holder = |name| match course::ROLES.iter().find(|role| role.name == name) {
+        let holder = |name: Name| match course::ROLES.iter().find(|role| name == role.name) {
             Some(role) => groups.leader(role.group),
             None if name == LEADER_OR_ANY => leader.or(Some(any)),
             // The only other role is `new_leader`.

@@ -45,7 +45,7 @@ impl Session {
     /// Performs an operation. An invalid reply ends the run.
     async fn call(&self, invocation: &Invocation) -> Completion {
         let workload = &self.hosts.layout().scenario().workload;
-        let mut request = protocol::request(workload.kind, invocation);
+        let mut request = protocol::request(&workload.kind, invocation);
         let Some(replied) = self.send(&mut request) else {
             // As with a refused connection, it is certain that nothing has happened.
             return Completion::fail("the node is down");
@@ -59,8 +59,8 @@ impl Session {
         };
 
         let completion =
-            protocol::completion(workload.kind, invocation, &reply.body).and_then(|completion| {
-                protocol::check_fields(workload.kind, invocation, &reply.body).map(|()| completion)
+            protocol::completion(&workload.kind, invocation, &reply.body).and_then(|completion| {
+                protocol::check_fields(&workload.kind, invocation, &reply.body).map(|()| completion)
             });
         completion.unwrap_or_else(|error| {
             let fatal = Fatal::WrongReply {

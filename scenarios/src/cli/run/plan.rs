@@ -126,7 +126,7 @@ impl<'a> Plan<'a> {
             };
 
             for variant in selected.variants_of(&scenario) {
-                let under_variant = scenario.under(variant);
+                let under_variant = scenario.under(&variant);
                 let label = under_variant.label();
                 match self.batch(under_variant) {
                     Ok(batch) => self.add_batch(batch)?,

@@ -49,12 +49,12 @@ fn cluster(flags: &Flags, Nodes { first, count }: Nodes) -> String {
 }
 
 fn workload(flags: &Flags, clients: u32, client: &ClientCapabilities) -> Result<String, Error> {
-    let kind = flags.workload;
+    let kind = &flags.workload;
     let address = toml::Value::from(kind.source());
     let mut text = format!("\n[workload]\nkind = {address}\nclients = {clients}\n");
 
     // Maelstrom takes these flags for any workload, but a scenario has only those that apply.
-    let default_keys = if kind == WorkloadKind::LIN_KV { 3 } else { 10 };
+    let default_keys = if *kind == WorkloadKind::LIN_KV { 3 } else { 10 };
     for (setting, field, count) in [
         (Setting::Keys, "keys", flags.key_count.unwrap_or(default_keys)),
         (Setting::TxnLength, "max_txn_length", flags.max_txn_length),

@@ -15,6 +15,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{self, Cluster, Endpoint, ResolvedFault, Roles, Unsupported};
+use testbed::name::Name;
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
@@ -28,7 +29,7 @@ use tokio::time::{Instant, sleep};
 const STOPPING: Duration = Duration::from_millis(50);
 /// Time after which an unreachable writer is replaced.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
-const COORDINATION: Endpoint = Endpoint::Service("coordination");
+const COORDINATION: Endpoint = Endpoint::Service(Name::new("coordination"));
 /// Time that the coordination service takes to start.
 const COORDINATION_STARTS: Duration = Duration::from_secs(2);
 

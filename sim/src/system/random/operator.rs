@@ -48,7 +48,7 @@ impl Draw<'_> {
         }
         let mut others = count / 2;
         let disaster = match self.common.rng.random_range(0..10) {
-            0 | 1 => Some((action::on(LOST_DISKS, self.several_nodes()), 0)),
+            0 | 1 => Some((action::on(&LOST_DISKS, self.several_nodes()), 0)),
             2..=4 => {
                 // A node that was away may have seen nothing newer than the backup, and cannot
                 // notice.
@@ -61,7 +61,7 @@ impl Draw<'_> {
                 fields.extend(
                     backup.map(|it| ("backup".to_owned(), HumanDuration(it).to_string().into())),
                 );
-                Some((action::with(LOST_RECORDS, fields), backup.map_or(0, super::millis)))
+                Some((action::with(&LOST_RECORDS, fields), backup.map_or(0, super::millis)))
             }
             _ => None,
         };

@@ -217,7 +217,7 @@ impl Draw<'_> {
             let from = self.common.rng.random_range(limited_from + 1..self.latest_ms / 2);
             let until = from + self.common.rng.random_range(SECOND_MS..self.latest_ms / 3);
             self.common.changes_ms.extend([from, until]);
-            faults.push(during(action::with(LOAD, load), from, until));
+            faults.push(during(action::with(&LOAD, load), from, until));
         }
 
         if !has_burst || self.common.rng.random_bool(0.5) {
@@ -242,7 +242,7 @@ impl Draw<'_> {
         }
 
         let lost_at = self.common.rng.random_range(3 * SECOND_MS..self.latest_ms / 2);
-        let mut faults = vec![self.command_at(lost_at, action::on(LOST_MACHINE, Group(lost)))];
+        let mut faults = vec![self.command_at(lost_at, action::on(&LOST_MACHINE, Group(lost)))];
 
         // These commands keep the quorums within reach. The first one may be under way when the
         // nodes are lost.

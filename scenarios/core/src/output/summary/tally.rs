@@ -176,7 +176,7 @@ mod tests {
             ..SeedReport::default()
         };
         let reports = [report(1, Verdict::Holds), report(2, Verdict::unknown("no cas was ok"))];
-        let etcd = SystemUnderTest::new(System::find("etcd").unwrap().leak());
+        let etcd = SystemUnderTest::new(System::find("etcd").unwrap());
         let outcome = |name| Tally::new(PROGRESS, &etcd.find(name).unwrap(), &reports).outcome;
 
         assert_eq!(outcome("random"), Outcome::AsExpected);

@@ -5,6 +5,7 @@ use std::fmt;
 
 use checker::{Event, Guarantee, Verdict, Witness};
 
+use crate::name::Name;
 use crate::run::result::{Failure, SeedReport};
 use crate::spec::scenario::{Expectation, Expectations, Scenario};
 use crate::workload::Check;
@@ -97,7 +98,7 @@ impl Symptom {
     }
 
     /// Expectations of a scenario that must show the symptom.
-    pub(super) fn expected(&self, variant: &'static str) -> Expectations {
+    pub(super) fn expected(&self, variant: Name) -> Expectations {
         let (check, expected) = match self {
             Self::Violated(guarantee) => (*guarantee, Expectation::Violated),
             Self::Unknown(guarantee) => (*guarantee, Expectation::Holds),

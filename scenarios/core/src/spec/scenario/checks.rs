@@ -30,7 +30,7 @@ impl Scenario {
 
     /// The checks of the workload, and those of its final reads.
     pub(crate) fn judges(&self) -> Vec<Judge> {
-        let kind = self.workload.kind;
+        let kind = &self.workload.kind;
         let claims = self.claims();
         let mut judges = kind.checks(&claims);
 
@@ -72,7 +72,7 @@ impl Scenario {
         let system = self.variant();
 
         // An isolation level in [expect] overrides the strongest one that the system promises.
-        let stated = self.expect.get(self.variant).into_iter().flat_map(|stated| stated.keys());
+        let stated = self.expect.get(&self.variant).into_iter().flat_map(|stated| stated.keys());
         let stronger =
             |one: Consistency, other: Consistency| if other.implies(one) { other } else { one };
         let promised = system.named_promises().filter_map(Check::level).reduce(stronger);
@@ -106,7 +106,7 @@ impl Scenario {
     pub(crate) fn uncheckable_promises(&self) -> Option<Vec<Check>> {
         let promises: Vec<Check> = self.variant().named_promises().collect();
         let counts = |judge: &Judge| !judge.check.is_required() && self.is_promised(judge.check);
-        let can_fail = self.expect.contains_key(self.variant) || self.judges().iter().any(counts);
+        let can_fail = self.expect.contains_key(&self.variant) || self.judges().iter().any(counts);
 
         // A simulator also runs variants that promise little, to show what they break.
         let is_refused = !promises.is_empty() && !can_fail && !self.profile().is_built_in;

@@ -7,6 +7,7 @@ use checker::maelstrom::Promise;
 use strum::{Display, EnumString, IntoStaticStr};
 
 use super::Scenario;
+use crate::name::Name;
 use crate::workload::Check;
 
 /// Expected verdict of a guarantee over all seeds of a batch.
@@ -34,7 +35,7 @@ impl Expectation {
 }
 
 /// Expectations that a scenario states, by the name of the variant. No table is empty.
-pub type Expectations = BTreeMap<&'static str, BTreeMap<Check, Expectation>>;
+pub type Expectations = BTreeMap<Name, BTreeMap<Check, Expectation>>;
 
 impl Scenario {
     /// Expected verdict of a check. Unless the scenario states one, it must hold if the system
@@ -42,7 +43,7 @@ impl Scenario {
     #[must_use]
     pub fn expected(&self, check: impl Into<Check>) -> Expectation {
         let check = check.into();
-        let stated = self.expect.get(self.variant);
+        let stated = self.expect.get(&self.variant);
         if let Some(expected) = stated.and_then(|stated| stated.get(&check)) {
             return *expected;
         }

@@ -6,12 +6,14 @@
 pub(super) mod disk;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use self::disk::DiskFault;
 use super::Scenario;
 use super::target::{Group, Target};
-use crate::spec::system::{ActionRule, text};
+use crate::name::Name;
+use crate::spec::system::{ActionRule, System, text};
 use crate::units::{Bandwidth, HumanDuration};
 
 /// Fault to inject. `T` is its target: roles in a scenario, a single endpoint in a running cluster.
@@ -107,9 +109,9 @@ pub enum Fault<T = Group> {
 #[derive(Clone)]
 pub struct Action<T = Group> {
     /// Its name in the system file.
-    pub name: &'static str,
+    pub name: Name,
     /// Its definition under the default variant.
-    pub rule: &'static ActionRule,
+    pub rule: Arc<ActionRule>,
     /// The target, if it takes one.
     pub target: Option<T>,
     /// The argument, if it takes one.
@@ -117,6 +119,16 @@ pub struct Action<T = Group> {
 }
 
 impl<T> Action<T> {
+    /// The action of a system, without a target or an argument.
+    ///
+    /// # Panics
+    /// If the system has no such action.
+    #[must_use]
+    pub fn of(system: &System, name: &str) -> Self {
+        let rule = system.base().actions.get(name).expect("the system has the action");
+        Self { name: Name::new(name), rule: Arc::new(rule.clone()), target: None, argument: None }
+    }
+
     /// Whether a variant has the action.
     #[must_use]
     pub fn exists_in(&self, variant: &str) -> bool {
@@ -133,7 +145,7 @@ impl<T: PartialEq> PartialEq for Action<T> {
 
 impl<T: fmt::Debug> fmt::Debug for Action<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple(self.name).field(&self.target).field(&self.argument).finish()
+        f.debug_tuple(&self.name).field(&self.target).field(&self.argument).finish()
     }
 }
 
@@ -207,7 +219,7 @@ pub enum FaultKind {
     /// Makes a disk fail.
     Disk,
     /// The system's action of this name.
-    Action(&'static str),
+    Action(Name),
 }
 
 impl FaultKind {
@@ -230,7 +242,7 @@ impl FaultKind {
 
     /// Name of the field in a scenario file.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub fn name(&self) -> &str {
         match self {
             Self::Action(name) => name,
             common => common.into(),
@@ -346,7 +358,7 @@ impl Fault {
         let Self::Kill(group) = self else { return false };
         let [Target::Service(name)] = group.0[..] else { return false };
 
-        scenario.variant().services.get(name).is_some_and(|service| service.optional)
+        scenario.variant().services.get(&name).is_some_and(|service| service.optional)
     }
 
     /// Describes the fault, and names the services that a partition affects by default.

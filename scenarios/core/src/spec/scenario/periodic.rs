@@ -17,6 +17,7 @@ use super::{
     Action, DiskFault, End, Fault, FaultKind, GeneratedFaults, LinkConditions, Scenario,
     ScheduledFault, Target,
 };
+use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
 use crate::spec::system::{ArgumentKind, System};
@@ -39,11 +40,11 @@ pub struct Periodic {
 
 impl WrittenPeriodic {
     /// Finds the faults by their names. An action can recur if it has a command and takes nodes.
-    pub(super) fn read(self, system: &'static System) -> Result<Periodic, Problem> {
+    pub(super) fn read(self, system: &System) -> Result<Periodic, Problem> {
         let mut known = PeriodicFault::value_variants().to_vec();
         for (name, rule) in system.base().actions.entries() {
             if rule.run.is_some() && rule.takes != ArgumentKind::Argument {
-                known.push(PeriodicFault::Action(name));
+                known.push(PeriodicFault::Action(Name::new(name)));
             }
         }
 
@@ -97,7 +98,7 @@ pub enum PeriodicFault {
     DiskFull,
     /// The system's action of this name, at one node
     #[value(skip)]
-    Action(&'static str),
+    Action(Name),
 }
 
 impl PeriodicFault {
@@ -176,18 +177,11 @@ impl Periodic {
 
     /// The actions of the system that recur, each with some target.
     pub(crate) fn actions(&self, scenario: &Scenario) -> Vec<Action> {
-        let known = &scenario.system().base().actions;
-
         let mut actions = Vec::new();
         for recurring in &self.faults {
             if let PeriodicFault::Action(name) = *recurring {
-                let rule = known.get(name).expect("only the system's actions recur");
-                actions.push(Action {
-                    name,
-                    rule,
-                    target: Some(Target::Any.into()),
-                    argument: None,
-                });
+                let target = Some(Target::Any.into());
+                actions.push(Action { target, ..Action::of(scenario.system(), &name) });
             }
         }
         actions

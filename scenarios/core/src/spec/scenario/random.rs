@@ -31,6 +31,7 @@ use self::services::Aim;
 pub use self::settings::Dimension;
 use self::style::Composer;
 use super::{CallKind, DiskFault, Fault, FaultKind, Scenario, ScheduledFault, Target};
+use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
 use crate::spec::system::{ArgumentKind, NEW_LEADER};
@@ -225,7 +226,7 @@ impl Scenario {
             .entries()
             .filter(|(_, rule)| rule.takes != ArgumentKind::Argument && !rule.is_command());
         let common = FaultKind::COMMON.into_iter().filter(|kind| *kind != FaultKind::Clone);
-        common.chain(actions.map(|(name, _)| FaultKind::Action(name)))
+        common.chain(actions.map(|(name, _)| FaultKind::Action(Name::new(name))))
     }
 
     /// Checks the names for [`Random::kinds`].
@@ -299,7 +300,7 @@ fn faults(
     let mut generator = Generator::new(scenario, limits, rng);
     generator.disk_faults = scenario.disk_faults_at(limits, target);
     generator.earliest_ms = millis(survey.warm_up);
-    if survey.knows_leaders && scenario.variant().roles.get(NEW_LEADER).is_some() {
+    if survey.knows_leaders && scenario.variant().roles.get(&NEW_LEADER).is_some() {
         generator.role = Some(NEW_LEADER);
     }
     if !survey.timeouts.is_empty() {
@@ -327,7 +328,7 @@ mod tests {
     #[test]
     fn drawn_scenarios_are_valid_and_have_every_tolerated_kind() {
         for (name, _) in SHIPPED {
-            let sut = SystemUnderTest::new(System::find(name).unwrap().leak());
+            let sut = SystemUnderTest::new(System::find(name).unwrap());
             let scenario = Arc::new(sut.find("random").unwrap());
             let calls = vec![CallKind::of(Call::Sync, "wal/1.log")];
             let timeouts = [30, 700, 20_000].map(Duration::from_millis).into();

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -84,12 +85,12 @@ pub enum End {
 }
 
 /// Event inside the cluster, as the system defines it: `writer(0) elected`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Trigger {
     /// Its name in the system file, in which `SHARD` stands for the shard.
-    pub name: &'static str,
+    pub name: String,
     /// Its definition.
-    pub rule: &'static TriggerRule,
+    pub rule: Arc<TriggerRule>,
     /// The shard, if the name has one.
     pub shard: Option<u16>,
 }
@@ -102,7 +103,7 @@ impl Trigger {
     ///
     /// # Errors
     /// If the system has none. The message lists its triggers.
-    pub fn parse(system: &'static System, text: &str) -> Result<Self, Problem> {
+    pub fn parse(system: &System, text: &str) -> Result<Self, Problem> {
         let triggers = &system.base().triggers;
         for (name, rule) in triggers.entries() {
             if let Some(trigger) = Self::matching(name, rule, text.trim()) {
@@ -115,13 +116,15 @@ impl Trigger {
     }
 
     /// The trigger of a rule, if the text is its name with a number in place of any `SHARD`.
-    fn matching(name: &'static str, rule: &'static TriggerRule, text: &str) -> Option<Self> {
-        let Some((before, after)) = name.split_once(SHARD) else {
-            return (name == text).then_some(Self { name, rule, shard: None });
+    fn matching(name: &str, rule: &TriggerRule, text: &str) -> Option<Self> {
+        let shard = match name.split_once(SHARD) {
+            Some((before, after)) => {
+                Some(text.strip_prefix(before)?.strip_suffix(after)?.trim().parse().ok()?)
+            }
+            None if name == text => None,
+            None => return None,
         };
-
-        let shard = text.strip_prefix(before)?.strip_suffix(after)?.trim().parse().ok()?;
-        Some(Self { name, rule, shard: Some(shard) })
+        Some(Self { name: name.to_owned(), rule: Arc::new(rule.clone()), shard })
     }
 }
 
@@ -210,7 +213,7 @@ mod tests {
     use super::*;
 
     fn trigger(text: &str) -> Result<Trigger, Problem> {
-        Trigger::parse(System::find("kv").unwrap().leak(), text)
+        Trigger::parse(&System::find("kv").unwrap(), text)
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The system under test (SUT): a system with its hooks, and with overrides for its scenarios.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use checker::Event;
@@ -11,17 +12,21 @@ use crate::problem::{Located, Problem, listed};
 use crate::spec::system::System;
 use crate::workload::WorkloadKind;
 
-/// The system and the workload for which a scenario is parsed.
-#[derive(Clone, Copy)]
+/// The system for which a scenario is parsed, with the settings of the command that tests it.
+#[derive(Clone)]
 pub struct SystemUnderTest {
     /// The system.
-    pub system: &'static System,
+    pub system: Arc<System>,
     /// What no system file can state.
     pub hooks: &'static dyn SystemHooks,
     /// A workload that replaces the one of the scenario.
     pub workload: Option<WorkloadKind>,
     /// Factor by which [`SystemUnderTest::find`] multiplies the rate of the clients.
     pub rate_factor: Option<f64>,
+    /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
+    pub runs: Option<PathBuf>,
+    /// With `--keep-data`: the directory of the runs, into which a backend copies the nodes' data.
+    pub keep_data_in: Option<PathBuf>,
 }
 
 /// The part of a system that is written in Rust. The defaults are those of a system file.
@@ -107,15 +112,22 @@ impl SystemHooks for NoHooks {}
 impl SystemUnderTest {
     /// A system without hooks.
     #[must_use]
-    pub fn new(system: &'static System) -> Self {
-        Self { system, hooks: &NoHooks, workload: None, rate_factor: None }
+    pub fn new(system: impl Into<Arc<System>>) -> Self {
+        Self {
+            system: system.into(),
+            hooks: &NoHooks,
+            workload: None,
+            rate_factor: None,
+            runs: None,
+            keep_data_in: None,
+        }
     }
 
     /// Reads a scenario file.
     ///
     /// # Errors
     /// One line that names the file, the line, the invalid value and the allowed ones.
-    pub fn load(self, path: &Path) -> Result<Scenario, ScenarioError> {
+    pub fn load(&self, path: &Path) -> Result<Scenario, ScenarioError> {
         let text = std::fs::read_to_string(path).map_err(|source| ScenarioError::Unreadable {
             path: path.to_owned(),
             source,
@@ -130,7 +142,7 @@ impl SystemUnderTest {
     ///
     /// # Errors
     /// As [`SystemUnderTest::load`].
-    pub fn parse(self, id: &str, file: &str, text: &str) -> Result<Scenario, ScenarioError> {
+    pub fn parse(&self, id: &str, file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         Ok(validate::parse(self, id, file, text)?)
     }
 
@@ -139,13 +151,13 @@ impl SystemUnderTest {
     /// # Errors
     /// If no scenario has the name and it does not look like a path; otherwise as
     /// [`SystemUnderTest::load`].
-    pub fn find(self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
+    pub fn find(&self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
         let mut scenario = self.find_as_written(name_or_file)?;
         scenario.workload.ops_per_second *= self.rate_factor.unwrap_or(1.0);
         Ok(scenario)
     }
 
-    fn find_as_written(self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
+    fn find_as_written(&self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
         if let Some(suite::ShippedScenario { dir, text }) = suite::find(name_or_file) {
             let file = format!("scenarios/suite/{dir}/{name_or_file}.toml");
             let scenario = self.parse(name_or_file, &file, text)?;
@@ -161,7 +173,7 @@ impl SystemUnderTest {
     }
 
     /// Names of the shipped scenarios that are written for this system, its own first.
-    fn names(self) -> String {
+    fn names(&self) -> String {
         let mut names = Vec::new();
         if let Some(own) = self.system.base().suite.filter(|own| *own != suite::Suite::Common) {
             names.extend(own.names().filter(|name| *name != suite::RANDOM));
@@ -173,7 +185,7 @@ impl SystemUnderTest {
 
 impl PartialEq for SystemUnderTest {
     fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self.system, other.system)
+        Arc::ptr_eq(&self.system, &other.system)
     }
 }
 

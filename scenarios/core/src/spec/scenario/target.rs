@@ -10,6 +10,7 @@ use std::fmt;
 use strum::{Display, EnumString};
 
 use super::Scenario;
+use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::spec::system::System;
 
@@ -21,7 +22,7 @@ pub enum Target {
     /// The other members of the shard in the order of their ids, counted from 0.
     Replica(u16, u16),
     /// A role of the system file, in a shard or without one.
-    Role(&'static str, Option<u16>),
+    Role(Name, Option<u16>),
     /// Every member of the shard.
     Shard(u16),
     /// More than half of the shard's members, drawn from the seed.
@@ -45,7 +46,7 @@ pub enum Target {
     /// Every node, without services and clients.
     All,
     /// A machine of the system that is not a node.
-    Service(&'static str),
+    Service(Name),
     /// The machines of the clients.
     Clients,
 }
@@ -81,7 +82,7 @@ impl Target {
     ///
     /// # Errors
     /// If the system has none. The message lists its targets.
-    pub fn parse(system: &'static System, text: &str) -> Result<Self, Problem> {
+    pub fn parse(system: &System, text: &str) -> Result<Self, Problem> {
         let target = parse(system, text).ok_or_else(|| {
             Problem::Invalid(format!("unknown target \"{text}\"; allowed: {}", allowed(system)))
         })?;
@@ -213,12 +214,12 @@ impl Target {
 }
 
 /// The roles of the system file, except `leader`, which is a target of every system.
-fn own_roles(system: &'static System) -> impl Iterator<Item = &'static str> {
+fn own_roles(system: &System) -> impl Iterator<Item = &str> {
     system.base().roles.names().filter(|name| *name != "leader")
 }
 
 /// The targets of a system, for messages.
-pub(super) fn allowed(system: &'static System) -> String {
+pub(super) fn allowed(system: &System) -> String {
     let base = system.base();
 
     let mut targets = Vec::new();
@@ -248,13 +249,13 @@ fn split_numbers(text: &str) -> Option<(&str, Vec<u16>)> {
     Some((name.trim(), numbers))
 }
 
-fn parse(system: &'static System, text: &str) -> Option<Target> {
+fn parse(system: &System, text: &str) -> Option<Target> {
     let (role, numbers) = split_numbers(text.trim())?;
 
     if numbers.len() < 2
         && let Some(role) = own_roles(system).find(|name| *name == role)
     {
-        return Some(Target::Role(role, numbers.first().copied()));
+        return Some(Target::Role(Name::new(role), numbers.first().copied()));
     }
     if system.base().groups.is_some()
         && let [group] = numbers[..]
@@ -277,7 +278,7 @@ fn parse(system: &'static System, text: &str) -> Option<Target> {
         ("all", []) => Target::All,
         ("clients", []) => Target::Clients,
         (_, []) if let Ok(short) = role.parse() => Target::Short(short),
-        (_, []) => Target::Service(system.base().services.names().find(|name| *name == role)?),
+        (_, []) if system.base().services.get(role).is_some() => Target::Service(Name::new(role)),
         _ => return None,
     })
 }
@@ -327,8 +328,8 @@ mod tests {
     use super::*;
     use crate::spec::scenario::SystemUnderTest;
 
-    fn kv() -> &'static System {
-        System::find("kv").unwrap().leak()
+    fn kv() -> System {
+        System::find("kv").unwrap()
     }
 
     #[test]
@@ -337,20 +338,20 @@ mod tests {
         let all = "writer(0);replica(0, 1);elector(1);shard(1);majority(0);minority(1);any(0);any;\
                    node(3);idle(2);all;coordination;clients;leader;follower;majority;minority";
         for text in all.split(';') {
-            assert_eq!(Target::parse(kv, text).unwrap().to_string(), text);
+            assert_eq!(Target::parse(&kv, text).unwrap().to_string(), text);
         }
-        assert_eq!(Target::parse(kv, "replica(0,1)"), Ok(Target::Replica(0, 1)));
+        assert_eq!(Target::parse(&kv, "replica(0,1)"), Ok(Target::Replica(0, 1)));
     }
 
     #[test]
     fn unknown_target_is_refused_with_the_allowed_ones() {
         let kv = kv();
         for text in ";leader(0);writer;writer();writer(0;writer(x);writer(-1);any(0,1)".split(';') {
-            let refused = Target::parse(kv, text).unwrap_err().to_string();
+            let refused = Target::parse(&kv, text).unwrap_err().to_string();
             assert!(refused.contains(&format!("\"{text}\"")), "{refused}");
             assert!(refused.contains("writer(SHARD)"), "{refused}");
         }
-        assert!(Target::parse(System::find("etcd").unwrap().leak(), "coordination").is_err());
+        assert!(Target::parse(&System::find("etcd").unwrap(), "coordination").is_err());
     }
 
     #[test]

@@ -26,7 +26,7 @@ const ROOM_FOR_FAULTS: Duration = Duration::from_secs(5);
 
 /// Reads a scenario from its text. Errors refer to the file as `file`.
 pub(super) fn parse(
-    sut: SystemUnderTest,
+    sut: &SystemUnderTest,
     id: &str,
     file: &str,
     text: &str,
@@ -34,7 +34,7 @@ pub(super) fn parse(
     scenario(sut, id, file, text).map_err(|error| LineError::new(file, text, error))
 }
 
-fn scenario(sut: SystemUnderTest, id: &str, source: &str, text: &str) -> Located<Scenario> {
+fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Located<Scenario> {
     let mut document = DeTable::parse(text).map_err(of_toml)?;
 
     // The format refuses unknown fields, so those that only this system has are taken out first.
@@ -42,20 +42,20 @@ fn scenario(sut: SystemUnderTest, id: &str, source: &str, text: &str) -> Located
     for name in sut.hooks.sections() {
         has_sections |= document.get_mut().remove(*name).is_some();
     }
-    let actions = faults::take_actions(sut.system, document.get_mut());
+    let actions = faults::take_actions(&sut.system, document.get_mut());
     let expect = document.get_ref().get("expect").cloned();
 
     let written: file::File =
-        deserialize(document).map_err(|error| faults::with_actions(sut.system, error))?;
+        deserialize(document).map_err(|error| faults::with_actions(&sut.system, error))?;
     if written.name.get_ref().trim().is_empty() || written.name.get_ref().contains(char::is_control)
     {
         return Err(out_of_range(&written.name, "name", "one line that says what happens"));
     }
 
     let mut scenario = Scenario {
-        sut,
-        variant: &sut.system.base().name,
-        id: sut.workload.map_or_else(|| id.to_owned(), |kind| format!("{id}.{kind}")),
+        sut: sut.clone(),
+        variant: sut.system.base().name,
+        id: sut.workload.as_ref().map_or_else(|| id.to_owned(), |kind| format!("{id}.{kind}")),
         source: source.to_owned(),
         title: written.name.into_inner(),
         seed: written.seed,

@@ -228,7 +228,7 @@ impl<'de> Deserialize<'de> for Role {
 }
 
 /// An entry of `[triggers]`. It has `event` or `role`.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TriggerRule {
     /// Kind of the event.
@@ -244,7 +244,7 @@ pub struct TriggerRule {
 }
 
 /// An entry of `[actions]`.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ActionRule {
     /// Description in reports, with `{target}` or `{argument}`. Default: name and value.

@@ -9,13 +9,14 @@ use checker::text::quoted;
 use toml::de::DeTable;
 
 use super::{System, SystemError, UNNAMED, Variant};
+use crate::name::Name;
 use crate::problem::deserialize;
 
 /// The role that is the leader if one is known, and otherwise any node.
-pub const LEADER_OR_ANY: &str = "leader_or_any";
+pub const LEADER_OR_ANY: Name = Name::new("leader_or_any");
 
 /// The role of a leader right after its election.
-pub const NEW_LEADER: &str = "new_leader";
+pub const NEW_LEADER: Name = Name::new("new_leader");
 
 /// Number of bytes at the start of a file in which its interpreter is looked for.
 const HEAD_BYTES: u64 = 256;
@@ -121,7 +122,7 @@ impl System {
     pub fn of_node_command(source: &str, program: NodeCommand) -> Self {
         let text = DeTable::parse(include_str!("../../../../systems/stdio.toml"));
         let description = deserialize(text.expect("the file is TOML")).expect("the file is valid");
-        let variants = vec![Variant { name: UNNAMED.to_owned(), description }];
+        let variants = vec![Variant { name: UNNAMED, description }];
 
         // `python3 raft.py` is called raft.py.
         let file = match program.arguments.iter().map(Path::new).find(|path| path.is_file()) {

@@ -3,6 +3,7 @@
 use toml::Spanned;
 
 use super::{ArgumentKind, Builtin, Client, Description, OrderedTable, Role, Serves, Template};
+use crate::name::Name;
 use crate::problem::{Located, Problem, Span, listed, out_of_range};
 use crate::workload;
 
@@ -157,6 +158,7 @@ fn keys<T>(table: &OrderedTable<T>) -> impl Iterator<Item = &Spanned<String>> {
 fn names(system: &Description) -> Located<()> {
     let mut words: Vec<&str> = RESERVED.split_whitespace().collect();
     for name in keys(&system.roles).chain(keys(&system.services)).chain(keys(&system.actions)) {
+        Name::read(name.get_ref(), name.span())?;
         claim(name, &mut words)?;
     }
 

@@ -7,6 +7,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{UNNAMED, Variant, validate};
+use crate::name::Name;
 use crate::problem::{Located, Problem, contradiction, deserialize, of_toml};
 
 /// The fields that a variant cannot change, since a scenario is read once for all variants.
@@ -28,7 +29,7 @@ const SHARED_OF_CLIENT: [&str; 3] = ["operations", "levels", "odd_keys"];
 struct VariantSection<'a> {
     /// Position of its name in the file, in bytes.
     position: usize,
-    name: String,
+    name: Name,
     changes: DeTable<'a>,
 }
 
@@ -41,13 +42,9 @@ pub(super) fn read(texts: &[String]) -> Located<Vec<Variant>> {
 
     let mut written = take_variants(base.get_mut())?;
     if written.is_empty() {
-        written.push(VariantSection {
-            position: 0,
-            name: UNNAMED.to_owned(),
-            changes: DeTable::new(),
-        });
+        written.push(VariantSection { position: 0, name: UNNAMED, changes: DeTable::new() });
     }
-    let names: Vec<String> = written.iter().map(|variant| variant.name.clone()).collect();
+    let names: Vec<String> = written.iter().map(|variant| variant.name.to_string()).collect();
 
     let mut variants = Vec::new();
     for VariantSection { name, changes, .. } in written {
@@ -76,7 +73,7 @@ fn take_variants<'a>(file: &mut DeTable<'a>) -> Located<Vec<VariantSection<'a>>>
         check_changes(file, &changes)?;
         variants.push(VariantSection {
             position: name.span().start,
-            name: name.get_ref().to_string(),
+            name: Name::read(name.get_ref(), name.span())?,
             changes,
         });
     }

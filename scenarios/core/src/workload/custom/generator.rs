@@ -11,12 +11,12 @@ use super::program::{AnswerError, Script, ScriptProcess};
 use crate::workload::check::{Claims, Judge};
 use crate::workload::protocol::{Message, content, field};
 use crate::workload::settings::ClientCapabilities;
-use crate::workload::{Completion, Function, Generator, Invocation, Shared, Workload};
+use crate::workload::{Completion, Generator, Invocation, Shared, Workload};
 
 /// `[generator]` of a workload file, as a workload without checks.
 pub(super) struct Requests {
     pub(super) script: Script,
-    pub(super) messages: &'static [Message],
+    pub(super) messages: Arc<[Message]>,
     pub(super) ready: Invocation,
 }
 
@@ -29,12 +29,12 @@ impl Workload for Requests {
         "Send the requests that a program chooses"
     }
 
-    fn messages(&self) -> &'static [Message] {
-        self.messages
+    fn messages(&self) -> &[Message] {
+        &self.messages
     }
 
     /// A system file cannot list them. A client that lacks one ends the run.
-    fn required(&self, _: &ClientCapabilities) -> &'static [Message] {
+    fn required(&self, _: &ClientCapabilities) -> &[Message] {
         &[]
     }
 
@@ -52,7 +52,7 @@ impl Workload for Requests {
         Box::new(ScriptGenerator {
             shared,
             script: self.script.clone(),
-            messages: self.messages,
+            messages: self.messages.clone(),
             ready: self.ready.clone(),
             client,
             last: serde_json::Value::Null,
@@ -74,7 +74,9 @@ pub(super) fn invocation(messages: &[Message], request: &Value) -> Result<Invoca
     let name = field(request, "type").and_then(Value::as_str);
 
     let function = functions().find(|function| Some(function.name()) == name).ok_or_else(|| {
-        AnswerError::UnknownRequest { known: functions().map(Function::name).collect() }
+        AnswerError::UnknownRequest {
+            known: functions().map(|function| function.name().to_owned()).collect(),
+        }
     })?;
     Ok(Invocation::new(function, None, content(request)))
 }
@@ -92,7 +94,7 @@ struct State {
 struct ScriptGenerator {
     shared: Arc<Shared>,
     script: Script,
-    messages: &'static [Message],
+    messages: Arc<[Message]>,
     ready: Invocation,
     client: u64,
     /// The last operation of the client.
@@ -136,7 +138,7 @@ impl Generator for ScriptGenerator {
         let question = json!({ "type": "next", "client": self.client, "seed": seed, "last": last });
 
         // After a breakdown, the session discards the operation.
-        self.ask(&question, |request| invocation(self.messages, &request))
+        self.ask(&question, |request| invocation(&self.messages, &request))
             .unwrap_or_else(|| self.ready.clone())
     }
 
@@ -153,7 +155,7 @@ impl Generator for ScriptGenerator {
     fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
         let reads = self.ask(&json!({ "type": "final" }), |requests| {
             let requests = requests.as_list().ok_or(AnswerError::NotAList)?;
-            requests.iter().map(|request| invocation(self.messages, request)).collect()
+            requests.iter().map(|request| invocation(&self.messages, request)).collect()
         });
 
         // Each node must show that it answers again.

@@ -3,7 +3,7 @@
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread;
@@ -33,7 +33,7 @@ pub(super) struct Script {
     /// What it is, for messages: "the generator".
     pub(super) role: String,
     pub(super) command: String,
-    pub(super) dir: &'static Path,
+    pub(super) dir: PathBuf,
     /// Time within which it must answer.
     pub(super) timeout: Duration,
 }
@@ -47,7 +47,7 @@ pub(super) enum AnswerError {
         "a request is an object whose `type` is among `reads` and `writes`: {}",
         listed(.known)
     )]
-    UnknownRequest { known: Vec<&'static str> },
+    UnknownRequest { known: Vec<String> },
     #[error("answer `final` with a list of requests")]
     NotAList,
     #[error("no operation has the id {id}")]
@@ -82,7 +82,7 @@ impl Script {
         let (guard_input, lifeline) = io::pipe()?;
 
         let mut command = Command::new("sh");
-        command.args(["-c", &self.command]).current_dir(self.dir);
+        command.args(["-c", &self.command]).current_dir(&self.dir);
         command.stdin(stdin).stdout(Stdio::piped()).stderr(stderr);
         command.env("PYTHONHASHSEED", "0"); // Otherwise the order of its sets differs between runs.
 

@@ -7,6 +7,7 @@ use checker::text::quoted;
 use futures::future::join_all;
 use rand::Rng as _;
 use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
+use testbed::name::Name;
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::seed::stream;
 use testbed::spec::scenario::{Action, End};
@@ -60,7 +61,7 @@ impl ServerCluster {
         if let Some(service) = &action.rule.isolates
             && let Some(target) = action.target
         {
-            let service = Endpoint::Service(service.get_ref());
+            let service = Endpoint::Service(Name::new(service.get_ref()));
             cuts.push(ResolvedFault::Cut { from: target, to: service });
             cuts.push(ResolvedFault::Cut { from: service, to: target });
         }
@@ -89,7 +90,7 @@ impl ServerCluster {
     ) -> FaultResult {
         let layout = self.layout();
         let scheduled = &layout.scenario().faults[index];
-        let rule = layout.system().actions.get(action.name).expect("all variants have its entry");
+        let rule = layout.system().actions.get(&action.name).expect("all variants have its entry");
         let command = match step {
             Step::Run => &rule.run,
             Step::Heal => &rule.heal,
@@ -110,7 +111,7 @@ impl ServerCluster {
         // Each fault and each target has its own stream of seeds.
         let host = action.target.unwrap_or(Endpoint::Clients);
         let mut rng =
-            stream(layout.seed(), action.name, (index as u64) << 32 | host.node().unwrap_or(0));
+            stream(layout.seed(), &action.name, (index as u64) << 32 | host.node().unwrap_or(0));
 
         loop {
             let began = self.now();
@@ -124,7 +125,7 @@ impl ServerCluster {
             let output = self.prober().run(script, Endpoint::Clients, timeout + GRACE).await;
             self.fault_log.note(format!("run: {action}"), began, self.now(), None);
 
-            let events = match self.events_of(action.name, Endpoint::Clients, &output) {
+            let events = match self.events_of(&action.name, Endpoint::Clients, &output) {
                 Ok(events) => events,
                 Err(error) => return FaultResult::Failed(error.to_string()),
             };

@@ -39,7 +39,7 @@ pub(super) fn convert(
     for host in layout.hosts() {
         let container = match host {
             Endpoint::Service(service) => {
-                docker.services.get(service).ok_or(DockerError::NoContainer { service })?
+                docker.services.get(&service).ok_or(DockerError::NoContainer { service })?
             }
             _ => &docker.node,
         };

@@ -112,7 +112,7 @@ impl Draw<'_> {
                     2 * SECOND_MS,
                 ),
                 during(late_toward(member), at, end),
-                self.command_at(soon, action::on(SESSION_LOSS, only(writer))),
+                self.command_at(soon, action::on(&SESSION_LOSS, only(writer))),
             ],
             Setback::TrimmedOutbox => vec![during(Fault::Pause(only(member)), SECOND_MS, 2 * at)],
             Setback::InterruptedMove => {
@@ -136,12 +136,12 @@ impl Draw<'_> {
                 vec![
                     during(Fault::SlowDisk { node: only(Target::All), delay: delay / 8 }, at, end),
                     self.command_at(at, self.move_all(other, shard)),
-                    self.optional(when(step, of), action::with(LOST_RECORDS, backup), SECOND_MS),
+                    self.optional(when(step, of), action::with(&LOST_RECORDS, backup), SECOND_MS),
                 ]
             }
             Setback::DisksLostAfterMove => vec![
                 self.command_at(3 * SECOND_MS, self.move_all(shard, other)),
-                during(action::on(LOST_DISKS, only(Target::Shard(shard))), at, soon),
+                during(action::on(&LOST_DISKS, only(Target::Shard(shard))), at, soon),
                 self.optional(when("election(S) started", shard), Fault::Kill(only(member)), 300),
             ],
             Setback::AbandonedDisk => {
@@ -150,7 +150,7 @@ impl Draw<'_> {
                 vec![
                     during(copy, 2 * SECOND_MS, 14 * SECOND_MS),
                     during(
-                        action::on(LOST_DISKS, only(Target::Shard(shard))),
+                        action::on(&LOST_DISKS, only(Target::Shard(shard))),
                         3 * SECOND_MS,
                         4 * SECOND_MS,
                     ),

@@ -27,6 +27,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
+use arrayvec::ArrayString;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::units::HumanDuration;
@@ -80,16 +81,17 @@ pub enum BitFlipTarget {
 /// Pattern of files, such as `wal/*.log`. It matches the end of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub struct FilePattern(&'static glob::Pattern);
+pub struct FilePattern(ArrayString<80>);
 
 impl FilePattern {
     /// Whether it matches a relative path, or a part of it that begins after a slash.
     #[must_use]
     pub fn matches(self, path: &Path) -> bool {
+        let pattern = glob::Pattern::new(&self.0).expect("the text was validated");
         path.ancestors()
             .skip(1)
             .filter_map(|above| path.strip_prefix(above).ok())
-            .any(|end| self.0.matches_path(end))
+            .any(|end| pattern.matches_path(end))
     }
 }
 
@@ -110,8 +112,10 @@ impl TryFrom<String> for FilePattern {
             Ok(_) if text.is_empty() || text.starts_with(['/', '{']) || text.contains("./") => {
                 "it must be a path within the node's directory"
             }
-            // Like the system, it lives as long as the program.
-            Ok(pattern) => return Ok(Self(Box::leak(Box::new(pattern)))),
+            Ok(_) => match ArrayString::from(&text) {
+                Ok(pattern) => return Ok(Self(pattern)),
+                Err(_) => "it is longer than 80 bytes",
+            },
         };
         Err(InvalidFilePattern { text, why })
     }

@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn faults_are_written_as_they_were_read() {
-        let etcd = SystemUnderTest::new(System::find("etcd").unwrap().leak());
+        let etcd = SystemUnderTest::new(System::find("etcd").unwrap());
 
         for line in [
             r#"partition = { isolate = "leader", from = ["follower", "clients"] }"#,

@@ -12,6 +12,7 @@ use rand::seq::IndexedRandom as _;
 
 pub use self::timing::Rhythm;
 use super::Random;
+use crate::name::Name;
 use crate::spec::scenario::{
     Action, DiskFault, Fault, FaultKind, Group, GroupTarget, Holds, LinkConditions, Scenario,
     ShortTarget, Target, Transport,
@@ -46,9 +47,9 @@ pub struct Generator<'a> {
     /// Share of the times that are near the end of a timeout.
     pub near_share: f64,
     /// A further role to aim at.
-    pub role: Option<&'static str>,
+    pub role: Option<Name>,
     /// A service that may be killed, paused and cut off.
-    pub service: Option<&'static str>,
+    pub service: Option<Name>,
     /// The faults of disks to draw from.
     pub disk_faults: Vec<DiskFault>,
     /// Maximum drift of a clock. Each system with leases has its own bound, so it is 0 by default.
@@ -141,13 +142,11 @@ impl<'a> Generator<'a> {
             },
 
             FaultKind::Action(name) => {
-                let found = self.scenario.system().base().actions.find(name);
-                let (name, rule) = found.expect("the system has the action");
-                // What a command of the user does to several nodes at once is unknown.
+                let action = Action::of(self.scenario.system(), &name);
                 let is_single =
-                    rule.takes == ArgumentKind::Node || !self.scenario.profile().is_built_in;
+                    action.rule.takes == ArgumentKind::Node || !self.scenario.profile().is_built_in;
                 let target = Some(if is_single { self.one_node() } else { self.group() });
-                Fault::Action(Action { name, rule, target, argument: None })
+                Fault::Action(Action { target, ..action })
             }
         }
     }

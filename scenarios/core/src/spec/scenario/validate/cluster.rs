@@ -35,7 +35,7 @@ pub(super) fn read(
 fn set(scenario: &mut Scenario, name: &str, value: &Value) -> Result<(), Problem> {
     let system = scenario.system();
     if name == "variant" || name == system.variant_field() {
-        scenario.variant = &system.variant(&text(value)).map_err(Problem::invalid)?.name;
+        scenario.variant = system.variant(&text(value)).map_err(Problem::invalid)?.name;
         return Ok(());
     }
 

@@ -7,13 +7,14 @@ use toml::Spanned;
 use toml::de::{DeString, DeValue};
 
 use super::exercise;
+use crate::name::Name;
 use crate::problem::{Located, Problem, contradiction, listed};
 use crate::spec::scenario::{Expectation, Expectations, Scenario};
 use crate::workload::{Check, WorkloadKind};
 
 /// One line of `[expect]` or `[expect.NAME]`, such as `linearizable = "holds"`.
 struct Line<'a> {
-    variant: &'static str,
+    variant: Name,
     name: &'a Spanned<DeString<'a>>,
     value: &'a Spanned<DeValue<'a>>,
 }
@@ -55,7 +56,7 @@ fn lines<'a>(scenario: &Scenario, written: &'a Spanned<DeValue<'a>>) -> Located<
     let mut lines = Vec::new();
     for (name, value) in table {
         let Some(of_variant) = value.get_ref().as_table() else {
-            lines.push(Line { variant: &system.base().name, name, value });
+            lines.push(Line { variant: system.base().name, name, value });
             continue;
         };
 
@@ -72,7 +73,7 @@ fn lines<'a>(scenario: &Scenario, written: &'a Spanned<DeValue<'a>>) -> Located<
         let variant =
             system.variant(variant).map_err(|error| (name.span(), Problem::invalid(error)))?;
         for (name, value) in of_variant {
-            lines.push(Line { variant: &variant.name, name, value });
+            lines.push(Line { variant: variant.name, name, value });
         }
     }
 
@@ -82,7 +83,7 @@ fn lines<'a>(scenario: &Scenario, written: &'a Spanned<DeValue<'a>>) -> Located<
 
 fn parse(scenario: &Scenario, line: &Line<'_>) -> Located<(Check, Expectation)> {
     let Line { name, value, .. } = line;
-    let kind = scenario.workload.kind;
+    let kind = &scenario.workload.kind;
     let check =
         kind.check(name.get_ref()).map_err(|error| (name.span(), Problem::invalid(error)))?;
 
@@ -104,10 +105,10 @@ fn applies(
     expected: Expectation,
     is_replaced: bool,
 ) -> Result<bool, Problem> {
-    let kind = scenario.workload.kind;
+    let kind = &scenario.workload.kind;
     let checks = scenario.checks();
 
-    if kind == WorkloadKind::REGISTER
+    if *kind == WorkloadKind::REGISTER
         && let Some(guarantee) = check.guarantee()
     {
         if !checks.contains(&check) {

@@ -8,6 +8,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::trust;
+use crate::name::Name;
 use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::file::fault::{self as file, FaultFields};
 use crate::spec::scenario::{
@@ -16,13 +17,10 @@ use crate::spec::scenario::{
 use crate::spec::system::System;
 
 /// The actions of one `[[fault]]`, with their values.
-pub(super) type Actions<'a> = Vec<(&'static str, Spanned<DeValue<'a>>)>;
+pub(super) type Actions<'a> = Vec<(Name, Spanned<DeValue<'a>>)>;
 
 /// Removes the actions of a system from the faults of a file. Returns those of each fault.
-pub(super) fn take_actions<'a>(
-    system: &'static System,
-    file: &mut DeTable<'a>,
-) -> Vec<Actions<'a>> {
+pub(super) fn take_actions<'a>(system: &System, file: &mut DeTable<'a>) -> Vec<Actions<'a>> {
     let Some(DeValue::Array(faults)) = file.get_mut("fault").map(Spanned::get_mut) else {
         return Vec::new();
     };
@@ -33,7 +31,7 @@ pub(super) fn take_actions<'a>(
             .base()
             .actions
             .names()
-            .filter_map(|name| Some((name, fields.remove(name)?)))
+            .filter_map(|name| Some((Name::new(name), fields.remove(name)?)))
             .collect()
     };
     faults.iter_mut().map(take).collect()

@@ -58,7 +58,7 @@ pub(super) fn read(
     script::check_alone(&written)?;
 
     let kind = runnable_kind(scenario, &written, &table_at)?;
-    refuse_other_settings(scenario, kind, &mut written, rest.is_replaced)?;
+    refuse_other_settings(scenario, &kind, &mut written, rest.is_replaced)?;
 
     // Saved runs state their rate, and so keep their load.
     let mut default = WorkloadSettings { keys: kind.default_keys(), ..scenario.workload.clone() };
@@ -69,7 +69,7 @@ pub(super) fn read(
         default = default.with_overlap(rest.gets_faults);
     }
 
-    let mut workload = settings(scenario, kind, &written, &default)?;
+    let mut workload = settings(scenario, &kind, &written, &default)?;
     let is_random = written.script.is_none() && !rest.has_sections;
     workload.script = script::steps(written.script, &workload, scenario.variant().client())?;
 
@@ -94,7 +94,7 @@ fn runnable_kind(
     table_at: &Span,
 ) -> Located<WorkloadKind> {
     let chosen = chosen_kind(scenario, written.kind.as_ref())?;
-    let kind = chosen.unwrap_or(scenario.workload.kind);
+    let kind = chosen.clone().unwrap_or_else(|| scenario.workload.kind.clone());
     let kind_at = written.kind.as_ref().map_or(table_at.clone(), Spanned::span);
 
     if scenario.profile().is_built_in && kind.file().is_some() {
@@ -117,7 +117,7 @@ fn runnable_kind(
         }
     }
 
-    let lacking = lacking(kind, client);
+    let lacking = lacking(&kind, client);
     if lacking.is_empty() {
         return Ok(kind);
     }
@@ -147,7 +147,7 @@ fn chosen_kind(
             .map_err(|error| (span, Problem::invalid(error)))
     };
 
-    if let Some(kind) = scenario.sut.workload {
+    if let Some(kind) = scenario.sut.workload.clone() {
         Ok(Some(kind))
     } else if let Some(name) = stated {
         load(name.get_ref(), Path::new(&scenario.source).parent(), name.span())
@@ -159,7 +159,7 @@ fn chosen_kind(
 }
 
 /// The requests of a workload that a client does not know.
-fn lacking(kind: WorkloadKind, client: &Client) -> Vec<&'static str> {
+fn lacking<'w>(kind: &'w WorkloadKind, client: &Client) -> Vec<&'w str> {
     // A system file can list only the requests of the built-in workloads.
     let listable = request_types();
 
@@ -175,7 +175,7 @@ fn lacking(kind: WorkloadKind, client: &Client) -> Vec<&'static str> {
 /// the file, they were meant for that one, and are removed.
 fn refuse_other_settings(
     scenario: &Scenario,
-    kind: WorkloadKind,
+    kind: &WorkloadKind,
     written: &mut file::Workload,
     is_replaced: bool,
 ) -> Located<()> {
@@ -227,7 +227,7 @@ fn refuse_other_settings(
 /// The stated settings within their bounds, and the defaults of the others. The script is empty.
 fn settings(
     scenario: &Scenario,
-    kind: WorkloadKind,
+    kind: &WorkloadKind,
     written: &file::Workload,
     default: &WorkloadSettings,
 ) -> Located<WorkloadSettings> {
@@ -240,7 +240,7 @@ fn settings(
     let of_cluster = |name| u32::try_from(scenario.stdio_parameter(name)?).ok();
 
     Ok(WorkloadSettings {
-        kind,
+        kind: kind.clone(),
         script: Vec::new(),
         clients: number_in(&written.clients, "clients", 1..=1000)?.unwrap_or(default.clients),
         readers: number_in(&written.readers, "readers", 0..=999)?.unwrap_or(default.readers),
@@ -382,7 +382,7 @@ impl WorkloadSettings {
     /// The default workload for a client.
     #[must_use]
     pub fn default_of(client: &Client) -> Self {
-        let first = ALL.iter().copied().find(|kind| lacking(*kind, client).is_empty());
+        let first = ALL.iter().find(|kind| lacking(kind, client).is_empty()).cloned();
         let share = |function, share| if client.has(function) { share } else { 0 };
         let delete = share(Function::DELETE, 10);
         let cas = share(Function::CAS, 20);

@@ -7,6 +7,7 @@ use toml::Spanned;
 use toml::de::{DeValue, ValueDeserializer};
 
 use super::Actions;
+use crate::name::Name;
 use crate::problem::{Located, Problem, Span, contradiction, listed, of_toml};
 use crate::spec::scenario::file::fault::{self as file, FaultFields, Names};
 use crate::spec::scenario::{Action, DiskFault, Fault, FaultKind, Holds, LinkConditions, Scenario};
@@ -62,21 +63,16 @@ pub(super) fn take(
 
 /// The error of a fault with several types, or none.
 fn not_exactly_one(scenario: &Scenario, found: &[WrittenFault]) -> Problem {
-    let actions = scenario.system().base().actions.names().map(FaultKind::Action);
-    let kinds = FaultKind::COMMON.into_iter().chain(actions);
+    let actions = scenario.system().base().actions.names().map(Name::new).map(FaultKind::Action);
+    let kinds: Vec<_> = FaultKind::COMMON.into_iter().chain(actions).collect();
     let is_given = |kind| found.iter().any(|fault| fault.get_ref().kind() == kind);
 
-    let fields: Vec<_> = kinds.map(|kind| (kind.name(), is_given(kind))).collect();
+    let fields: Vec<_> = kinds.iter().map(|kind| (kind.name(), is_given(*kind))).collect();
     let allowed = listed(fields.iter().map(|(name, _)| name));
     Problem::exactly_one("a fault", &fields, &allowed)
 }
 
-fn action(
-    scenario: &Scenario,
-    name: &'static str,
-    value: Spanned<DeValue<'_>>,
-) -> Located<WrittenFault> {
-    let rule = scenario.system().base().actions.get(name).expect("the system has the action");
+fn action(scenario: &Scenario, name: Name, value: Spanned<DeValue<'_>>) -> Located<WrittenFault> {
     let span = value.span();
     let value = ValueDeserializer::from(value);
     let at_value = |error| {
@@ -84,8 +80,8 @@ fn action(
         (span.clone(), problem)
     };
 
-    let mut action = Action { name, rule, target: None, argument: None };
-    if rule.takes == ArgumentKind::Argument {
+    let mut action = Action::of(scenario.system(), &name);
+    if action.rule.takes == ArgumentKind::Argument {
         action.argument = Some(toml::Value::deserialize(value).map_err(at_value)?);
     } else {
         action.target = Some(Names::deserialize(value).map_err(at_value)?);

@@ -122,15 +122,15 @@ fn check_ring(scenario: &Scenario, group: &Group) -> Result<(), Problem> {
 
 /// Refuses an action that the variant lacks, or that gets more nodes than it takes.
 fn check_action(scenario: &Scenario, action: &Action) -> Result<(), Problem> {
-    if !action.exists_in(scenario.variant) {
+    if !action.exists_in(&scenario.variant) {
         let variants = action.rule.variants.iter().flatten().map(|name| format!("\"{name}\""));
         let why = format!("needs {} = {}", scenario.system().variant_field(), listed(variants));
-        return Err(Problem::contradiction(action.name, why));
+        return Err(Problem::contradiction(&action.name, why));
     }
 
     let is_one = |group: &Group| matches!(group.0[..], [one] if one.is_single());
     if action.rule.takes == ArgumentKind::Node && !action.target.as_ref().is_some_and(is_one) {
-        return Err(Problem::contradiction(action.name, "takes one member at a time; name one"));
+        return Err(Problem::contradiction(&action.name, "takes one member at a time; name one"));
     }
     Ok(())
 }

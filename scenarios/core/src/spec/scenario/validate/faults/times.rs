@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use toml::Spanned;
 
+use crate::name::Name;
 use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::file::fault::FaultFields;
 use crate::spec::scenario::validate::exercise;
@@ -49,10 +50,10 @@ fn trigger(scenario: &Scenario, text: &str) -> Result<Trigger, Problem> {
     // The hooks check only whole faults, so they get one that targets the role.
     if let Some(role) = &trigger.rule.role {
         let kill = ScheduledFault {
-            start: Start::When(trigger),
+            start: Start::When(trigger.clone()),
             point: None,
             start_by: None,
-            fault: Fault::Kill(Target::Role(role, trigger.shard).into()),
+            fault: Fault::Kill(Target::Role(Name::new(role), trigger.shard).into()),
             end: End::WithTheWorkload,
         };
         scenario.sut.hooks.check_fault(scenario, &kill)?;

@@ -14,13 +14,7 @@ impl<T> OrderedTable<T> {
     /// The entry of a name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&T> {
-        self.find(name).map(|(_, entry)| entry)
-    }
-
-    /// The entry of a name, with the name as the table holds it.
-    #[must_use]
-    pub fn find(&self, name: &str) -> Option<(&str, &T)> {
-        self.entries().find(|(known, _)| *known == name)
+        self.entries().find(|(known, _)| *known == name).map(|(_, entry)| entry)
     }
 
     /// Names and entries.
