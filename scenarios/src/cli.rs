@@ -9,6 +9,8 @@ mod help;
 mod history;
 mod junit;
 #[cfg(not(madsim))]
+mod native;
+#[cfg(not(madsim))]
 mod program;
 #[cfg(not(madsim))]
 mod project;
@@ -57,6 +59,9 @@ pub trait Simulator: Sync {
     /// The backend.
     fn backend(&self) -> Box<dyn Backend>;
 
+    /// The arguments of a command in the example of its help, if it has one.
+    fn example(&self, command: &str) -> Option<&'static str>;
+
     /// Runs the suite, and prints the output of the program without arguments.
     ///
     /// # Errors
@@ -99,8 +104,7 @@ enum Command {
     /// A scenario names the workload and the faults. This command starts a cluster, injects the
     /// faults, records what the clients see, and checks that history.
     ///
-    #[cfg_attr(not(madsim), doc = "Example: splitbrain run leader-isolated --system etcd,redis")]
-    #[cfg_attr(madsim, doc = "Example: cargo sim run writer-isolated --seeds 1..10")]
+    /// Example: splitbrain run leader-isolated --system etcd,redis
     #[command(after_help = EXIT_CODES)]
     Run {
         /// Built-in scenario names or scenario files [default: the whole suite]
@@ -109,26 +113,10 @@ enum Command {
         #[command(flatten)]
         flags: run::Flags,
     },
-    /// Test a Maelstrom node, with Maelstrom's flags and no scenario
-    ///
-    /// The node communicates over stdin and stdout, and the flags name the workload and the faults.
-    /// For a server or a scenario file, use `run`. For a history that is already recorded, use
-    /// `check`.
-    ///
-    /// Example: splitbrain test -w broadcast --bin ./node.py --node-count 5 --nemesis partition
     #[cfg(not(madsim))]
-    #[command(after_help = EXIT_CODES)]
-    Test(Box<test::Flags>),
-    /// Build your own distributed store in six stages, in any language
-    #[cfg(not(madsim))]
-    #[command(subcommand)]
-    Project(project::Command),
-    /// Print where the reports are (accepted for compatibility with Maelstrom)
-    #[cfg(not(madsim))]
-    #[command(hide = true)]
-    Serve,
-    #[cfg_attr(not(madsim), doc = "List the built-in scenarios and systems, and what is installed")]
-    #[cfg_attr(madsim, doc = "List the built-in scenarios")]
+    #[command(flatten)]
+    Native(native::Command),
+    /// List the built-in scenarios and systems, and what is installed
     List {
         /// List this suite [default: common; kv in the simulator]
         #[arg(long)]
@@ -142,55 +130,23 @@ enum Command {
         /// Name of the system or scenario
         name: String,
     },
-    /// Start a cluster for interactive use
-    #[cfg(not(madsim))]
-    Up(up::UpFlags),
-    /// Run a command or a shell in the network of a cluster of `up`
-    #[cfg(not(madsim))]
-    Exec(up::ExecFlags),
-    /// Remove the clusters of `up`, and clean up after killed runs
-    #[cfg(not(madsim))]
-    Down,
-    /// Run the process that owns a cluster of `up`
-    #[cfg(not(madsim))]
-    #[command(hide = true)]
-    Keep(up::UpFlags),
-    /// Run a built-in client as a client program, with requests on stdin and replies on stdout
-    #[cfg(not(madsim))]
-    #[command(hide = true)]
-    Client(clients::program::Flags),
     #[command(flatten)]
     History(history::Command),
     /// Show how an acknowledged write gets lost (simulator only)
-    #[command(hide = cfg!(not(madsim)))]
+    #[command(hide = true)]
     Demo,
     /// Replay one seed, and print its timeline, verdicts and evidence
     ///
-    #[cfg_attr(
-        not(madsim),
-        doc = "Example: splitbrain replay leader-isolated --system redis --seed 3 --around verdict"
-    )]
-    #[cfg_attr(madsim, doc = "Example: cargo sim replay writer-isolated --seed 3")]
+    /// Example: splitbrain replay leader-isolated --system redis --seed 3 --around verdict
     #[command(
         after_help = "Exit codes: 0 every guarantee holds or the run was stopped on request, 1 a \
                       guarantee is violated or the run failed, 2 usage error, unreadable input \
                       or a system that does not start, 3 a guarantee could not be checked."
     )]
     Replay(replay::ReplayFlags),
-    /// Find out whether seeds repeat the runs of a system, or why not
-    ///
-    /// Example: splitbrain repeats --system ./mine.toml
-    #[cfg(not(madsim))]
-    #[command(after_help = "Exit codes: 0 every seed repeats, 1 a seed does not, 2 usage error, \
-                      unreadable input or a system that does not run in virtual time.")]
-    Repeats(repeats::Flags),
     /// Reduce a failing run to a small scenario with the same violation
     ///
-    #[cfg_attr(
-        not(madsim),
-        doc = "Example: splitbrain shrink leader-isolated --system redis --seed 3"
-    )]
-    #[cfg_attr(madsim, doc = "Example: cargo sim shrink writer-isolated --seed 1 --fencing none")]
+    /// Example: splitbrain shrink leader-isolated --system redis --seed 3
     #[command(
         after_help = "Exit codes: 0 the file was written, 2 usage error, unreadable input, or no \
                       violation to shrink."
@@ -198,21 +154,12 @@ enum Command {
     Shrink(shrink::ShrinkFlags),
     /// Search for failures until stopped, and shrink each one
     ///
-    #[cfg_attr(not(madsim), doc = "Example: splitbrain soak --bin ./raft.py -w lin-kv --for 2m")]
-    #[cfg_attr(madsim, doc = "Example: cargo sim soak --for 2m")]
+    /// Example: splitbrain soak --bin ./raft.py -w lin-kv --for 2m
     #[command(after_help = SOAK_EXIT_CODES)]
     Soak(soak::SoakFlags),
     /// Merge the findings of several soaks, grouped by type of failure
     #[command(after_help = SOAK_EXIT_CODES)]
     Merge(soak::MergeFlags),
-    /// Print the completion script for a shell
-    ///
-    /// Example: source <(splitbrain completions bash)
-    #[cfg(not(madsim))]
-    Completions {
-        /// The shell
-        shell: clap_complete::Shell,
-    },
 }
 
 /// Exit code for a usage error, unreadable input or a system that does not start.
@@ -234,9 +181,8 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
 /// Reads the command line. Exits if it is invalid, or asks for the help or the version.
 fn parse_arguments(host: Host) -> Command {
     let parser = Arguments::command().name(program(host)).bin_name(program(host));
-    let parser = if host.is_some() {
-        <run::Flags as clap::Args>::augment_args(parser)
-            .about("Run fault scenarios in the simulator; without a command, the whole suite")
+    let parser = if let Some(simulator) = host {
+        help::of_simulator(<run::Flags as clap::Args>::augment_args(parser), simulator)
     } else {
         parser.arg_required_else_help(true)
     };
@@ -262,38 +208,8 @@ fn dispatch(host: Host, command: Command) -> Result<ExitCode, Error> {
         Command::Shrink(flags) => shrink::run(host, &flags),
         Command::Soak(flags) => soak::run(host, &flags),
         Command::Merge(flags) => soak::merge(&flags),
-
-        // The simulator lacks the remaining commands.
         #[cfg(not(madsim))]
-        Command::Test(flags) => test::run(*flags),
-        #[cfg(not(madsim))]
-        Command::Project(command) => project::run(command),
-        #[cfg(not(madsim))]
-        Command::Repeats(flags) => repeats::run(&flags),
-        #[cfg(not(madsim))]
-        Command::Up(_) => up::up(),
-        #[cfg(not(madsim))]
-        Command::Exec(flags) => up::exec(&flags),
-        #[cfg(not(madsim))]
-        Command::Down => up::down(),
-        #[cfg(not(madsim))]
-        Command::Keep(flags) => up::keep(&flags),
-        #[cfg(not(madsim))]
-        Command::Client(flags) => clients::program::serve(&flags)
-            .map(|()| ExitCode::SUCCESS)
-            .map_err(|error| Error::Backend(format!("the client cannot go on: {error}"))),
-        #[cfg(not(madsim))]
-        Command::Serve => {
-            print("Reports need no server: open runs/index.html in a browser.\n");
-            Ok(ExitCode::SUCCESS)
-        }
-        #[cfg(not(madsim))]
-        Command::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Arguments::command(), program(host), &mut script);
-            print(&String::from_utf8_lossy(&script));
-            Ok(ExitCode::SUCCESS)
-        }
+        Command::Native(command) => native::run(command),
     }
 }
 

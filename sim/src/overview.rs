@@ -42,6 +42,16 @@ impl Simulator for Store {
         Box::new(SimBackend)
     }
 
+    fn example(&self, command: &str) -> Option<&'static str> {
+        match command {
+            "run" => Some("writer-isolated --seeds 1..10"),
+            "replay" => Some("writer-isolated --seed 3"),
+            "shrink" => Some("writer-isolated --seed 1 --fencing none"),
+            "soak" => Some("--for 2m"),
+            _ => None,
+        }
+    }
+
     fn overview(&self, batches: &[Batch], config: &RunnerConfig) -> Result<Outcome, Error> {
         run(batches, config, &SimBackend)
     }

@@ -5,6 +5,8 @@
 
 use clap::Command;
 
+use super::Simulator;
+
 /// The commands for one task. Those that a program lacks or hides are left out of its help.
 struct Group {
     heading: &'static str,
@@ -20,6 +22,27 @@ const GROUPS: [Group; 7] = [
     Group { heading: "Learn", commands: &["demo", "project"] },
     Group { heading: "Set up", commands: &["completions"] },
 ];
+
+/// Adapts the help of `splitbrain` to a program with a simulator.
+pub(super) fn of_simulator(program: Command, simulator: &dyn Simulator) -> Command {
+    let name = program.get_name().to_owned();
+    program
+        .about("Run fault scenarios in the simulator; without a command, the whole suite")
+        .mut_subcommand("demo", |demo| demo.hide(false))
+        .mut_subcommand("list", |list| list.about("List the built-in scenarios"))
+        .mut_subcommands(|command| match simulator.example(command.get_name()) {
+            Some(arguments) => with_example(command, &name, arguments),
+            None => command,
+        })
+}
+
+/// Replaces the example with which the description of a command ends.
+fn with_example(command: Command, program: &str, arguments: &str) -> Command {
+    let about = command.get_long_about().unwrap_or_default().to_string();
+    let description = about.split("Example: ").next().unwrap_or_default();
+    let about = format!("{description}Example: {program} {} {arguments}", command.get_name());
+    command.long_about(about)
+}
 
 /// Replaces the list of commands in a program's help by the groups.
 pub(super) fn grouped(program: Command) -> Command {
@@ -98,6 +121,13 @@ mod tests {
             .subcommand(Command::new("run").about("Run it"))
             .subcommand(Command::new("demo").hide(true));
         assert_eq!(groups(&program), "Test a system:\n  run  Run it\n\n");
+    }
+
+    #[test]
+    fn another_example_keeps_the_description() {
+        let soak = Arguments::command().find_subcommand("soak").unwrap().clone();
+        let about = with_example(soak, "sim", "--for 1s").get_long_about().unwrap().to_string();
+        assert!(about.ends_with("each one\n\nExample: sim soak --for 1s"), "{about}");
     }
 
     /// clap does not wrap the text of a template.
