@@ -51,14 +51,22 @@ pub(super) struct Budget {
     seeds: u64,
     /// The same for a change that affects a run from its start, so that any seed is as good.
     fresh_seeds: u64,
+    /// Maximum number of faults that are minimised before the run is made shorter.
+    early_faults: usize,
 }
 
 impl Budget {
     pub(super) fn of(scenario: &Scenario) -> Self {
         match scenario.profile().cost {
-            Cost::Low => Self { runs_in_soak: 1000, rounds: 4, seeds: 4, fresh_seeds: 16 },
-            Cost::Medium => Self { runs_in_soak: 200, rounds: 4, seeds: 1, fresh_seeds: 4 },
-            Cost::High => Self { runs_in_soak: 100, rounds: 2, seeds: 1, fresh_seeds: 1 },
+            Cost::Low => {
+                Self { runs_in_soak: 1000, rounds: 4, seeds: 4, fresh_seeds: 4, early_faults: 100 }
+            }
+            Cost::Medium => {
+                Self { runs_in_soak: 200, rounds: 4, seeds: 1, fresh_seeds: 4, early_faults: 3 }
+            }
+            Cost::High => {
+                Self { runs_in_soak: 100, rounds: 2, seeds: 1, fresh_seeds: 1, early_faults: 3 }
+            }
         }
     }
 }

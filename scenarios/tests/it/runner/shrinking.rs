@@ -97,7 +97,8 @@ fn a_violation_shrinks_to_the_fault_and_the_operation_that_it_needs() {
         assert!(small.is_finished);
 
         let after = small.after;
-        assert_eq!((after.faults, after.clients, after.keys), (1, 1, Some(1)));
+        let file = small.file("small.toml");
+        assert_eq!((after.faults, after.clients, after.keys), (1, 1, Some(1)), "{file}");
         assert!(after.operations <= 2 && after.operations < small.before.operations);
         assert_eq!(again(flaw, &small), Some(small.why.clone()));
     }

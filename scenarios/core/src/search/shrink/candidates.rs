@@ -166,10 +166,11 @@ pub(super) fn cut(scenario: &Scenario, end: Duration) -> Scenario {
 }
 
 /// Ways to run with fewer nodes, clients, random operations and keys.
-pub(super) const FEWER: [fn(&Scenario) -> Option<Scenario>; 5] = [
+pub(super) const FEWER: [fn(&Scenario) -> Option<Scenario>; 6] = [
     |scenario| without_nodes(scenario, 2),
     |scenario| without_nodes(scenario, 1),
     |scenario| Some(with_half_the_clients(scenario)),
+    |scenario| Some(with_busier_clients(scenario)),
     |scenario| Some(with_half_the_rate(scenario)),
     |scenario| Some(with_half_the_keys(scenario)),
 ];
@@ -177,6 +178,14 @@ pub(super) const FEWER: [fn(&Scenario) -> Option<Scenario>; 5] = [
 fn with_half_the_clients(scenario: &Scenario) -> Scenario {
     let mut smaller = scenario.clone();
     smaller.workload.clients = smaller.workload.clients.div_ceil(2);
+    smaller
+}
+
+/// Half the clients make all operations, for a failure that needs their number.
+fn with_busier_clients(scenario: &Scenario) -> Scenario {
+    let mut smaller = with_half_the_clients(scenario);
+    let factor = f64::from(scenario.workload.clients) / f64::from(smaller.workload.clients);
+    smaller.workload.ops_per_second *= factor;
     smaller
 }
 

@@ -17,7 +17,8 @@ const UNITS: [Duration; 2] = [Duration::from_millis(1), Duration::from_micros(1)
 
 impl Shrinker<'_> {
     /// The largest steps come first: they make all later runs cheaper, and the budget may end.
-    const PASSES: [fn(&mut Self); 11] = [
+    const PASSES: [fn(&mut Self); 12] = [
+        Self::drop_faults_early,
         Self::pin_faults,
         Self::script_evidence,
         Self::cut_end,
@@ -73,6 +74,14 @@ impl Shrinker<'_> {
         // Another seed elects another leader. And for a single fault, a role says more than a name.
         if self.budget.seeds == 1 && self.best.faults.len() > 1 {
             self.attempt(&candidates::aimed(&self.best, &self.result));
+        }
+    }
+
+    /// A shorter run keeps only one of the violations, which may need more faults than another. So
+    /// faults go first, if that takes few enough runs of the full length.
+    fn drop_faults_early(&mut self) {
+        if (2..=self.budget.early_faults).contains(&self.best.faults.len()) {
+            self.drop_faults();
         }
     }
 
@@ -231,11 +240,7 @@ impl Shrinker<'_> {
 
     /// Makes the times as easy to read as the failure allows.
     fn round_times(&mut self) {
-        for ms in [500, 100, 10, 1] {
-            let rounded = candidates::rounded(&self.best, Duration::from_millis(ms));
-            if self.attempt_with(&rounded, self.budget.fresh_seeds) {
-                return;
-            }
-        }
+        let units = [500, 100, 10, 1].map(Duration::from_millis);
+        self.first_of(units, |shrinker, unit| candidates::rounded(&shrinker.best, unit));
     }
 }
