@@ -45,8 +45,6 @@ use crate::workload::settings::Setting;
 pub(super) struct Budget {
     /// Maximum number of runs for one failure of a soak.
     pub(super) runs_in_soak: u64,
-    /// Maximum number of rounds over all passes.
-    rounds: usize,
     /// Number of seeds that are tried for a smaller scenario, from the one that failed last.
     seeds: u64,
     /// The same for a change that affects a run from its start, so that any seed is as good.
@@ -58,15 +56,9 @@ pub(super) struct Budget {
 impl Budget {
     pub(super) fn of(scenario: &Scenario) -> Self {
         match scenario.profile().cost {
-            Cost::Low => {
-                Self { runs_in_soak: 1000, rounds: 4, seeds: 4, fresh_seeds: 4, early_faults: 100 }
-            }
-            Cost::Medium => {
-                Self { runs_in_soak: 200, rounds: 4, seeds: 1, fresh_seeds: 4, early_faults: 3 }
-            }
-            Cost::High => {
-                Self { runs_in_soak: 100, rounds: 2, seeds: 1, fresh_seeds: 1, early_faults: 3 }
-            }
+            Cost::Low => Self { runs_in_soak: 1000, seeds: 4, fresh_seeds: 4, early_faults: 100 },
+            Cost::Medium => Self { runs_in_soak: 200, seeds: 1, fresh_seeds: 4, early_faults: 3 },
+            Cost::High => Self { runs_in_soak: 100, seeds: 1, fresh_seeds: 1, early_faults: 3 },
         }
     }
 }

@@ -15,6 +15,9 @@ use crate::workload::WorkloadKind;
 /// A few failures disappear with milliseconds. For them, microseconds are precise enough.
 const UNITS: [Duration; 2] = [Duration::from_millis(1), Duration::from_micros(1)];
 
+/// Maximum number of rounds over all passes. Each needs fewer runs than the one before.
+const ROUNDS_MAX: usize = 4;
+
 impl Shrinker<'_> {
     /// The largest steps come first: they make all later runs cheaper, and the budget may end.
     const PASSES: [fn(&mut Self); 12] = [
@@ -36,7 +39,7 @@ impl Shrinker<'_> {
     pub(super) fn reduce(&mut self) {
         self.aim_faults();
 
-        for _ in 0..self.budget.rounds {
+        for _ in 0..ROUNDS_MAX {
             let before = self.best.clone();
             for pass in Self::PASSES {
                 pass(self);
