@@ -53,7 +53,10 @@ pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<Stri
 
     // Tools such as `pgrep` need the real names, and the ids that programs see.
     let file = *path.first()?;
-    let real = || fs::read_to_string(format!("/proc/{}/root/proc/{id}/{file}", call.pid)).ok();
+    let real = || {
+        let path = format!("/proc/{}/root/proc/{id}/{file}", call.pid);
+        fs::read_to_string(path).ok().filter(|_| has_own_ids(call))
+    };
 
     Some(match file {
         "net" => net::content(call, path.get(1)?, &real_path)?,
@@ -79,7 +82,6 @@ pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<Stri
                  cancelled_write_bytes: 0\n"
             .to_owned(),
         "stat" => {
-            // A container may forbid a /proc with the ids that programs see.
             let real = real().unwrap_or_else(|| format!("{id} (program) S 1 1 1"));
             let (name, fields) = real.rsplit_once(") ")?;
 
@@ -92,9 +94,31 @@ pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<Stri
                 " 0".repeat(28)
             )
         }
-        "status" => real()?.lines().map(|line| fixed_status(line) + "\n").collect(),
+        "status" => {
+            let real =
+                real().or_else(|| Some(with_id(&fs::read_to_string(real_path).ok()?, id)))?;
+            real.lines().map(|line| fixed_status(line) + "\n").collect()
+        }
         _ => return None,
     })
+}
+
+/// Whether the caller's `/proc` has the ids that programs see. A container may forbid a new one.
+fn has_own_ids(call: &Call) -> bool {
+    let has_namespaces = call.cluster.machines[call.tracee.machine].private_device().is_some();
+
+    // In the `/proc` of a machine, the tracer has no entry.
+    !has_namespaces || fs::read_link(format!("/proc/{}/root/proc/self", call.pid)).is_err()
+}
+
+/// Replaces the real ids in `/proc/PID/status`.
+fn with_id(status: &str, id: i32) -> String {
+    let lines = status.lines().map(|line| match line.split_once(':') {
+        Some((name @ ("Tgid" | "Pid" | "NStgid" | "NSpid"), _)) => format!("{name}:\t{id}\n"),
+        Some((name @ ("PPid" | "NSpgid" | "NSsid"), _)) => format!("{name}:\t1\n"),
+        _ => format!("{line}\n"),
+    });
+    lines.collect()
 }
 
 /// A line of `/proc/PID/status` without figures that depend on the real machine.
