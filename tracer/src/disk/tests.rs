@@ -167,7 +167,10 @@ fn torn_write_keeps_whole_sectors_and_appends_have_no_gaps() {
 
         let content = fixture.read("log");
         for (offset, sector) in (0..).step_by(512).zip(content.chunks(512)) {
-            let is_reported = |loss: &Loss| matches!(&loss.what, LossKind::Bytes(range) if range.contains(&offset));
+            let is_reported = |loss: &Loss| match &loss.what {
+                LossKind::Bytes(range) => range.contains(&offset),
+                _ => false,
+            };
             assert_eq!(sector, [if lost.iter().any(is_reported) { 1 } else { 2 }; 512]);
         }
         has_reordered |= !content.iter().rev().is_sorted();

@@ -102,8 +102,8 @@ fn machines_without_a_network_have_their_own_directories_and_process_ids() {
 #[ignore = "needs virtual time"]
 fn proc_shows_the_sockets_and_the_processes_of_the_machine() {
     // This is how `ss -p` finds the owner of the port 4444.
-    let owner = "grep ':115C 00000000:0000 0A' /proc/net/tcp | while read _ _ _ _ _ _ _ _ _ inode _; \
-                 do cat $(find /proc/[0-9]*/fd -lname socket:?$inode? -printf %h/../comm 2>&-); done; \
+    let owner = "inode=$(awk '/:115C 00000000:0000 0A/ { print $10 }' /proc/net/tcp); \
+                 cat $(find /proc/[0-9]*/fd -lname socket:?$inode? -printf %h/../comm 2>&-); \
                  grep -o @.* /proc/net/unix; grep -h python /proc/[0-9]*/comm";
     let mut cluster = Cluster::start(Some(Network::new(1)));
     cluster.output(0, CLAIM);

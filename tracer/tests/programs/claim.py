@@ -32,5 +32,6 @@ listener.listen()
 for path in sys.argv[1:]:
     file = os.open(path, os.O_RDWR | os.O_CREAT)
     for lock in fcntl.flock, fcntl.lockf:
-        claim(f"{lock.__name__}:{os.path.basename(path)}", lock, file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        name = f"{lock.__name__}:{os.path.basename(path)}"
+        claim(name, lock, file, fcntl.LOCK_EX | fcntl.LOCK_NB)
 signal.pause()

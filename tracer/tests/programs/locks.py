@@ -13,7 +13,9 @@ def attempt(lock, *arguments):
         print(error.errno, flush=True)
 
 
-reader, writer, both = (os.open(sys.argv[1], mode) for mode in (os.O_RDONLY, os.O_WRONLY, os.O_RDWR))
+reader = os.open(sys.argv[1], os.O_RDONLY)
+writer = os.open(sys.argv[1], os.O_WRONLY)
+both = os.open(sys.argv[1], os.O_RDWR)
 for file, operation in [
     (reader, LOCK_EX), (writer, LOCK_SH), (reader, LOCK_SH), (writer, LOCK_SH), (both, LOCK_EX),
     (reader, LOCK_UN), (both, LOCK_EX), (writer, LOCK_EX), (both, LOCK_SH), (both, 0),

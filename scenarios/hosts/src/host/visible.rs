@@ -55,7 +55,7 @@ pub(crate) fn paths(
         paths.extend(fs::canonicalize(working_dir.join(word)));
     }
 
-    // A socket or a pid file in /run is that of a server of this machine, which a node must not use.
+    // A socket or a pid file in /run belongs to a server of this machine, and not to a node.
     paths.retain(|path| !path.starts_with(RUN) || is_program(path));
     paths.extend(INPUTS_IN_RUN.iter().flat_map(fs::canonicalize));
     paths.extend(environment.get("PATH").into_iter().flat_map(std::env::split_paths));

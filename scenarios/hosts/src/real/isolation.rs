@@ -18,7 +18,7 @@ use crate::host::visible::{self, PRIVATE_DIRECTORIES, RUN};
 
 const HOSTS: &str = "/etc/hosts";
 
-/// The mount, IPC and UTS namespaces of the nodes and the services. Clients use those of the runner.
+/// The mount, IPC and UTS namespaces of the nodes and the services. Clients use the runner's.
 pub(super) struct Isolation {
     namespaces: BTreeMap<Endpoint, Vec<File>>,
 }

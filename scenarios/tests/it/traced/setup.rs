@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
+use std::process::Command;
 
 use crate::program::Site;
 
@@ -15,6 +16,12 @@ const SERVER: &str = "cd {dir}; ls -fils data > list; echo made: $(cat data/made
 
 fn site(setup: &str, more: &str) -> Site {
     let site = Site::new();
+
+    // The hard links of other tests change the ctime of the program, and so the key of the cache.
+    let copy = "cp splitbrain own && mv own splitbrain";
+    let copied = Command::new("sh").args(["-c", copy]).current_dir(site.path("bin")).status();
+    assert!(copied.unwrap().success());
+
     let system = format!(
         "nodes = 1\nsetup = '{WORK}; ({setup}) > {{dir}}/data/made'\nclient.builtin = 'etcd'\n\
          process = [{{ run = '{SERVER}' }}]\n{more}"
