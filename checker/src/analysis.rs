@@ -45,19 +45,19 @@ pub struct Options {
     /// Limits of a search.
     pub limits: Limits,
     /// Where the verdicts are kept as they are reached.
-    pub interim: Interim,
+    pub interim: PartialVerdicts,
 }
 
 /// The verdicts that an analysis has reached so far. Clones share them, so another thread can
 /// report them if the analysis does not end within its limits.
 #[derive(Clone, Debug, Default)]
-pub struct Interim {
+pub struct PartialVerdicts {
     verdicts: Arc<parking_lot::Mutex<Vec<NamedVerdict>>>,
     /// Whether `holds` is left out, because the analysis may still turn it into `unknown`.
     omits_holds: bool,
 }
 
-impl Interim {
+impl PartialVerdicts {
     /// The verdicts of the latest analysis, in the order in which they were reached.
     pub fn verdicts(&self) -> Vec<NamedVerdict> {
         self.verdicts.lock().clone()
@@ -113,7 +113,7 @@ impl Analysis {
         };
 
         // No verdict is certain before both readings have been checked.
-        let options = &Options { interim: Interim::default(), ..options.clone() };
+        let options = &Options { interim: PartialVerdicts::default(), ..options.clone() };
         let analysis = analyse(history, events, options);
         match (analysis, analyse(&alternative, events, options)) {
             (Ok(whole), Ok(split)) if whole.words() != split.words() => Err(in_file(
@@ -180,7 +180,7 @@ fn analyse(
     };
 
     // No verdict is certain before both models have been checked.
-    let options = &Options { interim: Interim::default(), ..options.clone() };
+    let options = &Options { interim: PartialVerdicts::default(), ..options.clone() };
     let analysis = analyse_as(model, history, events, options)?;
     if let Ok(other) = analyse_as(rival, history, events, options)
         && other.is_violated() != analysis.is_violated()
@@ -198,7 +198,7 @@ fn analyse_as(
     options: &Options,
 ) -> Result<Analysis, Error> {
     let doubt = doubts::nothing_observed(history, model);
-    let interim = Interim { omits_holds: doubt.is_some(), ..options.interim.clone() };
+    let interim = PartialVerdicts { omits_holds: doubt.is_some(), ..options.interim.clone() };
     let options = &Options { interim, ..options.clone() };
 
     let marked = match model {

@@ -120,7 +120,7 @@ enum ProcessState {
 
 /// A transaction without an invocation.
 #[derive(Clone, Copy)]
-pub(super) struct Uninvoked {
+pub(super) struct OrphanCompletion {
     line: usize,
     process: u64,
 }
@@ -134,7 +134,7 @@ pub(crate) struct Builder {
     /// Whether any event of a client lacks the field `index`.
     pub(super) is_unindexed: bool,
     /// The first transaction of a history that has completions only.
-    pub(super) uninvoked: Option<Uninvoked>,
+    pub(super) uninvoked: Option<OrphanCompletion>,
     /// Time of the last event of a client, in nanoseconds.
     pub(super) last_time: u64,
     /// The first line whose operation, by its times, ended before an earlier line's began.
@@ -173,7 +173,7 @@ impl Builder {
 
         let next = match (event.kind, state) {
             (EventKind::Invoke, ProcessState::Idle) => {
-                if let Some(Uninvoked { line: since, process }) = self.uninvoked {
+                if let Some(OrphanCompletion { line: since, process }) = self.uninvoked {
                     return Err(Problem::Uninvoked { process, since });
                 }
                 ProcessState::Open { operation: self.invoke(event), ended_start: self.ended_start }
@@ -198,7 +198,8 @@ impl Builder {
             }
             // Elle accepts transactions without invocations.
             _ if event.f == "txn" && (self.uninvoked.is_some() || self.operations.is_empty()) => {
-                self.uninvoked.get_or_insert(Uninvoked { line: mark.line as usize, process });
+                self.uninvoked
+                    .get_or_insert(OrphanCompletion { line: mark.line as usize, process });
                 let value = event.value.clone();
                 let operation = self.invoke(ClientEvent { value, details: None, ..event });
                 self.complete(operation, event)?;

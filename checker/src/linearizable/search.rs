@@ -360,9 +360,11 @@ mod tests {
             };
             for width in [1, 2, 16] {
                 let under = swept(entries, Bound::Under(width));
-                prop_assert!(under == SweepResult::Stuck || (under == SweepResult::Passed) == expected);
+                let is_right = (under == SweepResult::Passed) == expected;
+                prop_assert!(under == SweepResult::Stuck || is_right);
                 for entries in [entries, &problem.coarse(entries)] {
-                    prop_assert!(swept(entries, Bound::Over(width)) == SweepResult::Passed || !expected);
+                    let over = swept(entries, Bound::Over(width));
+                    prop_assert!(over == SweepResult::Passed || !expected);
                 }
             }
 

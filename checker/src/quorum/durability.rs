@@ -20,7 +20,7 @@
 
 use super::{
     Claim,
-    records::{Acknowledged, Committed, Configuration, NodeEventIndex, Proof},
+    records::{Acknowledgement, Commit, Configuration, NodeEventIndex, Proof},
 };
 use crate::{history::History, node_events::NodeEvent, verdict::Verdict, versions::VersionIndex};
 
@@ -91,11 +91,11 @@ impl<'e> Claim<'_, 'e> {
     }
 
     /// The acknowledgement that led to the client's `ok` (point 1).
-    fn acknowledged(&self) -> Result<&Acknowledged<'e>, Verdict> {
+    fn acknowledged(&self) -> Result<&Acknowledgement<'e>, Verdict> {
         let begun = self.write.invocation.index;
         let ended = self.write.completion.and_then(|event| event.index);
         let of_entry = self.records.acknowledged(self.shard, self.version);
-        let is_this = |found: &&Acknowledged<'_>| {
+        let is_this = |found: &&Acknowledgement<'_>| {
             let is_by_node = self.write.node().is_none() || found.event.node == self.write.node();
             is_by_node && (begun..ended).contains(&Some(found.event.index))
         };
@@ -130,7 +130,7 @@ impl<'e> Claim<'_, 'e> {
     }
 
     /// The configurations under which the writer may have acted, the newest first (point 2).
-    fn configurations(&self, acknowledged: &Acknowledged<'e>) -> Vec<Configuration<'e>> {
+    fn configurations(&self, acknowledged: &Acknowledgement<'e>) -> Vec<Configuration<'e>> {
         let earlier = self
             .records
             .configurations(self.shard)
@@ -155,7 +155,7 @@ impl<'e> Claim<'_, 'e> {
     /// Checks that a quorum of this configuration is shown (points 2 to 4).
     fn quorum(
         &self,
-        acknowledged: &Acknowledged<'e>,
+        acknowledged: &Acknowledgement<'e>,
         configuration: &Configuration<'e>,
     ) -> Verdict {
         let mut counted: Vec<u64> = acknowledged.members.clone();
@@ -241,9 +241,9 @@ impl<'e> Claim<'_, 'e> {
 /// Keeps the members whose entry is the writer's (or, without the writer, the most common), and
 /// returns a member with another one.
 fn keep_same_entry<'e>(
-    shown: &mut Vec<(u64, Committed<'e>)>,
+    shown: &mut Vec<(u64, Commit<'e>)>,
     writer: Option<u64>,
-) -> Option<(u64, Committed<'e>)> {
+) -> Option<(u64, Commit<'e>)> {
     let of_writer = shown.iter().find(|(member, _)| Some(*member) == writer);
     let count = |chain: u32| shown.iter().filter(|(_, found)| found.chain == chain).count();
     let (_, reference) =

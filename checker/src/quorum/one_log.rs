@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use super::records::{Committed, NodeEventIndex, Promoted};
+use super::records::{Commit, NodeEventIndex, Promotion};
 use crate::{history::History, verdict::Verdict};
 
 /// Checks one log.
@@ -38,7 +38,7 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
 
 /// Two different entries at one offset: the lowest such offset of the first such shard.
 fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> {
-    let mut by_shard: BTreeMap<u32, Vec<Committed<'_>>> = BTreeMap::new();
+    let mut by_shard: BTreeMap<u32, Vec<Commit<'_>>> = BTreeMap::new();
     for (shard, committed) in records.all_committed() {
         by_shard.entry(shard).or_default().extend(committed);
     }
@@ -46,7 +46,7 @@ fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> 
     for (shard, mut committed) in by_shard {
         committed.sort_by_key(|committed| committed.version.offset);
         let is_other =
-            |a: &Committed<'_>, b: &Committed<'_>| (a.version, a.chain) != (b.version, b.chain);
+            |a: &Commit<'_>, b: &Commit<'_>| (a.version, a.chain) != (b.version, b.chain);
         let parted = committed
             .chunk_by(|a, b| a.version.offset == b.version.offset)
             .find_map(|run| Some((run[0], run.iter().find(|found| is_other(&run[0], found))?)));
@@ -69,13 +69,13 @@ fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> 
 
 /// Two incarnations that were promoted to writer of one epoch.
 fn two_writers(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> {
-    let process = |promoted: &Promoted<'_>| (promoted.event.node, promoted.event.incarnation);
-    let name = |promoted: &Promoted<'_>| {
+    let process = |promoted: &Promotion<'_>| (promoted.event.node, promoted.event.incarnation);
+    let name = |promoted: &Promotion<'_>| {
         let node = promoted.event.node.map_or("a node".to_owned(), |node| format!("node {node}"));
         format!("{node} in its incarnation {}", promoted.event.incarnation)
     };
 
-    let mut first: BTreeMap<(u32, u64), &Promoted<'_>> = BTreeMap::new();
+    let mut first: BTreeMap<(u32, u64), &Promotion<'_>> = BTreeMap::new();
     for promoted in &records.promoted {
         let first = first.entry((promoted.shard, promoted.epoch)).or_insert(promoted);
         if process(first) != process(promoted) {

@@ -25,12 +25,12 @@ pub(crate) struct NodeEventIndex<'e> {
     present: BTreeSet<u64>,
     members: BTreeMap<(u32, u64), MemberLog<'e>>,
     configurations: BTreeMap<u32, Vec<Configuration<'e>>>,
-    acknowledged: BTreeMap<(u32, Version), Vec<Acknowledged<'e>>>,
+    acknowledged: BTreeMap<(u32, Version), Vec<Acknowledgement<'e>>>,
     pub(crate) final_logs: BTreeMap<u32, FinalLog<'e>>,
     /// The `links` events, in order.
     pub(crate) links: Vec<Links<'e>>,
     /// The nodes that became writers, in order.
-    pub(crate) promoted: Vec<Promoted<'e>>,
+    pub(crate) promoted: Vec<Promotion<'e>>,
     /// Final states by shard and node.
     final_states: BTreeMap<(u32, u64), FinalState<'e>>,
     /// The event at which the last fault had healed.
@@ -80,7 +80,7 @@ impl Configuration<'_> {
 }
 
 /// An acknowledgement of a writer, with the members that it counted.
-pub(crate) struct Acknowledged<'e> {
+pub(crate) struct Acknowledgement<'e> {
     pub(crate) members: Vec<u64>,
     pub(crate) event: &'e NodeEvent,
 }
@@ -118,7 +118,7 @@ pub(crate) struct Availability<'e> {
 }
 
 /// A node that became the writer of an epoch.
-pub(crate) struct Promoted<'e> {
+pub(crate) struct Promotion<'e> {
     pub(crate) shard: u32,
     pub(crate) epoch: u64,
     pub(crate) event: &'e NodeEvent,
@@ -146,7 +146,7 @@ pub(crate) struct Probe<'e> {
 
 /// An entry that a member committed.
 #[derive(Clone, Copy)]
-pub(crate) struct Committed<'e> {
+pub(crate) struct Commit<'e> {
     pub(crate) version: Version,
     pub(crate) chain: u32,
     pub(crate) event: &'e NodeEvent,
@@ -156,12 +156,12 @@ pub(crate) struct Committed<'e> {
 #[derive(Default)]
 struct MemberLog<'e> {
     synced: Vec<(Version, &'e NodeEvent)>,
-    committed: Vec<Committed<'e>>,
+    committed: Vec<Commit<'e>>,
     /// The truncations, each with the last offset that it has left.
     cuts: Vec<(u64, &'e NodeEvent)>,
     /// The installed snapshots. From then on, everything up to their last entries was durable and
     /// committed on the member.
-    installed: Vec<Committed<'e>>,
+    installed: Vec<Commit<'e>>,
     /// The indexes of the first and the last of these events, by incarnation.
     spans: BTreeMap<u64, Span>,
 }
@@ -175,10 +175,10 @@ struct Span {
 /// Evidence of a member's events for one entry, before a given index.
 pub(crate) enum Proof<'e> {
     /// The member had synced and committed the entry.
-    Shown(Committed<'e>),
+    Shown(Commit<'e>),
     /// The member had installed a snapshot that covers the entry. The value is the snapshot's last
     /// entry.
-    Installed(Committed<'e>),
+    Installed(Commit<'e>),
     /// There are no events of that node.
     NoLog,
     /// There are events of that node, and they do not show the entry.
@@ -284,7 +284,7 @@ impl<'e> NodeEventIndex<'e> {
         let Some(shard) = event.kind.shard() else {
             return;
         };
-        let committed = |version, chain| Committed { version, chain, event };
+        let committed = |version, chain| Commit { version, chain, event };
         match recorded.event {
             Transition::ShardRecord(ref published) => {
                 self.configurations.entry(shard).or_default().push(Configuration {
@@ -300,9 +300,9 @@ impl<'e> NodeEventIndex<'e> {
                     event,
                 });
             }
-            Transition::Promoted { epoch } => self.promoted.push(Promoted { shard, epoch, event }),
+            Transition::Promoted { epoch } => self.promoted.push(Promotion { shard, epoch, event }),
             Transition::Acknowledged { version, ref members } => {
-                let acknowledged = Acknowledged { members: members.clone(), event };
+                let acknowledged = Acknowledgement { members: members.clone(), event };
                 self.acknowledged.entry((shard, version)).or_default().push(acknowledged);
             }
             Transition::Truncated { after } | Transition::DataLost { after } => {
@@ -381,7 +381,7 @@ impl<'e> NodeEventIndex<'e> {
     }
 
     /// All committed entries, by shard and member.
-    pub(crate) fn all_committed(&self) -> impl Iterator<Item = (u32, &[Committed<'e>])> {
+    pub(crate) fn all_committed(&self) -> impl Iterator<Item = (u32, &[Commit<'e>])> {
         self.members.iter().map(|((shard, _), log)| (*shard, log.committed.as_slice()))
     }
 
@@ -395,7 +395,7 @@ impl<'e> NodeEventIndex<'e> {
         self.final_states.range((shard, 0)..=(shard, u64::MAX)).map(|(_, state)| *state)
     }
 
-    pub(crate) fn acknowledged(&self, shard: u32, version: Version) -> &[Acknowledged<'e>] {
+    pub(crate) fn acknowledged(&self, shard: u32, version: Version) -> &[Acknowledgement<'e>] {
         self.acknowledged.get(&(shard, version)).map_or(&[], Vec::as_slice)
     }
 
@@ -406,7 +406,7 @@ impl<'e> NodeEventIndex<'e> {
         node: u64,
         version: Version,
         before: u64,
-    ) -> Option<Committed<'e>> {
+    ) -> Option<Commit<'e>> {
         self.members.get(&(shard, node))?.committed_before(version, before).last().copied()
     }
 
@@ -429,7 +429,7 @@ impl<'e> NodeEventIndex<'e> {
     }
 
     /// Whether no member has committed the last entry of a snapshot with another checksum.
-    pub(crate) fn agree_on(&self, shard: u32, snapshot: &Committed<'_>) -> bool {
+    pub(crate) fn agree_on(&self, shard: u32, snapshot: &Commit<'_>) -> bool {
         self.all_committed()
             .filter(|(of, _)| *of == shard)
             .flat_map(|(_, committed)| committed)
@@ -450,7 +450,7 @@ impl<'e> NodeEventIndex<'e> {
 }
 
 impl<'e> MemberLog<'e> {
-    fn committed_before(&self, version: Version, before: u64) -> &[Committed<'e>] {
+    fn committed_before(&self, version: Version, before: u64) -> &[Commit<'e>] {
         let start = self.committed.partition_point(|committed| committed.version < version);
         let of_entry = &self.committed[start..];
         let end = of_entry

@@ -45,7 +45,7 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
 
 /// Reason why a shard that accepts no write may still be correct.
 #[derive(Debug, thiserror::Error)]
-enum Excuse {
+enum Exemption {
     #[error("no shard_record describes it")]
     NoRecord,
     #[error("no event shows which of its members were live")]
@@ -113,21 +113,21 @@ impl Attempts<'_, '_> {
     }
 
     /// Checks that enough members were live for the shard to accept a write.
-    fn enough_live(&self) -> Result<(), Excuse> {
+    fn enough_live(&self) -> Result<(), Exemption> {
         let Configuration { voters, write_quorum, election_quorum, .. } =
-            self.records.newest(self.shard).ok_or(Excuse::NoRecord)?;
+            self.records.newest(self.shard).ok_or(Exemption::NoRecord)?;
         let needed = *write_quorum.max(election_quorum);
 
         let mut states = self.records.final_states(self.shard).peekable();
         let live = if states.peek().is_some() {
             states.filter(|state| state.live && voters.contains(&state.node)).count()
         } else {
-            let links = self.records.links.last().ok_or(Excuse::LivenessUnknown)?;
+            let links = self.records.links.last().ok_or(Exemption::LivenessUnknown)?;
             voters.iter().filter(|voter| !links.down.contains(voter)).count()
         };
 
         if live < needed {
-            return Err(Excuse::TooFewLive { live, needed });
+            return Err(Exemption::TooFewLive { live, needed });
         }
         Ok(())
     }

@@ -123,7 +123,7 @@ fn swapped(is_swapped: bool) -> Completion {
 #[async_trait]
 trait Connection: Send {
     /// Performs a request. After an error, the connection is not used again. The outcome is then
-    /// unknown, unless the error is [`Refused`].
+    /// unknown, unless the error is [`Rejection`].
     async fn perform(&mut self, config: &Config, request: &Request) -> anyhow::Result<Completion>;
 }
 
@@ -141,7 +141,7 @@ async fn connect(builtin: Builtin, config: &Config) -> anyhow::Result<Box<dyn Co
 /// Error of a request that has certainly not happened.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-struct Refused(anyhow::Error);
+struct Rejection(anyhow::Error);
 
 /// Error of a request that this kind of server does not have.
 #[derive(Debug, thiserror::Error)]
@@ -187,7 +187,7 @@ impl ReconnectingClient {
                 Ok(completion)
             }
             Err(error) if error.is::<Unsupported>() => Err(Unsupported),
-            Err(error) if error.is::<Refused>() => Ok(Completion::fail(error)),
+            Err(error) if error.is::<Rejection>() => Ok(Completion::fail(error)),
             Err(error) => Ok(Completion::info(error)),
         }
     }

@@ -17,7 +17,7 @@ use serde_json::json;
 use testbed::workload::Completion;
 
 use super::request::{Key, PREFIX, Request, value};
-use super::{Config, Connection, Refused, Unsupported, swapped};
+use super::{Config, Connection, Rejection, Unsupported, swapped};
 
 const QUEUE: &str = "splitbrain.queue";
 const CONSUMER: &str = "splitbrain.workers";
@@ -94,7 +94,7 @@ impl Nats {
         match self.client.send_request(subject, request).await {
             // Nobody has received the request, so it has had no effect.
             Err(error) if error.kind() == RequestErrorKind::NoResponders => {
-                bail!(Refused(error.into()))
+                bail!(Rejection(error.into()))
             }
             reply => Ok(reply?),
         }
@@ -348,7 +348,7 @@ impl Connection for Nats {
         let lacks_stream = has_code(&result, NO_STREAM);
 
         match result {
-            Err(error) if lacks_stream || error.is::<Refused>() => {
+            Err(error) if lacks_stream || error.is::<Rejection>() => {
                 // This request has not happened. The next one should find the stream.
                 let created = self.create_missing(config, request).await;
                 Ok(Completion::fail(created.err().unwrap_or(error)))

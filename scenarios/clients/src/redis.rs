@@ -12,7 +12,7 @@ use redis::{Cmd, FromRedisValue, cmd};
 use testbed::workload::Completion;
 
 use super::request::{Key, Request, value};
-use super::{Config, Connection, Refused, Unsupported, swapped};
+use super::{Config, Connection, Rejection, Unsupported, swapped};
 
 const SET: &str = "splitbrain/set";
 const QUEUE: &str = "splitbrain/queue";
@@ -57,10 +57,10 @@ impl Redis {
         Ok(Self(client.get_multiplexed_async_connection().await?))
     }
 
-    /// Runs a command. An error is [`Refused`] if the server has not run it.
+    /// Runs a command. An error is [`Rejection`] if the server has not run it.
     async fn query<T: FromRedisValue>(&mut self, command: &Cmd) -> anyhow::Result<T> {
         command.query_async(&mut self.0).await.map_err(|error| match error.code() {
-            Some(code) if REFUSALS.contains(&code) => Refused(error.into()).into(),
+            Some(code) if REFUSALS.contains(&code) => Rejection(error.into()).into(),
             _ => error.into(),
         })
     }

@@ -22,7 +22,7 @@ pub(super) use self::mysql::Mysql;
 pub(super) use self::postgres::Postgres;
 use super::program::name_of;
 use super::request::{Key, Request, Step, value};
-use super::{Config, Connection, Options, Refused, Unsupported, swapped};
+use super::{Config, Connection, Options, Rejection, Unsupported, swapped};
 
 /// The tables, each with the columns `name` and `content`. The first request that misses one
 /// creates them. A list is a text in which a comma precedes each element.
@@ -108,7 +108,7 @@ impl<D: Driver> Sql<D> {
             .split(',')
             .map(|address| Box::pin(Session::open_primary(address.trim(), options)));
         let (primary, _other_attempts) =
-            select_ok(attempts).await.map_err(|error| Refused(anyhow!("no primary: {error}")))?;
+            select_ok(attempts).await.map_err(|error| Rejection(anyhow!("no primary: {error}")))?;
         Ok(self.primary.insert(primary))
     }
 
@@ -127,13 +127,13 @@ impl<D: Driver> Sql<D> {
 
         // If the rollback fails, the error closes the connection, which also ends the transaction.
         if session.driver.query("rollback").await.is_err() {
-            bail!(Refused(error.into()));
+            bail!(Rejection(error.into()));
         }
 
         // The statements of a workload file have tables of their own.
         if error.misses_table() && !matches!(request, Request::Sql { .. }) {
             let created = self.for_writes(&config.options).await?.create_tables().await;
-            created.map_err(|error| Refused(anyhow!("cannot create the tables: {error}")))?;
+            created.map_err(|error| Rejection(anyhow!("cannot create the tables: {error}")))?;
         }
         Ok(Completion::fail(error))
     }
@@ -153,7 +153,7 @@ impl<D: Driver> Connection for Sql<D> {
             Ok(failed) if failed.kind == EventKind::Fail => {
                 Ok(Completion { kind: EventKind::Info, ..failed })
             }
-            Err(error) if error.is::<Refused>() => bail!("{error}"),
+            Err(error) if error.is::<Rejection>() => bail!("{error}"),
             ended => ended,
         }
     }

@@ -18,7 +18,7 @@ use crate::map::Map;
 const STRETCH: usize = 512;
 
 /// Choices of the search, by their places in the order in which they were made.
-type Culprits = BTreeSet<usize>;
+type ConflictSet = BTreeSet<usize>;
 
 struct Search<'p> {
     polygraph: &'p mut Polygraph,
@@ -26,7 +26,7 @@ struct Search<'p> {
     /// Number of the choices of pruning, which are never taken back.
     fixed: usize,
     /// The choices of the search in their order. Each is a guess, or follows from earlier ones.
-    trail: Map<Choice, Option<Culprits>>,
+    trail: Map<Choice, Option<ConflictSet>>,
     /// Combinations of choices that lead to a dead end, and for each choice those that have it.
     nogoods: Vec<Vec<Choice>>,
     nogoods_with: Map<Choice, Vec<usize>>,
@@ -127,7 +127,7 @@ impl Search<'_> {
 
     /// Takes back the newest guess behind choices that cannot all stand, and returns it. The
     /// culprits that remain rule it out.
-    fn back_out(&mut self, culprits: &mut Culprits) -> Result<Choice, Failure> {
+    fn back_out(&mut self, culprits: &mut ConflictSet) -> Result<Choice, Failure> {
         let (place, guess) = loop {
             let Some(place) = culprits.pop_last() else {
                 // The dead end depends on no guess.
@@ -155,7 +155,7 @@ impl Search<'_> {
     }
 
     /// Makes a choice, or returns the earlier ones that rule it out.
-    fn make(&mut self, choice: Choice, reasons: Option<Culprits>) -> Result<(), Culprits> {
+    fn make(&mut self, choice: Choice, reasons: Option<ConflictSet>) -> Result<(), ConflictSet> {
         // A known dead end rules the choice out if all its other choices are on the trail.
         for &index in self.nogoods_with.get(&choice).into_iter().flatten() {
             let others = self.nogoods[index].iter().filter(|other| **other != choice);
@@ -170,7 +170,7 @@ impl Search<'_> {
             return Ok(());
         };
 
-        let mut culprits = Culprits::new();
+        let mut culprits = ConflictSet::new();
         for edge in cycle {
             match self.polygraph.choice_of(edge).filter(|index| *index >= self.fixed) {
                 Some(index) => {

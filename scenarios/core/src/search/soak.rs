@@ -32,9 +32,9 @@ use parking_lot::Mutex;
 
 pub use self::dir::{Finding, open, resume, tallies};
 pub use self::findings::Keep;
-use self::findings::{Keeper, Outcome};
+use self::findings::{Outcome, Triage};
 pub use self::merge::{Kind, merge, table, write_joined};
-pub use self::tally::{Distinct, Tally};
+pub use self::tally::{FailureGroup, Tally};
 use self::trials::Trials;
 use crate::error::Error;
 use crate::run::backend::Backend;
@@ -189,11 +189,11 @@ impl Soak<'_> {
         }
 
         let Self { backend, plan, control, tally, .. } = self;
-        let keeper = Keeper { backend: *backend, plan, control: *control, tally, trial };
+        let triage = Triage { backend: *backend, plan, control: *control, tally, trial };
         match Outcome::of(plan.keep, &trial.scenario, &report) {
             Outcome::Passed => {}
-            Outcome::Inconclusive(symptom) => keeper.note_inconclusive(&symptom, &report)?,
-            Outcome::Failed(symptoms) => keeper.keep(&symptoms, &report, &result)?,
+            Outcome::Inconclusive(symptom) => triage.note_inconclusive(&symptom, &report)?,
+            Outcome::Failed(symptoms) => triage.keep(&symptoms, &report, &result)?,
         }
 
         let mut tally = tally.lock();

@@ -6,7 +6,7 @@
 //! in order. An error in a file is reported in one line that names the file, the line, and the
 //! allowed values.
 //!
-//! A file is read for one [`SystemUnderTest`], which supplies parameters, roles, triggers and actions.
+//! A file is read for one [`SystemUnderTest`], with its parameters, roles, triggers and actions.
 //! `file.rs` defines the file format with the default of each field. `validate.rs` converts a file
 //! into a scenario. `write.rs` writes a scenario back as a file, so that the directory of a run can
 //! be run again by itself.

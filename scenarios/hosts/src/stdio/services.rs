@@ -81,7 +81,7 @@ struct Reply {
 }
 
 /// The result of a request to a store.
-struct Served {
+struct StoreResult {
     reply: Reply,
     /// The value that the request has written, if any.
     new: Option<Json>,
@@ -105,12 +105,12 @@ pub(super) struct Services {
 struct Replica {
     /// Its Lamport clock.
     clock: u64,
-    values: BTreeMap<Key, Stamped>,
+    values: BTreeMap<Key, TimestampedValue>,
 }
 
 /// A value with the timestamp of its write.
 #[derive(Clone)]
-struct Stamped {
+struct TimestampedValue {
     timestamp: u64,
     value: Json,
 }
@@ -164,10 +164,10 @@ fn apply(request: &Request<'_>, value: Option<&Json>, may_create: bool) -> (Repl
 }
 
 /// Performs a request on the present state of a store.
-fn serve_newest(store: &mut BTreeMap<Key, Json>, key: &Key, request: &Request<'_>) -> Served {
+fn serve_newest(store: &mut BTreeMap<Key, Json>, key: &Key, request: &Request<'_>) -> StoreResult {
     let (reply, new) = apply(request, store.get(key), true);
     let old = new.clone().and_then(|new| store.insert(key.clone(), new));
-    Served { reply, new, old }
+    StoreResult { reply, new, old }
 }
 
 impl Services {
@@ -209,7 +209,7 @@ impl Services {
         let Some(key) = request.0.get("key").map(|key| Json::new(key).canonical) else {
             return error(MALFORMED, "the request needs the field `key`");
         };
-        let Served { reply, new, old } = match service {
+        let StoreResult { reply, new, old } = match service {
             "lin-kv" => serve_newest(&mut self.linearizable, &key, request),
             "seq-kv" => self.sequential.serve(node, &key, request, &mut self.rng),
             _ => self.serve_replica(&key, request),
@@ -223,7 +223,7 @@ impl Services {
     }
 
     /// A random replica serves the request. Before that, one may learn the key from the other.
-    fn serve_replica(&mut self, key: &Key, request: &Request<'_>) -> Served {
+    fn serve_replica(&mut self, key: &Key, request: &Request<'_>) -> StoreResult {
         let mut draw_replica = || usize::from(self.rng.random_bool(0.5));
         let from = draw_replica();
         let to = draw_replica();
@@ -238,7 +238,7 @@ impl Services {
 
 impl Replica {
     /// Merges an entry of a replica: the last write wins.
-    fn learn(&mut self, key: &Key, entry: Stamped) {
+    fn learn(&mut self, key: &Key, entry: TimestampedValue) {
         self.clock = self.clock.max(entry.timestamp);
 
         // The value breaks a tie, so that both replicas choose the same write.
@@ -250,13 +250,14 @@ impl Replica {
         }
     }
 
-    fn serve(&mut self, key: &Key, request: &Request<'_>) -> Served {
+    fn serve(&mut self, key: &Key, request: &Request<'_>) -> StoreResult {
         let (reply, new) = apply(request, self.values.get(key).map(|entry| &entry.value), false);
-        let Some(value) = new.clone() else { return Served { reply, new: None, old: None } };
+        let Some(value) = new.clone() else { return StoreResult { reply, new: None, old: None } };
 
         self.clock += 1;
-        let old = self.values.insert(key.clone(), Stamped { timestamp: self.clock, value });
-        Served { reply, new, old: old.map(|entry| entry.value) }
+        let old =
+            self.values.insert(key.clone(), TimestampedValue { timestamp: self.clock, value });
+        StoreResult { reply, new, old: old.map(|entry| entry.value) }
     }
 }
 
@@ -264,7 +265,13 @@ impl Sequential {
     /// A request is tried on a random state that is no older than the node's last one. If it
     /// changes nothing there, that is the answer, even for a write. Otherwise it runs on the newest
     /// state.
-    fn serve(&mut self, node: u64, key: &Key, request: &Request<'_>, rng: &mut StdRng) -> Served {
+    fn serve(
+        &mut self,
+        node: u64,
+        key: &Key,
+        request: &Request<'_>,
+        rng: &mut StdRng,
+    ) -> StoreResult {
         let oldest = self.version - self.undo.len();
         let seen = self.seen.entry(node).or_default();
         *seen = rng.random_range((*seen).max(oldest)..=self.version);
@@ -276,7 +283,7 @@ impl Sequential {
         };
         let (reply, new) = apply(request, value, true);
         if new.is_none() || new.as_ref() == value {
-            return Served { reply, new: None, old: None };
+            return StoreResult { reply, new: None, old: None };
         }
 
         self.undo.push_back(Undo { key: key.clone(), before: self.newest.get(key).cloned() });

@@ -13,7 +13,7 @@ use clap::ValueEnum;
 use parking_lot::Mutex;
 
 use super::dir::{self, Finding};
-use super::tally::{Distinct, Tally, fired};
+use super::tally::{FailureGroup, Tally, fired};
 use super::{Control, Plan, Trial};
 use crate::error::Error;
 use crate::output::run_dir::{self, Reproduction, command, replay_command};
@@ -130,7 +130,7 @@ struct Diagnosis {
 }
 
 /// Keeps what one trial has shown.
-pub(super) struct Keeper<'a> {
+pub(super) struct Triage<'a> {
     pub(super) backend: &'a dyn Backend,
     pub(super) plan: &'a Plan,
     pub(super) control: &'a dyn Control,
@@ -138,7 +138,7 @@ pub(super) struct Keeper<'a> {
     pub(super) trial: &'a Trial,
 }
 
-impl Keeper<'_> {
+impl Triage<'_> {
     /// Counts the run. The first one for each reason is saved.
     pub(super) fn note_inconclusive(
         &self,
@@ -195,7 +195,7 @@ impl Keeper<'_> {
         // Until it is shrunk, it stands for all runs with its symptom.
         let index = tally.distinct.len();
         let lines = vec![finding.why.clone(), format!("in {}", self.dir(&finding).display())];
-        tally.distinct.push(Distinct { what: symptom.name(), needs: None, count: 1, lines });
+        tally.distinct.push(FailureGroup { what: symptom.name(), needs: None, count: 1, lines });
         drop(tally); // The other workers go on meanwhile.
 
         // Shrinking takes long, and the soak may be killed before its end.

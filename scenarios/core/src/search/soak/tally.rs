@@ -64,7 +64,7 @@ pub struct Tally {
     /// Number of runs that have failed.
     pub found: u64,
     /// Their failures, each once.
-    pub distinct: Vec<Distinct>,
+    pub distinct: Vec<FailureGroup>,
     /// The runs that have shown too little, by the reason.
     pub inconclusive: BTreeMap<String, Inconclusive>,
     /// The error that has ended the soak, such as a workload program that does not work.
@@ -73,7 +73,7 @@ pub struct Tally {
 
 /// Failures that probably have the same cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Distinct {
+pub struct FailureGroup {
     /// Violated guarantee, or type of failure.
     pub what: String,
     /// The names of the faults that it needs. `None` unless shrinking has finished.
@@ -194,7 +194,7 @@ pub(super) fn fired<'a>(scenario: &'a Scenario, events: &[NodeEvent]) -> Vec<&'a
 }
 
 /// A node that was seen to lead.
-struct Sighting {
+struct LeaderObservation {
     /// A name for the group that it leads.
     group: String,
     node: Option<u64>,
@@ -210,7 +210,7 @@ fn leader_changes(events: &[NodeEvent]) -> u64 {
 
     let mut leaders = BTreeMap::new();
     let mut changes = 0;
-    for Sighting { group, node } in sightings {
+    for LeaderObservation { group, node } in sightings {
         if leaders.insert(group, node).is_some_and(|last| last != node) {
             changes += 1;
         }
@@ -219,14 +219,15 @@ fn leader_changes(events: &[NodeEvent]) -> u64 {
 }
 
 /// The leader, if a node reports that it has become one.
-fn reported_leader(event: &NodeEvent) -> Option<Sighting> {
+fn reported_leader(event: &NodeEvent) -> Option<LeaderObservation> {
     let leads = event.kind.has_name("leader") || event.kind.has_name("promoted");
-    leads.then(|| Sighting { group: format!("{:?}", event.kind.shard()), node: event.node })
+    leads
+        .then(|| LeaderObservation { group: format!("{:?}", event.kind.shard()), node: event.node })
 }
 
 /// The leader, if a fault begins that aims at one.
-fn targeted_leader(event: &NodeEvent) -> Option<Sighting> {
+fn targeted_leader(event: &NodeEvent) -> Option<LeaderObservation> {
     let fault = FaultEvent::beginning(event)?;
     let role = fault.targets().find(|role| role.split('(').next() == Some("leader"))?;
-    Some(Sighting { group: role.to_owned(), node: fault.nodes_of(role)?.first().copied() })
+    Some(LeaderObservation { group: role.to_owned(), node: fault.nodes_of(role)?.first().copied() })
 }
