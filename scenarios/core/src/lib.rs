@@ -17,6 +17,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`problem`], [`seed`], [`units`] | errors in files; random streams; durations and sizes |
+//! | [`name`] | short names that users choose |
 //! | [`interrupt`] | Ctrl-C |
 //! | `fault_event` | the recorded events of faults |
 //! | [`workload`] | what clients do, and what is checked about it |

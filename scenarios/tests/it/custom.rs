@@ -133,3 +133,15 @@ fn misspelt_expectation_is_answered_with_the_own_checks() {
 
     site.line(&format!("run x.toml -w mine.toml {NODE} --real-time")).assert(2, &["are modest, "]);
 }
+
+#[test]
+fn long_name_of_a_request_or_a_check_is_refused() {
+    let site = site();
+    for text in [
+        "extends = 'echo'\nchecks.NAME = 'true'",
+        "generator = { run = 'true', reads = ['NAME'], ready = {} }\nchecks.mine = 'true'",
+    ] {
+        site.write("mine.toml", &text.replace("NAME", &"n".repeat(41)));
+        site.line(&format!("test -w mine.toml {NODE}")).assert(2, &["longer than 40 bytes"]);
+    }
+}

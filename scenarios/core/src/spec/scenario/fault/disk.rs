@@ -245,6 +245,7 @@ mod tests {
         assert!(["*.log", "01.log", "wal/*", "data/**/0?.log"].into_iter().all(matches));
         assert!(!["1.log", "wal", "*.db"].into_iter().any(matches));
         assert!(["", "[", "/etc/*", "../*"].into_iter().all(|text| pattern(text).is_err()));
+        assert!(pattern(&"x".repeat(81)).unwrap_err().to_string().contains("than 80 bytes"));
     }
 
     #[test]
