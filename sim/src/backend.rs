@@ -44,7 +44,7 @@ use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::seed::stream;
 use testbed::spec::scenario::{
-    Action, DiskFault, Expectation, Fault, FaultKind, LinkConditions, Scenario, Target,
+    Action, Capability, DiskFault, Expectation, LinkConditions, MachineFault, Scenario, Target,
 };
 use testbed::units::HumanDuration;
 use testbed::workload::Client;
@@ -91,26 +91,19 @@ impl Backend for SimBackend {
         "sim"
     }
 
-    fn unsupported(&self, kind: FaultKind) -> Option<String> {
-        let why = "simulated nodes have no threads, and each seed orders their tasks anew";
-        (kind == FaultKind::SlowThreads).then(|| why.to_owned())
-    }
-
-    fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
-        if let Fault::Disk { fault: DiskFault::BitFlipIn(_), .. } = fault {
-            return Some("it selects files by their roles; replace `files` by `where`".to_owned());
-        }
-
-        if matches!(fault, Fault::Network { conditions, .. } if conditions.reorder_delay.is_some())
-        {
-            return Some(
-                "it holds messages back for seconds anyway; remove reorder_delay".to_owned(),
-            );
-        }
-
-        let (Fault::Kill(group) | Fault::Pause(group)) = fault else { return None };
-        let why = "simulated clients cannot be killed or paused; cut them off with `partition`";
-        group.0.contains(&Target::Clients).then(|| why.to_owned())
+    fn capabilities(&self) -> Vec<Capability> {
+        vec![
+            Capability::Cuts,
+            Capability::LinkConditions,
+            Capability::Bandwidth,
+            Capability::Clones,
+            Capability::Clocks,
+            Capability::DiskModel,
+            Capability::FullDisks,
+            Capability::DataDirectories,
+            Capability::StoreInternals,
+            Capability::BuiltInActions,
+        ]
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
@@ -401,12 +394,14 @@ impl testbed::cluster::Cluster for SimCluster {
             ResolvedFault::Kill(Endpoint::Service(_)) => cluster.kill_coordination(),
             ResolvedFault::Pause(Endpoint::Node(node)) => cluster.pause(NodeId(node)),
             ResolvedFault::Pause(Endpoint::Service(_)) => cluster.pause_coordination(),
-            ResolvedFault::Suspend(Endpoint::Node(node)) => {
+            ResolvedFault::Machine(Endpoint::Node(node), MachineFault::Suspend) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.stop();
                 }
             }
-            ResolvedFault::Clone(Endpoint::Node(node)) => cluster.start_clone(NodeId(node)),
+            ResolvedFault::Machine(Endpoint::Node(node), MachineFault::Clone) => {
+                cluster.start_clone(NodeId(node));
+            }
             ResolvedFault::Action(Action {
                 name: SESSION_LOSS,
                 target: Some(Endpoint::Node(node)),
@@ -416,7 +411,10 @@ impl testbed::cluster::Cluster for SimCluster {
                     cluster.coordination().ignore_session(session);
                 }
             }
-            ResolvedFault::Clock { node: Endpoint::Node(node), offset, drift_ppm } => {
+            ResolvedFault::Machine(
+                Endpoint::Node(node),
+                MachineFault::Clock { offset, drift_ppm },
+            ) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.jump(offset);
                     clock.set_drift(
@@ -428,7 +426,7 @@ impl testbed::cluster::Cluster for SimCluster {
                 let HumanDuration(delay) = argument(action).expect("it was checked");
                 cluster.coordination().set_delay(delay);
             }
-            ResolvedFault::SlowDisk { node: Endpoint::Node(node), delay } => {
+            ResolvedFault::Machine(Endpoint::Node(node), MachineFault::SlowDisk(delay)) => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk.set_sync_latency(SYNC_MIN + delay..=SYNC_MAX + delay);
                 }
@@ -438,11 +436,7 @@ impl testbed::cluster::Cluster for SimCluster {
             | ResolvedFault::Network { .. }
             | ResolvedFault::Stop(_)
             | ResolvedFault::PowerLoss(_)
-            | ResolvedFault::Suspend(_)
-            | ResolvedFault::Clone(_)
-            | ResolvedFault::Clock { .. }
-            | ResolvedFault::SlowDisk { .. }
-            | ResolvedFault::SlowThreads { .. }
+            | ResolvedFault::Machine(..)
             | ResolvedFault::Action(_) => return Err(Unsupported),
         }
         Ok(())
@@ -471,21 +465,23 @@ impl testbed::cluster::Cluster for SimCluster {
             ResolvedFault::Kill(Endpoint::Service(_)) => cluster.restart_coordination(),
             ResolvedFault::Pause(Endpoint::Node(node)) => cluster.resume(NodeId(node)),
             ResolvedFault::Pause(Endpoint::Service(_)) => cluster.resume_coordination(),
-            ResolvedFault::Suspend(Endpoint::Node(node)) => {
+            ResolvedFault::Machine(Endpoint::Node(node), MachineFault::Suspend) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.start();
                 }
             }
-            ResolvedFault::Clock { node: Endpoint::Node(node), .. } => {
+            ResolvedFault::Machine(Endpoint::Node(node), MachineFault::Clock { .. }) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.set_drift(0);
                 }
             }
-            ResolvedFault::Clone(Endpoint::Node(node)) => cluster.kill_clone(NodeId(node)),
+            ResolvedFault::Machine(Endpoint::Node(node), MachineFault::Clone) => {
+                cluster.kill_clone(NodeId(node));
+            }
             ResolvedFault::Action(Action { name: SLOW_COORDINATION, .. }) => {
                 cluster.coordination().set_delay(Duration::ZERO)
             }
-            ResolvedFault::SlowDisk { node: Endpoint::Node(node), .. } => {
+            ResolvedFault::Machine(Endpoint::Node(node), MachineFault::SlowDisk(_)) => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk.set_sync_latency(SYNC_MIN..=SYNC_MAX);
                 }
@@ -495,11 +491,7 @@ impl testbed::cluster::Cluster for SimCluster {
             | ResolvedFault::Network { .. }
             | ResolvedFault::Stop(_)
             | ResolvedFault::PowerLoss(_)
-            | ResolvedFault::Suspend(_)
-            | ResolvedFault::Clone(_)
-            | ResolvedFault::Clock { .. }
-            | ResolvedFault::SlowDisk { .. }
-            | ResolvedFault::SlowThreads { .. }
+            | ResolvedFault::Machine(..)
             | ResolvedFault::Action(_) => return Err(Unsupported),
         }
         Ok(())

@@ -17,8 +17,8 @@ use kv_testbed::data::DataShape;
 use testbed::name::Name;
 use testbed::problem::{Located, Problem};
 use testbed::spec::scenario::{
-    BitFlipTarget, DiskFault, Fault, FaultKind, Random, Scenario, ScheduledFault, SystemHooks,
-    SystemUnderTest, Target,
+    BitFlipTarget, DiskFault, Fault, FaultKind, MachineFault, Random, Scenario, ScheduledFault,
+    SystemHooks, SystemUnderTest, Target,
 };
 use testbed::spec::system::{SHIPPED, System, text};
 use testbed::units::{ByteSize, HumanDuration};
@@ -247,7 +247,9 @@ impl SystemHooks for StoreHooks {
                 matches!(&*event.f, "read" | "delete")
                     && matches!(node.0[..], [one] if one.is_single())
             }
-            Fault::SlowDisk { .. } => matches!(event.level, Some(Level::Lease | Level::Quorum)),
+            Fault::Machine(_, MachineFault::SlowDisk(_)) => {
+                matches!(event.level, Some(Level::Lease | Level::Quorum))
+            }
             _ => fault.kills_optional_service(scenario),
         };
         is_promised && !has_operator(scenario)

@@ -56,6 +56,8 @@ pub enum Error {
     ReExecute(io::Error),
     #[error("cannot create the network: {0}")]
     Network(io::Error),
+    #[error("this backend cannot change the link from {from} to {to}; use the backend local")]
+    FixedLink { from: Endpoint, to: Endpoint },
     #[error("cannot give each host its own /tmp and name: {0}; try `--backend plain`")]
     Isolation(io::Error),
     #[error(transparent)]

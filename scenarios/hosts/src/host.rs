@@ -171,12 +171,6 @@ pub enum LinkChange {
     Conditions(LinkConditions),
 }
 
-/// Reason why the links between hosts cannot have these conditions, or `None` if they can.
-pub(crate) fn unsupported_conditions(conditions: &LinkConditions) -> Option<String> {
-    let why = "its links have no bandwidth; remove `bandwidth`, or use `cargo sim`";
-    conditions.bandwidth.map(|_| why.to_owned())
-}
-
 impl LinkChange {
     /// Applies the change to a simulated link.
     pub(crate) fn apply_to(self, link: &mut world::Link) {

@@ -33,7 +33,7 @@ use testbed::cluster::Endpoint;
 use testbed::interrupt;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario, Target};
+use testbed::spec::scenario::{Capability, Scenario, Target};
 use tokio::runtime::{Builder, Runtime};
 
 pub use self::docker::Docker;
@@ -76,63 +76,21 @@ impl Backend for RealBackend {
         !matches!(self, Self::Docker)
     }
 
-    fn unsupported(&self, kind: FaultKind) -> Option<String> {
-        let why = match (kind, self) {
-            (FaultKind::PowerLoss, _) => {
-                "a killed process's writes survive in the page cache; use `kill`, or the backend \
-                 virtual"
+    fn capabilities(&self) -> Vec<Capability> {
+        match self {
+            Self::Local => vec![
+                Capability::Cuts,
+                Capability::LinkConditions,
+                Capability::ReorderDelay,
+                Capability::ClientProcesses,
+                Capability::FullDisks,
+                Capability::DataDirectories,
+            ],
+            Self::Plain => vec![Capability::ClientProcesses, Capability::DataDirectories],
+            Self::Docker if docker::can_cut() => {
+                vec![Capability::Cuts, Capability::ClientProcesses]
             }
-            (FaultKind::Clock, _) => {
-                "all processes on a machine share one clock; use the backend virtual"
-            }
-            (FaultKind::Suspend, _) => {
-                "all processes on a machine share one clock, which cannot be stopped; use `pause`"
-            }
-            (FaultKind::Clone, _) => {
-                "two processes cannot share a node's address and data; use `disk` with `old-copy`"
-            }
-            (FaultKind::SlowThreads, _) => {
-                "the kernel schedules real threads; use the backend virtual"
-            }
-            (FaultKind::SlowDisk, _) => {
-                "all processes on a machine share one disk; use the backend virtual"
-            }
-            (FaultKind::Partition | FaultKind::Network, Self::Plain) => {
-                "all nodes share the loopback device; use the backend local"
-            }
-            (FaultKind::Network, Self::Docker) => {
-                "traffic between containers does not pass through Splitbrain's router; use the \
-                 backend local"
-            }
-            (FaultKind::Disk, Self::Docker) => {
-                "the compose file decides where containers keep their data; use the backend local"
-            }
-            (FaultKind::Partition, Self::Docker) => return docker::cannot_cut(),
-            _ => return None,
-        };
-        Some(why.to_owned())
-    }
-
-    fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
-        match fault {
-            Fault::Disk { fault: DiskFault::Full, .. } if *self == Self::Plain => Some(
-                "`full` mounts a small file system in a namespace; use the backend local".into(),
-            ),
-            Fault::Disk { fault, .. } if *fault != DiskFault::Full && !fault.replaces_data() => {
-                Some(format!(
-                    "a real disk cannot be made to fail with `{}`; use `full`, `replaced` or \
-                     `old-copy`, or the backend virtual",
-                    fault.name()
-                ))
-            }
-            Fault::Network { conditions, .. } => crate::host::unsupported_conditions(conditions),
-            Fault::Action(action) if action.rule.run.is_none() => {
-                Some("the action has no command; add `run` to it".to_owned())
-            }
-            Fault::Action(action) if action.rule.isolates.is_some() => {
-                self.unsupported(FaultKind::Partition)
-            }
-            _ => None,
+            Self::Docker => vec![Capability::ClientProcesses],
         }
     }
 

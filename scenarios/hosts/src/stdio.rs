@@ -44,11 +44,10 @@ use std::time::Duration;
 
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
-use testbed::spec::scenario::{Fault, FaultKind, Scenario};
+use testbed::spec::scenario::{Capability, Scenario};
 
 use self::cluster::StdioCluster;
 use crate::error::NoVirtualTime;
-use crate::host::data::unsupported_in_virtual_time;
 use crate::host::layout::NODES_MAX;
 use crate::real::RealBackend;
 use crate::traced::Virtual;
@@ -110,40 +109,23 @@ impl Backend for Stdio {
         !self.is_virtual
     }
 
-    fn sees_calls(&self) -> bool {
-        self.is_virtual
-    }
-
     fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
         Self { is_virtual: self.is_virtual, ..Self::default() }.run(scenario, seed)
     }
 
-    fn unsupported(&self, kind: FaultKind) -> Option<String> {
-        let why = match kind {
-            FaultKind::Clock | FaultKind::Suspend if !self.is_virtual => {
-                "nodes have their own clocks only in virtual time"
-            }
-            FaultKind::PowerLoss if !self.is_virtual => {
-                "a killed process's writes survive in its directory; use `kill`, or virtual time"
-            }
-            FaultKind::SlowThreads if !self.is_virtual => {
-                "threads can be held back only in virtual time"
-            }
-            FaultKind::Clone => "two processes cannot share a node's name; use `pause`",
-            FaultKind::SlowDisk | FaultKind::Disk if !self.is_virtual => {
-                "nodes have their own disks only in virtual time"
-            }
-            _ => return None,
+    fn capabilities(&self) -> Vec<Capability> {
+        let mut capabilities = if self.is_virtual {
+            crate::traced::Virtual::default().capabilities()
+        } else {
+            vec![
+                Capability::Cuts,
+                Capability::LinkConditions,
+                Capability::ReorderDelay,
+                Capability::ClientProcesses,
+            ]
         };
-        Some(why.to_owned())
-    }
-
-    fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
-        match fault {
-            Fault::Disk { fault, .. } => unsupported_in_virtual_time(*fault),
-            Fault::Network { conditions, .. } => crate::host::unsupported_conditions(conditions),
-            _ => None,
-        }
+        capabilities.push(Capability::BuiltInActions);
+        capabilities
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {

@@ -63,14 +63,13 @@ use testbed::interrupt;
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
 use testbed::run::runner::on_new_thread;
-use testbed::spec::scenario::{Fault, FaultKind, Scenario};
+use testbed::spec::scenario::{Capability, Scenario};
 
 use crate::cluster::ServerCluster;
 use crate::cluster::phases::Phases;
 use crate::error::NoVirtualTime;
 use crate::host::Hosts;
 use crate::host::clock::RunClock;
-use crate::host::data::unsupported_in_virtual_time;
 use crate::real::RealBackend;
 
 /// Runs the servers of a system file in virtual time, so that a seed repeats a run.
@@ -115,22 +114,19 @@ impl Backend for Virtual {
         true
     }
 
-    fn sees_calls(&self) -> bool {
-        true
-    }
-
-    fn unsupported(&self, kind: FaultKind) -> Option<String> {
-        match kind {
-            FaultKind::Clone => RealBackend::Local.unsupported(kind),
-            _ => None,
-        }
-    }
-
-    fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
-        match fault {
-            Fault::Disk { fault, .. } => unsupported_in_virtual_time(*fault),
-            _ => RealBackend::Local.unsupported_fault(fault),
-        }
+    fn capabilities(&self) -> Vec<Capability> {
+        vec![
+            Capability::Cuts,
+            Capability::LinkConditions,
+            Capability::ReorderDelay,
+            Capability::ClientProcesses,
+            Capability::Clocks,
+            Capability::SystemCalls,
+            Capability::DiskModel,
+            Capability::FullDisks,
+            Capability::DataDirectories,
+            Capability::FilePatterns,
+        ]
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {

@@ -79,7 +79,10 @@ fn the_documentation_says_which_backend_can_do_what() {
         for (cell, backend) in row.split('|').map(str::trim).skip(3).zip([Local, Plain, Docker]) {
             // Whether containers can be cut off depends on this machine.
             let is_known = (kind, backend) != (FaultKind::Partition, Docker);
-            assert!(!is_known || (cell == "no") == backend.unsupported(kind).is_some(), "{row}");
+            assert!(
+                !is_known || (cell == "no") == kind.unmet_need(&backend.capabilities()).is_some(),
+                "{row}"
+            );
         }
     }
 }

@@ -89,8 +89,7 @@ impl Case {
     }
 
     fn is_supported_by(&self, backend: &dyn Backend) -> bool {
-        let fault = self.parse();
-        backend.unsupported(fault.kind()).or_else(|| backend.unsupported_fault(&fault)).is_none()
+        self.parse().unmet_need(&backend.capabilities()).is_none()
     }
 }
 
@@ -164,7 +163,8 @@ fn every_supported_fault_has_a_case() {
         &stdio(false),
     ];
     for kind in FaultKind::COMMON {
-        let is_supported = backends.iter().any(|backend| backend.unsupported(kind).is_none());
+        let is_supported =
+            backends.iter().any(|backend| kind.unmet_need(&backend.capabilities()).is_none());
         assert_eq!(CASES.iter().any(|case| case.parse().kind() == kind), is_supported, "{kind}");
     }
 }

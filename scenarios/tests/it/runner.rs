@@ -259,7 +259,8 @@ fn a_fault_that_the_backend_lacks_is_refused_before_the_start() {
     let refused = fit(&FakeBackend(Flaw::Nothing), (*bent).clone(), MEMORY_LIMIT).unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "the backend \"fake\" does not support the fault clock of test: it has no clocks"
+        "the backend \"fake\" does not support the fault clock of test: all its processes share \
+         one clock; use virtual time (for servers, the backend virtual)"
     );
 }
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use kv::config::Timing;
-use testbed::spec::scenario::{Action, DiskFault, Fault, Scenario};
+use testbed::spec::scenario::{Action, DiskFault, Fault, MachineFault, Scenario};
 
 use super::action::LOST_MACHINE;
 use super::{STEADY_TIMEOUT, Settings};
@@ -41,15 +41,18 @@ fn cost(fault: &Fault, timing: &Timing, deadline: Duration) -> Option<Duration> 
 
     match fault {
         // At worst a lease ends early, and writes need none (R16).
-        Fault::Clock { .. } => Some(Duration::ZERO),
+        Fault::Machine(_, MachineFault::Clock { .. }) => Some(Duration::ZERO),
         // The writer releases its role (R17), or its session is closed.
         Fault::Stop(_) | Fault::Restart(_) => Some(election),
         Fault::Disk { fault: DiskFault::FailedFsync | DiskFault::Full, .. } => Some(election),
-        Fault::Kill(_) | Fault::PowerLoss(_) | Fault::Pause(_) | Fault::Suspend(_) => Some(silence),
+        Fault::Kill(_)
+        | Fault::PowerLoss(_)
+        | Fault::Pause(_)
+        | Fault::Machine(_, MachineFault::Suspend) => Some(silence),
         Fault::Action(Action { name: LOST_MACHINE, .. }) => Some(silence),
         // A command moves the role, or freezes slots (R29).
         _ if fault.is_command() => Some(election.max(timing.freeze_timeout)),
-        Fault::SlowDisk { delay, .. } => Some(*delay * SYNCS_MAX),
+        Fault::Machine(_, MachineFault::SlowDisk(delay)) => Some(*delay * SYNCS_MAX),
         _ => None,
     }
 }

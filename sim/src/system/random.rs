@@ -22,8 +22,8 @@ use rand::seq::IndexedRandom as _;
 
 use testbed::seed::stream;
 use testbed::spec::scenario::{
-    Count, CountUnit, DiskFault, Fault, FaultKind, Generator, Random, Rhythm, Scenario,
-    ScheduledFault, Start, Trigger,
+    Count, CountUnit, DiskFault, Fault, FaultKind, Generator, MachineFault, Random, Rhythm,
+    Scenario, ScheduledFault, Start, Trigger,
 };
 use testbed::units::HumanDuration;
 
@@ -216,7 +216,7 @@ fn rare_events(fault: &Fault) -> &'static [&'static str] {
         {
             &["repair(S) started", "snapshot(S) installed"]
         }
-        Fault::SlowDisk { .. } => &["writer(S) released"],
+        Fault::Machine(_, MachineFault::SlowDisk(_)) => &["writer(S) released"],
         _ if fault.is_command() => &["members(S) changed", "snapshot(S) installed"],
         _ => &[],
     }

@@ -186,14 +186,17 @@ fn suite_prints_its_result_and_one_lost_write() {
 #[test]
 fn only_a_broken_clock_excuses_the_fenced_protocol() {
     use checker::Guarantee::{Linearizable, MonotonicReads, ReadYourWrites};
-    use testbed::spec::scenario::{Expectation, Fault};
+    use testbed::spec::scenario::{Expectation, Fault, MachineFault};
 
     for scenario in crate::suite::all() {
         let fenced = scenario.under("epoch");
-        let breaks_a_clock = fenced
-            .faults
-            .iter()
-            .any(|scheduled| matches!(scheduled.fault, Fault::Clock { .. } | Fault::Suspend(_)));
+        let breaks_a_clock = fenced.faults.iter().any(|scheduled| {
+            matches!(
+                scheduled.fault,
+                Fault::Machine(_, MachineFault::Clock { .. })
+                    | Fault::Machine(_, MachineFault::Suspend)
+            )
+        });
 
         for check in fenced.checks() {
             let is_about_reads =

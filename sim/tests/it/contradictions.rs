@@ -138,8 +138,9 @@ fn impossible_disk_faults_are_refused() {
     let table = [
         (
             "fault = \"slow\"",
-            "4: unknown disk fault \"slow\"; allowed: failed-fsync, full, low-space, lost-writes, torn-tail, \
-             power-loss-in-checkpoint, power-loss-in-snapshot, bit-flip, replaced, old-copy (a slow disk is slow_disk = ",
+            "4: unknown disk fault \"slow\"; allowed: full, torn-tail, failed-fsync, \
+             lost-writes, bit-flip, replaced, old-copy, low-space, power-loss-in-checkpoint, \
+             power-loss-in-snapshot (a slow disk is slow_disk = ",
         ),
         ("where = \"tail\"", "4: missing field `fault`"),
         (

@@ -7,7 +7,7 @@ use kv::engine::EngineKind;
 use sim::system::directed::steps;
 use sim::system::{Settings, store};
 use testbed::spec::scenario::suite::Suite;
-use testbed::spec::scenario::{DiskFault, End, Fault, Start};
+use testbed::spec::scenario::{BitFlipTarget, DiskFault, End, Fault, MachineFault, Start};
 
 fn refusal(text: &str) -> String {
     let error = store().parse("bad", "bad.toml", text).expect_err(text);
@@ -483,9 +483,12 @@ fn every_field_is_read() {
         other => panic!("{other:?}"),
     });
     let copy = DiskFault::OldCopy(Duration::from_millis(750));
-    let all = DiskFault::ALL.into_iter().chain([copy]);
-    assert_eq!(disks.collect::<Vec<_>>(), all.collect::<Vec<_>>());
-    assert!(matches!(scenario.faults[28].fault, Fault::Suspend(_)));
+    let flips = [BitFlipTarget::Tail, BitFlipTarget::Engine].map(DiskFault::BitFlip);
+    let disks: Vec<_> = disks.collect();
+    for fault in DiskFault::all().chain(flips).chain([copy]) {
+        assert!(disks.contains(&fault), "{fault:?}");
+    }
+    assert!(matches!(scenario.faults[28].fault, Fault::Machine(_, MachineFault::Suspend)));
     assert!(matches!(scenario.faults[0].start, Start::At(_)));
     assert!(matches!(scenario.faults[1].end, End::WithTheWorkload));
     assert!(matches!(

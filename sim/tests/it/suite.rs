@@ -22,7 +22,7 @@ use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::run_seed;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{
-    End, Expectation, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, Start,
+    Capability, End, Expectation, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, Start,
 };
 use testbed::workload::Check;
 
@@ -247,8 +247,9 @@ fn every_kind_of_fault_fires_and_nothing_breaks_under_epoch() {
         let events = result.events.iter().map(|event| event.kind.to_string());
         let fired: Vec<String> = events.filter(|event| event.starts_with("fault")).collect();
         let actions = scenario.variant().actions.names();
-        let kinds =
-            FaultKind::COMMON.into_iter().filter(|kind| SimBackend.unsupported(*kind).is_none());
+        let kinds = FaultKind::COMMON
+            .into_iter()
+            .filter(|kind| kind.unmet_need(&SimBackend.capabilities()).is_none());
         for kind in kinds.map(|kind| kind.to_string()).chain(actions.map(str::to_owned)) {
             let fired = fired.iter().any(|event| event.contains(&kind));
             assert!(fired, "seed {seed}: no {kind}");
@@ -264,8 +265,8 @@ impl Backend for Panicking {
         "panicking"
     }
 
-    fn unsupported(&self, _kind: FaultKind) -> Option<String> {
-        None
+    fn capabilities(&self) -> Vec<Capability> {
+        SimBackend.capabilities()
     }
 
     fn run(&self, _scenario: &Scenario, seed: u64) -> RunResult {

@@ -1,13 +1,11 @@
 //! Faults as a backend sees them: each has one process or one link as its target.
 //!
-//! A backend matches [`ResolvedFault`] without a wildcard. So a new fault does not compile until
-//! every backend either injects it or answers [`Unsupported`].
+//! A backend gets only those that its capabilities allow, and answers [`Unsupported`] to others.
 
 use std::fmt;
-use std::time::Duration;
 
 use super::Endpoint;
-use crate::spec::scenario::{Action, Fault, Holds, LinkConditions};
+use crate::spec::scenario::{Action, Fault, LinkConditions, MachineFault};
 
 /// A fault of one host or one link.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,33 +34,8 @@ pub enum ResolvedFault {
     Stop(Endpoint),
     /// The host loses power. It is healed as a [`Kill`](Self::Kill).
     PowerLoss(Endpoint),
-    /// The clock of the host stops.
-    Suspend(Endpoint),
-    /// A copy of the node runs beside it.
-    Clone(Endpoint),
-    /// The clock of a host jumps, and changes its rate.
-    Clock {
-        /// The host.
-        node: Endpoint,
-        /// Size of the jump.
-        offset: Duration,
-        /// Change of the rate in parts per million.
-        drift_ppm: i64,
-    },
-    /// Every sync of a host takes longer.
-    SlowDisk {
-        /// The host.
-        node: Endpoint,
-        /// Added delay.
-        delay: Duration,
-    },
-    /// Threads of a host are held back at system calls.
-    SlowThreads {
-        /// The host.
-        node: Endpoint,
-        /// How often, and for how long.
-        holds: Holds,
-    },
+    /// The machine of a host changes.
+    Machine(Endpoint, MachineFault),
     /// An action of the system. Only a backend that has asked the nemesis to hold it gets one.
     Action(Action<Endpoint>),
 }
@@ -101,11 +74,7 @@ impl ResolvedFault {
             Self::Pause(process) => Fault::Pause(process),
             Self::Stop(node) => Fault::Stop(node),
             Self::PowerLoss(node) => Fault::PowerLoss(node),
-            Self::Suspend(node) => Fault::Suspend(node),
-            Self::Clone(node) => Fault::Clone(node),
-            Self::Clock { node, offset, drift_ppm } => Fault::Clock { node, offset, drift_ppm },
-            Self::SlowDisk { node, delay } => Fault::SlowDisk { node, delay },
-            Self::SlowThreads { node, holds } => Fault::SlowThreads { node, holds },
+            Self::Machine(host, fault) => Fault::Machine(host, fault),
             Self::Action(action) => Fault::Action(action),
         }
     }

@@ -11,7 +11,7 @@ use super::Nemesis;
 use super::active::ActiveFaults;
 use crate::cluster::{Endpoint, ResolvedFault};
 use crate::name::Name;
-use crate::spec::scenario::{Action, DiskFault, Scenario};
+use crate::spec::scenario::{Action, DiskFault, MachineFault, Scenario};
 
 /// Delay of a disk or a link above which it counts as failed. The bound of `availability` includes
 /// the cost of shorter ones.
@@ -63,7 +63,7 @@ impl Nemesis {
         // The copy of a machine may serve instead of the original, but it may also lack its
         // services.
         for fault in active.faults() {
-            if let ResolvedFault::Clone(node) = *fault
+            if let ResolvedFault::Machine(node, MachineFault::Clone) = *fault
                 && health.down.remove(&node)
             {
                 for service in self.scenario.services() {
@@ -108,17 +108,8 @@ impl Health {
                     self.down.insert(Endpoint::Service(Name::new(service.get_ref())));
                 }
             }
-            // No bound says what these cost the nodes that depend on the service.
-            ResolvedFault::SlowDisk { node: service @ Endpoint::Service(_), .. }
-            | ResolvedFault::Clock { node: service @ Endpoint::Service(_), .. } => {
-                self.slow_disks.insert(service);
-            }
-            ResolvedFault::SlowDisk { node, delay } if delay > SLOW => {
-                self.slow_disks.insert(node);
-            }
-            // Holds add up without a bound, so the node may or may not serve.
-            ResolvedFault::SlowThreads { node, .. } => {
-                self.slow_disks.insert(node);
+            ResolvedFault::Machine(host, fault) if fault.degrades(host.node().is_none(), SLOW) => {
+                self.slow_disks.insert(host);
             }
             ResolvedFault::Network { from, to, conditions } => {
                 // How long a message waits for a link with a bandwidth depends on the load.

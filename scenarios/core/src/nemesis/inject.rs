@@ -3,8 +3,6 @@
 //! Faults may overlap, so each step first looks at the other active faults. Most steps hold the
 //! lock on these until the cluster has changed. Stopping a host may take seconds, and releases it.
 
-use std::time::Duration;
-
 use super::Nemesis;
 use super::active::ActiveFaults;
 use crate::cluster::{Endpoint, ResolvedFault, Unsupported};
@@ -110,8 +108,8 @@ impl Nemesis {
         }
 
         if let Some(mut other) = active.last_like(fault) {
-            if let ResolvedFault::Clock { offset, .. } = &mut other {
-                *offset = Duration::ZERO; // The clock jumped when that fault began.
+            if let ResolvedFault::Machine(_, fault) = &mut other {
+                *fault = fault.resumed();
             }
             self.apply(&other).await;
         } else {

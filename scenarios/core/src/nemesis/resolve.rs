@@ -59,19 +59,12 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
         Fault::Pause(group) => hosts(group).map(ResolvedFault::Pause).collect(),
         Fault::Stop(group) => hosts(group).map(ResolvedFault::Stop).collect(),
         Fault::PowerLoss(group) => hosts(group).map(ResolvedFault::PowerLoss).collect(),
-        Fault::Clone(group) => hosts(group).map(ResolvedFault::Clone).collect(),
-        Fault::Suspend(group) => {
-            let suspend = |host| [ResolvedFault::Pause(host), ResolvedFault::Suspend(host)];
-            hosts(group).flat_map(suspend).collect()
-        }
-        &Fault::Clock { ref node, offset, drift_ppm } => {
-            hosts(node).map(|node| ResolvedFault::Clock { node, offset, drift_ppm }).collect()
-        }
-        &Fault::SlowDisk { ref node, delay } => {
-            hosts(node).map(|node| ResolvedFault::SlowDisk { node, delay }).collect()
-        }
-        &Fault::SlowThreads { ref node, holds } => {
-            hosts(node).map(|node| ResolvedFault::SlowThreads { node, holds }).collect()
+        Fault::Machine(group, fault) => {
+            let of_host = |host| {
+                let pause = fault.pauses().then_some(ResolvedFault::Pause(host));
+                pause.into_iter().chain([ResolvedFault::Machine(host, *fault)])
+            };
+            hosts(group).flat_map(of_host).collect()
         }
 
         Fault::Restart(group) => return Plan::Restart(hosts(group).collect()),

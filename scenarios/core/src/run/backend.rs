@@ -5,7 +5,7 @@
 //! The simulator of our store is a backend in the crate `sim`.
 
 use crate::run::result::RunResult;
-use crate::spec::scenario::{Fault, FaultKind, Scenario};
+use crate::spec::scenario::{Capability, Scenario};
 
 /// Starts test clusters of one kind.
 pub trait Backend: Send + Sync {
@@ -22,18 +22,8 @@ pub trait Backend: Send + Sync {
         false
     }
 
-    /// Whether the backend sees the system calls of the nodes, so that faults can have points.
-    fn sees_calls(&self) -> bool {
-        false
-    }
-
-    /// Returns why the backend does not support a kind of fault, or `None` if it does.
-    fn unsupported(&self, kind: FaultKind) -> Option<String>;
-
-    /// Reason why the backend does not support this fault, although it supports the kind.
-    fn unsupported_fault(&self, _fault: &Fault) -> Option<String> {
-        None
-    }
+    /// What it can do. The table of faults says which faults that allows.
+    fn capabilities(&self) -> Vec<Capability>;
 
     /// Reason why the backend cannot run the scenario's cluster, or `None` if it can.
     fn unsupported_cluster(&self, _scenario: &Scenario) -> Option<String> {

@@ -5,7 +5,7 @@ use super::backend::Backend;
 use crate::error::Error;
 use crate::name::Name;
 use crate::problem::listed;
-use crate::spec::scenario::{DiskFault, Fault, FaultKind, Random, Scenario, Target};
+use crate::spec::scenario::{Capability, Fault, FaultKind, Need, Random, Scenario};
 use crate::units::ByteSize;
 
 /// Default memory limit of one run.
@@ -66,11 +66,12 @@ fn check_actions(scenario: &Scenario) -> Result<(), Error> {
 
 /// Checks that the backend supports the scripted faults, and those of a periodic nemesis.
 fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error> {
-    let refused = |kind, reason| Error::Refused {
+    let capabilities = backend.capabilities();
+    let refused = |kind, need: Need| Error::Refused {
         backend: backend.name(),
         kind,
         scenario: scenario.id.clone(),
-        reason,
+        reason: need.to_string(),
     };
 
     let mut recurring = Vec::new();
@@ -79,22 +80,24 @@ fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error>
             recurring.push(Fault::Action(action));
         }
         for fault in &nemesis.faults {
-            if let Some(reason) = backend.unsupported(fault.kind()) {
-                return Err(refused(fault.kind(), reason));
+            let unmet = match fault.disk_fault() {
+                Some(of_disk) => of_disk.unmet_need(&capabilities),
+                None => fault.kind().unmet_need(&capabilities),
+            };
+            if let Some(need) = unmet {
+                return Err(refused(fault.kind(), need));
             }
-            recurring.extend(fault.disk_fault().map(of_any_disk));
         }
     }
 
     for fault in scenario.faults.iter().map(|scheduled| &scheduled.fault).chain(&recurring) {
-        let kind = fault.kind();
-        if let Some(reason) = backend.unsupported(kind).or_else(|| backend.unsupported_fault(fault))
-        {
-            return Err(refused(kind, reason));
+        if let Some(need) = fault.unmet_need(&capabilities) {
+            return Err(refused(fault.kind(), need));
         }
     }
 
-    if !backend.sees_calls() && scenario.faults.iter().any(|fault| fault.point.is_some()) {
+    let has_points = scenario.faults.iter().any(|fault| fault.point.is_some());
+    if has_points && !capabilities.contains(&Capability::SystemCalls) {
         let reason = "a fault has a `point`, which needs real programs in virtual time; start it \
                       with `at` or `when` alone";
         return Err(refused_cluster(backend, scenario, reason.to_owned()));
@@ -110,11 +113,12 @@ fn fit_random(
 ) -> Result<Random, Error> {
     limits.survey = Default::default(); // Each backend and each variant has its own.
 
+    let capabilities = backend.capabilities();
     let mut lacking = scenario.drawn_disk_faults(&limits);
-    lacking.retain(|fault| backend.unsupported_fault(&of_any_disk(*fault)).is_some());
+    lacking.retain(|fault| fault.unmet_need(&capabilities).is_some());
     limits.without_disk.extend(lacking);
 
-    let lacks = |kind: &FaultKind| backend.unsupported(*kind).is_some();
+    let lacks = |kind: &FaultKind| kind.unmet_need(&capabilities).is_some();
     limits.without = scenario.drawn_kinds(&limits).into_iter().filter(lacks).collect();
     if scenario.drawn_kinds(&limits).is_empty() {
         let reason = match &limits.kinds {
@@ -150,10 +154,6 @@ fn check_promises(scenario: &Scenario) -> Result<(), Error> {
 
 fn refused_cluster(backend: &dyn Backend, scenario: &Scenario, reason: String) -> Error {
     Error::RefusedCluster { backend: backend.name(), scenario: scenario.id.clone(), reason }
-}
-
-fn of_any_disk(fault: DiskFault) -> Fault {
-    Fault::Disk { node: Target::Any.into(), fault }
 }
 
 /// Estimates the bytes of a run's history and events.

@@ -22,7 +22,8 @@ use super::result::RunResult;
 use crate::cluster::Endpoint;
 use crate::cluster::calls::CallRecord;
 use crate::spec::scenario::{
-    Call, CallKind, End, Fault, Random, Scenario, ScheduledFault, Start, Survey, Target, Transport,
+    Call, CallKind, Capability, End, Fault, Random, Scenario, ScheduledFault, Start, Survey,
+    Target, Transport,
 };
 
 /// The time before, between and after the faults.
@@ -47,7 +48,7 @@ const VICTIMS_MAX: usize = 3;
 /// surveys them.
 #[must_use]
 pub fn drawn(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Arc<Scenario> {
-    if backend.sees_calls() {
+    if backend.capabilities().contains(&Capability::SystemCalls) {
         survey(backend, scenario);
     }
     scenario.drawn(seed)

@@ -32,10 +32,14 @@ use std::collections::BTreeMap;
 
 pub use self::error::ScenarioError;
 pub use self::expect::{Expectation, Expectations, SEEDS_TO_SHOW_VIOLATION};
+pub use self::fault::capability::{Capability, Need};
 pub use self::fault::disk::{
     BitFlipTarget, DiskFault, FilePattern, InvalidFilePattern, UnknownDiskFault,
 };
-pub use self::fault::{Action, Fault, FaultKind, Holds, LinkConditions};
+pub use self::fault::machine::{Holds, MachineFault};
+pub(crate) use self::fault::row::{is_tolerated, tolerable_names};
+pub use self::fault::table::FaultKind;
+pub use self::fault::{Action, Fault, LinkConditions};
 pub use self::installed::{NotInstalled, search_path};
 pub use self::periodic::{Periodic, PeriodicFault};
 pub use self::point::{Call, CallKind, Point, Side};

@@ -25,7 +25,7 @@ pub use self::template::Template;
 use crate::name::Name;
 pub use crate::ordered_table::OrderedTable;
 use crate::problem::{LineError, Problem, listed};
-use crate::spec::scenario::Target;
+use crate::spec::scenario::{Target, is_tolerated};
 use crate::workload::Check;
 
 /// Name and text of the system files that come with the program.
@@ -286,16 +286,8 @@ impl Description {
     /// differ from the other targets.
     #[must_use]
     pub fn tolerates(&self, fault: &str, target: Target) -> bool {
-        // What may happen to all threads at once may happen to one.
-        if fault == "slow_threads" && self.tolerates("pause", target) {
-            return true;
-        }
-
         let own = self.service(target).and_then(|service| service.tolerates.as_ref());
-        match own.or(self.tolerates.as_ref()) {
-            Some(faults) => faults.iter().any(|name| name.get_ref() == fault),
-            None => validate::TOLERATED.contains(&fault),
-        }
+        is_tolerated(fault, own.or(self.tolerates.as_ref()).map(Vec::as_slice))
     }
 
     /// Whether the system promises that a check holds.

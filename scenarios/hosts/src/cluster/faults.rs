@@ -58,18 +58,15 @@ impl ServerCluster {
                 self.state().signalled.remove(&(host, Signal::SIGSTOP));
                 self.signal(host, Signal::SIGCONT).await
             }
-            ResolvedFault::Suspend(host) if is_active => {
-                self.state().suspended.insert(host);
+            ResolvedFault::Machine(host, change) => {
+                if change.pauses() && is_active {
+                    self.state().suspended.insert(host);
+                } else if change.pauses() {
+                    self.state().suspended.remove(&host);
+                }
                 Ok(change_hardware()?)
             }
-            ResolvedFault::Suspend(host) => {
-                self.state().suspended.remove(&host);
-                Ok(change_hardware()?)
-            }
-            ResolvedFault::Clock { .. }
-            | ResolvedFault::SlowDisk { .. }
-            | ResolvedFault::SlowThreads { .. } => Ok(change_hardware()?),
-            ResolvedFault::Clone(_) | ResolvedFault::Action(_) => return Err(Unsupported),
+            ResolvedFault::Action(_) => return Err(Unsupported),
         };
 
         let verb = if is_active { "inject" } else { "heal" };

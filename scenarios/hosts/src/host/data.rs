@@ -1,9 +1,7 @@
-//! The data of a node: where it is, which faults it can have in virtual time, and its replacement.
+//! The data of a node: where it is, and its replacement.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
-
-use testbed::spec::scenario::DiskFault;
 
 use super::confined::Dir;
 use crate::error::{Error, unusable};
@@ -16,19 +14,6 @@ pub(crate) struct NodeDirs {
     pub(crate) data: PathBuf,
     /// The files that the test bed reads. No fault affects them.
     pub(crate) exempt: Vec<PathBuf>,
-}
-
-/// Why the disks of virtual time cannot have a fault.
-pub(crate) fn unsupported_in_virtual_time(fault: DiskFault) -> Option<String> {
-    let instead = match fault {
-        DiskFault::LowSpace => "`full`",
-        DiskFault::PowerLossInCheckpoint | DiskFault::PowerLossInSnapshot => "`torn-tail`",
-        DiskFault::BitFlip(_) => "a pattern such as files = \"*.wal\" in place of `where`",
-        _ => return None,
-    };
-
-    let name = fault.name();
-    Some(format!("only the simulator knows enough of a store for this `{name}`; use {instead}"))
 }
 
 /// Replaces the content of a directory beneath a root by that of another one, or by nothing. The

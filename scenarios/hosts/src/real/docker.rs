@@ -20,7 +20,7 @@ use testbed::cluster::Endpoint;
 
 pub use self::engine::Docker;
 use self::engine::docker;
-pub(super) use self::firewall::cannot_cut;
+pub(super) use self::firewall::can_cut;
 use self::firewall::{Firewall, Link};
 use crate::error::{DockerError, Error, cannot_start, unusable};
 use crate::host::excerpt::last_lines;
@@ -184,7 +184,7 @@ impl Hosts for Containers {
         match change {
             LinkChange::Cut => self.firewall.lock().cut(link)?,
             LinkChange::Heal => self.firewall.lock().heal(link)?,
-            LinkChange::Conditions(_) => unreachable!("refused before the start"),
+            LinkChange::Conditions(_) => return Err(Error::FixedLink { from, to }),
         }
         Ok(())
     }

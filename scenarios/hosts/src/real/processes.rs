@@ -185,13 +185,14 @@ impl Hosts for Processes {
             .collect()
     }
 
+    #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
     fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), Error> {
         #[cfg(target_os = "linux")]
         if let Some(router) = &self.router {
             router.change(self.layout.ip(from), self.layout.ip(to), change);
             return Ok(());
         }
-        unreachable!("refused before the start: {change:?} from {from} to {to}")
+        Err(Error::FixedLink { from, to })
     }
 
     fn relay_to(self: Arc<Self>, relay: Weak<dyn Relay>, clock: Arc<dyn RunClock>) {

@@ -11,7 +11,7 @@ use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
 use testbed::run::assertions::VARIABLE;
 use testbed::run::result::Failure;
 use testbed::seed::stream;
-use testbed::spec::scenario::Point;
+use testbed::spec::scenario::{MachineFault, Point};
 use testbed::units::nanoseconds;
 use tokio::sync::oneshot;
 use tracer::{Config, Machine, Tracer, UPTIME};
@@ -288,20 +288,24 @@ impl Hardware for Machines {
     fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported> {
         match *fault {
             ResolvedFault::PowerLoss(node) if is_active => self.cut_power(node),
-            ResolvedFault::Suspend(node) => self.set_suspended(node, is_active),
-            ResolvedFault::Clock { node, offset, drift_ppm } if is_active => {
+            ResolvedFault::Machine(node, MachineFault::Suspend) => {
+                self.set_suspended(node, is_active);
+            }
+            ResolvedFault::Machine(node, MachineFault::Clock { offset, drift_ppm })
+                if is_active =>
+            {
                 self.change_clock(node, |clock, now| {
                     clock.jump(now, offset);
                     clock.set_drift(now, drift_ppm);
                 });
             }
-            ResolvedFault::Clock { node, .. } => {
+            ResolvedFault::Machine(node, MachineFault::Clock { .. }) => {
                 self.change_clock(node, |clock, now| clock.set_drift(now, 0));
             }
-            ResolvedFault::SlowDisk { node, delay } => {
+            ResolvedFault::Machine(node, MachineFault::SlowDisk(delay)) => {
                 self.disks.set_delay(node, if is_active { delay } else { Duration::ZERO });
             }
-            ResolvedFault::SlowThreads { node, holds } => {
+            ResolvedFault::Machine(node, MachineFault::SlowThreads(holds)) => {
                 self.points.set_holds(node, is_active.then_some(holds));
             }
             _ => return Err(Unsupported),

@@ -10,7 +10,7 @@ use testbed::error::Error;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::Batch;
-use testbed::spec::scenario::{FaultKind, Scenario};
+use testbed::spec::scenario::{Capability, Scenario};
 
 use super::Flags;
 use super::plan::Plan;
@@ -93,16 +93,12 @@ impl Backend for Trial<'_> {
         self.backend.uses_installed_servers()
     }
 
-    fn sees_calls(&self) -> bool {
-        true
-    }
-
     fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
         self.backend.run_aside(scenario, seed)
     }
 
-    fn unsupported(&self, kind: FaultKind) -> Option<String> {
-        self.backend.unsupported(kind)
+    fn capabilities(&self) -> Vec<Capability> {
+        self.backend.capabilities()
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {

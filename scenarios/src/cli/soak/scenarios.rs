@@ -6,7 +6,7 @@ use std::time::Duration;
 use testbed::error::Error;
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
-use testbed::spec::scenario::{Fault, Scenario};
+use testbed::spec::scenario::{Capability, Fault, Scenario};
 
 use super::SoakFlags;
 use crate::cli::run::plan::adjust_rate;
@@ -36,7 +36,7 @@ pub(super) fn choose(
     let suite = default_suite(host).names();
 
     if flags.crash_points {
-        if !backend.sees_calls() {
+        if !backend.capabilities().contains(&Capability::SystemCalls) {
             return Err(usage("--crash-points needs real programs in virtual time; remove it"));
         }
         let scenario = match &flags.scenarios[..] {
@@ -67,7 +67,8 @@ pub(super) fn choose(
             .flat_map(read)
             .filter(|scenario| replaces_data(scenario) && scenario.untolerated().is_none()),
     );
-    Ok(SoakScenarios { scenarios, crash_points: backend.sees_calls().then_some(random) })
+    let has_points = backend.capabilities().contains(&Capability::SystemCalls);
+    Ok(SoakScenarios { scenarios, crash_points: has_points.then_some(random) })
 }
 
 /// Reads a scenario, applies `--faults`, and fits it to the backend.

@@ -21,7 +21,7 @@ use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::seed::stream;
-use testbed::spec::scenario::{Action, DiskFault, End, FaultKind, Scenario, Target};
+use testbed::spec::scenario::{Action, Capability, DiskFault, End, Scenario, Target};
 use testbed::workload::{Client, Completion, Function, Invocation};
 use tokio::time::{Instant, sleep};
 
@@ -71,8 +71,9 @@ impl Backend for FakeBackend {
         "fake"
     }
 
-    fn unsupported(&self, kind: FaultKind) -> Option<String> {
-        (kind == FaultKind::Clock).then(|| "it has no clocks".to_owned())
+    fn capabilities(&self) -> Vec<Capability> {
+        let lacking = [Capability::Clocks, Capability::SystemCalls];
+        Capability::ALL.iter().copied().filter(|capability| !lacking.contains(capability)).collect()
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
@@ -261,11 +262,7 @@ fn unreachable(fault: &ResolvedFault) -> Option<u64> {
         ResolvedFault::Cut { from, to } => from.node().filter(|_| to == COORDINATION),
         ResolvedFault::Network { .. }
         | ResolvedFault::Stop(_)
-        | ResolvedFault::Suspend(_)
-        | ResolvedFault::Clone(_)
-        | ResolvedFault::Clock { .. }
-        | ResolvedFault::SlowDisk { .. }
-        | ResolvedFault::SlowThreads { .. }
+        | ResolvedFault::Machine(..)
         | ResolvedFault::Action(_) => None,
     }
 }

@@ -81,10 +81,10 @@ fn of_two_slow_disks_and_two_wrong_clocks_the_one_that_still_lasts_counts() {
             "slow_disk = { node = \"node(2)\", delay = \"9ms\" }"
         ),
         [
-            "5 inject SlowDisk { node: Node(2), delay: 50ms }",
-            "7 inject SlowDisk { node: Node(2), delay: 9ms }",
-            "10 inject SlowDisk { node: Node(2), delay: 50ms }",
-            "15 heal SlowDisk { node: Node(2), delay: 50ms }"
+            "5 inject Machine(Node(2), SlowDisk(50ms))",
+            "7 inject Machine(Node(2), SlowDisk(9ms))",
+            "10 inject Machine(Node(2), SlowDisk(50ms))",
+            "15 heal Machine(Node(2), SlowDisk(50ms))"
         ]
     );
 
@@ -95,10 +95,10 @@ fn of_two_slow_disks_and_two_wrong_clocks_the_one_that_still_lasts_counts() {
             "clock = { node = \"node(2)\", drift_ppm = -800 }",
         ),
         [
-            "5 inject Clock { node: Node(2), offset: 1s, drift_ppm: 900 }",
-            "7 inject Clock { node: Node(2), offset: 0ns, drift_ppm: -800 }",
-            "10 inject Clock { node: Node(2), offset: 0ns, drift_ppm: 900 }",
-            "15 heal Clock { node: Node(2), offset: 1s, drift_ppm: 900 }"
+            "5 inject Machine(Node(2), Clock { offset: 1s, drift_ppm: 900 })",
+            "7 inject Machine(Node(2), Clock { offset: 0ns, drift_ppm: -800 })",
+            "10 inject Machine(Node(2), Clock { offset: 0ns, drift_ppm: 900 })",
+            "15 heal Machine(Node(2), Clock { offset: 1s, drift_ppm: 900 })"
         ]
     );
 }
@@ -254,8 +254,8 @@ fn suspended_node_stands_still_with_its_clock() {
         calls(faults),
         [
             "5 inject Pause(Node(2))",
-            "5 inject Suspend(Node(2))",
-            "10 heal Suspend(Node(2))",
+            "5 inject Machine(Node(2), Suspend)",
+            "10 heal Machine(Node(2), Suspend)",
             "12 heal Pause(Node(2))"
         ]
     );

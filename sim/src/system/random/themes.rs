@@ -10,7 +10,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use testbed::spec::scenario::{
-    DiskFault, End, Fault, Group, LinkConditions, ScheduledFault, Start, Target,
+    DiskFault, End, Fault, Group, LinkConditions, MachineFault, ScheduledFault, Start, Target,
 };
 use testbed::units::{Bandwidth, ByteSize};
 
@@ -160,7 +160,7 @@ impl Draw<'_> {
         self.common.earliest_ms = fails_at;
         self.has_triggers = false;
         let node = Group(vec![Target::Node(self.common.rng.random_range(1..=self.nodes))]);
-        let clone = Fault::Clone(node.clone());
+        let clone = Fault::Machine(node.clone(), MachineFault::Clone);
         let failure = self.failure(node);
 
         // A process stops after waiting three session timeouts for its id.
@@ -323,7 +323,7 @@ impl Draw<'_> {
         if self.common.rng.random_bool(0.5) {
             let delay = Duration::from_millis(self.common.rng.random_range(10..=50));
             faults.push(during(
-                Fault::SlowDisk { node: Group(vec![Target::All]), delay },
+                Fault::Machine(Group(vec![Target::All]), MachineFault::SlowDisk(delay)),
                 at,
                 self.latest_ms,
             ));

@@ -15,8 +15,8 @@ use crate::run::backend::Backend;
 use crate::run::runner::run_seed;
 use crate::run::survey::survey;
 use crate::spec::scenario::{
-    Call, DiskFault, End, Expectation, Fault, FaultKind, Group, Point, Scenario, ScheduledFault,
-    Side, Start, Target,
+    Call, DiskFault, End, Expectation, Fault, FaultKind, Group, MachineFault, Point, Scenario,
+    ScheduledFault, Side, Start, Target,
 };
 use crate::workload::limits::PROGRESS;
 use crate::workload::settings::Setting;
@@ -129,7 +129,7 @@ fn short_run(scenario: &Scenario, duration: Duration) -> Scenario {
         |target: &Target| short.kinds_at(&limits, *target).contains(&FaultKind::SlowDisk);
     let targets: Vec<_> = short.drawn_targets().filter(may_be_slow).collect();
     if !targets.is_empty() {
-        let slow = Fault::SlowDisk { node: Group(targets), delay: SYNC_DELAY };
+        let slow = Fault::Machine(Group(targets), MachineFault::SlowDisk(SYNC_DELAY));
         short.faults.push(ScheduledFault::within(slow, Duration::ZERO, duration));
     }
     short

@@ -4,7 +4,7 @@ use checker::maelstrom::Promise;
 use checker::outcome::Data;
 use checker::{Consistency, Guarantee, Verdict};
 
-use super::{Fault, Scenario};
+use super::{Fault, MachineFault, Scenario};
 use crate::workload::Check;
 use crate::workload::check::{Claims, Judge};
 use crate::workload::limits::PROGRESS;
@@ -80,7 +80,7 @@ impl Scenario {
 
         let promises_real_time_order = system.promises.is_none() || system.names_real_time_order();
         let drifts = self.faults.iter().map(|scheduled| match scheduled.fault {
-            Fault::Clock { drift_ppm, .. } => drift_ppm,
+            Fault::Machine(_, MachineFault::Clock { drift_ppm, .. }) => drift_ppm,
             _ => 0,
         });
 

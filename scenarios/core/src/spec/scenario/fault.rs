@@ -1,15 +1,22 @@
-//! Faults: their type and their text. `file/fault.rs` has their fields in a file.
+//! Faults: their type and their text. `fault/table.rs` has the facts about each kind.
 //!
 //! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the
 //! nemesis resolves it to [`ResolvedFault`](crate::cluster::ResolvedFault)s for the backend.
 
+pub(super) mod capability;
 pub(super) mod disk;
+pub(super) mod machine;
+pub(super) mod read;
+pub(super) mod row;
+pub(super) mod table;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::disk::DiskFault;
+use self::machine::MachineFault;
+use self::table::FaultKind;
 use super::Scenario;
 use super::target::{Group, Target};
 use crate::name::Name;
@@ -63,37 +70,8 @@ pub enum Fault<T = Group> {
     Stop(T),
     /// Pauses the process, as SIGSTOP does, and resumes it at the end.
     Pause(T),
-    /// Stops the clock, as on a suspended machine whose clock does not count that time. The nemesis
-    /// also pauses the process, with a [`Pause`](Self::Pause) of its own. Both resume at the end.
-    Suspend(T),
-    /// Starts a copy of the machine, with its disk, alongside the original. Both have the same id.
-    /// The copy is killed at the end.
-    Clone(T),
-    /// Moves the clock forward and changes its rate.
-    Clock {
-        /// Nodes whose clocks change.
-        node: T,
-        /// Size of the jump.
-        offset: Duration,
-        /// Change of the rate in parts per million, negative for slower. The rate is normal again
-        /// at the end.
-        drift_ppm: i64,
-    },
-    /// Adds a delay to every sync of the disk.
-    SlowDisk {
-        /// Nodes whose disks are slow.
-        node: T,
-        /// Added delay.
-        delay: Duration,
-    },
-    /// Holds single threads back at system calls, so that other threads overtake them. Each hold is
-    /// a priority change point of PCT (Burckhardt, Kothari, Musuvathi, Nagarakatte, ASPLOS 2010).
-    SlowThreads {
-        /// Nodes whose threads are held back.
-        node: T,
-        /// How often, and for how long.
-        holds: Holds,
-    },
+    /// Changes each of these machines until the end.
+    Machine(T, MachineFault),
     /// Makes the disk fail at the first opportunity.
     Disk {
         /// Nodes whose disks fail.
@@ -179,83 +157,6 @@ pub struct LinkConditions {
     pub queue: Option<Duration>,
 }
 
-/// How threads are held back.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Holds {
-    /// A thread is held at one in this many calls, on average.
-    pub one_in: u32,
-    /// Maximum time of a hold, drawn uniformly for each.
-    pub delay: Duration,
-}
-
-/// Type of a fault, by the name of its field in a file. Backends state the types that they support.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
-#[strum(serialize_all = "snake_case")]
-pub enum FaultKind {
-    /// Cuts links.
-    Partition,
-    /// Changes link conditions.
-    Network,
-    /// Cuts the power.
-    PowerLoss,
-    /// Kills a process.
-    Kill,
-    /// Kills a process and starts it again.
-    Restart,
-    /// Stops a process gracefully.
-    Stop,
-    /// Pauses a process.
-    Pause,
-    /// Pauses a process and its clock.
-    Suspend,
-    /// Runs a copy of a node.
-    Clone,
-    /// Changes a clock.
-    Clock,
-    /// Delays the syncs of a disk.
-    SlowDisk,
-    /// Holds threads back.
-    SlowThreads,
-    /// Makes a disk fail.
-    Disk,
-    /// The system's action of this name.
-    Action(Name),
-}
-
-impl FaultKind {
-    /// The types that every system has, in the order in which messages list them.
-    pub const COMMON: [Self; 13] = [
-        Self::Partition,
-        Self::Network,
-        Self::PowerLoss,
-        Self::Kill,
-        Self::Restart,
-        Self::Stop,
-        Self::Pause,
-        Self::Suspend,
-        Self::Clone,
-        Self::Clock,
-        Self::SlowDisk,
-        Self::Disk,
-        Self::SlowThreads,
-    ];
-
-    /// Name of the field in a scenario file.
-    #[must_use]
-    pub fn name(&self) -> &str {
-        match self {
-            Self::Action(name) => name,
-            common => common.into(),
-        }
-    }
-}
-
-impl fmt::Display for FaultKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
 impl<T> Fault<T> {
     /// Type of the fault.
     #[must_use]
@@ -272,12 +173,8 @@ impl<T> Fault<T> {
             Self::Restart(_) => FaultKind::Restart,
             Self::Stop(_) => FaultKind::Stop,
             Self::Pause(_) => FaultKind::Pause,
-            Self::Suspend(_) => FaultKind::Suspend,
-            Self::Clone(_) => FaultKind::Clone,
+            Self::Machine(_, fault) => fault.kind(),
             Self::Action(action) => FaultKind::Action(action.name),
-            Self::Clock { .. } => FaultKind::Clock,
-            Self::SlowDisk { .. } => FaultKind::SlowDisk,
-            Self::SlowThreads { .. } => FaultKind::SlowThreads,
             Self::Disk { .. } => FaultKind::Disk,
         }
     }
@@ -286,7 +183,7 @@ impl<T> Fault<T> {
     #[must_use]
     pub fn name(&self) -> String {
         match self {
-            Self::Disk { fault, .. } => format!("disk-{}", fault.name()),
+            Self::Disk { fault, .. } => fault.full_name(),
             _ => self.kind().to_string(),
         }
     }
@@ -326,16 +223,10 @@ impl<T> Fault<T> {
             Self::Restart(target) => Fault::Restart(change(target)),
             Self::Stop(target) => Fault::Stop(change(target)),
             Self::Pause(target) => Fault::Pause(change(target)),
-            Self::Suspend(target) => Fault::Suspend(change(target)),
-            Self::Clone(target) => Fault::Clone(change(target)),
+            Self::Machine(target, fault) => Fault::Machine(change(target), fault),
             Self::Action(Action { name, rule, target, argument }) => {
                 Fault::Action(Action { name, rule, target: target.map(change), argument })
             }
-            Self::Clock { node, offset, drift_ppm } => {
-                Fault::Clock { node: change(node), offset, drift_ppm }
-            }
-            Self::SlowDisk { node, delay } => Fault::SlowDisk { node: change(node), delay },
-            Self::SlowThreads { node, holds } => Fault::SlowThreads { node: change(node), holds },
             Self::Disk { node, fault } => Fault::Disk { node: change(node), fault },
         }
     }
@@ -406,21 +297,8 @@ impl<T: fmt::Display> fmt::Display for Fault<T> {
             Self::Restart(target) => write!(f, "{target} is killed and starts again"),
             Self::Stop(target) => write!(f, "{target} is asked to stop"),
             Self::Pause(target) => write!(f, "{target} is paused"),
-            Self::Suspend(target) => write!(f, "{target} is suspended, and its clock stops"),
-            Self::Clone(target) => write!(f, "a copy of {target}, with its disk, runs beside it"),
+            Self::Machine(target, fault) => f.write_str(&fault.describe(target)),
             Self::Action(action) => action.fmt(f),
-            Self::Clock { node, offset, drift_ppm } => {
-                let offset = HumanDuration(*offset);
-                write!(f, "the clock of {node} jumps by {offset} and drifts by {drift_ppm} ppm")
-            }
-            Self::SlowDisk { node, delay } => {
-                let delay = HumanDuration(*delay);
-                write!(f, "each sync of {node} takes {delay} longer")
-            }
-            Self::SlowThreads { node, holds: Holds { one_in, delay } } => {
-                let delay = HumanDuration(*delay);
-                write!(f, "threads of {node} wait for up to {delay} at one call in {one_in}")
-            }
             Self::Disk { node, fault } => f.write_str(&fault.describe(node)),
         }
     }

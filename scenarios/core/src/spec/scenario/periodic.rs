@@ -12,7 +12,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::file::{WrittenPeriodic, inline};
-use super::random::{Generator, Random, name_of, services};
+use super::random::{Generator, Random, services};
 use super::{
     Action, DiskFault, End, Fault, FaultKind, GeneratedFaults, LinkConditions, Scenario,
     ScheduledFault, Target,
@@ -155,7 +155,7 @@ impl PeriodicFault {
     /// What it can hit: all nodes as one target, and services.
     fn targets(self, scenario: &Scenario) -> Vec<Target> {
         let kind = self.kind();
-        let name = self.disk_fault().map_or(kind.to_string(), name_of);
+        let name = self.disk_fault().map_or(kind.to_string(), DiskFault::full_name);
         let can_hit = |target: &Target| match kind {
             FaultKind::Partition | FaultKind::Network if target.is_node() => {
                 scenario.cluster.nodes > 1

@@ -30,16 +30,12 @@ pub use self::generator::{Generator, Rhythm};
 use self::services::Aim;
 pub use self::settings::Dimension;
 use self::style::Composer;
-use super::{CallKind, DiskFault, Fault, FaultKind, Scenario, ScheduledFault, Target};
+use super::{CallKind, DiskFault, FaultKind, Scenario, ScheduledFault, Target};
 use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
 use crate::spec::system::{ArgumentKind, NEW_LEADER};
 use crate::units::{HumanDuration, millis};
-
-/// The faults of disks that are drawn. Those that destroy synced data are not among them, since two
-/// of them may lose data in any system.
-const DISK_FAULTS: [DiskFault; 3] = [DiskFault::Full, DiskFault::TornTail, DiskFault::FailedFsync];
 
 /// What each seed draws.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -168,9 +164,10 @@ impl Scenario {
 
     /// The faults of disks that `random` may draw for the nodes, or for a service.
     fn disk_faults_at(&self, limits: &Random, target: Target) -> Vec<DiskFault> {
-        let mut faults = DISK_FAULTS.to_vec();
+        let mut faults = DiskFault::drawable();
         faults.retain(|&fault| {
-            self.may_draw(limits, &name_of(fault), target) && !limits.without_disk.contains(&fault)
+            self.may_draw(limits, &fault.full_name(), target)
+                && !limits.without_disk.contains(&fault)
         });
         faults
     }
@@ -201,7 +198,7 @@ impl Scenario {
     pub fn drawn_disk_faults(&self, limits: &Random) -> Vec<DiskFault> {
         let drawn: Vec<_> =
             self.drawn_targets().flat_map(|target| self.disk_faults_at(limits, target)).collect();
-        DISK_FAULTS.into_iter().filter(|fault| drawn.contains(fault)).collect()
+        DiskFault::drawable().into_iter().filter(|fault| drawn.contains(fault)).collect()
     }
 
     /// The types of faults that `random` may draw for some target.
@@ -225,8 +222,7 @@ impl Scenario {
             .actions
             .entries()
             .filter(|(_, rule)| rule.takes != ArgumentKind::Argument && !rule.is_command());
-        let common = FaultKind::COMMON.into_iter().filter(|kind| *kind != FaultKind::Clone);
-        common.chain(actions.map(|(name, _)| FaultKind::Action(Name::new(name))))
+        FaultKind::drawable().chain(actions.map(|(name, _)| FaultKind::Action(Name::new(name))))
     }
 
     /// Checks the names for [`Random::kinds`].
@@ -239,7 +235,7 @@ impl Scenario {
             return Err(Problem::Invalid(why.to_owned()));
         }
 
-        let known = names(self.drawable_kinds(), &DISK_FAULTS);
+        let known = names(self.drawable_kinds(), &DiskFault::drawable());
         if let Some(unknown) = kinds.iter().find(|kind| !known.contains(kind)) {
             let allowed = listed(&known);
             let message = format!("the fault \"{unknown}\" cannot be drawn; allowed: {allowed}");
@@ -249,15 +245,13 @@ impl Scenario {
     }
 }
 
-/// Name of a disk fault in `tolerates`, such as `disk-full`.
-pub(super) fn name_of(fault: DiskFault) -> String {
-    Fault::Disk { node: Target::Any, fault }.name()
-}
-
 /// Names of these kinds in `tolerates`, where each disk fault has its own.
 fn names(kinds: impl IntoIterator<Item = FaultKind>, of_disks: &[DiskFault]) -> Vec<String> {
     let others = kinds.into_iter().filter(|kind| *kind != FaultKind::Disk);
-    others.map(|kind| kind.to_string()).chain(of_disks.iter().copied().map(name_of)).collect()
+    others
+        .map(|kind| kind.to_string())
+        .chain(of_disks.iter().copied().map(DiskFault::full_name))
+        .collect()
 }
 
 /// Draws the scenario of a seed for real programs.

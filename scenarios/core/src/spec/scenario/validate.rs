@@ -37,16 +37,16 @@ pub(super) fn parse(
 fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Located<Scenario> {
     let mut document = DeTable::parse(text).map_err(of_toml)?;
 
-    // The format refuses unknown fields, so those that only this system has are taken out first.
+    // The format refuses unknown fields, so those that it cannot know are taken out first.
     let mut has_sections = false;
     for name in sut.hooks.sections() {
         has_sections |= document.get_mut().remove(*name).is_some();
     }
-    let actions = faults::take_actions(&sut.system, document.get_mut());
+    let kinds = faults::take_kinds(&sut.system, document.get_mut());
     let expect = document.get_ref().get("expect").cloned();
 
     let written: file::File =
-        deserialize(document).map_err(|error| faults::with_actions(&sut.system, error))?;
+        deserialize(document).map_err(|error| faults::with_kinds(&sut.system, error))?;
     if written.name.get_ref().trim().is_empty() || written.name.get_ref().contains(char::is_control)
     {
         return Err(out_of_range(&written.name, "name", "one line that says what happens"));
@@ -90,7 +90,7 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         scenario.limits = limits(written, &scenario)?;
     }
 
-    scenario.faults = faults::all(&scenario, written.fault, actions)?;
+    scenario.faults = faults::all(&scenario, written.fault, kinds)?;
     if has_sections {
         sut.hooks.read_sections(text, &mut scenario)?;
     }

@@ -5,6 +5,7 @@ use toml::Spanned;
 use super::{ArgumentKind, Builtin, Client, Description, OrderedTable, Role, Serves, Template};
 use crate::name::Name;
 use crate::problem::{Located, Problem, Span, listed, out_of_range};
+use crate::spec::scenario::{FaultKind, tolerable_names};
 use crate::workload;
 
 /// Placeholders that every text has.
@@ -15,35 +16,9 @@ pub(super) const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
 /// The placeholders that a node has if the system has groups.
 pub(super) const OF_GROUP: [&str; 2] = ["group", "group_first_ip"];
 
-/// The kinds of faults that every system can name in `tolerates`.
-const FAULTS: [&str; 18] = [
-    "partition",
-    "network",
-    "kill",
-    "restart",
-    "stop",
-    "pause",
-    "power_loss",
-    "suspend",
-    "clock",
-    "slow_disk",
-    "slow_threads",
-    "disk-full",
-    "disk-failed-fsync",
-    "disk-torn-tail",
-    "disk-lost-writes",
-    "disk-bit-flip",
-    "disk-replaced",
-    "disk-old-copy",
-];
-
-/// The faults that a system tolerates unless it says otherwise.
-pub(super) const TOLERATED: &[&str] = FAULTS.split_at(6).0;
-
-/// Words that scenario files use as targets and as fields of a fault.
+/// Words that scenario files use as targets and as fields of a fault, besides its kinds.
 const RESERVED: &str = "follower writer replica shard majority minority any node idle all clients \
-    at when after start_by until for partition network power_loss kill restart stop pause suspend \
-    clone clock slow_disk slow_threads disk point caller";
+    at when after start_by until for point caller";
 
 fn invalid<T>(span: Span, message: impl Into<String>) -> Located<T> {
     Err((span, Problem::Invalid(message.into())))
@@ -157,6 +132,7 @@ fn keys<T>(table: &OrderedTable<T>) -> impl Iterator<Item = &Spanned<String>> {
 /// Refuses names that would be ambiguous: in a scenario, or as placeholders.
 fn names(system: &Description) -> Located<()> {
     let mut words: Vec<&str> = RESERVED.split_whitespace().collect();
+    words.extend(FaultKind::COMMON.iter().map(FaultKind::name));
     for name in keys(&system.roles).chain(keys(&system.services)).chain(keys(&system.actions)) {
         Name::read(name.get_ref(), name.span())?;
         claim(name, &mut words)?;
@@ -233,12 +209,14 @@ fn among(name: &Spanned<String>, field: &str, known: Vec<&str>) -> Located<()> {
 
 /// Checks what a scenario may leave to the system: its faults, its workload and its size.
 fn scenario_defaults(system: &Description) -> Located<()> {
+    let names = tolerable_names();
+    let common = names.iter().map(String::as_str);
     for fault in system.tolerates.iter().flatten() {
-        among(fault, "the fault", FAULTS.into_iter().chain(system.actions.names()).collect())?;
+        among(fault, "the fault", common.clone().chain(system.actions.names()).collect())?;
     }
     for (_, service) in system.services.entries() {
         for fault in service.tolerates.iter().flatten() {
-            among(fault, "the fault", FAULTS.into())?;
+            among(fault, "the fault", common.clone().collect())?;
         }
     }
 

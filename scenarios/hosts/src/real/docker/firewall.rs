@@ -32,19 +32,10 @@ pub(super) struct Firewall {
     pids: BTreeMap<Ipv4Addr, String>,
 }
 
-/// Reason why this machine cannot cut links, or `None` if it can.
-pub(crate) fn cannot_cut() -> Option<String> {
-    if !nix::unistd::geteuid().is_root() {
-        let why = "only root can partition containers; run as root, or use the backend local";
-        return Some(why.to_owned());
-    }
-
+/// Whether this process can cut the links between containers.
+pub(crate) fn can_cut() -> bool {
     let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
-    let missing = ["iptables", "nsenter"].into_iter().find(|program| !is_there(program))?;
-    Some(format!(
-        "partitioning containers needs iptables and nsenter, and {missing} is missing; run \
-         `apt-get install iptables util-linux`, or use the backend local"
-    ))
+    nix::unistd::geteuid().is_root() && ["iptables", "nsenter"].into_iter().all(is_there)
 }
 
 impl Firewall {

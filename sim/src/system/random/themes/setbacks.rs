@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use testbed::spec::scenario::{
-    BitFlipTarget, DiskFault, Fault, Group, LinkConditions, ScheduledFault, Target,
+    BitFlipTarget, DiskFault, Fault, Group, LinkConditions, MachineFault, ScheduledFault, Target,
 };
 
 use super::{Draw, SECOND_MS, at_ms, during, when};
@@ -134,7 +134,11 @@ impl Draw<'_> {
                 let age = format!("{}ms", self.common.rng.random_range(1..80));
                 let backup = toml::Table::from_iter([("backup".to_owned(), age.into())]);
                 vec![
-                    during(Fault::SlowDisk { node: only(Target::All), delay: delay / 8 }, at, end),
+                    during(
+                        Fault::Machine(only(Target::All), MachineFault::SlowDisk(delay / 8)),
+                        at,
+                        end,
+                    ),
                     self.command_at(at, self.move_all(other, shard)),
                     self.optional(when(step, of), action::with(&LOST_RECORDS, backup), SECOND_MS),
                 ]

@@ -30,10 +30,12 @@ use std::time::Duration;
 use arrayvec::ArrayString;
 use serde::{Deserialize, Serialize, Serializer};
 
+use super::table::DISK_FAULTS;
+use crate::problem::listed;
 use crate::units::HumanDuration;
 
 /// Default age of an `old-copy`.
-const COPY_AGE: Duration = Duration::from_secs(2);
+pub(super) const COPY_AGE: Duration = Duration::from_secs(2);
 
 /// Type of a disk fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
@@ -136,9 +138,9 @@ impl Serialize for FilePattern {
 /// Error: unknown disk fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown disk fault \"{0}\"; allowed: failed-fsync, full, low-space, lost-writes, torn-tail, \
-     power-loss-in-checkpoint, power-loss-in-snapshot, bit-flip, replaced, old-copy (a slow disk \
-     is slow_disk = {{ node = \"writer(0)\", delay = \"50ms\" }})"
+    "unknown disk fault \"{0}\"; allowed: {all} (a slow disk is \
+     slow_disk = {{ node = \"writer(0)\", delay = \"50ms\" }})",
+    all = listed(DiskFault::all().map(DiskFault::name))
 )]
 pub struct UnknownDiskFault(pub String);
 
@@ -147,8 +149,7 @@ impl FromStr for DiskFault {
 
     /// Finds a fault by its name. Its other fields have default values.
     fn from_str(text: &str) -> Result<Self, UnknownDiskFault> {
-        Self::ALL
-            .into_iter()
+        Self::all()
             .find(|fault| fault.name() == text)
             .ok_or_else(|| UnknownDiskFault(text.to_owned()))
     }
@@ -163,21 +164,15 @@ impl TryFrom<String> for DiskFault {
 }
 
 impl DiskFault {
-    /// One value of each type, with bit flips in every part of the data.
-    pub const ALL: [Self; 12] = [
-        Self::FailedFsync,
-        Self::Full,
-        Self::LowSpace,
-        Self::LostWrites,
-        Self::TornTail,
-        Self::PowerLossInCheckpoint,
-        Self::PowerLossInSnapshot,
-        Self::BitFlip(BitFlipTarget::Sealed),
-        Self::BitFlip(BitFlipTarget::Tail),
-        Self::BitFlip(BitFlipTarget::Engine),
-        Self::Replaced,
-        Self::OldCopy(COPY_AGE),
-    ];
+    /// One fault of each name, with its default values.
+    pub fn all() -> impl Iterator<Item = Self> {
+        DISK_FAULTS.iter().map(|row| row.fault)
+    }
+
+    /// Name in `tolerates`, such as `disk-full`.
+    pub(crate) fn full_name(self) -> String {
+        format!("disk-{}", self.name())
+    }
 
     /// Name in a file.
     #[must_use]
@@ -250,13 +245,13 @@ mod tests {
 
     #[test]
     fn every_disk_fault_is_read_as_it_is_written() {
-        for fault in DiskFault::ALL {
+        for fault in DiskFault::all() {
             let read: DiskFault = fault.name().parse().unwrap();
             assert_eq!(read.name(), fault.name());
         }
         for text in ["", "slow", "failed_fsync", "full disk"] {
             let refused = text.parse::<DiskFault>().unwrap_err().to_string();
-            assert!(refused.contains("failed-fsync, full"), "{refused}");
+            assert!(refused.contains("full, torn-tail"), "{refused}");
         }
     }
 }

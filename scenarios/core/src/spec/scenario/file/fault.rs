@@ -7,8 +7,7 @@ use toml::Spanned;
 use super::inline;
 use crate::spec::pattern::Pattern;
 use crate::spec::scenario::{
-    self, BitFlipTarget, Call, Count, DiskFault, Fault, FilePattern, Group, Holds, LinkConditions,
-    Side,
+    self, BitFlipTarget, Call, Count, DiskFault, Fault, FilePattern, Group, LinkConditions, Side,
 };
 use crate::units::{Bandwidth, HumanDuration};
 
@@ -36,7 +35,7 @@ impl Names {
     }
 }
 
-/// `[[fault]]`: one start, one type, at most one end. The system's actions are taken out before.
+/// `[[fault]]`: one start, one type, at most one end. The field of the type is taken out before.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FaultFields {
@@ -55,21 +54,6 @@ pub(crate) struct FaultFields {
     /// End: after this time since the start.
     #[serde(rename = "for")]
     pub(crate) lasting: Option<Spanned<HumanDuration>>,
-
-    // The types of faults.
-    pub(crate) partition: Option<Spanned<Partition>>,
-    pub(crate) network: Option<Spanned<Network>>,
-    pub(crate) power_loss: Option<Spanned<Names>>,
-    pub(crate) kill: Option<Spanned<Names>>,
-    pub(crate) restart: Option<Spanned<Names>>,
-    pub(crate) stop: Option<Spanned<Names>>,
-    pub(crate) pause: Option<Spanned<Names>>,
-    pub(crate) suspend: Option<Spanned<Names>>,
-    pub(crate) clone: Option<Spanned<Names>>,
-    pub(crate) clock: Option<Spanned<Clock>>,
-    pub(crate) slow_disk: Option<Spanned<SlowDisk>>,
-    pub(crate) disk: Option<Spanned<Disk>>,
-    pub(crate) slow_threads: Option<Spanned<SlowThreads>>,
 }
 
 /// `point = {…}`: `before` or `after` a call. By default it is the first one of the fault's target.
@@ -81,15 +65,6 @@ pub(crate) struct Point {
     pub(crate) matching: Option<Pattern>,
     pub(crate) nth: Option<u32>,
     pub(crate) node: Option<Names>,
-}
-
-/// `slow_threads = {…}`.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct SlowThreads {
-    pub(crate) node: Names,
-    pub(crate) one_in: u32,
-    pub(crate) delay: HumanDuration,
 }
 
 /// `partition = {…}`: `isolate` (with or without `from`), or `split`, or `one_way`, or `bridge`, or
@@ -131,25 +106,6 @@ pub(crate) struct Network {
     pub(crate) queue: Option<HumanDuration>,
     pub(crate) from: Option<Names>,
     pub(crate) to: Option<Names>,
-}
-
-/// `clock = {…}`: at least one of `offset` and `drift_ppm`.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Clock {
-    pub(crate) node: Names,
-    #[serde(default)]
-    pub(crate) offset: HumanDuration,
-    #[serde(default)]
-    pub(crate) drift_ppm: i64,
-}
-
-/// `slow_disk = {…}`.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct SlowDisk {
-    pub(crate) node: Names,
-    pub(crate) delay: HumanDuration,
 }
 
 /// `disk = {…}`: a disk fault. A `bit-flip` needs `files` or `where`. An `old-copy` has an `age`
@@ -199,19 +155,9 @@ impl Fault {
             | Fault::Kill(group)
             | Fault::Restart(group)
             | Fault::Stop(group)
-            | Fault::Pause(group)
-            | Fault::Suspend(group)
-            | Fault::Clone(group) => inline(&group),
+            | Fault::Pause(group) => inline(&group),
 
-            Fault::Clock { node, offset, drift_ppm } => {
-                inline(&Clock { node, offset: HumanDuration(offset), drift_ppm })
-            }
-            Fault::SlowDisk { node, delay } => {
-                inline(&SlowDisk { node, delay: HumanDuration(delay) })
-            }
-            Fault::SlowThreads { node, holds: Holds { one_in, delay } } => {
-                inline(&SlowThreads { node, one_in, delay: HumanDuration(delay) })
-            }
+            Fault::Machine(node, fault) => fault.to_toml(node),
             Fault::Disk { node, fault } => disk_to_toml(node, fault),
 
             Fault::Action(action) => match action.target {

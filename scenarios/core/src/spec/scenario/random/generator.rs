@@ -101,54 +101,37 @@ impl<'a> Generator<'a> {
     /// # Panics
     /// If the kind is an action that the system lacks.
     pub fn fault(&mut self, kind: FaultKind) -> Fault {
-        match kind {
-            FaultKind::Partition => self.partition(),
-            FaultKind::Network => Fault::Network {
-                conditions: LinkConditions {
-                    loss: self.chance(self.loss_percent_max()),
-                    duplicate: self.chance(20),
-                    reorder: self.chance(40),
-                    reorder_delay: None,
-                    bandwidth: None,
-                    queue: None,
-                    delay: self.delay(1..=150),
-                },
-                from: self.rng.random_bool(0.5).then(|| self.group()),
-                to: self.rng.random_bool(0.5).then(|| Target::All.into()),
-            },
+        kind.draw(self)
+    }
 
-            FaultKind::PowerLoss => Fault::PowerLoss(self.group()),
-            FaultKind::Kill => Fault::Kill(self.process()),
-            FaultKind::Restart => Fault::Restart(self.group()),
-            FaultKind::Stop => Fault::Stop(self.group()),
-            FaultKind::Pause => Fault::Pause(self.process()),
-            FaultKind::Suspend => Fault::Suspend(self.group()),
-            FaultKind::Clone => Fault::Clone(self.one_node()),
-            FaultKind::SlowThreads => {
-                Fault::SlowThreads { node: self.group(), holds: self.holds() }
-            }
-            FaultKind::Clock => Fault::Clock {
-                node: self.group(),
-                offset: Duration::from_millis(self.rng.random_range(1..=10_000)),
-                drift_ppm: self.rng.random_range(-self.drift_ppm_max..=self.drift_ppm_max),
-            },
+    /// The system's action of this name.
+    pub(crate) fn action(&mut self, name: &str) -> Fault {
+        let action = Action::of(self.scenario.system(), name);
 
-            FaultKind::SlowDisk => {
-                Fault::SlowDisk { node: self.group(), delay: self.delay(5..=300) }
-            }
-            FaultKind::Disk => Fault::Disk {
-                node: self.group(),
-                fault: *self.disk_faults.choose(self.rng).expect("one is tolerated"),
-            },
+        // What a command of the user does to several nodes at once is unknown.
+        let is_single =
+            action.rule.takes == ArgumentKind::Node || !self.scenario.profile().is_built_in;
+        let target = Some(if is_single { self.one_node() } else { self.group() });
+        Fault::Action(Action { target, ..action })
+    }
 
-            FaultKind::Action(name) => {
-                let action = Action::of(self.scenario.system(), &name);
-                let is_single =
-                    action.rule.takes == ArgumentKind::Node || !self.scenario.profile().is_built_in;
-                let target = Some(if is_single { self.one_node() } else { self.group() });
-                Fault::Action(Action { target, ..action })
-            }
+    /// Worse conditions on some links.
+    pub(crate) fn network(&mut self) -> Fault {
+        Fault::Network {
+            conditions: LinkConditions {
+                loss: self.chance(self.loss_percent_max()),
+                duplicate: self.chance(20),
+                reorder: self.chance(40),
+                delay: self.delay(1..=150),
+                ..LinkConditions::default()
+            },
+            from: self.rng.random_bool(0.5).then(|| self.group()),
+            to: self.rng.random_bool(0.5).then(|| Target::All.into()),
         }
+    }
+
+    pub(crate) fn disk_fault(&mut self) -> DiskFault {
+        *self.disk_faults.choose(self.rng).expect("one is tolerated")
     }
 
     /// A cut of some links, in one direction or in both.
@@ -200,7 +183,7 @@ impl<'a> Generator<'a> {
     }
 
     /// Holds of threads. Rare ones are long, and frequent ones short, so that the program keeps up.
-    pub(super) fn holds(&mut self) -> Holds {
+    pub(crate) fn holds(&mut self) -> Holds {
         let one_in = self.one_of(&[3, 10, 30, 100, 300]);
         Holds { one_in, delay: Duration::from_millis(one_in.into()) }
     }
@@ -232,7 +215,7 @@ impl<'a> Generator<'a> {
     }
 
     /// Usually nodes, sometimes the service.
-    fn process(&mut self) -> Group {
+    pub(crate) fn process(&mut self) -> Group {
         match self.service {
             Some(service) if self.rng.random_bool(0.15) => Target::Service(service).into(),
             _ => self.group(),

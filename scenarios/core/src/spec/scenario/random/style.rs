@@ -13,7 +13,8 @@ use super::generator::Generator;
 use super::generator::timing::{Rhythm, between, is_certain};
 use crate::spec::scenario::FaultKind::{self, Disk, Kill, Partition, Pause, PowerLoss, Restart};
 use crate::spec::scenario::{
-    CallKind, Fault, Group, LinkConditions, Point, ScheduledFault, Side, Target, Transport,
+    CallKind, Fault, Group, LinkConditions, MachineFault, Point, ScheduledFault, Side, Target,
+    Transport,
 };
 use crate::units::millis;
 
@@ -344,12 +345,12 @@ impl Composer<'_> {
 
     fn slow_disk(&mut self) -> Part {
         let delay = self.generator.timeout_times(&[0.01, 0.03, 0.06]);
-        self.throughout(Fault::SlowDisk { node: Target::All.into(), delay })
+        self.throughout(Fault::Machine(Target::All.into(), MachineFault::SlowDisk(delay)))
     }
 
     fn slow_threads(&mut self) -> Part {
         let holds = self.generator.holds();
-        self.throughout(Fault::SlowThreads { node: Target::All.into(), holds })
+        self.throughout(Fault::Machine(Target::All.into(), MachineFault::SlowThreads(holds)))
     }
 
     /// A fault that slows everything, and so widens the windows that others must hit.

@@ -5,63 +5,27 @@ mod targets;
 mod times;
 
 use toml::Spanned;
-use toml::de::{DeTable, DeValue};
 
+pub(super) use self::kind::{take_kinds, with_kinds};
 use super::trust;
-use crate::name::Name;
 use crate::problem::{Located, Problem, Span, contradiction};
+use crate::spec::scenario::fault::read::Field;
 use crate::spec::scenario::file::fault::{self as file, FaultFields};
 use crate::spec::scenario::{
     DiskFault, Fault, Group, Point, Scenario, ScheduledFault, Side, Target,
 };
-use crate::spec::system::System;
-
-/// The actions of one `[[fault]]`, with their values.
-pub(super) type Actions<'a> = Vec<(Name, Spanned<DeValue<'a>>)>;
-
-/// Removes the actions of a system from the faults of a file. Returns those of each fault.
-pub(super) fn take_actions<'a>(system: &System, file: &mut DeTable<'a>) -> Vec<Actions<'a>> {
-    let Some(DeValue::Array(faults)) = file.get_mut("fault").map(Spanned::get_mut) else {
-        return Vec::new();
-    };
-
-    let take = |fault: &mut Spanned<DeValue<'a>>| {
-        let DeValue::Table(fields) = fault.get_mut() else { return Vec::new() };
-        system
-            .base()
-            .actions
-            .names()
-            .filter_map(|name| Some((Name::new(name), fields.remove(name)?)))
-            .collect()
-    };
-    faults.iter_mut().map(take).collect()
-}
-
-/// Adds the actions of a system to an error that lists the fields of a fault.
-pub(super) fn with_actions(
-    system: &System,
-    (span, mut problem): (Span, Problem),
-) -> (Span, Problem) {
-    // Serde lists the allowed fields only in the text of its error.
-    if let Problem::Invalid(message) = &mut problem
-        && message.contains("allowed: `at`, `when`")
-    {
-        message.extend(system.base().actions.names().map(|name| format!(", `{name}`")));
-    }
-    (span, problem)
-}
 
 /// Validates the faults and refuses duplicates. Faults may overlap. An effect that two of them have
 /// lasts until both have ended.
 pub(super) fn all(
     scenario: &Scenario,
     written: Vec<Spanned<FaultFields>>,
-    actions: Vec<Actions<'_>>,
+    kinds: Vec<Vec<Field<'_>>>,
 ) -> Located<Vec<ScheduledFault>> {
     let mut faults: Vec<ScheduledFault> = Vec::new();
-    for (written, actions) in written.into_iter().zip(actions) {
+    for (written, kinds) in written.into_iter().zip(kinds) {
         let span = written.span();
-        let fault = scheduled_fault(scenario, written, actions)?;
+        let fault = scheduled_fault(scenario, written, kinds)?;
 
         if let Some(twin) = faults.iter().position(|other| *other == fault) {
             let why =
@@ -77,12 +41,12 @@ pub(super) fn all(
 fn scheduled_fault(
     scenario: &Scenario,
     written: Spanned<FaultFields>,
-    actions: Actions<'_>,
+    kinds: Vec<Field<'_>>,
 ) -> Located<ScheduledFault> {
     let table_at = written.span();
-    let mut written = written.into_inner();
+    let written = written.into_inner();
 
-    let fault = kind::take(scenario, &mut written, actions, &table_at)?;
+    let fault = kind::read(scenario, kinds, &table_at)?;
     let fault_at = fault.span();
     let at_fault = |problem| (fault_at.clone(), problem);
     let fault = targets::read(scenario, fault.into_inner()).map_err(at_fault)?;

@@ -2,7 +2,7 @@
 
 use crate::problem::{Problem, listed};
 use crate::spec::scenario::file::fault::Names;
-use crate::spec::scenario::{Action, Fault, FaultKind, Group, Scenario, Target, target};
+use crate::spec::scenario::{Action, Fault, Group, Scenario, Target, target};
 use crate::spec::system::ArgumentKind;
 
 /// Minimum size of a ring. In a smaller one, each node still reaches all others.
@@ -36,13 +36,7 @@ pub(super) fn group(scenario: &Scenario, names: &Names) -> Result<Group, Problem
 /// Refuses empty groups, and services or clients in a fault that cannot hit them.
 pub(super) fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
     let has_machines = !scenario.sut.hooks.models_services();
-    let can_hit = |target: &Target| match fault {
-        _ if target.is_node() => true,
-        Fault::Kill(_) | Fault::Pause(_) => true,
-        Fault::Ring(_) | Fault::Clone(_) | Fault::Action(_) => false,
-        Fault::Network { .. } => has_machines,
-        _ => fault.kind() == FaultKind::Partition || (has_machines && *target != Target::Clients),
-    };
+    let can_hit = |target: &Target| fault.can_hit(*target, has_machines);
 
     for Group(targets) in fault.targets() {
         if targets.is_empty() {
