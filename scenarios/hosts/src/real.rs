@@ -165,8 +165,11 @@ impl RealBackend {
     ) -> Result<(Arc<C>, Runtime), Error> {
         interrupt::listen();
 
-        let sandbox = Sandbox::claim(None)?;
+        // Only servers listen on addresses, which the number of a sandbox keeps apart.
+        let listens = self != Self::Plain || !scenario.variant().process.is_empty();
+        let sandbox = if listens { Sandbox::claim(None)? } else { Sandbox::private()? };
         let subnet = match self {
+            _ if !listens => OWN_SUBNET,
             Self::Local => OWN_SUBNET,
             Self::Plain => sandbox.loopback(),
             Self::Docker => [10, 77, sandbox.number()],
