@@ -89,8 +89,11 @@ fn durable_service_survives_every_fault_that_keeps_its_data() {
 #[test]
 #[ignore = "needs servers"]
 fn power_loss_of_a_stateless_node_is_conclusive() {
-    for (then, code) in [("rm /tmp/x", 0), ("mv /tmp/x /tmp/y", 3)] {
-        let script = format!("sleep 0.7; echo x > /tmp/x; {then}");
+    // The power loss reaches /tmp, which it empties, but not {shared}.
+    let shared = "{shared}/{name}";
+    for (file, then, code) in [(shared, "rm $f", 0), (shared, "mv $f $f.y", 3), ("/tmp/x", ":", 0)]
+    {
+        let script = format!("sleep 0.7; f={file}; echo x > $f; {then}");
         let site = site(&[DURABLE, ("echo x > {dir}/data/x", &script)]);
         with_faults(&site, RUN, &["power_loss = 'all'"]).assert(code, &[]);
     }
