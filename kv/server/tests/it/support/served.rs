@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use hosts::servers::{Process, Signal};
+use hosts::servers::{ProcessGroup, Signal};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -17,7 +17,7 @@ pub(crate) fn kv() -> Command {
 
 /// Running process. It is stopped at the end of the test, also after a panic.
 pub(crate) struct Served {
-    process: Process,
+    process: ProcessGroup,
     says: mpsc::Receiver<String>,
 }
 
@@ -32,7 +32,7 @@ impl Served {
     pub(crate) fn run(command: &mut Command) -> Self {
         command.stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = Process::spawn(command).unwrap();
+        let mut process = ProcessGroup::spawn(command).unwrap();
         let stdout = BufReader::new(process.child().stdout.take().unwrap());
         let (tell, says) = mpsc::channel();
         std::thread::spawn(move || {
