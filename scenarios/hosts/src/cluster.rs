@@ -296,6 +296,8 @@ impl Cluster for ServerCluster {
         self.fault_log.note(what, began, self.now(), done.as_ref().err());
         match done {
             Ok(what) => Ok(what),
+            // The log fails the run. The host must start again, or the system would get the blame.
+            Err(_) if fault.replaces_data() => Ok(format!("the data of {host} cannot be replaced")),
             Err(_) => std::future::pending().await, // A fault that never happens fails the run.
         }
     }
