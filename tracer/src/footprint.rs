@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use crate::launch::Init;
+use crate::init::Init;
 
 /// The directories that the kernel makes up.
 const SYNTHETIC: [&str; 3] = ["/proc", "/sys", "/dev"];

@@ -44,7 +44,8 @@
 //! | `tracee.rs` | processes, threads, descriptors and timers |
 //! | `cluster.rs`, `log.rs`, `capture.rs` | what all programs share; records of calls and packets |
 //! | `footprint.rs` | the files of the machine that programs have used, for a cache |
-//! | `launch.rs`, `config.rs` | the namespaces and the directories of a machine, and `exec` |
+//! | `launch.rs`, `config.rs` | the namespaces and the directories of a machine |
+//! | `init.rs`, `command.rs` | its first process, which starts its programs |
 //! | `hook.rs` | how the caller follows a program, and stops it at a call |
 //! | `disk.rs`, `vdso.rs`, `clock.rs`, `interface.rs` | a machine's disk, clock and interfaces |
 //! | `files.rs`, `inodes.rs` | on whose disk a file is; the numbers and times that it shows |
@@ -57,12 +58,14 @@ mod call;
 mod capture;
 mod clock;
 mod cluster;
+mod command;
 mod config;
 mod disk;
 mod error;
 mod files;
 mod footprint;
 mod hook;
+mod init;
 mod inodes;
 mod interface;
 mod launch;
@@ -77,7 +80,8 @@ mod vdso;
 mod watchdog;
 
 pub use self::clock::{UPTIME, WALL};
-pub use self::config::{Command, Config, Machine, User};
+pub use self::command::Command;
+pub use self::config::{Config, Machine, User};
 pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Losses};
 pub use self::error::Error;
 pub use self::footprint::{Access, Footprint};

@@ -7,7 +7,8 @@ use std::time::Duration;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use world::Network;
 
-use crate::config::{Command, Config, Machine};
+use crate::command::Command;
+use crate::config::{Config, Machine};
 use crate::error::Error;
 use crate::launch::Isolation;
 use crate::tracer::Tracer;

@@ -29,10 +29,10 @@ use self::thread::{Event, Number, Thread, Wait, WakeReason};
 use self::timer::{SignalTimer, TimerId};
 use crate::abi::{Fd, Ptr};
 use crate::cluster::{Cluster, Notice, Recipient};
-use crate::config::Command;
+use crate::command::Command;
 use crate::error::Error;
 use crate::hook::Hook;
-use crate::launch::Child;
+use crate::init::Child;
 use crate::sys::{self, Resume, Status, Stop};
 
 /// Maximum numbers of processes and threads that a program has at one time.

@@ -41,8 +41,8 @@ use crate::host::disks::Disks;
 use crate::host::launch::Process;
 use crate::host::layout::Layout;
 use crate::host::process::Signal;
+use crate::host::small_disk::Ballast;
 use crate::host::{Hardware, Hosts};
-use crate::real::disk::Ballast;
 
 /// Poll interval for processes that exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

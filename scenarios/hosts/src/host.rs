@@ -11,6 +11,7 @@
 //! | `environment.rs` | the variables of programs in virtual time |
 //! | `excerpt.rs`, `printed.rs` | the lines of a log that a message shows; those of a page |
 //! | `data.rs`, `disks.rs` | the data of a node; its disk in virtual time, and the faults of that |
+//! | `small_disk.rs` | a disk that can be filled in real time |
 //! | `points.rs` | the system calls of nodes in virtual time, and faults at one of them |
 //! | `assertions.rs` | what programs assert themselves |
 //! | `user.rs` | the user of servers that refuse root |
@@ -33,6 +34,7 @@ pub(crate) mod printed;
 pub(crate) mod process;
 pub(crate) mod relay;
 pub mod sandbox;
+pub(crate) mod small_disk;
 pub(crate) mod strays;
 pub(crate) mod user;
 #[cfg(target_os = "linux")]

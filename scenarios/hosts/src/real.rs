@@ -10,12 +10,11 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `processes.rs`, `disk.rs` | hosts as processes; their data |
+//! | `processes.rs` | hosts as processes |
 //! | `namespaces.rs`, `router.rs` | a network for these, without root |
 //! | `isolation.rs` | the name, the IPC and the `/tmp` of each of them |
 //! | `docker.rs` | hosts as containers |
 
-pub(crate) mod disk;
 mod docker;
 #[cfg(target_os = "linux")]
 mod isolation;
@@ -44,8 +43,8 @@ use crate::cluster::ServerCluster;
 use crate::cluster::phases::Phases;
 use crate::cluster::probe::Setup;
 use crate::error::{Error, cannot_start};
-use crate::host::Hosts;
 use crate::host::clock::{MachineClock, RunClock};
+use crate::host::{Hosts, small_disk};
 pub use crate::host::{layout, sandbox};
 
 /// Where the processes of a system run.
@@ -117,11 +116,12 @@ impl Backend for RealBackend {
     fn memory(&self, scenario: &Scenario) -> u64 {
         // A disk that can be filled is a file system in memory.
         let may_fill = |host: &Target| {
-            disk::is_filled(scenario, *host)
+            small_disk::is_filled(scenario, *host)
                 || (scenario.random.is_some() && scenario.variant().tolerates("disk-full", *host))
         };
         let hosts = scenario.nodes().map(Endpoint::Node).chain(scenario.services());
-        disk::size(scenario).saturating_mul(hosts.map(Target::from).filter(may_fill).count() as u64)
+        small_disk::size(scenario)
+            .saturating_mul(hosts.map(Target::from).filter(may_fill).count() as u64)
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {

@@ -8,10 +8,10 @@ use std::ffi::CString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::init::{FIRST_FREE, Step};
-use super::{c_string, sysfs};
+use super::sysfs;
 use crate::config::{Config, Machine};
 use crate::error::Error;
+use crate::init::{FIRST_FREE, Step, c_string};
 
 /// Where programs see the directory of their run. The real machine needs no such path.
 pub const MOUNT_POINT: &str = "/tmp/splitbrain-nodes";

@@ -5,10 +5,10 @@ use std::os::fd::OwnedFd;
 
 use rustix::fs::{Stat, fstat};
 
-use crate::config::Command;
+use crate::command::Command;
 use crate::error::{Error, failed};
+use crate::init::Child;
 use crate::inodes::FileId;
-use crate::launch::Child;
 
 /// The buffered standard streams of a program.
 #[derive(Clone, Debug, Default)]

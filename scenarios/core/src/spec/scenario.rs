@@ -12,6 +12,7 @@
 //! be run again by itself.
 
 mod checks;
+mod endpoint;
 mod error;
 mod expect;
 mod fault;
@@ -30,14 +31,15 @@ mod write;
 
 use std::collections::BTreeMap;
 
+pub use self::endpoint::Endpoint;
 pub use self::error::ScenarioError;
 pub use self::expect::{Expectation, Expectations, SEEDS_TO_SHOW_VIOLATION};
 pub use self::fault::capability::{Capability, Need};
 pub use self::fault::disk::{
     BitFlipTarget, DiskFault, FilePattern, InvalidFilePattern, UnknownDiskFault,
 };
+pub(crate) use self::fault::lookup::fault_names;
 pub use self::fault::machine::{Holds, MachineFault};
-pub(crate) use self::fault::row::{is_tolerated, tolerable_names};
 pub use self::fault::table::FaultKind;
 pub use self::fault::{Action, Fault, LinkConditions};
 pub use self::installed::{NotInstalled, search_path};
@@ -48,7 +50,6 @@ pub use self::random::{Dimension, GeneratedFaults, Generator, Random, Rhythm, Su
 pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, GroupTarget, ShortTarget, Target};
-use crate::cluster::Endpoint;
 use crate::name::Name;
 use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;

@@ -14,7 +14,7 @@ mod variants;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub use self::client::{Builtin, Client, Isolation, Serves};
@@ -22,10 +22,10 @@ pub use self::file::*;
 pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};
 pub use self::parameter::{Parameter, text};
 pub use self::template::Template;
+pub(crate) use self::validate::FaultNames;
 use crate::name::Name;
 pub use crate::ordered_table::OrderedTable;
 use crate::problem::{LineError, Problem, listed};
-use crate::spec::scenario::{Target, is_tolerated};
 use crate::workload::Check;
 
 /// Name and text of the system files that come with the program.
@@ -63,7 +63,7 @@ pub struct System {
     /// The text of its file, which the directory of a run keeps.
     pub text: Option<String>,
     /// At least one. The first is the default.
-    variants: Vec<Variant>,
+    pub(super) variants: Vec<Variant>,
 }
 
 /// A variant of a system.
@@ -128,33 +128,13 @@ pub enum SystemError {
 }
 
 impl System {
-    /// Returns the shipped system of that name. If there is none, reads the file with that path.
-    ///
-    /// # Errors
-    /// One line that names the file, the line, the invalid value and the allowed ones.
-    pub fn find(name_or_file: &str) -> Result<Self, SystemError> {
-        if let Some((name, text)) = SHIPPED.iter().find(|(name, _)| *name == name_or_file) {
-            return Ok(Self {
-                text: Some((*text).to_owned()),
-                ..Self::parse(name, name, &[text])?
-            });
-        }
-
-        let path = Path::new(name_or_file);
-        let unreadable = |source| SystemError::Unreadable { path: path.to_owned(), source };
-        let text = std::fs::read_to_string(path).map_err(unreadable)?;
-        let dir = std::path::absolute(path).map_err(unreadable)?.parent().map(Path::to_owned);
-
-        let name = path.file_stem().unwrap_or_default().to_string_lossy();
-        let system = Self::parse(&name, name_or_file, &[&text])?;
-        Ok(Self { dir, text: Some(text), ..system })
-    }
-
-    /// Reads a system from texts, each of which is merged into those before it.
-    ///
-    /// # Errors
-    /// As [`System::find`].
-    pub fn parse(name: &str, source: &str, texts: &[&str]) -> Result<Self, SystemError> {
+    /// Implements [`System::parse`] for these faults.
+    pub(super) fn parse_for(
+        faults: &FaultNames,
+        name: &str,
+        source: &str,
+        texts: &[&str],
+    ) -> Result<Self, SystemError> {
         // Positions decide the order of entries, so each text begins where the last one has ended.
         let mut all = String::new();
         let mut shifted = Vec::new();
@@ -163,8 +143,8 @@ impl System {
             all += text;
         }
 
-        let variants =
-            variants::read(&shifted).map_err(|error| LineError::new(source, &all, error))?;
+        let variants = variants::read(&shifted, faults)
+            .map_err(|error| LineError::new(source, &all, error))?;
         Ok(Self::new(name, source, variants))
     }
 
@@ -273,21 +253,6 @@ impl Description {
     #[must_use]
     pub fn start_timeout(&self) -> Duration {
         self.start_timeout.map_or(Duration::from_secs(30), |timeout| timeout.0)
-    }
-
-    /// The service that a target names, if it names one.
-    #[must_use]
-    pub fn service(&self, target: Target) -> Option<&Service> {
-        let Target::Service(name) = target else { return None };
-        self.services.get(&name)
-    }
-
-    /// Whether the system claims to survive a fault of that name at a target. Only a service can
-    /// differ from the other targets.
-    #[must_use]
-    pub fn tolerates(&self, fault: &str, target: Target) -> bool {
-        let own = self.service(target).and_then(|service| service.tolerates.as_ref());
-        is_tolerated(fault, own.or(self.tolerates.as_ref()).map(Vec::as_slice))
     }
 
     /// Whether the system promises that a check holds.

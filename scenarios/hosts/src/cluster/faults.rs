@@ -13,8 +13,8 @@ use tokio::time::sleep;
 use super::{POLL_INTERVAL, ServerCluster};
 use crate::error::Error;
 use crate::host::process::Signal;
+use crate::host::small_disk::{Ballast, FullDiskDetector};
 use crate::host::{Hosts, LinkChange, data};
-use crate::real::disk::{Ballast, FullDiskDetector};
 
 /// Time after `SIGSTOP` until no thread is inside a write any more.
 const PAUSE_TAKES: Duration = Duration::from_millis(100);

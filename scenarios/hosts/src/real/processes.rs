@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 
 #[cfg(target_os = "linux")]
-use super::{disk, isolation::Isolation, router::Router};
+use super::{isolation::Isolation, router::Router};
 use crate::error::Error;
 use crate::host::clock::RunClock;
 use crate::host::launch::{Launch, NativeProcess, Process};
@@ -20,6 +20,8 @@ use crate::host::layout::Layout;
 use crate::host::pipes::NodePipes;
 use crate::host::process::{Signal, wait_for_killed};
 use crate::host::relay::Relay;
+#[cfg(target_os = "linux")]
+use crate::host::small_disk;
 use crate::host::{Hosts, LinkChange, State, strays};
 
 /// The processes of a cluster. The fields are dropped in this order.
@@ -30,7 +32,7 @@ pub(crate) struct Processes {
     #[cfg(target_os = "linux")]
     isolation: Option<Isolation>,
     #[cfg(target_os = "linux")]
-    disks: Vec<disk::SmallDisk>,
+    disks: Vec<small_disk::SmallDisk>,
     layout: Arc<Layout>,
 }
 
@@ -56,8 +58,8 @@ impl Processes {
     pub(super) fn in_namespaces(layout: Arc<Layout>, seed: u64) -> Result<Self, Error> {
         let scenario = layout.scenario();
         let mut disks = Vec::new();
-        for host in layout.hosts().filter(|host| disk::is_filled(scenario, (*host).into())) {
-            disks.push(disk::SmallDisk::mount(&layout, host, disk::size(scenario))?);
+        for host in layout.hosts().filter(|host| small_disk::is_filled(scenario, (*host).into())) {
+            disks.push(small_disk::SmallDisk::mount(&layout, host, small_disk::size(scenario))?);
         }
 
         let hosts: Vec<_> = layout.hosts().map(|host| layout.ip(host)).collect();

@@ -5,9 +5,10 @@
 
 pub(super) mod capability;
 pub(super) mod disk;
+pub(super) mod lookup;
 pub(super) mod machine;
 pub(super) mod read;
-pub(super) mod row;
+mod row;
 pub(super) mod table;
 
 use std::fmt;

@@ -74,7 +74,7 @@ pub struct Survey {
     /// Whether a fault can find out which node leads.
     pub knows_leaders: bool,
     /// The same for each service. The calls above are those of the nodes.
-    pub of_services: BTreeMap<Target, Survey>,
+    pub of_services: BTreeMap<Target, Self>,
 }
 
 impl Random {

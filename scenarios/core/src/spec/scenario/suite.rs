@@ -1,23 +1,12 @@
 //! The scenarios that come with the program, by name. Their files are in `suite/`. They are
 //! compiled in, so that a name works from any directory.
 
-use clap::ValueEnum;
-use serde::Deserialize;
+pub use crate::spec::system::Suite;
 
 macro_rules! suite {
     ($dir:literal: $($id:literal),* $(,)?) => {
         &[$(($id, include_str!(concat!("../../../../suite/", $dir, "/", $id, ".toml")))),*]
     };
-}
-
-/// A collection of shipped scenarios. Both end with `random`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Suite {
-    /// Scenarios for every system
-    Common,
-    /// Scenarios that need the roles, events or disks of the store kv
-    Kv,
 }
 
 /// The scenario that draws its faults.

@@ -7,7 +7,6 @@ use toml::Spanned;
 
 use super::{Client, OrderedTable, Parameter, Template};
 use crate::spec::pattern::Pattern;
-use crate::spec::scenario::suite::Suite;
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::Check;
 
@@ -332,4 +331,14 @@ pub struct Container {
     /// Further volumes, as `SOURCE:TARGET`.
     #[serde(default)]
     pub volumes: Vec<Template>,
+}
+
+/// A collection of shipped scenarios. Both end with `random`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Suite {
+    /// Scenarios for every system
+    Common,
+    /// Scenarios that need the roles, events or disks of the store kv
+    Kv,
 }

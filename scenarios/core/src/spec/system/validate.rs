@@ -5,7 +5,6 @@ use toml::Spanned;
 use super::{ArgumentKind, Builtin, Client, Description, OrderedTable, Role, Serves, Template};
 use crate::name::Name;
 use crate::problem::{Located, Problem, Span, listed, out_of_range};
-use crate::spec::scenario::{FaultKind, tolerable_names};
 use crate::workload;
 
 /// Placeholders that every text has.
@@ -20,12 +19,20 @@ pub(super) const OF_GROUP: [&str; 2] = ["group", "group_first_ip"];
 const RESERVED: &str = "follower writer replica shard majority minority any node idle all clients \
     at when after start_by until for point caller";
 
+/// What a system file must know of the faults that every system has.
+pub(crate) struct FaultNames {
+    /// The fields of a scenario. No role, service or action may have such a name.
+    pub(crate) kinds: Vec<String>,
+    /// What `tolerates` may list besides actions.
+    pub(crate) tolerable: Vec<String>,
+}
+
 fn invalid<T>(span: Span, message: impl Into<String>) -> Located<T> {
     Err((span, Problem::Invalid(message.into())))
 }
 
 /// Checks one variant of a system, and returns its first error. `variants` has the names of all.
-pub(super) fn check(system: &Description, variants: &[String]) -> Located<()> {
+pub(super) fn check(system: &Description, variants: &[String], faults: &FaultNames) -> Located<()> {
     if let Some(nodes) = &system.nodes
         && !(1..=1000).contains(nodes.get_ref())
     {
@@ -37,10 +44,10 @@ pub(super) fn check(system: &Description, variants: &[String]) -> Located<()> {
 
     groups(system)?;
     client(system)?;
-    names(system)?;
+    names(system, faults)?;
     paths(system)?;
     isolation(system)?;
-    scenario_defaults(system)?;
+    scenario_defaults(system, faults)?;
     promises(system)?;
     sharding(system)?;
     actions(system, variants)?;
@@ -130,9 +137,9 @@ fn keys<T>(table: &OrderedTable<T>) -> impl Iterator<Item = &Spanned<String>> {
 }
 
 /// Refuses names that would be ambiguous: in a scenario, or as placeholders.
-fn names(system: &Description) -> Located<()> {
+fn names(system: &Description, faults: &FaultNames) -> Located<()> {
     let mut words: Vec<&str> = RESERVED.split_whitespace().collect();
-    words.extend(FaultKind::COMMON.iter().map(FaultKind::name));
+    words.extend(faults.kinds.iter().map(String::as_str));
     for name in keys(&system.roles).chain(keys(&system.services)).chain(keys(&system.actions)) {
         Name::read(name.get_ref(), name.span())?;
         claim(name, &mut words)?;
@@ -208,9 +215,8 @@ fn among(name: &Spanned<String>, field: &str, known: Vec<&str>) -> Located<()> {
 }
 
 /// Checks what a scenario may leave to the system: its faults, its workload and its size.
-fn scenario_defaults(system: &Description) -> Located<()> {
-    let names = tolerable_names();
-    let common = names.iter().map(String::as_str);
+fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
+    let common = faults.tolerable.iter().map(String::as_str);
     for fault in system.tolerates.iter().flatten() {
         among(fault, "the fault", common.clone().chain(system.actions.names()).collect())?;
     }

@@ -34,7 +34,7 @@ struct VariantSection<'a> {
 }
 
 /// Merges the texts into one file, and returns its variants: at least one, all of them valid.
-pub(super) fn read(texts: &[String]) -> Located<Vec<Variant>> {
+pub(super) fn read(texts: &[String], faults: &validate::FaultNames) -> Located<Vec<Variant>> {
     let mut base = Spanned::new(0..0, DeTable::new());
     for text in texts {
         merge(base.get_mut(), DeTable::parse(text).map_err(of_toml)?.into_inner());
@@ -52,7 +52,7 @@ pub(super) fn read(texts: &[String]) -> Located<Vec<Variant>> {
         merge(document.get_mut(), changes);
 
         let description = deserialize(document)?;
-        validate::check(&description, &names)?;
+        validate::check(&description, &names, faults)?;
         variants.push(Variant { name, description });
     }
     Ok(variants)

@@ -30,7 +30,6 @@ use std::time::Duration;
 use arrayvec::ArrayString;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::table::DISK_FAULTS;
 use crate::problem::listed;
 use crate::units::HumanDuration;
 
@@ -164,11 +163,6 @@ impl TryFrom<String> for DiskFault {
 }
 
 impl DiskFault {
-    /// One fault of each name, with its default values.
-    pub fn all() -> impl Iterator<Item = Self> {
-        DISK_FAULTS.iter().map(|row| row.fault)
-    }
-
     /// Name in `tolerates`, such as `disk-full`.
     pub(crate) fn full_name(self) -> String {
         format!("disk-{}", self.name())

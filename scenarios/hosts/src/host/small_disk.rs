@@ -24,7 +24,7 @@ const PIECES: [usize; 3] = [1024 * 1024, 4096, 1];
 const LOG_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether a host needs a small disk. A role may stand for any node, so all nodes are alike.
-pub(super) fn is_filled(scenario: &Scenario, host: Target) -> bool {
+pub(crate) fn is_filled(scenario: &Scenario, host: Target) -> bool {
     let may_be_host = |target: &Target| *target == host || (target.is_node() && host.is_node());
     scenario.faults.iter().any(|scheduled| match &scheduled.fault {
         Fault::Disk { node, fault: DiskFault::Full } => node.0.iter().any(may_be_host),
@@ -33,18 +33,18 @@ pub(super) fn is_filled(scenario: &Scenario, host: Target) -> bool {
 }
 
 /// Size of a small disk in bytes.
-pub(super) fn size(scenario: &Scenario) -> u64 {
+pub(crate) fn size(scenario: &Scenario) -> u64 {
     // To tmpfs, a size of 0 means no limit.
     scenario.variant().disk.size.map_or(DISK_BYTES, |size| size.0.max(1))
 }
 
 /// Small file system of one node. Dropping it unmounts it.
 #[cfg(target_os = "linux")]
-pub(super) struct SmallDisk(File);
+pub(crate) struct SmallDisk(File);
 
 #[cfg(target_os = "linux")]
 impl SmallDisk {
-    pub(super) fn mount(layout: &Layout, host: Endpoint, bytes: u64) -> Result<Self, Error> {
+    pub(crate) fn mount(layout: &Layout, host: Endpoint, bytes: u64) -> Result<Self, Error> {
         let dir = layout.data(host);
         let options = format!("size={bytes},mode=700");
         let flags = nix::mount::MsFlags::empty();

@@ -25,7 +25,7 @@ pub(super) const WAIT_FOR_ORDER: i64 = libc::SYS_sched_yield;
 pub(super) const REAP: i64 = 0;
 
 /// The first descriptor after the standard streams.
-pub(super) const FIRST_FREE: usize = 3;
+pub(crate) const FIRST_FREE: usize = 3;
 
 /// The ends of a new program's pipes that the tracer copies before the `exec` closes them.
 pub(super) const STDIN_READER: RawFd = 3;
@@ -56,7 +56,7 @@ pub(super) struct Plan<'a> {
 }
 
 /// A step in making the directories of a machine.
-pub(super) enum Step {
+pub(crate) enum Step {
     /// Opens a path that a later step may cover. The descriptors count from [`FIRST_FREE`].
     Open(CString),
     /// Creates a directory that every user may write to, unless it exists.

@@ -1,0 +1,191 @@
+//! The questions that the table of faults answers.
+
+use std::fmt;
+
+use super::capability::{Capability, Need};
+use super::read::{self, Field, WrittenFault};
+use super::row::{Row, Targets, Tolerated};
+use super::table::{DISK_FAULTS, FAULTS, needs_of_values};
+use crate::problem::Located;
+use crate::spec::scenario::{DiskFault, Fault, FaultKind, Generator, Scenario, Target};
+use crate::spec::system::{Description, FaultNames, Service};
+
+/// The names that `tolerates` may list besides actions, with their column.
+fn tolerable() -> impl Iterator<Item = (String, Tolerated)> {
+    let kinds = FAULTS.iter().map(|row| (row.kind.to_string(), row.tolerated));
+    let of_disks = DISK_FAULTS.iter().map(|row| (row.fault.full_name(), row.tolerated));
+    kinds
+        .chain(of_disks)
+        .filter(|(_, when)| !matches!(when, Tolerated::Never | Tolerated::PerDiskFault))
+}
+
+/// The names against which a system file is checked.
+pub(crate) fn fault_names() -> FaultNames {
+    FaultNames {
+        kinds: FaultKind::COMMON.iter().map(FaultKind::to_string).collect(),
+        tolerable: tolerable().map(|(name, _)| name).collect(),
+    }
+}
+
+/// Whether a system with this `tolerates`, or without one, claims to survive a fault.
+fn is_tolerated(fault: &str, listed: Option<&[toml::Spanned<String>]>) -> bool {
+    if listed.into_iter().flatten().any(|name| name.get_ref() == fault) {
+        return true;
+    }
+
+    match tolerable().find(|(name, _)| name == fault) {
+        Some((_, Tolerated::ByDefault)) => listed.is_none(),
+        Some((_, Tolerated::With(other))) => is_tolerated(other.name(), listed),
+        _ => false,
+    }
+}
+
+impl Description {
+    /// The service that a target names, if it names one.
+    #[must_use]
+    pub fn service(&self, target: Target) -> Option<&Service> {
+        let Target::Service(name) = target else { return None };
+        self.services.get(&name)
+    }
+
+    /// Whether the system claims to survive a fault of that name at a target. Only a service can
+    /// differ from the other targets.
+    #[must_use]
+    pub fn tolerates(&self, fault: &str, target: Target) -> bool {
+        let own = self.service(target).and_then(|service| service.tolerates.as_ref());
+        is_tolerated(fault, own.or(self.tolerates.as_ref()).map(Vec::as_slice))
+    }
+}
+
+impl FaultKind {
+    /// The kinds that every system has, in the order of the table.
+    pub const COMMON: [Self; FAULTS.len()] = {
+        let mut kinds = [Self::Partition; FAULTS.len()];
+        let mut index = 0;
+        while index < kinds.len() {
+            kinds[index] = FAULTS[index].kind;
+            index += 1;
+        }
+        kinds
+    };
+
+    /// Its row. An action has none: its facts are in its system file.
+    fn row(self) -> Option<&'static Row> {
+        FAULTS.iter().find(|row| row.kind == self)
+    }
+
+    /// Name of the field in a scenario file.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Action(name) => name,
+            common => common.into(),
+        }
+    }
+
+    /// The common kinds that `random` can draw for a system file.
+    pub(crate) fn drawable() -> impl Iterator<Item = Self> {
+        FAULTS.iter().filter(|row| row.tolerated != Tolerated::Never).map(|row| row.kind)
+    }
+
+    pub(crate) fn draw(self, generator: &mut Generator<'_>) -> Fault {
+        match self.row() {
+            Some(row) => (row.draw)(generator),
+            None => generator.action(self.name()),
+        }
+    }
+
+    /// What a backend lacks, if it can inject no fault of this kind at all.
+    #[must_use]
+    pub fn unmet_need(self, capabilities: &[Capability]) -> Option<Need> {
+        if self == Self::Disk {
+            let each = DISK_FAULTS.iter().map(|row| Need::first_unmet(row.needs, capabilities));
+            return each.collect::<Option<Vec<_>>>()?.first().copied();
+        }
+        Need::first_unmet(self.row()?.needs, capabilities)
+    }
+}
+
+impl fmt::Display for FaultKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl DiskFault {
+    /// One fault of each name, with its default values.
+    pub fn all() -> impl Iterator<Item = Self> {
+        DISK_FAULTS.iter().map(|row| row.fault)
+    }
+
+    /// The faults that `random` can draw.
+    pub(crate) fn drawable() -> Vec<Self> {
+        DISK_FAULTS.iter().filter(|row| row.is_drawn).map(|row| row.fault).collect()
+    }
+
+    /// What a backend lacks to inject it.
+    pub(crate) fn unmet_need(self, capabilities: &[Capability]) -> Option<Need> {
+        let row = DISK_FAULTS.iter().find(|row| row.fault.name() == self.name());
+        Need::first_unmet(row.expect("each fault of a disk has a row").needs, capabilities)
+    }
+}
+
+impl Fault {
+    /// What a backend with these capabilities lacks to inject it.
+    #[must_use]
+    pub fn unmet_need(&self, capabilities: &[Capability]) -> Option<Need> {
+        let of_row = match self {
+            Self::Disk { fault, .. } => fault.unmet_need(capabilities),
+            _ => self.kind().unmet_need(capabilities),
+        };
+        of_row.or_else(|| Need::first_unmet(&needs_of_values(self), capabilities))
+    }
+
+    /// Whether it can hit a target. In a simulator, only nodes have machines.
+    pub(crate) fn can_hit(&self, target: Target, all_have_machines: bool) -> bool {
+        let has_machine = target.is_node() || all_have_machines;
+        match self.kind().row().map_or(Targets::Nodes, |row| row.targets) {
+            // A ring is the one partition that arranges nodes.
+            _ if matches!(self, Self::Ring(_)) => target.is_node(),
+            Targets::Nodes => target.is_node(),
+            Targets::Hosts => has_machine && target != Target::Clients,
+            Targets::Machines => has_machine,
+            Targets::Any => true,
+        }
+    }
+}
+
+impl Field<'_> {
+    /// Reads the fault, and checks its values.
+    pub(crate) fn read(self, scenario: &Scenario) -> Located<WrittenFault> {
+        match self.kind.row() {
+            Some(row) => (row.read)(self, scenario),
+            None => read::action(self, scenario),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seed::stream;
+    use crate::spec::scenario::{Random, SystemUnderTest};
+    use crate::spec::system::System;
+
+    #[test]
+    fn each_row_draws_and_reads_faults_of_its_own_kind() {
+        let etcd = || SystemUnderTest::new(System::find("etcd").unwrap());
+        let scenario = etcd().find("no-faults").unwrap();
+        let mut rng = stream(1, "rows", 0);
+        let mut generator = Generator::new(&scenario, &Random::default(), &mut rng);
+        generator.disk_faults = DiskFault::drawable();
+
+        for kind in FaultKind::COMMON {
+            let fault = generator.fault(kind);
+            assert_eq!(fault.kind(), kind);
+
+            let text = format!("name = 'x'\n[[fault]]\nat = '1s'\n{kind} = {}", fault.to_toml());
+            assert_eq!(etcd().parse("x", "x", &text).unwrap().faults[0].fault, fault);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! What a program is started with.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::hook::Hook;
+
+/// A program, and every input that its behaviour may depend on.
+#[derive(Clone, Debug, Default)]
+pub struct Command {
+    /// Its name in the log of calls.
+    pub name: String,
+    /// Path of the program. `PATH` is not searched.
+    pub program: PathBuf,
+    /// Arguments, without the program name.
+    pub arguments: Vec<OsString>,
+    /// The complete environment; nothing is inherited.
+    pub environment: Vec<(OsString, OsString)>,
+    /// The working directory, as the program sees it. By default it is that of the caller.
+    pub working_dir: Option<PathBuf>,
+    /// Seed of the program's random bytes and thread schedule.
+    pub seed: u64,
+    /// Whether stdin stays open for input. Otherwise it is at its end.
+    pub has_input: bool,
+    /// Whether what it writes to stdout is collected as stderr.
+    pub merges_output: bool,
+    /// Follows its calls.
+    pub hook: Option<Arc<dyn Hook>>,
+}
+
+impl Command {
+    /// A script for `/bin/sh`.
+    pub fn shell(script: &str) -> Self {
+        Self {
+            name: "sh".to_owned(),
+            program: "/bin/sh".into(),
+            arguments: vec!["-c".into(), script.into()],
+            ..Self::default()
+        }
+    }
+}
