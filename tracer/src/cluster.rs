@@ -2,7 +2,7 @@
 
 mod passed;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +25,9 @@ pub(crate) struct Cluster {
     pub(crate) now: Duration,
     pub(crate) machines: Vec<Machine>,
     pub(crate) network: Option<Network>,
-    /// The files of the Unix sockets that programs have bound.
-    pub(crate) unix_sockets: BTreeSet<FileId>,
+    /// The files of the Unix sockets that programs have bound. One outside the directory of the run
+    /// belongs to its machine.
+    pub(crate) unix_sockets: BTreeMap<FileId, Option<usize>>,
     pub(crate) passed_sockets: PassedSockets,
     pub(crate) files: Files,
     /// The directory of the run, as programs see it.

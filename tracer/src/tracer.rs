@@ -144,7 +144,7 @@ impl Tracer {
             seen_directory: seen_directory(&config, isolation),
             machines: config.machines,
             network: config.network,
-            unix_sockets: BTreeSet::new(),
+            unix_sockets: BTreeMap::new(),
             passed_sockets: PassedSockets::default(),
             opened: BTreeSet::new(),
             footprint: config.records_footprint.then(Footprint::default),

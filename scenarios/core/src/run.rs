@@ -173,6 +173,13 @@ impl Run {
             return RunResult::failed(breakdown.into());
         }
 
+        // It may refuse its data, but the nodes that need it fail for no reason of their own.
+        for (host, why) in exited.iter().filter(|(host, _)| host.node().is_none()) {
+            if self.damaged.contains(host) {
+                self.notes.push(format!("{host} does not run on its damaged data: {why}"));
+            }
+        }
+
         // A stopped node or a broken invariant explains the other failures, so it comes first.
         let stopped = exited
             .into_iter()

@@ -278,6 +278,11 @@ impl Cluster for ServerCluster {
         fault: DiskFault,
         rng: StdRng,
     ) -> Result<String, Unsupported> {
+        // Otherwise the only copy of the data would seem to survive the loss of its disk.
+        while fault.replaces_data() && self.layout.has_data_only_elsewhere(host) {
+            sleep(POLL_INTERVAL).await;
+        }
+
         let began = self.now();
         let mut done = match self.disks() {
             Some(disks) => Ok(disks.break_disk(self, host, fault, rng).await?),

@@ -162,3 +162,32 @@ fn seeds_draw_what_a_service_tolerates_even_beside_one_node() {
         assert_eq!(drawn_for_service(tolerates, faults), wanted, "{tolerates}, {faults}");
     }
 }
+
+#[test]
+#[ignore = "needs servers"]
+fn replacing_a_directory_without_the_data_is_no_pass() {
+    let site = site(&[DURABLE, ("--dir {dir}/data", "--dir {dir}")]);
+    let fault = "disk = { node = 'db', fault = 'replaced' }";
+    with_faults(&site, RUN, &[fault]).assert(3, &["no data was replaced"]);
+}
+
+#[test]
+#[ignore = "needs servers"]
+fn node_reaches_its_service_through_no_socket_or_leftover_of_the_user() {
+    let leftover = tempfile::NamedTempFile::new_in("/tmp").unwrap();
+    let path = leftover.path().display();
+    let service = format!("echo db > {path}; exec redis-server --unixsocket $PWD/db.sock");
+    let node = format!("redis-cli -s db.sock ping || grep db {path} || exec sleep");
+
+    let site = site(&[("exec redis-server", &service), ("exec sleep", &node)]);
+    with_faults(&site, RUN, &["pause = 'db'"]).assert(0, &[]);
+    assert_eq!(fs::read(leftover.path()).unwrap(), b"");
+}
+
+#[test]
+fn service_cannot_have_the_name_of_a_node_or_of_a_placeholder() {
+    for table in ["[services.n1]", "[services.first]"] {
+        let site = site(&[("[services.db]", table)]);
+        site.line("run no-faults -s mini.toml").assert(2, &["is in use"]);
+    }
+}

@@ -64,7 +64,7 @@ pub(crate) enum Step {
     /// Creates a file, unless it exists.
     File {
         path: CString,
-        content: String,
+        content: Vec<u8>,
     },
     Symlink {
         target: CString,
@@ -112,7 +112,7 @@ fn check(is_ok: bool) {
 fn write_file(path: &CStr, flags: c_int, text: &[u8]) -> bool {
     // SAFETY: The path ends with a zero, and the text has the stated length.
     unsafe {
-        let file = libc::open(path.as_ptr(), libc::O_WRONLY | flags, 0o444);
+        let file = libc::open(path.as_ptr(), libc::O_WRONLY | flags, 0o644);
         let written = libc::write(file, text.as_ptr().cast(), text.len());
         libc::close(file) == 0 && written > 0
     }
@@ -176,7 +176,7 @@ fn perform(step: &Step) {
         Step::Open(path) => check(unsafe { libc::open(path.as_ptr(), libc::O_PATH) } >= 0),
         Step::Directory(path) => _ = mkdir(path, Mode::from_raw_mode(0o1777)),
         Step::File { path, content } => {
-            write_file(path, libc::O_CREAT | libc::O_EXCL, content.as_bytes());
+            write_file(path, libc::O_CREAT | libc::O_EXCL, content);
         }
         Step::Symlink { target, path } => _ = symlink(target, path),
         Step::Tmpfs { path, options } => check(mount(c"tmpfs", path, 0, Some(options))),

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::sysfs;
@@ -26,6 +27,8 @@ const SYS: &str = "/sys";
 
 /// The default of [`Config::private_bytes_max`].
 const PRIVATE_BYTES_MAX: u64 = 4 << 30;
+/// A larger file is mounted, and not copied.
+const COPY_BYTES_MAX: u64 = 16 << 20;
 
 /// What the mounts of all machines have in common.
 pub(super) struct Mounts {
@@ -69,7 +72,10 @@ impl Mounts {
         }
 
         for path in self.visible.iter().filter(|path| path.exists()) {
-            steps.show(path, path)?;
+            match content_to_copy(path) {
+                Some(content) => steps.file(path, content)?,
+                None => steps.show(path, path)?,
+            }
         }
         match &machine.directories {
             None => steps.show(&self.directory, &self.seen_directory)?,
@@ -81,6 +87,14 @@ impl Mounts {
         }
         Ok(steps.sources.into_iter().map(Step::Open).chain(steps.changes).collect())
     }
+}
+
+/// A single file may be an input, or what a run in real time has left. With a copy each, the
+/// machines can read it, and cannot communicate through it.
+fn content_to_copy(path: &Path) -> Option<Vec<u8>> {
+    let file = path.metadata().ok()?;
+    let is_data = file.is_file() && file.mode() & 0o111 == 0 && file.len() <= COPY_BYTES_MAX;
+    if is_data { fs::read(path).ok() } else { None }
 }
 
 #[derive(Default)]
@@ -156,9 +170,9 @@ impl Steps {
         Ok(())
     }
 
-    fn file(&mut self, path: &Path, content: String) -> Result<(), Error> {
+    fn file(&mut self, path: &Path, content: impl Into<Vec<u8>>) -> Result<(), Error> {
         self.parents(path)?;
-        self.changes.push(Step::File { path: c_string(path)?, content });
+        self.changes.push(Step::File { path: c_string(path)?, content: content.into() });
         Ok(())
     }
 

@@ -297,8 +297,15 @@ fn never_ok<'h>(history: &History, operations: &[&'h Operation]) -> Option<Viola
     }
 
     by_function.into_iter().find_map(|(function, attempts)| {
+        // A few attempts may all have met a fault. A final read then shows that reads work.
+        let works_in_the_end = || {
+            history
+                .operations()
+                .iter()
+                .any(|other| other.f() == function && other.is_final() && other.is_ok())
+        };
         let may_be_right = attempts.len() < REFUSALS_MAX
-            && attempts.iter().all(|attempt| attempt.refusal().is_some());
+            && (attempts.iter().all(|attempt| attempt.refusal().is_some()) || works_in_the_end());
         if may_be_right || attempts.iter().any(|attempt| attempt.is_ok()) {
             return None;
         }

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use checker::ModelName;
 use checker::maelstrom::Promise;
+use checker::{Check as _, History, Invalid, ModelName, Verdict};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Claims, Judge, RunRecord};
 use super::protocol::{Message, anything};
 use super::settings::ClientCapabilities;
 use super::{Function, Generator, Invocation, Shared, Workload};
+use crate::fault_event::FaultEvent;
 
 const ECHO: Function = Function::writing("echo");
 
@@ -41,12 +42,32 @@ impl Workload for Echo {
     }
 
     fn checks(&self, _: &Claims) -> Vec<Judge> {
-        vec![Judge::of(Promise::Echo)]
+        vec![Judge::new(Judge::of(Promise::Echo).check, check_echoes)]
     }
 
     fn model(&self) -> Option<ModelName> {
         Some(ModelName::Echo)
     }
+}
+
+/// Every request must be echoed, but faults may keep a node from answering.
+fn check_echoes(run: &RunRecord<'_>) -> Result<Verdict, Invalid> {
+    let times = || run.events.iter().filter_map(FaultEvent::of).map(|fault| fault.time);
+    let Some((first, last)) = times().min().zip(times().max()) else {
+        return run.check(&Promise::Echo);
+    };
+
+    let mut judged = Vec::new();
+    for operation in run.history.operations() {
+        let (invocation, Some(completion)) = run.history.events(operation) else { continue };
+        if operation.is_ok() || completion.time < first || invocation.time > last {
+            judged.extend([invocation, completion]);
+        }
+    }
+
+    judged.sort_by_key(|event| event.index);
+    let history = History::from_events(&judged).expect("a history may lack whole operations");
+    Ok(Promise::Echo.check_within(&history, &run.limits)?.verdict)
 }
 
 impl Generator for Echo {

@@ -7,7 +7,7 @@
 //! SUBNET.254        the clients      SANDBOX/clients/ {shared}; logs of clients and observers
 //! ```
 
-use std::fs::DirBuilder;
+use std::fs::{DirBuilder, DirEntry};
 use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -31,6 +31,9 @@ pub(crate) const NODES_MAX: u16 = 200;
 
 /// Name of the directory that the faults of a disk affect.
 const DATA: &str = "data";
+
+/// The ends of the names of files that belong beside that directory.
+const NOT_DATA: [&str; 4] = [".log", ".pid", ".lock", ".assertions"];
 
 /// Environment variable by which the program knows that it has started itself again.
 pub(crate) const STAGE: &str = "SPLITBRAIN_STAGE";
@@ -184,6 +187,23 @@ impl Layout {
     pub(crate) fn data(&self, host: Endpoint) -> PathBuf {
         // Only a system file puts files and logs beside the data.
         if self.node_command().is_some() { self.dir(host) } else { self.dir(host).join(DATA) }
+    }
+
+    /// Whether the data directory of a host is empty, while it has made files beside that.
+    pub(crate) fn has_data_only_elsewhere(&self, host: Endpoint) -> bool {
+        let entries = |dir| std::fs::read_dir(dir).into_iter().flatten().flatten();
+        let mut given: Vec<&Path> = self.files(host).names().chain([DATA]).map(Path::new).collect();
+        if let Some(events) = &self.system().events {
+            given.extend(events.messages.iter().chain([&events.file]).map(Path::new));
+        }
+
+        let may_be_data = |entry: DirEntry| {
+            let name = entry.file_name();
+            entry.file_type().is_ok_and(|kind| kind.is_file() || kind.is_dir())
+                && !given.iter().any(|path| path.starts_with(&name))
+                && !NOT_DATA.iter().any(|suffix| name.to_string_lossy().ends_with(suffix))
+        };
+        entries(self.data(host)).next().is_none() && entries(self.dir(host)).any(may_be_data)
     }
 
     /// Path of a log of a host. Its name is that of the artifact.

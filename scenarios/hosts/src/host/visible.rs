@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use nix::unistd::getuid;
 use testbed::spec::system::{path_words, text};
 
 use super::layout::Layout;
@@ -57,6 +58,7 @@ pub(crate) fn paths(
 
     // A socket or a pid file in /run belongs to a server of this machine, and not to a node.
     paths.retain(|path| !path.starts_with(RUN) || is_program(path));
+    paths.retain(|path| !is_foreign(path));
     paths.extend(INPUTS_IN_RUN.iter().flat_map(fs::canonicalize));
     paths.extend(environment.get("PATH").into_iter().flat_map(std::env::split_paths));
     paths.extend(std::env::current_exe());
@@ -66,11 +68,17 @@ pub(crate) fn paths(
     if PRIVATE_DIRECTORIES.iter().any(|dir| working_dir == *dir) {
         let neighbours =
             fs::read_dir(working_dir).into_iter().flatten().flatten().map(|entry| entry.path());
-        paths.extend(neighbours.filter(|path| {
+        paths.extend(neighbours.filter(|path| !is_foreign(path)).filter(|path| {
             path.file_stem().and_then(|stem| stem.to_str()).is_some_and(|stem| words.contains(stem))
         }));
     }
     paths.iter().filter_map(|path| mount_for(path)).collect()
+}
+
+/// Whether another user has taken the name, or could still take it before a host starts.
+fn is_foreign(path: &Path) -> bool {
+    let entry = mount_for(path).and_then(|entry| entry.symlink_metadata().ok());
+    entry.is_none_or(|entry| ![0, getuid().as_raw()].contains(&entry.uid()))
 }
 
 fn is_program(path: &Path) -> bool {
@@ -94,12 +102,14 @@ mod tests {
 
     #[test]
     fn named_files_are_visible_but_not_the_state_of_servers() {
-        let source = b"/var/tmp/venv/bin/db --pid /run/db/pid --lock /run/lock /tmp /tmp/../etc";
+        let venv = tempfile::tempdir_in("/var/tmp").unwrap();
+        let program = venv.path().join("bin/db").display().to_string();
+        let source = program + " /run/db/pid /run/lock /tmp /tmp/../etc /tmp/anybody-may-take-it";
         let environment = [("PATH".to_owned(), "/bin:/run/tools/bin".to_owned())].into();
         let work = Path::new("/usr");
 
-        let all = paths(&[source.to_vec()], &environment, work);
+        let all = paths(&[source.into_bytes()], &environment, work);
         let named = &all - &paths(&[], &BTreeMap::new(), work);
-        assert_eq!(named, ["/run/tools/bin".into(), "/var/tmp/venv".into()].into());
+        assert_eq!(named, ["/run/tools/bin".into(), venv.path().to_owned()].into());
     }
 }

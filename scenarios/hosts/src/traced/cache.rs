@@ -160,11 +160,20 @@ fn is_entry(path: &Path) -> bool {
 /// The bytes in a tree. Fails if a copy would differ from it, as with a pipe or a hard link.
 fn size_of_copy(path: &Path) -> io::Result<u64> {
     let file = path.symlink_metadata()?;
-    if file.is_dir() {
+    if has_extended_attributes(path) {
+        Err(io::ErrorKind::Unsupported.into())
+    } else if file.is_dir() {
         fs::read_dir(path)?.map(|entry| size_of_copy(&entry?.path())).sum()
     } else if (file.is_file() || file.is_symlink()) && file.nlink() == 1 {
         Ok(file.len())
     } else {
         Err(io::ErrorKind::Unsupported.into())
     }
+}
+
+/// Whether a file has any but the labels that a security module gives to every file.
+fn has_extended_attributes(path: &Path) -> bool {
+    let mut names = vec![0_u8; 1 << 16]; // XATTR_LIST_MAX
+    let length = rustix::fs::llistxattr(path, &mut names[..]).unwrap_or(0);
+    names[..length].split_inclusive(|byte| *byte == 0).any(|name| !name.starts_with(b"security."))
 }

@@ -178,3 +178,16 @@ fn soaks_in_slices_merge() {
     }
     site.line("merge s0 s1").assert(1, &["echo"]);
 }
+
+#[test]
+#[ignore = "needs virtual time"]
+fn node_that_is_down_need_not_echo() {
+    let site = site();
+    let workload = "workload = { duration = '3s', ops_per_second = 10.0, min_ok = 5 }";
+    let fault = "{ at = '1s', for = '1s', stop = 'all' }";
+    site.write("x.toml", &format!("name = 'x'\n{workload}\nfault = [{fault}]"));
+
+    let run = "run x.toml -w echo --seed 1 --bin ./workloads.py -- echo";
+    site.line(run).assert(0, &[]);
+    site.line(&format!("{run} cuts")).assert(1, &["echo is violated"]);
+}

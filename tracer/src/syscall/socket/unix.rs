@@ -3,6 +3,7 @@
 //! The caller itself makes each call, because the kernel resolves paths, passes descriptors and
 //! reports credentials in its name. The network namespace confines abstract addresses.
 
+use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
@@ -32,8 +33,12 @@ pub(super) fn bind(call: &mut Call, address: &Address) -> Result<(), Failure> {
     check_network(call, address)?;
     call.perform()?;
 
-    if let Address::Path(path) = address {
-        call.cluster.unix_sockets.extend(identity(call, path));
+    if let Address::Path(path) = address
+        && let Some(file) = identity(call, path)
+    {
+        let working_dir = fs::read_link(format!("/proc/{}/cwd", call.pid)).unwrap_or_default();
+        let is_shared = working_dir.join(path).starts_with(&call.cluster.seen_directory);
+        call.cluster.unix_sockets.insert(file, (!is_shared).then_some(call.tracee.machine));
     }
     Ok(())
 }
@@ -46,7 +51,15 @@ pub(super) fn check_destination(call: &Call, address: &Address) -> Result<(), Fa
     }
     check_network(call, address)?;
 
-    if identity(call, path).is_some_and(|file| !call.cluster.unix_sockets.contains(&file)) {
+    // A socket among the user's files would connect machines in spite of a partition. A machine
+    // that sees the directories of all others may reach their sockets anyway.
+    let machine = call.tracee.machine;
+    let sees_all = call.cluster.machines[machine].directories.is_none();
+    let is_in_reach =
+        |owner: &Option<usize>| sees_all || owner.is_none_or(|owner| owner == machine);
+    if let Some(file) = identity(call, path)
+        && !call.cluster.unix_sockets.get(&file).is_some_and(is_in_reach)
+    {
         return Err(Errno::ECONNREFUSED.into());
     }
     Ok(())

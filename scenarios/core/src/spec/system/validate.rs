@@ -145,6 +145,15 @@ fn names(system: &Description, faults: &FaultNames) -> Located<()> {
         claim(name, &mut words)?;
     }
 
+    // A service has a directory of its name beside those of the nodes, and `{NAME_ip}`.
+    for name in keys(&system.services) {
+        let text = name.get_ref().as_str();
+        let is_node = text.strip_prefix('n').is_some_and(|id| id.parse::<u64>().is_ok());
+        if is_node || matches!(text, "first" | "group_first") {
+            return invalid(name.span(), format!("the name {text} is in use; choose another"));
+        }
+    }
+
     let mut placeholders = [&OF_CLUSTER[..], &OF_HOST, &["argument"]].concat();
     if system.groups.is_some() {
         placeholders.extend(OF_GROUP);

@@ -51,7 +51,7 @@ const USE_LOCAL: &str = "for servers, use the backend local; or use virtual time
 const CUTS: Need = Capability::Cuts
     .or("use the backend local, or docker as root after `apt-get install iptables util-linux`");
 const FAILING_DISK: Need = Capability::DiskModel
-    .or("use virtual time (for servers, the backend virtual), or `full`, `replaced` or `old-copy`");
+    .or("use virtual time (the backend virtual); servers also have `full`, `replaced`, `old-copy`");
 
 /// The kinds that every system has.
 pub(super) const FAULTS: &[Row] = &[

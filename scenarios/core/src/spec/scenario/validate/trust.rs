@@ -24,8 +24,12 @@ pub(super) fn check_parameter(system: &System, name: &str, value: &Value) -> Res
     // A saved scenario repeats the values of `--set`, which override it.
     let is_overridden = system.settings.contains_key(name);
     let mut declared = system.variants().iter().filter_map(|variant| variant.parameters.get(name));
-    let allows = |parameter: &Parameter| parameter.lists(value);
-    if is_overridden || is_quantity(text) || declared.any(allows) {
+    let allows = |parameter: &Parameter| {
+        // Where the default is free text, such as a program, even `5s` would be a name.
+        let default = parameter.default_value().and_then(Value::as_str);
+        parameter.lists(value) || (is_quantity(text) && default.is_none_or(is_quantity))
+    };
+    if is_overridden || declared.any(allows) {
         return Ok(());
     }
 
