@@ -126,7 +126,8 @@ found += glob.glob("/proc/*/root/tmp/runs") + glob.glob("/tmp/runs") + glob.glob
 found += [it for it in ["/", "/usr", "/dev", "/grader"] if os.access(it, os.W_OK)]
 for path in "/tmp/shared", "/dev/shm/shared":
     found += ["a file of another node"] * os.path.exists(path)
-    open(path, "w")
+    if os.access(os.path.dirname(path), os.W_OK):  # A build cannot write to /dev/shm.
+        open(path, "w")
 assert not found, found
 "#;
 
