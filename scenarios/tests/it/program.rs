@@ -79,6 +79,10 @@ impl Site {
         let output = self.command(arguments).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(!text.contains("panicked"), "{text}");
+
+        // Whether a run shows its progress depends on the load of the machine.
+        let lines = text.split_inclusive('\n');
+        let text = lines.filter(|line| !line.contains(": still running after ")).collect();
         Ended { code: output.status.code().unwrap(), text }
     }
 
