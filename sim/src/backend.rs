@@ -110,6 +110,9 @@ impl Backend for SimBackend {
         if scenario.disk_model.is_some() {
             return Some("simulated disks have a model of their own; remove disk_model".to_owned());
         }
+        if scenario.crash_state.is_some() {
+            return Some("simulated disks draw their own states; remove crash_state".to_owned());
+        }
 
         let engine = Settings::of(scenario).engine;
         match engine {

@@ -12,6 +12,7 @@
 //! be run again by itself.
 
 mod checks;
+mod crash_state;
 mod endpoint;
 mod error;
 mod expect;
@@ -31,6 +32,7 @@ mod write;
 
 use std::collections::BTreeMap;
 
+pub use self::crash_state::CrashState;
 pub use self::endpoint::Endpoint;
 pub use self::error::ScenarioError;
 pub use self::expect::{Expectation, Expectations, SEEDS_TO_SHOW_VIOLATION};
@@ -79,6 +81,8 @@ pub struct Scenario {
     pub generated: GeneratedFaults,
     /// The model of the disks, in place of the system's.
     pub disk_model: Option<DiskModel>,
+    /// What each power loss leaves. By default that is nothing, and a torn write draws a state.
+    pub crash_state: Option<CrashState>,
     /// Cluster to start.
     pub cluster: Cluster,
     /// Operations of the clients.
@@ -119,6 +123,12 @@ impl Scenario {
     #[must_use]
     pub fn variant(&self) -> &Variant {
         self.system().variant(&self.variant).expect("a scenario names a variant of its system")
+    }
+
+    /// The model that the disks have.
+    #[must_use]
+    pub fn disk_model(&self) -> DiskModel {
+        self.disk_model.unwrap_or(self.variant().disk.model)
     }
 
     /// The same scenario under another variant.

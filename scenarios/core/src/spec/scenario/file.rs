@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
 use self::fault::FaultFields;
+use super::crash_state::CrashState;
 use super::random::Dimension;
 use crate::spec::system::{DiskModel, OrderedTable};
 use crate::units::{ByteSize, HumanDuration};
@@ -29,6 +30,8 @@ pub(super) struct File {
     pub(super) nemesis: Option<Spanned<WrittenPeriodic>>,
     /// The model of the disks; default that of the system.
     pub(super) disk_model: Option<DiskModel>,
+    /// What a power loss leaves of the unsynced changes.
+    pub(super) crash_state: Option<CrashState>,
     /// `nodes`, the variant, and the system's parameters.
     pub(super) cluster: Option<Spanned<OrderedTable<Spanned<toml::Value>>>>,
     pub(super) workload: Option<Spanned<Workload>>,

@@ -30,7 +30,7 @@ pub use self::generator::{Generator, Rhythm};
 use self::services::Aim;
 pub use self::settings::Dimension;
 use self::style::Composer;
-use super::{CallKind, DiskFault, FaultKind, Scenario, ScheduledFault, Target};
+use super::{CallKind, CrashState, DiskFault, FaultKind, Scenario, ScheduledFault, Target};
 use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
@@ -270,6 +270,13 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
         if !scenario.faults.contains(&fault) {
             scenario.faults.push(fault);
         }
+    }
+
+    // One state for all disks: a replica that kept more would hide what the others lose.
+    let cuts_power = scenario.faults.iter().any(|drawn| drawn.fault.kind() == FaultKind::PowerLoss);
+    if cuts_power && scenario.crash_state.is_none() {
+        let mut rng = stream(seed, "crash state", 0);
+        scenario.crash_state = CrashState::draw(scenario.disk_model(), &mut rng);
     }
     scenario
 }

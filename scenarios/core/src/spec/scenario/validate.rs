@@ -62,6 +62,7 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         random: None,
         nemesis: None,
         disk_model: written.disk_model,
+        crash_state: written.crash_state,
         generated: super::GeneratedFaults::default(),
         limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },

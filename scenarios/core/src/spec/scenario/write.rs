@@ -45,6 +45,9 @@ fn head(text: &mut String, scenario: &Scenario) -> fmt::Result {
     if let Some(nemesis) = &scenario.nemesis {
         writeln!(text, "{}", nemesis.to_toml())?;
     }
+    if let Some(state) = scenario.crash_state {
+        writeln!(text, "crash_state = \"{state}\"")?;
+    }
     if let Some(model) = scenario.disk_model {
         writeln!(text, "disk_model = \"{model}\"")?;
     }

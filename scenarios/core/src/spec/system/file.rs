@@ -169,16 +169,25 @@ pub struct Disk {
     pub model: DiskModel,
 }
 
-/// When creations, renames and removals of files become durable.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, strum::Display)]
+/// The states in which a power loss can leave a disk. Each model allows all states of the models
+/// before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)] // From kind to strict.
+#[derive(serde::Serialize, Deserialize, clap::ValueEnum, strum::Display)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum DiskModel {
-    /// At once, as if the journal of the file system had just been written.
+    /// Unsynced pages survive in any order, but appends have no gaps, as on ext4 by default.
     #[default]
     Journaled,
-    /// With a sync of their directory, which is all that `fsync(2)` promises.
+    /// An append can also leave zeros, as on ext4 with `data=writeback`.
+    Writeback,
+    /// Names also need a sync of their directory, which is all that `fsync(2)` promises.
     Strict,
+}
+
+impl DiskModel {
+    /// All models, from the kindest to the strictest.
+    pub const ALL: [Self; 3] = [Self::Journaled, Self::Writeback, Self::Strict];
 }
 
 /// `[probe]`.

@@ -1,0 +1,48 @@
+//! `crash_state = "last-write"`: what the power losses of a run leave of the unsynced changes.
+//!
+//! A disk can be left in far too many states to try them all. Few of them tell much, as Pillai et
+//! al. found ("All file systems are not created equal", OSDI 2014).
+
+use rand::Rng;
+use rand::seq::IndexedRandom as _;
+use serde::Deserialize;
+
+use crate::spec::system::DiskModel;
+
+/// The unsynced changes that survive a power loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, strum::Display)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum CrashState {
+    /// None. This shows a missing sync.
+    Nothing,
+    /// Only the last write. This shows a missing sync between two writes.
+    LastWrite,
+    /// All but one page or one change of a size, which the seed draws.
+    AllButOne,
+    /// All, but the last write is cut at a sector.
+    Torn,
+    /// A subset that the seed draws.
+    Subset,
+    /// Only the sizes of files, so that appended data reads as zeros if the model allows that.
+    Sizes,
+}
+
+impl CrashState {
+    /// The states that are worth trying under a model.
+    #[must_use]
+    pub fn all(model: DiskModel) -> Vec<Self> {
+        let mut all =
+            vec![Self::Nothing, Self::LastWrite, Self::AllButOne, Self::Torn, Self::Subset];
+        all.extend((model >= DiskModel::Writeback).then_some(Self::Sizes));
+        all
+    }
+
+    /// Draws the state of a run. Half of all runs keep the default, which best shows the most
+    /// common flaw, a missing sync.
+    pub(super) fn draw(model: DiskModel, rng: &mut impl Rng) -> Option<Self> {
+        let mut others = Self::all(model);
+        others.retain(|state| *state != Self::Nothing);
+        if rng.random() { others.choose(rng).copied() } else { None }
+    }
+}
