@@ -9,18 +9,23 @@
 //! |---|---|
 //! | `cache.rs` | changes, and the faults that they trigger |
 //! | `durability.rs` | syncs and write-back |
-//! | `undo.rs` | the undo log of one file |
+//! | `change.rs`, `undo.rs` | one change, and the undo log of one file |
+//! | `shadow.rs` | the search for stores to a mapped file |
+//! | `crash.rs` | the choice of what survives a power loss |
 //! | `names.rs` | the undo log of creations, renames and removals |
 //! | `damage.rs` | power losses and bit flips |
 //! | `confined.rs` | the refusal to damage a file outside the run |
 //! | `loss.rs` | the report of what was lost |
 
 mod cache;
+mod change;
 mod confined;
+mod crash;
 mod damage;
 mod durability;
 mod loss;
 mod names;
+mod shadow;
 #[cfg(test)]
 mod tests;
 mod undo;
@@ -34,10 +39,11 @@ use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::cache::{Cache, OpenFile};
 pub use self::cache::{DiskConfig, DiskFailure};
+pub(crate) use self::change::{PAGE, WHOLE_FILE};
+pub use self::crash::Survival;
 pub(crate) use self::durability::PendingSync;
 pub use self::loss::{BitFlip, Loss, LossKind, Losses};
 pub(crate) use self::names::{NameChange, RemovedFile};
-pub(crate) use self::undo::PAGE;
 
 /// Handle of a disk. It outlives programs and tracers, and its clones are the same disk.
 ///
@@ -79,6 +85,13 @@ impl Disk {
         self.cache().arm(failure, now);
     }
 
+    /// Arms a [`DiskFailure::TornWrite`] that takes the very next change of a file.
+    pub fn tear_next_write(&self, now: Duration) {
+        let mut cache = self.cache();
+        cache.arm(DiskFailure::TornWrite, now);
+        cache.armed.entry(DiskFailure::TornWrite).and_modify(|armed| armed.is_urgent = true);
+    }
+
     /// Whether a failure is armed, and not repaired.
     #[must_use]
     pub fn is_armed(&self, failure: DiskFailure) -> bool {
@@ -96,8 +109,8 @@ impl Disk {
         self.cache().armed.remove(&failure);
     }
 
-    /// Undoes what is not durable: all of it, or after a [`DiskFailure::TornWrite`] a part that is
-    /// drawn from the seed. The programs of the machine must be dead.
+    /// Undoes what is not durable, except what [`DiskConfig::survival`] selects. The programs of
+    /// the machine must be dead.
     ///
     /// # Errors
     /// The real files cannot be changed.

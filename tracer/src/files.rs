@@ -7,6 +7,7 @@ use std::fs::{self, Metadata};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::abi::SECOND;
 use crate::clock::WALL;
@@ -89,6 +90,13 @@ impl Files {
     pub(crate) fn disk(&self, machine: Option<usize>) -> Option<&Disk> {
         let mounted = self.disks.iter().find(|mounted| Some(mounted.machine) == machine)?;
         Some(&mounted.disk)
+    }
+
+    /// Sets the time of all disks. One whose files are only mapped gets no call that would.
+    pub(crate) fn advance(&self, now: Duration) {
+        for mounted in &self.disks {
+            mounted.disk.cache().advance(now);
+        }
     }
 
     fn with_table<T>(&mut self, machine: Option<usize>, work: impl FnOnce(&mut Inodes) -> T) -> T {

@@ -223,6 +223,7 @@ impl Tracer {
     /// Sets the time of the run, at most to the next event, for a change between two steps.
     pub fn set_time(&mut self, now: Duration) {
         self.cluster.now = now;
+        self.cluster.files.advance(now);
         for machine in &mut self.cluster.machines {
             machine.time.set(machine.clock.at(now).as_nanos() as u64);
         }

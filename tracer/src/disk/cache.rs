@@ -4,23 +4,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::unistd::Pid;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha12Rng;
 use rustix::fs::{SeekFrom, seek};
 
+use super::change::{Cause, Change, Edit, PAGE, WHOLE_FILE, tears, whole_pages};
+use super::crash::Survival;
 use super::names::{Entry, NameChange, NameLog, RemovedFile};
-use super::undo::{Change, Edit, PAGE, UndoLog, tears};
+use super::shadow::{ChangedPage, Shadow};
+use super::undo::UndoLog;
 use crate::inodes::{Inodes, Serial};
 use crate::sys::path_of;
 
 /// Maximum bytes of the undo logs. Beyond that the oldest files are written back, as they are under
 /// Linux's `dirty_background_bytes`.
 pub(super) const MEMORY_MAX: usize = 16 << 20;
+
+/// Maximum bytes of a write that can be lost. Each of its pages needs an entry in a log.
+const WRITE_MAX: u64 = 256 << 20;
 
 /// Time for which a torn write waits for the best victim: a write across sectors, to a file that
 /// its program syncs. After that any write will do.
@@ -35,10 +40,14 @@ pub(super) const OUTSIDE_NAMED_MAX: usize = 3;
 pub struct DiskConfig {
     /// The real directory: that of the tracer, or one below it.
     pub directory: PathBuf,
-    /// Seed of the durations of syncs, and of torn writes.
+    /// Seed of the durations of syncs, and of what survives a power loss.
     pub seed: u64,
     /// Whether creations, renames and removals are durable only after a sync of their directory.
     pub needs_directory_syncs: bool,
+    /// Whether the new size of a file can reach the disk before the appended data.
+    pub appends_leave_zeros: bool,
+    /// What survives a power loss. By default that is nothing, or is drawn after a torn write.
+    pub survival: Option<Survival>,
     /// Files that no fault affects, relative to the directory.
     pub exempt: BTreeSet<PathBuf>,
 }
@@ -61,6 +70,8 @@ pub enum DiskFailure {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ArmedFailure {
     since: Duration,
+    /// Whether a torn write takes the next change, without waiting for a better one.
+    pub(super) is_urgent: bool,
     /// The sequence number of the last change when a program triggered the failure.
     pub(super) triggered_at: Option<u64>,
 }
@@ -111,15 +122,14 @@ pub(crate) struct Cache {
     pub(super) names: NameLog,
     /// Bytes of the changes in `logs`.
     pub(super) memory: usize,
-    /// Files that have had a writable shared mapping since the power came on, each with the
-    /// processes that may still have it.
-    pub(crate) mapped: BTreeMap<Serial, BTreeSet<Pid>>,
+    /// Copies of the files that programs may change through a mapping, until the power is lost.
+    pub(super) shadows: BTreeMap<Serial, Shadow>,
     /// The first files that the programs of the machine have changed elsewhere, and not removed.
     pub(super) outside: BTreeMap<Serial, PathBuf>,
     /// For each file, the sequence number of its last change in the cache of the drive.
     pub(super) in_drive: BTreeMap<Serial, u64>,
-    /// For each file, the sequence number of its last truncation or allocation.
-    pub(super) resized: BTreeMap<Serial, u64>,
+    /// The sequence number of the last change before the last commit of the journal.
+    pub(super) journal: u64,
     /// Files that a program has synced at least once.
     pub(super) synced: BTreeSet<Serial>,
     /// The offset up to which `fallocate` has reserved space for a file.
@@ -147,10 +157,10 @@ impl Cache {
             logs: BTreeMap::new(),
             names: NameLog::default(),
             memory: 0,
-            mapped: BTreeMap::new(),
+            shadows: BTreeMap::new(),
             outside: BTreeMap::new(),
             in_drive: BTreeMap::new(),
-            resized: BTreeMap::new(),
+            journal: 0,
             synced: BTreeSet::new(),
             reserved: BTreeMap::new(),
             sequence: 0,
@@ -162,7 +172,11 @@ impl Cache {
 
     pub(super) fn arm(&mut self, failure: DiskFailure, now: Duration) {
         self.advance(now);
-        self.armed.entry(failure).or_insert(ArmedFailure { since: now, triggered_at: None });
+        self.armed.entry(failure).or_insert(ArmedFailure {
+            since: now,
+            is_urgent: false,
+            triggered_at: None,
+        });
     }
 
     pub(crate) fn is_armed(&self, failure: DiskFailure) -> bool {
@@ -208,14 +222,26 @@ impl Cache {
     }
 
     /// Prepares for a write.
-    pub(crate) fn before_write(&mut self, file: OpenFile<'_>, range: Range<u64>) {
+    pub(crate) fn before_write(&mut self, file: OpenFile<'_>, mut range: Range<u64>) {
         let is_best_victim = !tears(&range).is_empty() && self.synced.contains(&file.serial);
-        if range.is_empty() || !self.record(file, Edit::Write(range)) {
+        if range.is_empty() {
             return;
         }
 
+        // Until the next comparison, stores to these pages count as a part of this write.
+        if self.shadows.contains_key(&file.serial) {
+            let pages = whole_pages(&range);
+            range = pages.start..pages.end.min(file.size).max(range.end);
+        }
+        if self.record(file, Edit::Write(range)) {
+            self.offer_for_tearing(is_best_victim);
+        }
+    }
+
+    /// Lets an armed torn write take the last change, unless it waits for a better one.
+    pub(super) fn offer_for_tearing(&mut self, is_best_victim: bool) {
         if let Some(armed) = self.armed.get(&DiskFailure::TornWrite)
-            && (is_best_victim || self.now >= armed.since + TEAR_TIMEOUT)
+            && (is_best_victim || armed.is_urgent || self.now >= armed.since + TEAR_TIMEOUT)
         {
             self.trigger(DiskFailure::TornWrite);
         }
@@ -226,39 +252,56 @@ impl Cache {
         if size < file.size {
             self.reserved.entry(file.serial).and_modify(|reserved| *reserved = size.min(*reserved));
         }
-        if size != file.size && self.record(file, Edit::Resize(size)) {
-            self.resized.insert(file.serial, self.sequence);
+
+        let is_urgent = self.armed.get(&DiskFailure::TornWrite).is_some_and(|torn| torn.is_urgent);
+        if size != file.size && self.record(file, Edit::Resize(size)) && is_urgent {
+            self.trigger(DiskFailure::TornWrite);
         }
     }
 
     /// Saves what a change will destroy. Returns `false` if the change is durable at once.
     fn record(&mut self, file: OpenFile<'_>, edit: Edit) -> bool {
-        if !self.is_tracking || self.is_mapped(file.serial) {
+        if !self.is_tracking {
             return false;
-        }
-
-        // Somebody else has changed the file, so its earlier changes cannot be undone any more.
-        if self.logs.get(&file.serial).is_some_and(|log| !log.explains(file.size)) {
-            self.write_back(file.serial);
         }
 
         let destroyed = edit.destroys(file.size);
-        let fits = destroyed.end - destroyed.start < MEMORY_MAX as u64;
+        self.find_stores(file.serial, &destroyed);
+        if let Some(shadow) = self.shadows.get_mut(&file.serial) {
+            shadow.expect(&edit, file.size);
+        }
+
+        let is_huge = matches!(&edit, Edit::Write(range) if range.end - range.start > WRITE_MAX);
+        let fits = !is_huge && destroyed.end - destroyed.start < MEMORY_MAX as u64;
         let old_bytes = if fits { file.read(destroyed) } else { None };
         let Some(old_bytes) = old_bytes else {
-            self.write_back(file.serial);
+            self.drop_log(file.serial);
             return false;
         };
+
+        self.log(file.serial, edit, Cause::Call, file.size, old_bytes);
+        true
+    }
+
+    /// Adds a change to the log of a file.
+    fn log(&mut self, file: Serial, edit: Edit, cause: Cause, old_size: u64, old_bytes: Vec<u8>) {
+        // Somebody else has changed the file, so its earlier changes cannot be undone any more.
+        if self.logs.get(&file).is_some_and(|log| !log.explains(old_size)) {
+            self.drop_log(file);
+        }
 
         self.sequence += 1;
         self.has_seen_writes |= matches!(edit, Edit::Write(_));
         let sequence = self.sequence;
-        let change = Change { sequence, time: self.now, edit, old_size: file.size, old_bytes };
-        self.memory += change.memory();
-        self.logs.entry(file.serial).or_default().push(change);
+        let time = self.now;
+        let change = Change { sequence, time, edit, cause, is_durable: false, old_size, old_bytes };
 
+        let log = self.logs.entry(file).or_default();
+        for part in change.into_pages() {
+            self.memory += part.memory();
+            log.push(part);
+        }
         self.limit_memory();
-        true
     }
 
     /// Writes back the files with the oldest changes, until the logs fit into [`MEMORY_MAX`].
@@ -271,13 +314,42 @@ impl Cache {
     }
 
     /// Notes that a program can change a file through a mapping.
-    pub(crate) fn map(&mut self, file: Serial, process: Pid) {
-        self.write_back(file);
-        self.mapped.entry(file).or_default().insert(process);
+    pub(crate) fn map(&mut self, file: OpenFile<'_>) {
+        if !self.is_tracking {
+            return;
+        }
+
+        if self.shadows.contains_key(&file.serial) {
+            self.find_stores(file.serial, &(0..0)); // This only brings the copy up to date.
+        } else {
+            self.shadows.extend(file.reopen().map(|reader| (file.serial, Shadow::new(reader))));
+        }
     }
 
-    pub(super) fn is_mapped(&self, file: Serial) -> bool {
-        self.mapped.get(&file).is_some_and(|mappers| !mappers.is_empty())
+    /// Opens the mapped file that has this real inode number.
+    pub(crate) fn mapped_file(&self, inode: u64) -> Option<File> {
+        let mut files = self.shadows.values().map(|shadow| &shadow.file);
+        files.find(|file| file.metadata().is_ok_and(|found| found.ino() == inode))?.try_clone().ok()
+    }
+
+    /// Logs the pages of a range that have changed through a mapping.
+    pub(super) fn find_stores(&mut self, file: Serial, range: &Range<u64>) {
+        let Some(mut shadow) = self.shadows.remove(&file) else { return };
+        match shadow.catch_up() {
+            Some(size) => shadow.compare(range, |ChangedPage { range, old_bytes }| {
+                self.log(file, Edit::Write(range), Cause::Stores, size, old_bytes);
+            }),
+            None => self.drop_log(file),
+        }
+        self.shadows.insert(file, shadow);
+    }
+
+    /// Logs the stores to all files, and drops the copies of files that have no name any more.
+    pub(super) fn find_all_stores(&mut self) {
+        for file in Vec::from_iter(self.shadows.keys().copied()) {
+            self.find_stores(file, &WHOLE_FILE);
+        }
+        self.shadows.retain(|_, shadow| shadow.file.metadata().is_ok_and(|file| file.nlink() > 0));
     }
 
     /// Notes that a program of the machine has changed a file that is on no disk.

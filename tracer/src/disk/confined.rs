@@ -32,8 +32,13 @@ pub(super) fn check_root(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Refuses a file that has a name outside the directory of the run.
-pub(super) fn check_links(run: &Path, name: &Path, file: &Metadata) -> io::Result<()> {
+/// Refuses a file that has a name outside the directory of the run. `known` of its names are known
+/// to be inside: none for a removed file, whose only remaining link may be anywhere.
+pub(super) fn check_links(run: &Path, name: &Path, file: &Metadata, known: u64) -> io::Result<()> {
+    if file.nlink() <= known {
+        return Ok(());
+    }
+
     let entries = WalkDir::new(run).follow_root_links(false).same_file_system(true).into_iter();
     let names = entries
         .filter_map(|entry| entry.ok()?.metadata().ok())

@@ -1,18 +1,21 @@
 //! What happens to the files while no program runs: power losses, bit flips and replacement.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha12Rng;
 use walkdir::WalkDir;
 
 use super::cache::{Cache, DiskFailure, OUTSIDE_NAMED_MAX};
+use super::change::PAGE;
 use super::confined::{check_links, check_root, resolve};
+use super::crash::{Crash, Survival};
 use super::loss::{BitFlip, Losses};
-use super::undo::{PAGE, Survival};
 use crate::inodes::FileId;
 use crate::sys::path_of;
 
@@ -49,22 +52,35 @@ impl Cache {
     /// Opens a file that is to be damaged, unless it may also be outside the run.
     pub(super) fn open(&self, name: &Path) -> io::Result<File> {
         let file = resolve(&self.config.directory, name)?;
-        let metadata = file.metadata()?;
-        if metadata.nlink() > 1 {
-            check_links(&self.run_directory, name, &metadata)?;
-        }
+        check_links(&self.run_directory, name, &file.metadata()?, 1)?;
         open_for_writing(&path_of(&file))
+    }
+
+    /// The power loss that would happen now.
+    fn crash(&self, rng: &mut ChaCha12Rng) -> Crash {
+        let torn = self.armed.get(&DiskFailure::TornWrite).and_then(|armed| armed.triggered_at);
+        let default = torn.map_or(Survival::Nothing, |_| Survival::draw(rng));
+        Crash {
+            survival: self.config.survival.unwrap_or(default),
+            torn,
+            appends_leave_zeros: self.config.appends_leave_zeros,
+            journal: (!self.config.needs_directory_syncs).then_some(self.journal),
+        }
     }
 
     pub(super) fn lose_power(&mut self, now: Duration) -> io::Result<Losses> {
         check_root(&self.config.directory)?;
+        self.find_all_stores();
+        self.shadows.clear();
         self.advance(now);
-        let torn = self.armed.get(&DiskFailure::TornWrite).and_then(|armed| armed.triggered_at);
-        let survival = torn.map_or(Survival::Nothing, Survival::Torn);
+
+        // The crash points of a run share its seed, and each needs draws of its own.
+        let mut rng = ChaCha12Rng::seed_from_u64(self.rng.random());
+        rng.set_stream(self.sequence);
+        let crash = self.crash(&mut rng);
 
         let mut logs = std::mem::take(&mut self.logs);
         let names = std::mem::take(&mut self.names);
-        let mapped = std::mem::take(&mut self.mapped);
         self.memory = 0;
 
         // A log knows neither a path, which may change, nor a descriptor, of which there are few.
@@ -82,29 +98,33 @@ impl Cache {
             has_seen_changes: self.has_seen_writes,
             ..Losses::default()
         };
-        for DiskFile { name, kept_at, metadata } in files {
-            let Some(inode) = self.inodes.find(FileId::of(&metadata), metadata.nlink()) else {
-                continue;
-            };
-            if mapped.contains_key(&inode.serial) {
-                losses.mapped.push(name.clone());
-            }
-            if let Some(log) = logs.remove(&inode.serial)
-                && log.explains(metadata.len())
+
+        // Only files that still exist take part, and only if nobody else has changed them.
+        let mut undoable = BTreeMap::new();
+        let mut changed = Vec::new();
+        for file in files {
+            if let Some(inode) = self.inodes.find(FileId::of(&file.metadata), file.metadata.nlink())
+                && let Some(log) = logs.remove(&inode.serial)
+                && log.explains(file.metadata.len())
             {
-                let file = match kept_at {
-                    Some(path) => {
-                        check_links(&self.run_directory, &name, &metadata)?;
-                        open_for_writing(&path)?
-                    }
-                    None => self.open(&name)?,
-                };
-                losses.lost.extend(log.undo(&file, &name, survival, &mut self.rng)?);
+                undoable.insert(inode.serial, log);
+                changed.push((inode.serial, file));
             }
         }
+        crash.decide(&mut undoable, &mut rng);
 
-        // After a torn write, the older changes of names may have reached the disk.
-        let kept = if torn.is_some() { self.rng.random_range(0..=names.len()) } else { 0 };
+        for (serial, DiskFile { name, kept_at, metadata }) in changed {
+            let file = match kept_at {
+                Some(path) => {
+                    check_links(&self.run_directory, &name, &metadata, 0)?;
+                    open_for_writing(&path)?
+                }
+                None => self.open(&name)?,
+            };
+            losses.lost.extend(undoable.remove(&serial).unwrap_or_default().undo(&file, &name)?);
+        }
+
+        let kept = crash.survival.names(names.len(), &mut rng);
         losses.lost.extend(names.undo(kept, &self.config.directory, &mut self.inodes)?);
         Ok(losses)
     }

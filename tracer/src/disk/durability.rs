@@ -1,6 +1,5 @@
 //! The ways in which changes become durable: syncs, write-back, and commits of the journal.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -8,8 +7,9 @@ use nix::errno::Errno;
 use rand::Rng as _;
 
 use super::cache::{Cache, DiskFailure, FailedSync, OpenFile};
+use super::change::Change;
 use super::names::NameLog;
-use super::undo::{Change, UndoLog};
+use super::undo::UndoLog;
 use crate::inodes::Serial;
 
 /// Duration of a sync. If it took no time, no fault could fall between an early acknowledgement and
@@ -22,20 +22,26 @@ const WRITE_BACK_INTERVAL_SECONDS: u64 = 5;
 const DIRTY_EXPIRE: Duration = Duration::from_secs(30);
 
 /// A sync that has begun.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PendingSync {
     began: Duration,
     /// The sequence number of the last change that it covers.
     last: u64,
+    /// The part of the file that it covers.
+    range: Range<u64>,
     pub(crate) duration: Duration,
 }
 
 impl Cache {
-    /// Sets the time, and catches up on write-back. Every use of the disk begins with this, so
-    /// write-back needs no timer.
+    /// Sets the time, and catches up on write-back, which therefore needs no timer.
     pub(crate) fn advance(&mut self, now: Duration) {
         let round = |time: Duration| time.as_secs() - time.as_secs() % WRITE_BACK_INTERVAL_SECONDS;
         let is_due = round(now) > round(self.now);
+        if is_due {
+            // Stores begin to age when they are found, so that must be within their round.
+            self.offer_stores(false, Self::find_all_stores);
+        }
+
         self.now = self.now.max(now);
         if !is_due || self.is_frozen() {
             return;
@@ -46,8 +52,25 @@ impl Cache {
         self.names.commit(|entry| has_expired(entry.time));
     }
 
+    /// Looks for stores, and offers the last of them to a torn write.
+    fn offer_stores(&mut self, is_best_victim: bool, find: impl FnOnce(&mut Self)) {
+        let known = self.sequence;
+        find(self);
+        if self.sequence > known {
+            self.offer_for_tearing(is_best_victim);
+        }
+    }
+
     /// Makes a file durable as it is, for a change that cannot be followed.
     pub(crate) fn write_back(&mut self, file: Serial) {
+        self.drop_log(file);
+        if let Some(shadow) = self.shadows.get_mut(&file) {
+            shadow.invalidate();
+        }
+    }
+
+    /// Makes the logged changes of a file durable.
+    pub(super) fn drop_log(&mut self, file: Serial) {
         if let Some(mut log) = self.logs.remove(&file) {
             self.memory -= log.commit(u64::MAX);
         }
@@ -61,7 +84,10 @@ impl Cache {
         }
     }
 
+    /// Makes everything durable. The programs must be dead, so their mappings have ended.
     pub(super) fn write_back_all(&mut self) {
+        self.find_all_stores();
+        self.shadows.clear();
         self.commit_where(u64::MAX, |_| true);
         self.write_back_names();
     }
@@ -88,42 +114,41 @@ impl Cache {
     }
 
     fn flush_drive(&mut self) {
-        let in_drive = std::mem::take(&mut self.in_drive);
-        self.commit_each(in_drive);
-    }
-
-    /// A name cannot become durable alone. The journal has the earlier changes of sizes, too, and
-    /// its commit flushes the drive.
-    pub(super) fn commit_journal(&mut self) {
-        if !self.is_frozen() {
-            let resized = std::mem::take(&mut self.resized);
-            self.commit_each(resized);
-            self.flush_drive();
-        }
-    }
-
-    /// Makes the changes of some files durable, each up to a sequence number.
-    fn commit_each(&mut self, files: BTreeMap<Serial, u64>) {
-        for (file, last) in files {
+        for (file, last) in std::mem::take(&mut self.in_drive) {
             if let Some(log) = self.logs.get_mut(&file) {
                 self.memory -= log.commit(last);
             }
         }
     }
 
-    /// Begins a sync. It covers only what has happened until now.
-    pub(crate) fn begin_sync(&mut self) -> PendingSync {
+    /// A name cannot become durable alone. The journal has the earlier changes of sizes, too, and
+    /// its commit flushes the drive.
+    pub(super) fn commit_journal(&mut self) {
+        if !self.is_armed(DiskFailure::IgnoredSyncs) {
+            self.journal = self.sequence;
+            self.flush_drive();
+        }
+    }
+
+    /// Begins the sync of a part of a file, or with `None` that of the whole disk. It covers only
+    /// what has happened until now.
+    pub(crate) fn begin_sync(&mut self, file: Option<Serial>, range: Range<u64>) -> PendingSync {
+        self.offer_stores(true, |cache| match file {
+            Some(file) => cache.find_stores(file, &range),
+            None => cache.find_all_stores(),
+        });
+
         let duration = Duration::from_micros(self.rng.random_range(SYNC_MICROSECONDS)) + self.delay;
         if !self.delay.is_zero() {
             self.delayed_until = self.delayed_until.max(self.now + duration);
         }
-        PendingSync { last: self.sequence, began: self.now, duration }
+        PendingSync { last: self.sequence, range, began: self.now, duration }
     }
 
     /// Ends the sync of a file or a directory, or with `None` that of the whole disk.
     pub(crate) fn end_sync(
         &mut self,
-        PendingSync { last, began, .. }: PendingSync,
+        PendingSync { last, range, began, .. }: PendingSync,
         file: Option<OpenFile<'_>>,
     ) -> Result<(), Errno> {
         if self.trigger(DiskFailure::IgnoredSyncs) {
@@ -142,8 +167,7 @@ impl Cache {
 
         // An armed failure strikes once, and only a sync that has something to write.
         let oldest = self.logs.get(&file.serial).and_then(UndoLog::oldest);
-        let is_dirty =
-            oldest.is_some_and(|change| change.sequence <= last) || self.is_mapped(file.serial);
+        let is_dirty = oldest.is_some_and(|change| change.sequence <= last);
         let fails = is_dirty
             && !self.has_failed(DiskFailure::FailedSync)
             && self.trigger(DiskFailure::FailedSync);
@@ -155,7 +179,7 @@ impl Cache {
             {
                 self.memory -= freed;
             } else {
-                self.memory -= log.commit(last);
+                self.memory -= log.commit_range(last, &range);
             }
         }
         if fails {

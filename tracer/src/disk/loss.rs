@@ -10,9 +10,6 @@ use std::time::Duration;
 pub struct Losses {
     /// What was undone: first data in the order of the paths, then names from new to old.
     pub lost: Vec<Loss>,
-    /// Files with a writable shared mapping. The tracer cannot see stores to memory, so these files
-    /// have lost nothing that was changed while they had it.
-    pub mapped: Vec<PathBuf>,
     /// Some of the files outside the disk that its machine has changed. They have lost nothing.
     pub outside: Vec<PathBuf>,
     /// Whether the disk has ever followed a change, so that a missing sync could have shown.

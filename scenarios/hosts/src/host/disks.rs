@@ -8,6 +8,7 @@ use std::fmt::Display;
 use std::future::poll_fn;
 use std::path::Path;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -19,15 +20,16 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Unsupported};
 use testbed::run::result::RunResult;
-use testbed::spec::scenario::{DiskFault, FilePattern, Scenario};
+use testbed::spec::scenario::{CrashState, DiskFault, FilePattern, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::units::HumanDuration;
 use tokio::time::sleep;
-use tracer::{BitFlip, Disk, DiskConfig, DiskFailure, Losses};
+use tracer::{BitFlip, Disk, DiskConfig, DiskFailure, Losses, Survival};
 
 use self::report::Report;
 use super::confined::Dir;
 use super::data::{NodeDirs, back_up, replace};
+use super::points::Points;
 use crate::error::unusable;
 
 /// Poll interval for a disk that is about to fail.
@@ -41,6 +43,7 @@ pub(crate) struct Disks {
     /// Hosts in whose data a bit has flipped.
     damaged: Mutex<BTreeSet<Endpoint>>,
     report: Mutex<Report>,
+    points: Arc<Points>,
 }
 
 struct HostDisk {
@@ -59,14 +62,30 @@ fn failure(fault: DiskFault) -> Option<DiskFailure> {
     }
 }
 
+fn survival(state: CrashState) -> Survival {
+    match state {
+        CrashState::Nothing => Survival::Nothing,
+        CrashState::LastWrite => Survival::LastWrite,
+        CrashState::AllButOne => Survival::AllButOne,
+        CrashState::Torn => Survival::Torn,
+        CrashState::Subset => Survival::Subset,
+        CrashState::Sizes => Survival::Sizes,
+    }
+}
+
 /// Opens the sandbox, of which the directory of each disk is an entry.
 fn open_sandbox(dirs: &NodeDirs) -> std::io::Result<Dir> {
     Dir::root(dirs.root.parent().expect("a disk is in a sandbox"))
 }
 
 impl Disks {
-    pub(crate) fn new(scenario: &Scenario, seed: u64, dirs: impl Fn(Endpoint) -> NodeDirs) -> Self {
-        let model = scenario.disk_model.unwrap_or(scenario.variant().disk.model);
+    pub(crate) fn new(
+        scenario: &Scenario,
+        seed: u64,
+        points: Arc<Points>,
+        dirs: impl Fn(Endpoint) -> NodeDirs,
+    ) -> Self {
+        let model = scenario.disk_model();
         let hosts = scenario.nodes().map(Endpoint::Node).chain(scenario.services()).map(|host| {
             let dirs = dirs(host);
             let exempt = dirs.exempt.iter().filter_map(|file| file.strip_prefix(&dirs.root).ok());
@@ -74,6 +93,8 @@ impl Disks {
                 directory: dirs.root.clone(),
                 seed: host.stream(seed, "disk model", 0).random(),
                 needs_directory_syncs: model == DiskModel::Strict,
+                appends_leave_zeros: model >= DiskModel::Writeback,
+                survival: scenario.crash_state.map(survival),
                 exempt: exempt.map(Path::to_owned).collect(),
             });
             (host, HostDisk { disk, dirs })
@@ -82,6 +103,7 @@ impl Disks {
         Self {
             hosts: hosts.collect(),
             damaged: Mutex::default(),
+            points,
             report: Mutex::new(Report::new(scenario)),
         }
     }
@@ -91,12 +113,9 @@ impl Disks {
         &self.hosts[&host].disk
     }
 
-    /// Notes that the workload begins. All that the hosts have written so far is durable.
+    /// Notes that the workload begins.
     pub(crate) fn begin(&self, now: Duration) {
         self.report.lock().origin = now;
-        for host in self.hosts.values() {
-            host.disk.track();
-        }
     }
 
     /// Sets the delay of a slow disk. Zero ends the fault.
@@ -179,7 +198,12 @@ impl Disks {
 
     /// Arms a failure, and waits until the host has run into it.
     async fn wait_for(&self, cluster: &dyn Cluster, host: Endpoint, failure: DiskFailure) {
-        self.of(host).arm(failure, cluster.now());
+        // A fault that has waited for a point has chosen its write.
+        if failure == DiskFailure::TornWrite && self.points.is_at_point() {
+            self.of(host).tear_next_write(cluster.now());
+        } else {
+            self.of(host).arm(failure, cluster.now());
+        }
 
         // A host that watches its free space may exit before any write fails.
         let has_exited = async {

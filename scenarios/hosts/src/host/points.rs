@@ -100,6 +100,11 @@ impl Points {
         reached
     }
 
+    /// Whether the hosts are halted at a point, so that its fault can be injected.
+    pub(crate) fn is_at_point(&self) -> bool {
+        self.halts.load(Ordering::Relaxed) > 0
+    }
+
     /// Begins or ends the fault `slow_threads`.
     pub(crate) fn set_holds(&self, host: Endpoint, holds: Option<Holds>) {
         let new = || SlowThreads { holds: None, rng: host.stream(self.seed, "holds", 0) };

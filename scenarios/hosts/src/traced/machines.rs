@@ -92,7 +92,9 @@ impl Machines {
         config.network =
             view.is_connected.then(|| Network::new(stream(seed, "network", 0).random()));
 
-        let disks = Disks::new(layout.scenario(), seed, |host| dirs_of(layout, host));
+        let points = Points::new(seed);
+        let disks =
+            Disks::new(layout.scenario(), seed, points.clone(), |host| dirs_of(layout, host));
         let mut hosts = BTreeMap::new();
         for host in layout.hosts().chain([Endpoint::Clients]) {
             let mut machine = Machine::new(host.to_string(), layout.ip(host));
@@ -119,7 +121,7 @@ impl Machines {
             hosts,
             driver: SharedDriver::new(Driver::new(tracer, title)),
             disks,
-            points: Points::new(seed),
+            points,
             last_stamp: Mutex::default(),
             seed,
             view: view.clone(),
@@ -213,6 +215,9 @@ impl Hosts for Machines {
             return Ok(());
         }
         self.change_network(|network| network.power_on(self.layout.ip(host)));
+
+        // What `setup` has written is durable, like an installation of long ago.
+        self.disks.of(host).track();
 
         let servers =
             Launch::start_servers(&self.layout, host, |launch| self.launch(host, launch))?;

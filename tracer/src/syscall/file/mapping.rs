@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use nix::unistd::Pid;
 
 pub(super) struct SharedMapping {
-    pub(super) addresses: Range<u64>,
+    addresses: Range<u64>,
+    /// The offset in the file at which it begins.
+    offset: u64,
     pub(super) path: PathBuf,
     pub(super) inode: u64,
     pub(super) is_writable: bool,
@@ -19,6 +21,13 @@ impl SharedMapping {
         String::from_utf8_lossy(&maps).lines().filter_map(Self::parse).collect()
     }
 
+    /// The part of the file that is mapped at some addresses, if any.
+    pub(super) fn part_at(&self, addresses: &Range<u64>) -> Option<Range<u64>> {
+        let Range { start, end } = self.addresses;
+        let offset = |address: u64| self.offset + (address.clamp(start, end) - start);
+        Some(offset(addresses.start)..offset(addresses.end)).filter(|part| !part.is_empty())
+    }
+
     /// Reads a line such as `1000-3000 rw-s 0 fe:00 17 /path`.
     fn parse(line: &str) -> Option<Self> {
         let mut fields = line.splitn(6, ' ');
@@ -27,7 +36,8 @@ impl SharedMapping {
 
         Some(Self {
             addresses: u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?,
-            inode: fields.nth(2)?.parse().ok()?,
+            offset: u64::from_str_radix(fields.next()?, 16).ok()?,
+            inode: fields.nth(1)?.parse().ok()?,
             path: fields.next()?.trim_start().into(),
             is_writable: permissions.contains('w'),
         })

@@ -1,13 +1,15 @@
-//! Syncs, which take virtual time, and shared mappings, whose stores the tracer cannot see.
+//! Syncs, which take virtual time, and shared mappings.
+
+use std::ops::Range;
 
 use nix::libc;
-use rustix::fs::OFlags;
+use rustix::fs::{OFlags, fcntl_getfl};
 
 use super::mapping::SharedMapping;
 use super::target::{Target, with_disk};
 use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
-use crate::disk::PAGE;
+use crate::disk::{PAGE, WHOLE_FILE};
 use crate::syscall::random;
 use crate::tracee::thread::Wait;
 
@@ -18,19 +20,27 @@ pub(super) const SYNCS_WRITES: OFlags = OFlags::ASYNC;
 /// Poll interval of a sync on a disk that has stalled.
 const STALL_INTERVAL: u64 = MILLISECOND;
 
-/// Waits for the sync of a file, or else of the whole disk. Then returns the progress of the call.
-fn wait_for_sync(call: &mut Call, machine: Option<usize>, file: Option<&Target>) -> Handled {
+/// Waits for the sync of a part of a file, or else of the whole disk. Then returns the progress of
+/// the call. The range counts only when the sync begins.
+fn wait_for_sync(
+    call: &mut Call,
+    machine: Option<usize>,
+    file: Option<&Target>,
+    range: Range<u64>,
+) -> Handled {
     let done = Outcome::Return(call.attempt.progress as i64);
     let wait = |call: &Call, nanos| Ok(Outcome::Block(Wait::delay(call.clock().now() + nanos)));
 
     // The first run of the handler begins the sync, and a later one ends it.
-    let Some(sync) = call.attempt.sync else {
-        let Some(sync) = with_disk(call, machine, |cache| cache.begin_sync()) else {
+    let Some(sync) = call.attempt.sync.clone() else {
+        let serial = file.map(|file| file.info.inode.serial);
+        let Some(sync) = with_disk(call, machine, |cache| cache.begin_sync(serial, range)) else {
             return Ok(done);
         };
+        let nanos = sync.duration.as_nanos() as u64;
         call.attempt.sync = Some(sync);
         call.made_progress();
-        return wait(call, sync.duration.as_nanos() as u64);
+        return wait(call, nanos);
     };
 
     if with_disk(call, machine, |cache| cache.is_stalled()) == Some(true) {
@@ -41,9 +51,9 @@ fn wait_for_sync(call: &mut Call, machine: Option<usize>, file: Option<&Target>)
     Ok(done)
 }
 
-/// Syncs a file. When the wait ends, the handler must begin with [`resume_sync`].
-pub(super) fn sync_file(call: &mut Call, target: Target) -> Handled {
-    let handled = wait_for_sync(call, target.info.machine, Some(&target));
+/// Syncs a part of a file. When the wait ends, the handler must begin with [`resume_sync`].
+pub(super) fn sync_file(call: &mut Call, target: Target, range: Range<u64>) -> Handled {
+    let handled = wait_for_sync(call, target.info.machine, Some(&target), range);
     call.attempt.file = Some(target.file.into());
     handled
 }
@@ -51,7 +61,7 @@ pub(super) fn sync_file(call: &mut Call, target: Target) -> Handled {
 /// Continues a sync, if one has begun. Another thread may have closed its descriptor meanwhile.
 pub(super) fn resume_sync(call: &mut Call) -> Option<Handled> {
     let file = call.attempt.file.take()?;
-    Some(Target::new(file, call).and_then(|target| sync_file(call, target)))
+    Some(Target::new(file, call).and_then(|target| sync_file(call, target, WHOLE_FILE)))
 }
 
 /// Also `fdatasync`, which differs only in the times of the file.
@@ -64,11 +74,11 @@ pub(in crate::syscall) fn fsync(call: &mut Call, fd: Fd) -> Handled {
     if !target.metadata.is_file() && !target.metadata.is_dir() {
         return Ok(Outcome::Pass); // It fails.
     }
-    sync_file(call, target)
+    sync_file(call, target, WHOLE_FILE)
 }
 
 pub(in crate::syscall) fn sync(call: &mut Call) -> Handled {
-    wait_for_sync(call, Some(call.tracee.machine), None)
+    wait_for_sync(call, Some(call.tracee.machine), None, WHOLE_FILE)
 }
 
 /// To a program, all files of the run are on one file system.
@@ -91,8 +101,9 @@ pub(in crate::syscall) fn sync_file_range(
     }
 
     let sync = target.on_disk(call, |cache, file| {
+        let sync = cache.begin_sync(Some(file.serial), WHOLE_FILE);
         cache.send_to_drive(file.serial);
-        cache.begin_sync()
+        sync
     });
     let Some(sync) = sync else { return Ok(Outcome::Return(0)) };
 
@@ -105,7 +116,7 @@ pub(in crate::syscall) fn mmap(
     call: &mut Call,
     _address: Ptr<u8>,
     length: u64,
-    protection: i32,
+    _protection: i32,
     flags: i32,
     fd: Fd,
     offset: u64,
@@ -118,20 +129,22 @@ pub(in crate::syscall) fn mmap(
         return random::map_code(call, fd, offset..offset.saturating_add(length));
     }
 
-    if protection & libc::PROT_WRITE == 0 {
+    // The descriptor decides whether the mapping can become writable. `mprotect` has no stop.
+    let target = Target::of(call, fd)?;
+    if !target.metadata.is_file() || !fcntl_getfl(&target.file)?.contains(OFlags::RDWR) {
         return Ok(Outcome::Pass);
     }
 
     // A mapping that fails must not count. MariaDB probes for persistent memory with one.
     let address = call.perform()?;
-    Target::of(call, fd)?.map(call);
+    target.map(call);
     Ok(Outcome::Return(address))
 }
 
 pub(in crate::syscall) fn msync(
     call: &mut Call,
     address: Ptr<u8>,
-    _length: usize,
+    length: u64,
     flags: i32,
 ) -> Handled {
     if let Some(handled) = resume_sync(call) {
@@ -142,17 +155,40 @@ pub(in crate::syscall) fn msync(
         return Ok(Outcome::Pass); // It fails, or does nothing.
     }
 
-    let mappings = SharedMapping::all(call.pid);
-    let Some(mapping) = mappings.iter().find(|found| found.addresses.contains(&address.address))
-    else {
-        return Ok(Outcome::Pass);
-    };
-    let Some(target) = Target::at(call, &mapping.path, 0) else { return Ok(Outcome::Return(0)) };
+    let addresses = address.address..address.address.saturating_add(length);
+    let mut parts = mapped_parts(call, &addresses);
+    let Some((target, range)) = parts.pop() else { return Ok(Outcome::Pass) };
 
-    // `mprotect` may have made it writable, which has no stop.
-    if mapping.is_writable {
-        target.map(call);
-        target.touch(call);
+    // A call can wait for only one sync, so the others end at once.
+    for (other, range) in parts {
+        let ended = other.on_disk(call, |cache, file| {
+            let sync = cache.begin_sync(Some(file.serial), range);
+            if cache.is_stalled() { Ok(()) } else { cache.end_sync(sync, Some(file)) }
+        });
+        ended.transpose()?;
     }
-    sync_file(call, target)
+    sync_file(call, target, range)
+}
+
+/// The parts of files that the caller has mapped at some addresses. Those that it can write get a
+/// new time of modification.
+fn mapped_parts(call: &mut Call, addresses: &Range<u64>) -> Vec<(Target, Range<u64>)> {
+    let mut parts = Vec::new();
+    for mapping in SharedMapping::all(call.pid) {
+        let Some(part) = mapping.part_at(addresses) else { continue };
+
+        // The name under which the file was opened may be gone, while another one remains.
+        let target = Target::at(call, &mapping.path, 0).or_else(|| {
+            let machine = Some(call.tracee.machine);
+            let file = with_disk(call, machine, |cache| cache.mapped_file(mapping.inode))??;
+            Target::new(file, call).ok()
+        });
+        let Some(target) = target else { continue };
+
+        if mapping.is_writable {
+            target.touch(call);
+        }
+        parts.push((target, part));
+    }
+    parts
 }

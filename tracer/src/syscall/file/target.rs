@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use nix::libc;
 
-use super::mapping::SharedMapping;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure};
 use crate::clock::WALL;
@@ -118,7 +117,6 @@ impl Target {
         self.touch(call);
         match self.info.machine {
             Some(machine) if machine == call.tracee.machine => {
-                self.forget_ended_mappings(call);
                 self.on_disk(call, record);
             }
             Some(_) => {
@@ -133,25 +131,7 @@ impl Target {
         if self.info.machine.is_none() && self.metadata.is_file() {
             self.note_outside(call);
         }
-        self.on_disk(call, |cache, file| cache.map(file.serial, call.process().pid));
-    }
-
-    /// Lets the disk follow the file again, once no process has it mapped.
-    fn forget_ended_mappings(&self, call: &Call) {
-        let maps_file = |process| {
-            SharedMapping::all(process).iter().any(|mapping| mapping.inode == self.info.id.inode)
-        };
-        // A child inherits a mapping without a call.
-        let relatives = call.tracee.processes.values().map(|process| process.pid);
-
-        self.on_disk(call, |cache, file| {
-            if let Some(mappers) = cache.mapped.get_mut(&file.serial)
-                && !mappers.is_empty()
-                && !mappers.iter().copied().chain(relatives).any(maps_file)
-            {
-                mappers.clear();
-            }
-        });
+        self.on_disk(call, Cache::map);
     }
 
     /// Announces that a name of the file has been removed.

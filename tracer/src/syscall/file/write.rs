@@ -132,7 +132,11 @@ fn write_at(
     }
 
     call.attempt.progress = written;
-    if syncs { sync_file(call, target) } else { Ok(Outcome::Return(written as i64)) }
+    if syncs {
+        sync_file(call, target, start..start + written as u64)
+    } else {
+        Ok(Outcome::Return(written as i64))
+    }
 }
 
 /// Writes for the caller, from memory that is aligned as `O_DIRECT` needs it.

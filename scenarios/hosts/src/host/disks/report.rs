@@ -30,9 +30,7 @@ pub(super) struct Report {
     pub(super) errors: Vec<String>,
     /// A sentence for each loss.
     lines: Vec<String>,
-    /// Files that were written through a shared mapping. A power loss cannot undo that.
-    mapped: BTreeSet<String>,
-    /// Files that were written outside a node's directory. The same holds for them.
+    /// Files that were written outside a node's directory. A power loss cannot undo that.
     outside: BTreeSet<String>,
     /// For each host, whether all that it had written before its first power loss was out of sight.
     was_unseen: BTreeMap<Endpoint, bool>,
@@ -85,20 +83,13 @@ impl Report {
             self.note(cluster, host, &format!("loses {more}; see {ARTIFACT}"), Vec::new());
         }
 
-        let has_unseen = !losses.mapped.is_empty() || !losses.outside.is_empty();
+        let has_unseen = !losses.outside.is_empty();
         if has_unseen || losses.has_seen_changes {
             self.was_unseen.entry(host).or_insert(!losses.has_seen_changes);
         }
 
         let name = |file: &PathBuf| String::from(printable(&file.to_string_lossy()));
         self.outside.extend(losses.outside.iter().map(name));
-        let mapped: Vec<String> = losses.mapped.iter().map(name).collect();
-        if !mapped.is_empty() {
-            let what =
-                format!("keeps what was written through mappings of {}", listed(mapped.clone()));
-            self.note(cluster, host, &what, Vec::new());
-            self.mapped.extend(mapped);
-        }
     }
 
     /// Nanoseconds since the workload began.
@@ -110,8 +101,15 @@ impl Report {
         let verb = if matches!(loss.what, LossKind::Bytes(_)) { "written" } else { "done" };
         let first = seconds(self.time(loss.first));
         let last = seconds(self.time(loss.last));
-        let when =
-            if first == last { format!("at {first}") } else { format!("from {first} to {last}") };
+        let when = if loss.last < self.origin {
+            "during start-up".to_owned()
+        } else if loss.first < self.origin {
+            format!("from start-up to {last}")
+        } else if first == last {
+            format!("at {first}")
+        } else {
+            format!("from {first} to {last}")
+        };
         printable(&format!("{loss}, {verb} {when}")).into()
     }
 
@@ -168,8 +166,8 @@ impl Report {
         if let Some(loss) = self.power_losses.iter().find(has_no_effect) {
             let why = format!(
                 "the power loss could not affect any file that was written ({}); keep the data in \
-                 the directory of its node or service, and write it without mmap",
-                listed(self.mapped.union(&self.outside).cloned())
+                 the directory of its node or service",
+                listed(self.outside.iter().cloned())
             );
             result.failures.push(Failure::NoEffect {
                 fault: loss.fault,
@@ -184,13 +182,6 @@ impl Report {
             result.notes.push(format!("the disks lose {more}; a kept run has all in {ARTIFACT}"));
         }
 
-        if !self.mapped.is_empty() {
-            result.notes.push(format!(
-                "writes through a shared mapping (mmap) cannot be seen, so these files count as \
-                 durable: {}",
-                listed(self.mapped)
-            ));
-        }
         if !self.outside.is_empty() {
             result.notes.push(format!(
                 "files outside a node's directory count as durable, such as {}",

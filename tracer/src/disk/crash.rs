@@ -1,0 +1,279 @@
+//! Decides which unsynced changes survive a power loss.
+//!
+//! Pages reach a disk in any order. So any set of changes can survive that has, with each change,
+//! those that it needs:
+//!
+//! - A write needs the earlier writes to its page, since a page is written whole.
+//! - A write needs the last change of the size that has affected its page.
+//! - A change of a size needs the earlier ones of its file. An append is one, and so has no gaps.
+//!   If appends can leave zeros, the growth is a change of its own, which needs no data.
+//! - With a journal, whatever may allocate blocks needs the earlier truncations of all files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rand::Rng;
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+
+use super::change::{Cause, Change, PAGE, SECTOR, pages, tears};
+use super::undo::UndoLog;
+use crate::inodes::Serial;
+
+/// Number of the newest changes of a file that [`Survival::AllButOne`] prefers. Recovery has to
+/// decide about these.
+const RECENT: usize = 4;
+
+/// The unsynced changes that survive a power loss, together with those that they need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Survival {
+    /// None.
+    Nothing,
+    /// The last write.
+    LastWrite,
+    /// All but one page or one change of a size, and those that need it.
+    AllButOne,
+    /// All before the last write, and that one up to a sector.
+    Torn,
+    /// A random subset.
+    Subset,
+    /// The changes of sizes.
+    Sizes,
+}
+
+impl Survival {
+    /// Draws what survives of the changes that have led up to a torn write.
+    pub(super) fn draw(rng: &mut impl Rng) -> Self {
+        *[Self::Torn, Self::Torn, Self::LastWrite, Self::Subset].choose(rng).expect("not empty")
+    }
+
+    /// How many of the unsynced changes of names survive, oldest first.
+    pub(super) fn names(self, count: usize, rng: &mut impl Rng) -> usize {
+        match self {
+            Self::Nothing => 0,
+            Self::AllButOne | Self::Torn | Self::Subset if rng.random() => {
+                rng.random_range(0..=count)
+            }
+            // The content of a file tells nothing without its name.
+            _ => count,
+        }
+    }
+}
+
+/// One power loss.
+pub(super) struct Crash {
+    pub(super) survival: Survival,
+    /// The sequence number of the change during which the disk has stopped, if any.
+    pub(super) torn: Option<u64>,
+    pub(super) appends_leave_zeros: bool,
+    /// The sequence number up to which the journal is on the disk, if the model has one.
+    pub(super) journal: Option<u64>,
+}
+
+/// A change among those of all files.
+struct Step {
+    file: Serial,
+    change: Change,
+    /// Indexes of earlier steps without which it cannot be on the disk.
+    needs: Vec<usize>,
+    survives: bool,
+}
+
+/// The changes of all files, oldest first.
+struct Steps(Vec<Step>);
+
+impl Crash {
+    /// Marks the changes that survive as durable.
+    pub(super) fn decide(&self, logs: &mut BTreeMap<Serial, UndoLog>, rng: &mut impl Rng) {
+        let mut steps = Steps::take_from(logs);
+        let last = self.torn.or_else(|| steps.last_write(rng));
+        let is_torn = self.torn.is_some() || self.survival == Survival::Torn;
+        let tear = last.filter(|_| is_torn).map(|last| (last, steps.tear(last, rng)));
+
+        // A disk on which an append can leave zeros can also leave a shorter file.
+        let loses_all_data = matches!(self.survival, Survival::Nothing | Survival::Sizes);
+        if self.appends_leave_zeros && (loses_all_data || rng.random()) {
+            steps.separate_growth();
+        }
+        steps.link_within_files();
+        if self.journal.is_some() {
+            steps.link_through_journal();
+        }
+
+        self.select(&mut steps, last, rng);
+        if let Some(tear) = tear {
+            steps.lose(|_, change| match change.written() {
+                Some(range) => (change.sequence, range.start) >= tear,
+                None => (change.sequence, 0) >= tear,
+            });
+        }
+        steps.keep(|_, change| self.is_certain(change));
+
+        for Step { file, change, survives, .. } in steps.0 {
+            logs.entry(file).or_default().push(Change { is_durable: survives, ..change });
+        }
+    }
+
+    /// Whether a change survives in every state.
+    fn is_certain(&self, change: &Change) -> bool {
+        change.is_durable || (change.is_journaled() && Some(change.sequence) <= self.journal)
+    }
+
+    /// Applies [`Self::survival`]. `last` is the sequence number of the last write.
+    fn select(&self, steps: &mut Steps, last: Option<u64>, rng: &mut impl Rng) {
+        match self.survival {
+            Survival::Nothing => {}
+            Survival::LastWrite => steps.keep(|_, change| Some(change.sequence) == last),
+            Survival::Sizes => steps.keep(|_, change| change.written().is_none()),
+            Survival::Torn => steps.keep(|_, _| true),
+            Survival::AllButOne => {
+                let open = steps.of_one_file(|change| !self.is_certain(change), rng);
+                let skipped = if rng.random() { open.len().saturating_sub(RECENT) } else { 0 };
+                let victim = open[skipped..].choose(rng).copied();
+
+                steps.keep(|_, _| true);
+                steps.lose(|index, _| Some(index) == victim);
+            }
+            Survival::Subset => {
+                // Of a long chain, a fair coin for each change would leave all or nothing.
+                let one_in = if rng.random() { 2 } else { (steps.0.len() as u32 / 2).max(2) };
+                if rng.random() {
+                    steps.keep(|_, _| rng.random_ratio(1, one_in));
+                } else {
+                    steps.keep(|_, _| true);
+                    steps.lose(|_, _| rng.random_ratio(1, one_in));
+                }
+            }
+        }
+    }
+}
+
+impl Step {
+    fn new(file: Serial, change: Change) -> Self {
+        Self { file, change, needs: Vec::new(), survives: false }
+    }
+
+    /// The file and the number of the page of a write.
+    fn page(&self) -> Option<(Serial, u64)> {
+        Some((self.file, self.change.written()?.start / PAGE))
+    }
+}
+
+impl Steps {
+    fn take_from(logs: &mut BTreeMap<Serial, UndoLog>) -> Self {
+        let mut steps = Vec::new();
+        for (file, log) in logs {
+            steps.extend(log.drain().map(|change| Step::new(*file, change)));
+        }
+        steps.sort_by_key(|step| step.change.sequence);
+        Self(steps)
+    }
+
+    /// The indexes of the wanted changes of one file. Each file that has any is equally likely, so
+    /// that a busy log of messages does not crowd out the data.
+    fn of_one_file(&self, is_wanted: impl Fn(&Change) -> bool, rng: &mut impl Rng) -> Vec<usize> {
+        let wanted = || (0..).zip(&self.0).filter(|(_, step)| is_wanted(&step.change));
+        let files: BTreeSet<_> = wanted().map(|(_, step)| step.file).collect();
+        let file = files.into_iter().choose(rng);
+        wanted().filter(|(_, step)| Some(step.file) == file).map(|(index, _)| index).collect()
+    }
+
+    /// The sequence number of the last write. Any store that was found after it may be later.
+    fn last_write(&self, rng: &mut impl Rng) -> Option<u64> {
+        let mut changes = self.0.iter().map(|step| &step.change);
+        let call = changes
+            .rfind(|change| change.cause == Cause::Call && change.written().is_some())
+            .map(|change| change.sequence);
+
+        let is_later_store =
+            |change: &Change| change.cause == Cause::Stores && Some(change.sequence) > call;
+        let stores = self.of_one_file(is_later_store, rng);
+        // The first page is often a header, which is written last.
+        let store = if rng.random() { stores.first() } else { stores.choose(rng) };
+        let store = store.map(|index| self.0[*index].change.sequence);
+
+        call.into_iter().chain(store).choose(rng)
+    }
+
+    /// Splits a write at one of its sectors. Returns the offset, or 0 if it cannot be split.
+    fn tear(&mut self, sequence: u64, rng: &mut impl Rng) -> u64 {
+        let first = self.0.partition_point(|step| step.change.sequence < sequence);
+        let end = self.0.partition_point(|step| step.change.sequence <= sequence);
+        let parts = self.0[first..end].iter().filter_map(|step| step.change.written().cloned());
+        let write = parts.reduce(|head, tail| head.start..tail.end).unwrap_or_default();
+        let offset = tears(&write).choose(rng).unwrap_or(0) * SECTOR;
+
+        for index in first..end {
+            if let Some(rest) = self.0[index].change.split_off(offset) {
+                self.0.insert(index + 1, Step::new(self.0[index].file, rest));
+            }
+        }
+        offset
+    }
+
+    fn separate_growth(&mut self) {
+        for mut step in std::mem::take(&mut self.0) {
+            self.0.extend(step.change.take_growth().map(|growth| Step::new(step.file, growth)));
+            self.0.push(step);
+        }
+    }
+
+    fn link_within_files(&mut self) {
+        let mut write_of_page = BTreeMap::new();
+        let mut size_of_file = BTreeMap::new();
+        // Only pages with a write have an entry, since a size may change by terabytes.
+        let mut size_of_page: BTreeMap<_, Option<usize>> =
+            self.0.iter().filter_map(Step::page).map(|page| (page, None)).collect();
+
+        for (index, step) in self.0.iter_mut().enumerate() {
+            if let Some(page) = step.page() {
+                step.needs.extend(write_of_page.insert(page, index));
+                step.needs.extend(size_of_page[&page]);
+            }
+
+            if step.change.changes_size() {
+                step.needs.extend(size_of_file.insert(step.file, index));
+
+                let old = step.change.old_size;
+                let new = step.change.new_size();
+                let pages = pages(&(old.min(new)..old.max(new)));
+                let affected = (step.file, pages.start)..(step.file, pages.end);
+                for (_, size) in size_of_page.range_mut(affected) {
+                    *size = Some(index);
+                }
+            }
+        }
+    }
+
+    fn link_through_journal(&mut self) {
+        let mut last_entry = None;
+        for (index, Step { change, needs, .. }) in self.0.iter_mut().enumerate() {
+            // Zeros may have been a hole.
+            if change.changes_size() || change.old_bytes.iter().all(|byte| *byte == 0) {
+                needs.extend(last_entry);
+            }
+            if change.is_journaled() {
+                last_entry = Some(index);
+            }
+        }
+    }
+
+    /// Lets some more changes survive, and all that they need.
+    fn keep(&mut self, mut is_kept: impl FnMut(usize, &Change) -> bool) {
+        for index in (0..self.0.len()).rev() {
+            let (step, earlier) = self.0[..=index].split_last_mut().expect("not empty");
+            step.survives |= is_kept(index, &step.change);
+            for needed in &step.needs {
+                earlier[*needed].survives |= step.survives;
+            }
+        }
+    }
+
+    /// Loses some more changes, and all that need them.
+    fn lose(&mut self, mut is_lost: impl FnMut(usize, &Change) -> bool) {
+        for index in 0..self.0.len() {
+            let Step { change, needs, .. } = &self.0[index];
+            if is_lost(index, change) || needs.iter().any(|needed| !self.0[*needed].survives) {
+                self.0[index].survives = false;
+            }
+        }
+    }
+}
