@@ -10,8 +10,10 @@ pub enum Effect {
     Send,
     /// Bytes go to stderr.
     Log,
-    /// The content or the size of a file on a disk changes.
+    /// Bytes go to a file on a disk.
     Write,
+    /// A file on a disk is truncated or extended.
+    Resize,
     /// A file, a directory or the whole disk is synced.
     Sync,
     /// A file on a disk gets another name.
@@ -25,9 +27,6 @@ pub enum Effect {
 /// The `subject` of an effect is the first 4 KiB of the bytes, or the path of the file within its
 /// disk. That of a rename is the new path.
 pub trait Hook: Debug + Send + Sync {
-    /// Whether it wants to hear of calls now.
-    fn is_listening(&self) -> bool;
-
     /// A call is about to be made, at this time of the run.
     fn before(&self, effect: Effect, subject: &[u8], now: Duration);
 

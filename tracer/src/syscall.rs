@@ -81,7 +81,7 @@ pub(crate) fn handle(
         is_performed: false,
         examined: None,
     };
-    let hook = call.tracee.hook.clone().filter(|hook| hook.is_listening());
+    let hook = call.tracee.hook.clone();
     if let Some(hook) = &hook
         && !effect::before(&mut call, &**hook)
     {

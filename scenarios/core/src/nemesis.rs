@@ -15,6 +15,7 @@
 //! | `disk.rs` | faults of disks, which take effect only when the node uses its disk |
 //! | `clients.rs` | faults of the clients |
 //! | `services.rs` | the wait for a service that has been started again |
+//! | `start_up.rs` | crashes before the workload |
 //! | `health.rs` | the faulty nodes and links, for the checker |
 //! | `effect.rs` | faults that came late, or that the backend has refused |
 
@@ -26,6 +27,7 @@ mod health;
 mod inject;
 mod resolve;
 mod services;
+pub mod start_up;
 mod targets;
 
 use std::sync::Arc;
@@ -46,9 +48,7 @@ use crate::cluster::record::RunRecorder;
 use crate::cluster::{Cluster, Endpoint, ResolvedFault};
 use crate::fault_event::Phase;
 use crate::problem::listed;
-use crate::spec::scenario::{
-    Action, End, Fault, Group, Point, Scenario, ScheduledFault, Start, Target,
-};
+use crate::spec::scenario::{Action, End, Group, Point, Scenario, ScheduledFault, Start, Target};
 use crate::units::nanoseconds;
 
 /// Poll interval for events that a fault waits for.
@@ -142,6 +142,9 @@ impl Nemesis {
     /// Runs one fault of the scenario, from its start to its end.
     pub async fn run(self: Arc<Self>, index: usize) -> FaultResult {
         let scheduled = &self.scenario.faults[index];
+        if scheduled.start == Start::StartUp {
+            return self.result_of_start_up(index);
+        }
 
         // If the time runs out, the result says which of these steps was still waiting.
         let mut miss = FaultResult::Never;
@@ -167,7 +170,7 @@ impl Nemesis {
             return FaultResult::Failed("it affects no link; name targets that differ".to_owned());
         }
 
-        self.note(Phase::Begin, index, &scheduled.fault, &targets);
+        self.note(Phase::Begin, index, &targets);
         let result = match plan {
             Plan::Hold(faults) => {
                 self.hold(index, &faults, scheduled.end).await;
@@ -184,7 +187,7 @@ impl Nemesis {
 
         if !scheduled.fault.is_command() {
             self.note_links().await;
-            self.note(Phase::End, index, &scheduled.fault, &targets);
+            self.note(Phase::End, index, &targets);
         }
         result
     }
@@ -226,6 +229,7 @@ impl Nemesis {
     async fn wait_for_start(&self, start: &Start) {
         match start {
             Start::At(at) => sleep(at.saturating_sub(self.record.now())).await,
+            Start::StartUp => unreachable!("it is over when the workload begins"),
             Start::When(trigger) => {
                 let poll_interval =
                     if trigger.rule.role.is_some() { ROLE_POLL_INTERVAL } else { POLL_INTERVAL };
@@ -297,17 +301,28 @@ impl Nemesis {
         scheduled.with_point(scheduled.fault.describe(&self.scenario))
     }
 
-    /// Records that a fault has reached a phase, with the nodes that its targets stand for.
-    fn note(&self, phase: Phase, index: usize, fault: &Fault, targets: &ResolvedTargets) {
-        let roles: Map<String, Value> =
-            targets.roles().map(|(target, hosts)| (target, json!(hosts))).collect();
-        let fields = [
-            ("phase", json!(phase)),
-            ("fault", json!(index + 1)),
-            ("kind", json!(fault.kind().name())),
-            ("what", json!(self.describe(index))),
-            ("roles", Value::Object(roles)),
-        ];
-        self.record.note(None, NodeEventKind::other("fault", fields));
+    /// Records that a fault has reached a phase.
+    fn note(&self, phase: Phase, index: usize, targets: &ResolvedTargets) {
+        self.record.note(None, fault_event(&self.scenario, phase, index, targets));
     }
+}
+
+/// The event that a fault has reached a phase, with the nodes that its targets stand for.
+fn fault_event(
+    scenario: &Scenario,
+    phase: Phase,
+    index: usize,
+    targets: &ResolvedTargets,
+) -> NodeEventKind {
+    let scheduled = &scenario.faults[index];
+    let roles: Map<String, Value> =
+        targets.roles().map(|(target, hosts)| (target, json!(hosts))).collect();
+    let fields = [
+        ("phase", json!(phase)),
+        ("fault", json!(index + 1)),
+        ("kind", json!(scheduled.fault.kind().name())),
+        ("what", json!(scheduled.with_point(scheduled.fault.describe(scenario)))),
+        ("roles", Value::Object(roles)),
+    ];
+    NodeEventKind::other("fault", fields)
 }

@@ -5,6 +5,7 @@
 //! | file | content |
 //! |---|---|
 //! | `phases.rs` | start, actions and end of a run |
+//! | `start_up.rs` | crashes in the first start |
 //! | `faults.rs`, `roles.rs`, `records.rs` | faults, roles and logs |
 //! | `probe.rs`, `events.rs`, `fault_log.rs` | what is observed |
 
@@ -15,6 +16,7 @@ pub(crate) mod phases;
 pub(crate) mod probe;
 mod records;
 mod roles;
+mod start_up;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,6 +72,7 @@ struct State {
     roles: KnownRoles,
     /// Hosts that a fault has killed, stopped, paused, or given a reason to exit.
     faulty: BTreeSet<Endpoint>,
+    has_crashed_in_start_up: bool,
     paused: BTreeSet<Endpoint>,
     suspended: BTreeSet<Endpoint>,
     /// Signals that were sent ahead of their faults, and must not be sent again.

@@ -133,6 +133,9 @@ pub(crate) trait Hardware: Sync {
     /// The disks of the hosts.
     fn disks(&self) -> &Disks;
 
+    /// Notes that a host has started, so that no later call is a point of its start-up.
+    fn end_start_up(&self, host: Endpoint);
+
     /// Watches for a point. The receiver gets the host that reaches it.
     fn reach(&self, point: &Point, hosts: BTreeSet<Endpoint>) -> oneshot::Receiver<Endpoint>;
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use hosts::stdio::{Log, Stdio};
 use testbed::error::Error;
-use testbed::spec::system::{NodeCommand, System};
+use testbed::spec::system::{DiskModel, NodeCommand, System};
 
 /// Flags for nodes that communicate over stdin and stdout.
 #[derive(Clone, Debug, Args)]
@@ -21,6 +21,10 @@ pub(super) struct ProgramFlags {
     /// Fail if virtual time is unavailable, instead of falling back to real time
     #[arg(long, conflicts_with = "real_time", help_heading = None)]
     pub(super) virtual_time: bool,
+    /// Let a power loss undo what this model allows [default: that of the scenario or of the system
+    /// file, or else journaled]
+    #[arg(long, value_name = "MODEL", conflicts_with = "real_time", help_heading = None)]
+    pub(super) disk_model: Option<DiskModel>,
     #[command(flatten)]
     log: Log,
 }

@@ -244,6 +244,8 @@ impl Selection {
         let mut sut = SystemUnderTest {
             workload: self.workload.clone(),
             rate_factor: self.rate_factor,
+            #[cfg(not(madsim))]
+            disk_model: self.program.disk_model,
             ..SystemUnderTest::new(named.system)
         };
         if let Some(simulator) = host {

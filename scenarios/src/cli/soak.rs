@@ -45,7 +45,7 @@ pub(super) struct SoakFlags {
     /// Draw only these faults, such as partition,pause [default: all that the system tolerates]
     #[arg(long, value_name = "KIND", value_delimiter = ',', hide = cfg!(madsim))]
     faults: Option<Vec<String>>,
-    /// Only try every crash point of one scenario, or of a short run, and then stop
+    /// Only try the crash points of the system, or of one scenario, and then stop
     #[arg(long, hide = cfg!(madsim))]
     crash_points: bool,
     /// Go on where the last soak with the same arguments has stopped
@@ -269,6 +269,14 @@ pub(super) fn merge(flags: &MergeFlags) -> Result<ExitCode, Error> {
         print(&format!("nothing was found in {}\n", counted(runs as usize, "run")));
     } else {
         print(&soak::table(&kinds));
+    }
+
+    for failure in soak::stricter_failures(&flags.dirs)? {
+        if flags.json {
+            eprint!("{failure}");
+        } else {
+            print(&format!("\n{failure}"));
+        }
     }
     Ok(exit_code(outcome))
 }

@@ -44,6 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
     mut_arg("backend", |flag| {
         flag.help("Run on this backend: local, plain or docker [default: local]")
     }),
+    mut_arg("disk_model", |flag| flag.hide(true)),
     mut_arg("rate_factor", |flag| flag.hide(true))
 )]
 pub(super) struct UpFlags {

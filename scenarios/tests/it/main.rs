@@ -7,6 +7,7 @@
 mod backends;
 mod cases;
 mod conformance;
+mod crash_points;
 mod custom;
 mod databases;
 mod disks;

@@ -110,13 +110,13 @@ fn journal() -> Site {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn every_crash_point_is_reached() {
     let site = journal();
     let ended = site.line("soak x.toml --crash-points --start 1 --bin ./journal.py -- none");
     let (tried, all) = ended.after("crash points").trim().split_once(" of ").unwrap();
     assert_eq!(tried, all);
-    ended.assert(0, &[&format!("of which {all} at a system call")]);
+    ended.assert(0, &[]);
 
     finds(&site, "x.toml --crash-points --bin ./journal.py -- no-sync", &["loses power"]);
 }

@@ -35,6 +35,7 @@ fn soaked_at(commit: &str, dir: &Path, found: &[(u64, &str)]) {
             variant: "epoch".to_owned(),
             seed: *seed,
             crash_point: None,
+            disk_model: None,
             commit: commit.to_owned(),
             what: "linearizable".to_owned(),
             why: "because".to_owned(),

@@ -98,9 +98,14 @@ fn classify(call: &mut Call) -> Option<CallEffect> {
         }
         sendfile => of_output(call, fd, &[]),
 
-        pwrite64 | pwritev | pwritev2 | ftruncate | fallocate => of_file(call, Effect::Write, fd),
+        pwrite64 | pwritev | pwritev2 => of_file(call, Effect::Write, fd),
         copy_file_range => of_file(call, Effect::Write, third as Fd),
-        truncate => of_name(call, Effect::Write, libc::AT_FDCWD, first),
+
+        ftruncate | fallocate => of_file(call, Effect::Resize, fd),
+        truncate => of_name(call, Effect::Resize, libc::AT_FDCWD, first),
+        creat => of_open(call, libc::AT_FDCWD, first, libc::O_TRUNC),
+        open => of_open(call, libc::AT_FDCWD, first, second as i32),
+        openat => of_open(call, fd, second, third as i32),
 
         fsync | fdatasync => of_file(call, Effect::Sync, fd),
         sync | syncfs | msync => Some(CallEffect { effect: Effect::Sync, subject: Vec::new() }),
@@ -132,6 +137,18 @@ fn of_output(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Option<CallEffect> {
     // The handler needs the same file, and no thread runs before it.
     call.examined = Some(file);
     announced
+}
+
+/// Opening a file has an effect if it discards the content.
+fn of_open(call: &mut Call, directory: Fd, path: u64, flags: i32) -> Option<CallEffect> {
+    if flags & libc::O_TRUNC == 0 {
+        return None;
+    }
+
+    let path = call.read_path_at(directory, Ptr::new(path)).ok()?;
+    let effect = of_path(call, Effect::Resize, &path)?;
+    let size = sys::resolve(call.pid, &path, 0)?.metadata().ok()?.len();
+    (size > 0).then_some(effect)
 }
 
 fn of_file(call: &Call, effect: Effect, fd: Fd) -> Option<CallEffect> {

@@ -11,11 +11,13 @@ use crate::spec::scenario::{Call, CallKind};
 const CALLS_MAX: usize = 200_000;
 const KINDS_MAX: usize = 1_000;
 
-/// The calls of a run since its workload began. Its size is bounded.
+/// The calls of a run. Its size is bounded.
 #[derive(Clone, Debug, Default)]
 pub struct Calls {
-    /// The calls in their order.
+    /// The calls since the workload began, in their order.
     pub made: Vec<CallRecord>,
+    /// The calls of the first start. Their times count from there.
+    pub of_start_up: Vec<CallRecord>,
     /// The shared copy of each kind.
     kinds: BTreeMap<CallKind, Arc<CallKind>>,
 }
@@ -29,11 +31,38 @@ pub struct CallRecord {
     pub host: Endpoint,
     /// What it did.
     pub kind: Arc<CallKind>,
+    /// As in [`SeenCall`].
+    pub is_resize: bool,
+}
+
+/// A call as a backend sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct SeenCall<'a> {
+    /// The call.
+    pub call: Call,
+    /// Its message, path or line.
+    pub subject: &'a str,
+    /// Whether it is a write that changes only the size of its file.
+    pub is_resize: bool,
+}
+
+impl<'a> SeenCall<'a> {
+    /// A line of a log.
+    #[must_use]
+    pub fn line(subject: &'a str) -> Self {
+        Self { call: Call::Log, subject, is_resize: false }
+    }
 }
 
 impl Calls {
-    /// Records a call with its message, path or line.
-    pub fn push(&mut self, time: Duration, host: Endpoint, call: Call, subject: &str) {
+    /// Notes that the workload begins. All calls so far belong to the start-up.
+    pub fn begin_workload(&mut self) {
+        *self = Self { of_start_up: std::mem::take(&mut self.made), ..Self::default() };
+    }
+
+    /// Records a call.
+    pub fn push(&mut self, time: Duration, host: Endpoint, seen: SeenCall<'_>) {
+        let SeenCall { call, subject, is_resize } = seen;
         if !self.is_complete() {
             return;
         }
@@ -45,7 +74,7 @@ impl Calls {
         }
 
         let kind = self.kinds.entry(kind).or_insert_with_key(|kind| Arc::new(kind.clone()));
-        self.made.push(CallRecord { time, host, kind: kind.clone() });
+        self.made.push(CallRecord { time, host, kind: kind.clone(), is_resize });
     }
 
     /// Whether no call is left out.

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
+use crate::fault_event::{FaultEvent, Phase};
 use crate::name::Name;
 use crate::spec::scenario::{CountUnit, Scenario, Start, Target, Trigger};
 use crate::units::nanoseconds;
@@ -237,6 +238,13 @@ impl RunRecorder {
 
         self.collect();
         self.state.lock().watches.iter().any(|watch| watch.trigger == *trigger && watch.is_seen)
+    }
+
+    /// Whether the scenario's fault of this index has fired and ended.
+    pub(crate) fn has_healed(&self, index: usize) -> bool {
+        let state = self.state.lock();
+        let mut faults = state.events.iter().filter_map(FaultEvent::of);
+        faults.any(|fault| fault.index == index && fault.phase == Phase::End)
     }
 
     /// The numbers of `ok` operations so far.

@@ -442,6 +442,9 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     for (setting, value) in &system.settings {
         words.push(format!("--set {}", quoted(&format!("{setting}={}", text(value)))));
     }
+    if let Some(model) = scenario.sut.disk_model {
+        words.push(format!("--disk-model {model}"));
+    }
     if let Some(factor) = scenario.sut.rate_factor {
         words.push(format!("--rate-factor {factor}"));
     }

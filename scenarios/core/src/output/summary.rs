@@ -19,6 +19,7 @@ use crate::run::result::{Failure, SeedReport};
 use crate::run::runner::Batch;
 use crate::run::statistics::Statistics;
 use crate::spec::scenario::{Cost, Expectation, Scenario};
+use crate::spec::system::DiskModel;
 use crate::workload::Check;
 
 /// Comparison with the expected results, from best to worst.
@@ -102,6 +103,9 @@ pub struct BatchSummary {
     /// Whether the runs can be repeated.
     #[serde(skip)]
     pub repeats: bool,
+    /// The model of the disks, if one was chosen or a run may have cut their power.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_model: Option<DiskModel>,
     /// Number of seeds that ran.
     pub seeds: usize,
     /// Minimum of the acknowledged operations of a seed.
@@ -230,6 +234,7 @@ impl BatchSummary {
             label: scenario.label(),
             dir: run_dir::of_batch(scenario),
             repeats,
+            disk_model: (repeats && depends_on_disk_model(batch)).then(|| scenario.disk_model()),
             seeds: reports.len(),
             ok_min: oks.clone().min().unwrap_or(0),
             ok_mean: oks.sum::<u64>() as f64 / reports.len().max(1) as f64,
@@ -261,6 +266,15 @@ impl BatchSummary {
         let failed = self.failed.first()?;
         Some(format!("seed {} failed: {}", failed.seed, failed.why.join("; ")))
     }
+}
+
+/// Whether a reader needs the disk model to understand the results of a batch in virtual time.
+fn depends_on_disk_model(Batch { scenario, seeds }: &Batch) -> bool {
+    let cuts_power = |seed: &u64| {
+        scenario.drawn(*seed).faults.iter().any(|scheduled| scheduled.fault.cuts_power())
+    };
+    !scenario.profile().is_built_in
+        && (scenario.disk_model.is_some() || seeds.iter().any(cuts_power))
 }
 
 /// The results of each check of a scenario.

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `trials.rs`, `crash_points.rs` | which run comes next |
 //! | `findings.rs` | which runs have failed, which of them alike, and their files |
+//! | `stricter.rs` | what fails only under a stricter disk model |
 //! | `tally.rs`, `behaviour.rs` | what has been tested |
 //! | `summary.rs` | the same for the user |
 //! | `dir.rs`, `merge.rs` | the directory of a soak; those of several machines |
@@ -19,6 +20,7 @@ mod crash_points;
 mod dir;
 mod findings;
 mod merge;
+mod stricter;
 mod summary;
 mod tally;
 mod trials;
@@ -33,8 +35,8 @@ use parking_lot::Mutex;
 pub use self::dir::{Finding, open, resume, tallies};
 pub use self::findings::Keep;
 use self::findings::{Outcome, Triage};
-pub use self::merge::{Kind, merge, table, write_joined};
-pub use self::tally::{FailureGroup, Tally};
+pub use self::merge::{Kind, merge, stricter_failures, table, write_joined};
+pub use self::tally::{FailureGroup, StricterFailure, Tally};
 use self::trials::Trials;
 use crate::error::Error;
 use crate::run::backend::Backend;
@@ -163,8 +165,9 @@ impl Soak<'_> {
     /// Runs one trial after the other, until the soak ends.
     fn work(&self) {
         while !self.control.is_over() && self.error.lock().is_none() {
-            let Some(trial) = self.trials.lock().next(&mut self.tally.lock()) else { return };
-            match self.run(&trial) {
+            let next = self.trials.lock().next(&mut self.tally.lock());
+            let Some(trial) = next.transpose() else { return };
+            match trial.and_then(|trial| self.run(&trial)) {
                 Ok(()) => {}
                 Err(Error::Interrupted) => return, // The trial stays open, for `resume`.
                 Err(error) => {
@@ -191,7 +194,7 @@ impl Soak<'_> {
         let Self { backend, plan, control, tally, .. } = self;
         let triage = Triage { backend: *backend, plan, control: *control, tally, trial };
         match Outcome::of(plan.keep, &trial.scenario, &report) {
-            Outcome::Passed => {}
+            Outcome::Passed => triage.try_stricter_models(&result)?,
             Outcome::Inconclusive(symptom) => triage.note_inconclusive(&symptom, &report)?,
             Outcome::Failed(symptoms) => triage.keep(&symptoms, &report, &result)?,
         }
@@ -199,6 +202,9 @@ impl Soak<'_> {
         let mut tally = tally.lock();
         tally.elapsed = self.earlier + control.elapsed();
         tally.add(trial, &result);
+        if !backend.is_real_time() && !trial.scenario.profile().is_built_in {
+            tally.disk_models.insert(trial.scenario.disk_model());
+        }
         control.progress(&tally);
 
         let mut saved_at = self.saved_at.lock();

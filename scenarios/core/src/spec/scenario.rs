@@ -217,9 +217,10 @@ impl Scenario {
         })
     }
 
-    /// The scenario as it is read from its own file at `source`. That has the multiplied rate.
+    /// The scenario as it is read from its own file at `source`. That has the multiplied rate,
+    /// and the disk model.
     pub(crate) fn saved_as(&self, source: &str) -> Self {
-        let sut = SystemUnderTest { rate_factor: None, ..self.sut.clone() };
+        let sut = SystemUnderTest { rate_factor: None, disk_model: None, ..self.sut.clone() };
         Self { sut, source: source.to_owned(), ..self.clone() }
     }
 

@@ -85,8 +85,9 @@ pub(crate) trait Phases {
 
 impl Phases for ServerCluster {
     async fn run(self: &Arc<Self>, setup: Setup, stop: impl Future<Output = ()>) -> RunResult {
-        if let Err(error) = self.start(setup).await {
-            return RunResult { events: self.drain(), ..RunResult::failed(error.into()) };
+        if let Err(error) = self.with_crashes(self.start(setup)).await {
+            let failure = self.failure_to_start(error);
+            return RunResult { events: self.drain(), ..RunResult::failed(failure) };
         }
 
         let scenario = self.layout().scenario().clone();

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use testbed::cluster::Endpoint;
+use testbed::spec::scenario::Start;
 use testbed::spec::system::Template;
 use testbed::units::HumanDuration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -296,7 +297,7 @@ impl Prober<'_> {
             self.hosts.start(service)?;
         }
         for service in self.layout.services() {
-            self.wait(|| self.is_service_ready(service)).await?;
+            self.wait_for_first_start(service).await?;
         }
 
         if setup != Setup::Done {
@@ -307,6 +308,28 @@ impl Prober<'_> {
             self.hosts.start(node)?;
         }
         self.bootstrap().await
+    }
+
+    /// Waits until a service is ready, and ends its start-up: the nodes and their `setup` may rely
+    /// on a service that has answered its probe.
+    async fn wait_for_first_start(self, service: Endpoint) -> Result<(), Error> {
+        self.wait(|| self.is_service_ready(service)).await?;
+
+        let definition = self.layout.system().service(service.into());
+        let has_probe = definition.is_some_and(|service| service.ready.is_some());
+        let Some(hardware) = self.hosts.hardware().filter(|_| has_probe) else { return Ok(()) };
+        hardware.end_start_up(service);
+
+        // It may have reached a point right after its answer.
+        let may_have_crashed = self.layout.scenario().faults.iter().any(|fault| {
+            let mut watched = fault.point.iter().flat_map(|point| &point.node.0);
+            fault.start == Start::StartUp && watched.any(|target| *target == service.into())
+        });
+        if may_have_crashed {
+            sleep(RETRY_AFTER).await;
+            self.wait(|| self.is_service_ready(service)).await?;
+        }
+        Ok(())
     }
 
     /// Runs `setup` for one host after the other.

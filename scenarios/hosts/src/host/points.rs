@@ -6,15 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::Endpoint;
-use testbed::cluster::calls::Calls;
-use testbed::spec::scenario::{Call, Holds, Point, Side};
+use testbed::cluster::calls::{Calls, SeenCall};
+use testbed::spec::scenario::{Holds, Point, Side};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -28,7 +28,6 @@ const INJECTION_TIME: Duration = Duration::from_millis(1);
 #[derive(Debug, Default)]
 pub(crate) struct Points {
     seed: u64,
-    has_begun: AtomicBool,
     /// Number of points that have been reached, and whose faults are not injected yet.
     halts: AtomicUsize,
     state: Mutex<State>,
@@ -38,6 +37,8 @@ pub(crate) struct Points {
 struct State {
     /// The time at which the workload began.
     origin: Duration,
+    /// The hosts that have started and wait for the workload. Their calls do not count.
+    waiting: BTreeSet<Endpoint>,
     calls: Calls,
     watches: Vec<Watch>,
     slow_threads: BTreeMap<Endpoint, SlowThreads>,
@@ -69,10 +70,17 @@ impl Points {
         Arc::new(Self { seed, ..Self::default() })
     }
 
-    /// Notes that the workload begins. Earlier calls do not count.
+    /// Notes that a host has started. Its calls count again when the workload begins.
+    pub(crate) fn end_start_up(&self, host: Endpoint) {
+        self.state.lock().waiting.insert(host);
+    }
+
+    /// Notes that the workload begins.
     pub(crate) fn begin(&self, now: Duration) {
-        self.state.lock().origin = now;
-        self.has_begun.store(true, Ordering::Relaxed);
+        let mut state = self.state.lock();
+        state.origin = now;
+        state.waiting.clear();
+        state.calls.begin_workload();
     }
 
     /// Implements [`Cluster::reach`](testbed::cluster::Cluster::reach). `wake` must bring the hosts
@@ -115,25 +123,28 @@ impl Points {
         self.state.lock().slow_threads.get(&host).is_some_and(|slow| slow.holds.is_some())
     }
 
-    /// Takes the record of all calls since the workload began.
+    /// Takes the record of all calls.
     pub(crate) fn take_calls(&self) -> Calls {
         std::mem::take(&mut self.state.lock().calls)
     }
 
     /// Counts one side of a call, and halts the hosts if a fault has waited for it.
-    fn pass(&self, host: Endpoint, side: Side, call: Call, subject: &str, now: Duration) {
+    fn pass(&self, host: Endpoint, side: Side, seen: SeenCall<'_>, now: Duration) {
         let state = &mut *self.state.lock();
+        if state.waiting.contains(&host) {
+            return;
+        }
         if side == Side::After {
-            state.calls.push(now.saturating_sub(state.origin), host, call, subject);
+            state.calls.push(now.saturating_sub(state.origin), host, seen);
         }
 
         // A fault that has given up must not halt the hosts.
         state.watches.retain(|watch| !watch.caller.is_closed());
         let reached = state.watches.extract_if(.., |Watch { point, hosts, count, .. }| {
             let counts = point.side == side
-                && point.call == call
+                && point.call == seen.call
                 && hosts.contains(&host)
-                && point.matching.as_ref().is_none_or(|pattern| pattern.matches(subject));
+                && point.matching.as_ref().is_none_or(|pattern| pattern.matches(seen.subject));
             *count += u32::from(counts);
             *count == point.nth
         });

@@ -72,13 +72,15 @@ impl Phases for StdioCluster {
         let started = tokio::select! {
             biased;
             failure = &mut broken => Err(match failure {
-                Failure::Misbehaved { what, .. } => Failure::NotReady { why: what },
+                Failure::Misbehaved { what, .. } if !self.servers.has_crashed_in_start_up() => {
+                    Failure::NotReady { why: what }
+                }
                 other => other,
             }),
-            started = self.start() => started.map_err(Failure::from),
+            started = self.servers.with_crashes(self.start()) => started.map_err(Failure::from),
         };
         if let Err(failure) = started {
-            return RunResult::failed(failure);
+            return RunResult { events: self.servers.drain(), ..RunResult::failed(failure) };
         }
 
         let origin = self.now();

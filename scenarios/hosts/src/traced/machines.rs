@@ -326,6 +326,10 @@ impl Hardware for Machines {
         &self.disks
     }
 
+    fn end_start_up(&self, host: Endpoint) {
+        self.points.end_start_up(host);
+    }
+
     fn reach(&self, point: &Point, hosts: BTreeSet<Endpoint>) -> oneshot::Receiver<Endpoint> {
         let driver = self.driver.clone();
         self.points.reach(point, hosts, move || {

@@ -36,6 +36,7 @@ pub(in crate::cli) fn requested_time(selection: &Selection) -> Result<Time, Erro
     match of_backend {
         Time::Virtual if program.real_time => contradicts("--real-time"),
         Time::Real if program.virtual_time => contradicts("--virtual-time"),
+        Time::Real if program.disk_model.is_some() => contradicts("--disk-model"),
         Time::Either if program.real_time => Ok(Time::Real),
         Time::Either if program.virtual_time => Ok(Time::Virtual),
         time => Ok(time),

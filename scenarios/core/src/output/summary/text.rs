@@ -53,6 +53,9 @@ impl BatchSummary {
             self.write_holding(text)?;
             self.write_statistics(text)?;
         }
+        if let Some(model) = self.disk_model {
+            writeln!(text, "    disk model: {model}")?;
+        }
 
         self.write_replay(text)?;
         self.notes.iter().try_for_each(|note| writeln!(text, "    note: {note}"))

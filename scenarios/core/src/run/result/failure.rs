@@ -20,6 +20,11 @@ pub enum Failure {
         /// Missing condition, or the error.
         why: String,
     },
+    /// After a crash in the start-up, a command that sets the cluster up has not succeeded.
+    StartInterrupted {
+        /// The command and its error.
+        why: String,
+    },
     /// Too few operations were acknowledged.
     TooFewOk {
         /// Number of acknowledged operations.
@@ -182,6 +187,7 @@ impl Failure {
     pub fn is_vacuous(&self) -> bool {
         match self {
             Self::TooFewOk { .. }
+            | Self::StartInterrupted { .. }
             | Self::NoOkRead
             | Self::NoOkWrite
             | Self::Stalled { .. }
@@ -217,6 +223,7 @@ impl Failure {
         let name = match self {
             Self::Interrupted => "interrupted",
             Self::NotReady { .. } => "never ready",
+            Self::StartInterrupted { .. } => "a crash interrupted the setup",
             Self::TooFewOk { .. } => "too few ok",
             Self::NoOkRead => "no ok read",
             Self::NoOkWrite => "no ok write",
@@ -256,6 +263,10 @@ impl Failure {
         match self {
             Self::Interrupted => "interrupted".to_owned(),
             Self::NotReady { why } => format!("the cluster never became ready: {why}"),
+            Self::StartInterrupted { why } => format!(
+                "the cluster was not set up after a crash in its start-up; check that `bootstrap` \
+                 and the client can start over: {why}"
+            ),
             Self::TooFewOk { ok, min_ok } => {
                 format!("{ok} operations were acknowledged, but min_ok requires at least {min_ok}")
             }

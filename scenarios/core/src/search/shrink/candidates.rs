@@ -377,7 +377,7 @@ pub(super) fn earlier(scenario: &Scenario) -> Scenario {
 fn starts(scenario: &Scenario) -> impl Iterator<Item = Duration> {
     let faults = scenario.faults.iter().map(|fault| match fault.start {
         Start::At(at) => at,
-        Start::When(_) | Start::After(_) => Duration::ZERO,
+        Start::When(_) | Start::After(_) | Start::StartUp => Duration::ZERO,
     });
     let steps = scenario.workload.script.iter().map(|step| step.at);
     faults.chain(steps)

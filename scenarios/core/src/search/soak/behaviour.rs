@@ -103,6 +103,7 @@ fn name(kind: &NodeEventKind) -> Option<String> {
 mod tests {
     use super::*;
     use crate::cluster::Endpoint;
+    use crate::cluster::calls::SeenCall;
 
     #[test]
     fn another_order_is_new_and_other_numbers_are_not() {
@@ -112,7 +113,7 @@ mod tests {
         {
             let mut result = RunResult::default();
             for line in lines {
-                result.calls.push(Duration::ZERO, Endpoint::Node(1), Call::Log, line);
+                result.calls.push(Duration::ZERO, Endpoint::Node(1), SeenCall::line(line));
             }
             behaviour.add(&result, Duration::ZERO);
             assert_eq!(behaviour.count(), count);

@@ -1,191 +1,204 @@
-//! Every crash point of a short run, one after the other, as in ALICE (Pillai et al., "All file
-//! systems are not created equal", OSDI 2014).
+//! Crash points, one after the other, as in ALICE (Pillai et al., "All file systems are not created
+//! equal", OSDI 2014).
 //!
-//! A first run lists the sends, writes, syncs, renames and removals of all hosts. Each further run
-//! is the same up to one of these calls, and has a crash right before or right after it.
+//! A few runs list the sends, writes, syncs, renames and removals of all hosts. Each trial is the
+//! same as one of these runs up to a call, and has a crash right before or right after it.
+//!
+//! | file | content |
+//! |---|---|
+//! | `runs.rs` | the scenarios of the runs that list calls |
+//! | `steps.rs` | which of their calls are worth a crash |
+//! | `crashes.rs` | the crashes at one call |
 
-use std::collections::BTreeMap;
+mod crashes;
+mod runs;
+mod steps;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Plan, check_works};
-use crate::cluster::calls::CallRecord;
+use self::crashes::{Crash, Stage, Tolerated};
+use self::steps::{Signature, Step};
+use super::findings::Outcome;
+use super::{Keep, Plan, check_works};
 use crate::error::Error;
+use crate::fault_event::FaultEvent;
 use crate::run::backend::Backend;
-use crate::run::runner::run_seed;
-use crate::run::survey::survey;
-use crate::spec::scenario::{
-    Call, DiskFault, End, Expectation, Fault, FaultKind, Group, MachineFault, Point, Scenario,
-    ScheduledFault, Side, Start, Target,
-};
-use crate::workload::limits::PROGRESS;
-use crate::workload::settings::Setting;
+use crate::run::result::{RunResult, SeedReport};
+use crate::run::runner::{check_not_aborted, run_seed};
+use crate::spec::scenario::Scenario;
 
-/// The short run that stands in for `random` has operations for this long.
-const LENGTH: Duration = Duration::from_millis(1_500);
+/// Beside other scenarios, a soak tries this many points before it makes the runs that list those
+/// of recoveries and of rare steps. A brief soak would spend most of its time on these runs.
+const EARLY_POINTS: usize = 8;
 
-/// The time that each of its syncs takes in addition.
-const SYNC_DELAY: Duration = Duration::from_millis(10);
-
-/// The crash points of one slice.
-#[derive(Default)]
-pub(super) struct CrashPoints {
-    /// The run without a crash.
-    base: Option<Arc<Scenario>>,
-    /// The crashes, with their numbers among those of all slices.
-    crashes: Vec<(u64, ScheduledFault)>,
+/// The crash points of a scenario.
+pub(super) struct CrashPoints<'a> {
+    backend: &'a dyn Backend,
+    plan: &'a Plan,
+    scenario: &'a Scenario,
+    seed: u64,
+    tolerated: Tolerated,
+    /// The short run with its steps, until the further runs have been derived from it.
+    short: Option<(Arc<Scenario>, Vec<Step>)>,
+    /// The points of all slices, in their order.
+    entries: Vec<Entry>,
 }
 
-impl CrashPoints {
-    /// Runs a scenario without a crash, and lists the crash points of the plan's slice.
+/// One crash point.
+struct Entry {
+    rank: Rank,
+    /// The run that has listed it.
+    base: Arc<Scenario>,
+    /// `None` if that run fails as it is. The soak then reports it like any other failure.
+    crash: Option<Crash>,
+}
+
+/// The order of the points, by these fields. A soak that ends early has seen each distinct step.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// Number of the steps with the same signature that are tried earlier.
+    repetition: usize,
+    /// Number of the more telling crashes at the same step.
+    crash: usize,
+    /// The position of the signature in its stage, so that the stages take turns.
+    turn: usize,
+}
+
+impl<'a> CrashPoints<'a> {
+    /// Runs a scenario without a crash, and lists its crash points.
     pub(super) fn find(
-        backend: &dyn Backend,
-        scenario: &Arc<Scenario>,
+        backend: &'a dyn Backend,
+        scenario: &'a Arc<Scenario>,
         start: u64,
-        plan: &Plan,
+        plan: &'a Plan,
     ) -> Result<Self, Error> {
         let seed = scenario.seed.unwrap_or(start);
-        let base = Arc::new(base(backend, scenario, seed));
-        let (report, result) = run_seed(backend, &base, seed);
-        check_works(&base, &report)?;
+        let short = Arc::new(runs::short(backend, scenario, seed));
+        let (report, result) = run_seed(backend, &short, seed);
+        check_works(&short, &report)?;
 
-        let points =
-            points(
-                result.calls.made.iter().filter(|made| {
-                    made.time < base.workload.duration && made.kind.call != Call::Log
-                }),
-            );
-        let limits = scenario.random.clone().unwrap_or_default();
-        let allowed: BTreeMap<_, _> = scenario
-            .drawn_targets()
-            .map(|target| (target, scenario.names_at(&limits, target)))
-            .collect();
-        let crashes: Vec<_> = points
-            .iter()
-            .flat_map(|(peers, point)| crashes_at(point, *peers, &base, &allowed[peers]))
-            .collect();
+        let tolerated = Tolerated::by(scenario);
+        let mut points =
+            Self { backend, plan, scenario, seed, tolerated, short: None, entries: Vec::new() };
+        let steps = steps::of_workload(&short, &result.calls);
+        points.add_if_failed(&short, &report);
+        points.add(&short, Stage::Workload, &steps);
+        points.add(&short, Stage::StartUp, &steps::of_start_up(&result.calls));
+        points.entries.sort_by_key(|entry| entry.rank);
+        points.short = Some((short, steps));
 
         // Beside other scenarios, crash points are only a part of the search.
+        if !plan.scenarios.is_empty() {
+            return Ok(points);
+        }
+
         let refuse = |why| {
             Err(Error::Usage(format!("cannot try the crash points of {}: {why}", scenario.id)))
         };
-        if plan.scenarios.is_empty() && !result.calls.is_complete() {
+        if !result.calls.is_complete() {
             return refuse("it has too many; lower its `duration` or its `ops_per_second`");
         }
-        if plan.scenarios.is_empty() && crashes.is_empty() {
+        if points.entries.is_empty() {
             return refuse(
                 "it has none; the nodes must do something, and tolerate `kill` or `power_loss`",
             );
         }
-
-        let (slice, slices) = plan.slice;
-        let crashes = (0..).zip(crashes).filter(|(number, _)| number % slices == slice).collect();
-        Ok(Self { base: Some(base), crashes })
+        points.list_the_rest(0)?;
+        Ok(points)
     }
 
+    /// Number of the points of the plan's slice that have been listed so far.
     pub(super) fn count(&self) -> u64 {
-        self.crashes.len() as u64
+        let (slice, slices) = self.plan.slice;
+        (self.entries.len() as u64).saturating_sub(slice).div_ceil(slices)
     }
 
-    /// The number and the scenario of the crash point at an index of this slice.
+    /// Lists what is needed to know the points of this slice up to an index.
+    pub(super) fn list_up_to(&mut self, index: u64) -> Result<(), Error> {
+        let early = EARLY_POINTS.min(self.entries.len());
+        if early > 0 && self.number(index) >= early as u64 {
+            self.list_the_rest(early)?;
+        }
+        Ok(())
+    }
+
+    /// The number and the scenario of the crash point at an index of this slice. The crash is the
+    /// last fault.
     pub(super) fn get(&self, index: u64) -> Option<(u64, Arc<Scenario>)> {
-        let (number, crash) = self.crashes.get(index as usize)?;
-        let mut scenario = Scenario::clone(self.base.as_ref()?);
+        let number = self.number(index);
+        let Entry { base, crash, .. } = self.entries.get(number as usize)?;
+        let with_crash = crash.as_ref().map(|crash| Arc::new(crash.added_to(base)));
+        Some((number, with_crash.unwrap_or_else(|| base.clone())))
+    }
 
-        // The crash may leave the other faults without a target.
-        for fault in &mut scenario.faults {
-            fault.start_by.get_or_insert(scenario.workload.duration);
+    /// The number of a point of this slice among those of all slices.
+    fn number(&self, index: u64) -> u64 {
+        let (slice, slices) = self.plan.slice;
+        index.saturating_mul(slices).saturating_add(slice)
+    }
+
+    /// Adds the points of recoveries and of rare steps, unless that has been done. The first `kept`
+    /// points keep their numbers.
+    fn list_the_rest(&mut self, kept: usize) -> Result<(), Error> {
+        let Some((short, steps)) = self.short.take() else { return Ok(()) };
+        let known: BTreeSet<&Signature> = steps.iter().map(|step| &step.signature).collect();
+
+        for (host, base) in runs::recoveries(&short, &steps, &self.tolerated) {
+            let base = Arc::new(base);
+            let result = self.run(&base)?;
+            let mut faults = result.events.iter().filter_map(FaultEvent::beginning);
+            if let Some(crash) = faults.find(|fault| fault.index + 1 == base.faults.len()) {
+                let restart = Duration::from_nanos(crash.time) + runs::DOWNTIME;
+                let mut steps = steps::of_workload(&base, &result.calls);
+                steps.retain(|step| step.made.host == host && step.made.time >= restart);
+                self.add(&base, Stage::Recovery, &steps::of_recovery(steps, &known));
+            }
         }
-        scenario.faults.push(crash.clone());
-        Some((*number, Arc::new(scenario)))
-    }
-}
 
-/// The scenario to which each crash is added.
-fn base(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Scenario {
-    let mut base = match survey(backend, scenario) {
-        Some(survey) => short_run(scenario, survey.warm_up + LENGTH),
-        None => Scenario::clone(&scenario.drawn(seed)),
-    };
+        // A scenario with faults and operations of its own says itself how far to go.
+        if self.scenario.random.is_some() {
+            let base = Arc::new(runs::long(&short));
+            let steps = steps::of_workload(&base, &self.run(&base)?.calls);
+            self.add(&base, Stage::Rare, &steps::rare(steps, &known));
+        }
 
-    // The first points come before any operation has succeeded.
-    base.workload.stated_min_ok = Some(0);
-    base.expect.entry(base.variant).or_default().insert(PROGRESS, Expectation::Any);
-    base
-}
-
-/// The short run that stands in for a scenario with `random`.
-fn short_run(scenario: &Scenario, duration: Duration) -> Scenario {
-    let mut short = Scenario { random: None, ..scenario.clone() };
-    short.title = "a crash at one system call".to_owned();
-    short.workload.duration = duration;
-    if short.workload.kind.obeys(Setting::Keys, &short.client_capabilities()) {
-        short.workload.keys = 3;
+        self.entries[kept..].sort_by_key(|entry| entry.rank);
+        Ok(())
     }
 
-    // On a fast disk, a sync is over before any other node has acted on what came before it.
-    let limits = scenario.random.clone().unwrap_or_default();
-    let may_be_slow =
-        |target: &Target| short.kinds_at(&limits, *target).contains(&FaultKind::SlowDisk);
-    let targets: Vec<_> = short.drawn_targets().filter(may_be_slow).collect();
-    if !targets.is_empty() {
-        let slow = Fault::Machine(Group(targets), MachineFault::SlowDisk(SYNC_DELAY));
-        short.faults.push(ScheduledFault::within(slow, Duration::ZERO, duration));
-    }
-    short
-}
-
-/// Both points of each call. The kinds of calls take turns, so that a soak that ends early has seen
-/// the rare ones, too. Of one kind the last call comes first, since it has most data to lose.
-/// Each point comes with the target of the caller and its peers.
-fn points<'a>(calls: impl Iterator<Item = &'a CallRecord>) -> Vec<(Target, Point)> {
-    // A point names its call by a number, which counts the same calls of its node.
-    let mut counts = BTreeMap::new();
-    let mut by_kind: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for made in calls {
-        let nth = counts.entry((made.host, made.kind.call)).or_insert(0);
-        *nth += 1;
-        by_kind.entry((made.host.with_peers(), &made.kind)).or_default().push((made, *nth));
+    /// Makes a further run that lists calls.
+    fn run(&mut self, base: &Arc<Scenario>) -> Result<RunResult, Error> {
+        let (report, result) = run_seed(self.backend, base, self.seed);
+        check_not_aborted(&report)?;
+        self.add_if_failed(base, &report);
+        Ok(result)
     }
 
-    let mut ranked: Vec<_> =
-        by_kind.into_values().flat_map(|calls| calls.into_iter().rev().enumerate()).collect();
-    ranked.sort_by_key(|(rank, _)| *rank);
-
-    let mut points = Vec::new();
-    for (_, (made, nth)) in ranked {
-        for side in [Side::After, Side::Before] {
-            let node = Target::from(made.host).into();
-            let point = Point { side, call: made.kind.call, matching: None, nth, node };
-            points.push((made.host.with_peers(), point));
+    fn add_if_failed(&mut self, base: &Arc<Scenario>, report: &SeedReport) {
+        if matches!(Outcome::of(Keep::Unexpected, base, report), Outcome::Failed(_)) {
+            self.entries.push(Entry { rank: Rank::default(), base: base.clone(), crash: None });
         }
     }
-    points
-}
 
-/// The crashes to try at a point, as far as their names are `allowed`.
-///
-/// A kill keeps all that was written, a power loss only what was synced, and a torn write a part.
-fn crashes_at(
-    point: &Point,
-    peers: Target,
-    base: &Scenario,
-    allowed: &[String],
-) -> Vec<ScheduledFault> {
-    // Replicas would hide what one node loses.
-    let mut faults = vec![Fault::PowerLoss(peers.into()), Fault::Kill(point.node.clone())];
-    if (point.side, point.call) == (Side::Before, Call::Write) {
-        faults.push(Fault::Disk { node: point.node.clone(), fault: DiskFault::TornTail });
+    /// Adds the crashes at some steps of a run.
+    fn add(&mut self, base: &Arc<Scenario>, stage: Stage, steps: &[Step]) {
+        let mut alike: BTreeMap<&Signature, Vec<&Step>> = BTreeMap::new();
+        for step in steps {
+            alike.entry(&step.signature).or_default().push(step);
+        }
+
+        for (turn, steps) in alike.into_values().enumerate() {
+            // The last one comes first, since it has most data to lose.
+            for (repetition, step) in steps.into_iter().rev().enumerate() {
+                let crashes = crashes::at(step, stage, base, &self.tolerated);
+                self.entries.extend(crashes.into_iter().enumerate().map(|(index, crash)| Entry {
+                    rank: Rank { repetition, crash: index, turn },
+                    base: base.clone(),
+                    crash: Some(crash),
+                }));
+            }
+        }
     }
-    faults.retain(|fault| allowed.contains(&fault.name()));
-
-    // The nodes stay down until the workload ends, so no later write covers a loss.
-    let scheduled = faults.into_iter().map(|fault| ScheduledFault {
-        start: Start::At(Duration::ZERO),
-        point: Some(point.clone()),
-        start_by: Some(base.workload.duration),
-        fault,
-        end: End::WithTheWorkload,
-    });
-    scheduled.collect()
 }

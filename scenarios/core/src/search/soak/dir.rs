@@ -8,6 +8,7 @@
 //!     scenario.toml                    the scenario with its seed
 //!     shrunk.toml                      a small scenario with the same failure, if that was new
 //! inconclusive/                        one scenario for each reason
+//! stricter/                            one for each failure that needs a stricter disk model
 //! runs/                                in real time, all that the runs of new failures recorded
 //! ```
 
@@ -21,11 +22,15 @@ use super::{Plan, Tally};
 use crate::error::{Error, SoakDirError};
 use crate::output::run_dir::write_file;
 use crate::run::repeat::hash;
+use crate::spec::system::DiskModel;
 
 /// Version of the directory's layout. It changes with every change of a file in it.
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
 /// Number of letters of the commit in the name of a finding's directory.
 const COMMIT_LETTERS: usize = 12;
+
+/// The subdirectory for failures under stricter disk models.
+pub(super) const STRICTER: &str = "stricter";
 
 /// `version.json`.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -55,6 +60,8 @@ pub struct Finding {
     pub seed: u64,
     /// The number of the crash point, if the run is one.
     pub crash_point: Option<u64>,
+    /// The disk model, if the scenario or a flag has chosen one.
+    pub disk_model: Option<DiskModel>,
     /// The commit of the program.
     pub commit: String,
     /// Violated guarantee, or type of failure.
@@ -72,9 +79,10 @@ impl Finding {
         let Self { scenario, variant, seed, commit, .. } = self;
         let commit: String = commit.chars().take(COMMIT_LETTERS).collect();
         let point = self.crash_point.map_or(String::new(), |number| format!(".{number}"));
+        let model = self.disk_model.map_or(String::new(), |model| format!("-{model}"));
 
         // A finding may come from another machine, and its name must not lead out of the directory.
-        format!("{scenario}-{variant}-{seed}{point}-{commit}").replace(['/', '\\', ':'], "_")
+        format!("{scenario}-{variant}{model}-{seed}{point}-{commit}").replace(['/', '\\', ':'], "_")
     }
 }
 

@@ -151,13 +151,22 @@ impl Triage<'_> {
         runs.is_serious = is_serious(symptom);
 
         if runs.count == 1 {
-            let finding = self.finding(symptom, report);
-            let path = self.plan.out.join("inconclusive").join(finding.dir_name() + ".toml");
-            runs.lines =
-                vec![finding.why, self.again(&self.trial.scenario, self.trial.seed, &path)];
-            run_dir::write_file(&path, &self.scenario_file(""))?;
+            runs.lines = self.save_example("inconclusive", symptom, report)?;
         }
         Ok(())
+    }
+
+    /// Saves the trial's scenario in a subdirectory, and returns its lines for the summary.
+    pub(super) fn save_example(
+        &self,
+        subdirectory: &str,
+        symptom: &Symptom,
+        report: &SeedReport,
+    ) -> Result<Vec<String>, Error> {
+        let finding = self.finding(symptom, report);
+        let path = self.plan.out.join(subdirectory).join(finding.dir_name() + ".toml");
+        run_dir::write_file(&path, &self.scenario_file(""))?;
+        Ok(vec![finding.why, self.again(&self.trial.scenario, self.trial.seed, &path)])
     }
 
     /// Counts a failing run, and writes its directory.
@@ -332,6 +341,7 @@ impl Triage<'_> {
             variant: scenario.label(),
             seed: *seed,
             crash_point: *crash_point,
+            disk_model: scenario.disk_model,
             commit: self.plan.commit.clone(),
             what: symptom.name(),
             why: symptom.why(report).unwrap_or_default(),
@@ -388,7 +398,7 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
     for scheduled in faults.iter().take(LISTED_MAX) {
         let start = match scheduled.start {
             Start::At(at) => format!("from {}: ", HumanDuration(at)),
-            Start::When(_) | Start::After(_) => String::new(),
+            Start::When(_) | Start::After(_) | Start::StartUp => String::new(),
         };
         lines.push(format!("  {start}{}", scheduled.with_point(scheduled.fault.to_string())));
     }

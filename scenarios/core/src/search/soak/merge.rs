@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use super::dir::{self, Finding, check_version, findings};
+use super::tally::StricterFailure;
 use crate::error::{Error, SoakDirError};
 use crate::output::run_dir::write_file;
 use crate::run::repeat::hash;
@@ -40,6 +41,7 @@ pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
         let key = (
             finding.scenario.clone(),
             finding.variant.clone(),
+            finding.disk_model,
             finding.what.clone(),
             finding.form.clone(),
         );
@@ -50,6 +52,29 @@ pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
     let mut kinds: Vec<Kind> = kinds.into_values().collect();
     kinds.sort_by_key(|kind| std::cmp::Reverse(kind.count)); // The sort is stable.
     Ok(kinds)
+}
+
+/// Merges what has failed only under a stricter disk model than that of its soak.
+///
+/// # Errors
+/// If a tally is damaged.
+pub fn stricter_failures(dirs: &[PathBuf]) -> Result<Vec<StricterFailure>, SoakDirError> {
+    let mut tallies = Vec::new();
+    for dir in dirs {
+        for tally in dir::tallies(dir)? {
+            // A merged directory has the tallies of its sources.
+            if !tallies.contains(&tally) {
+                tallies.push(tally);
+            }
+        }
+    }
+
+    let mut merged: BTreeMap<_, StricterFailure> = BTreeMap::new();
+    for failure in tallies.into_iter().flat_map(|tally| tally.stricter) {
+        let key = (failure.model, failure.what.clone());
+        merged.entry(key).and_modify(|known| known.count += failure.count).or_insert(failure);
+    }
+    Ok(merged.into_values().collect())
 }
 
 /// Returns every run once, in a fixed order. If two findings are about the same run, a shrunk one
@@ -67,6 +92,7 @@ fn runs(dirs: &[PathBuf]) -> Result<Vec<(Finding, PathBuf)>, SoakDirError> {
                 finding.variant.clone(),
                 finding.seed,
                 finding.crash_point,
+                finding.disk_model,
                 finding.commit.clone(),
             );
             let is_better = match runs.get(&run) {
@@ -111,6 +137,12 @@ fn fill(dirs: &[PathBuf], runs: &[(Finding, PathBuf)], out: &Path) -> Result<(),
             let text = serde_json::json!(tally).to_string();
             write_file(&out.join(format!("tally-{}.json", hash(&text))), &text)?;
         }
+
+        let stricter = source.join(dir::STRICTER);
+        if stricter.is_dir() {
+            let to = out.join(dir::STRICTER);
+            copy(&stricter, &to).map_err(|source| Error::Unwritable { path: to, source })?;
+        }
     }
 
     for (finding, from) in runs {
@@ -120,7 +152,7 @@ fn fill(dirs: &[PathBuf], runs: &[(Finding, PathBuf)], out: &Path) -> Result<(),
     Ok(())
 }
 
-/// Copies the files of a finding.
+/// Copies the files of a directory.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
@@ -146,6 +178,9 @@ pub fn table(kinds: &[Kind]) -> String {
         let dir = dir.display();
         text +=
             &format!("{count:>6}  {scenario:<28} {variant:<width$} {what:<26} {seed:<20} {dir}\n");
+        if let Some(model) = example.disk_model {
+            text += &format!("        under the disk model {model}\n");
+        }
         if let Some(form) = form {
             text += &format!("        {form}\n");
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use checker::text::{counted, seconds};
 
 use super::dir;
-use super::tally::Tally;
+use super::tally::{StricterFailure, Tally};
 use crate::problem::listed;
 use crate::units::nanoseconds;
 
@@ -75,6 +75,16 @@ impl Tally {
         if self.crash_points > 0 {
             row("crash points", format!("{} of {}", self.crash_points_tried, self.crash_points))?;
         }
+        if self.crash_points_missed > 0 {
+            row("", format!("{} more did not fire", self.crash_points_missed))?;
+        }
+        if !self.disk_models.is_empty() {
+            row("disk model", listed(&self.disk_models))?;
+        }
+        if self.stricter_runs > 0 {
+            let runs = counted(self.stricter_runs as usize, "more run");
+            row("", format!("{runs} under stricter models"))?;
+        }
         row("leader", format!("{} seen", counted(self.leader_changes as usize, "change")))?;
 
         if self.assertions.count() > 0 {
@@ -127,6 +137,9 @@ impl Tally {
         for (number, failure) in (1..).zip(&self.distinct) {
             block(format!("FAILURE {number}: {}", failure.what), failure.count, &failure.lines)?;
         }
+        for failure in &self.stricter {
+            write!(text, "\n{failure}")?;
+        }
 
         let has_crashes =
             ["kill", "restart", "power_loss"].iter().any(|name| self.faults.contains_key(*name));
@@ -142,9 +155,25 @@ impl Tally {
             writeln!(text, "\nkept in {}", dir::found(out).display())
         } else if let Some(doubt) = self.doubt() {
             writeln!(text, "\nInconclusive: no failure was found, but {doubt}.")
-        } else {
+        } else if self.stricter.is_empty() {
             writeln!(text, "\nNo failure was found.")
+        } else {
+            let models = listed(&self.disk_models);
+            writeln!(text, "\nNo failure was found under the disk model {models}.")
         }
+    }
+}
+
+impl std::fmt::Display for StricterFailure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { model, what, count, lines } = self;
+        let runs = counted(*count as usize, "run");
+        writeln!(f, "only under the stricter disk model {model}: {what}, in {runs}")?;
+
+        for line in lines.iter().flat_map(|line| line.lines()) {
+            writeln!(f, "    {line}")?;
+        }
+        writeln!(f, "    to count it as a failure and shrink it, add --disk-model {model}")
     }
 }
 

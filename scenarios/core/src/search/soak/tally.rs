@@ -14,6 +14,7 @@ use crate::output::summary::Outcome;
 use crate::run::assertions::Assertions;
 use crate::run::result::RunResult;
 use crate::spec::scenario::{Call, FaultKind, Scenario, ScheduledFault};
+use crate::spec::system::DiskModel;
 
 /// A soak passes only if at most one in this many runs is inconclusive.
 const INCONCLUSIVE_ONE_IN: u64 = 4;
@@ -47,10 +48,16 @@ pub struct Tally {
     pub faults: BTreeMap<String, u64>,
     /// Number of those that were at a point.
     pub faults_at_points: u64,
-    /// Number of the crash points of the short run.
+    /// Number of the crash points that have been listed.
     pub crash_points: u64,
-    /// Number of those that have been tried.
+    /// Number of those whose crash has fired.
     pub crash_points_tried: u64,
+    /// Number of those whose run has ended without the crash.
+    pub crash_points_missed: u64,
+    /// The disk models of the runs. Empty in real time and in the simulator.
+    pub disk_models: BTreeSet<DiskModel>,
+    /// Number of the repetitions of runs under a stricter model.
+    pub stricter_runs: u64,
     /// How often another node was seen to lead.
     pub leader_changes: u64,
     /// Whether a node was seen to write a file. `None` if no calls were seen, or if services may
@@ -65,6 +72,8 @@ pub struct Tally {
     pub found: u64,
     /// Their failures, each once.
     pub distinct: Vec<FailureGroup>,
+    /// What has failed only under a stricter disk model. It is not among those above.
+    pub stricter: Vec<StricterFailure>,
     /// The runs that have shown too little, by the reason.
     pub inconclusive: BTreeMap<String, Inconclusive>,
     /// The error that has ended the soak, such as a workload program that does not work.
@@ -81,6 +90,19 @@ pub struct FailureGroup {
     /// Number of runs that have had it.
     pub count: u64,
     /// One of them for the user: its reason, its faults, and how to see it again.
+    pub lines: Vec<String>,
+}
+
+/// Runs that pass under their own disk model, and fail alike under a stricter one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StricterFailure {
+    /// The mildest model under which they fail.
+    pub model: DiskModel,
+    /// Violated guarantee, or type of failure.
+    pub what: String,
+    /// Their number.
+    pub count: u64,
+    /// One of them for the user.
     pub lines: Vec<String>,
 }
 
@@ -108,7 +130,9 @@ impl Tally {
         self.open.remove(&trial.number);
 
         self.runs += 1;
-        self.crash_points_tried += u64::from(trial.crash_point.is_some());
+        if trial.crash_point.is_some() {
+            self.add_crash_point(&trial.scenario, result);
+        }
         let (low, high) = self.seeds.unwrap_or((trial.seed, trial.seed));
         self.seeds = Some((low.min(trial.seed), high.max(trial.seed)));
 
@@ -133,6 +157,16 @@ impl Tally {
         }
         self.assertions.merge(&result.assertions);
         self.behaviour.add(result, self.elapsed);
+    }
+
+    /// Counts the crash point that is the last fault of a scenario.
+    fn add_crash_point(&mut self, scenario: &Scenario, result: &RunResult) {
+        let crash = scenario.faults.last().filter(|last| last.point.is_some());
+        if crash.is_some_and(|crash| fired(scenario, &result.events).contains(&crash)) {
+            self.crash_points_tried += 1;
+        } else {
+            self.crash_points_missed += 1;
+        }
     }
 
     /// The number of runs with its noun: "1 run", "2 runs".
@@ -169,6 +203,10 @@ impl Tally {
         if is_serious || inconclusive * INCONCLUSIVE_ONE_IN > self.runs {
             let verb = if inconclusive == 1 { "was" } else { "were" };
             return Some(format!("{inconclusive} of {} {verb} inconclusive", self.counted_runs()));
+        }
+        if self.crash_points_missed * INCONCLUSIVE_ONE_IN > self.runs {
+            let missed = counted(self.crash_points_missed as usize, "crash point");
+            return Some(format!("{missed} did not fire"));
         }
 
         let has_none = self.faults.values().all(|count| *count == 0);

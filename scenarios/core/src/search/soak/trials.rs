@@ -17,7 +17,7 @@ const CRASH_POINT_ONE_IN: u64 = 4;
 /// The source of a soak's trials.
 pub(super) struct Trials<'a> {
     plan: &'a Plan,
-    crash_points: CrashPoints,
+    crash_points: Option<CrashPoints<'a>>,
     /// The trials that an earlier command has left unfinished.
     interrupted: Vec<u64>,
     runs_left: u64,
@@ -26,7 +26,7 @@ pub(super) struct Trials<'a> {
 impl<'a> Trials<'a> {
     /// Makes the runs that show where to aim, and notes their results in the tally.
     pub(super) fn new(
-        backend: &dyn Backend,
+        backend: &'a dyn Backend,
         plan: &'a Plan,
         tally: &mut Tally,
     ) -> Result<Self, Error> {
@@ -47,10 +47,10 @@ impl<'a> Trials<'a> {
         }
 
         let crash_points = match &plan.crash_points {
-            Some(scenario) => CrashPoints::find(backend, scenario, tally.start, plan)?,
-            None => CrashPoints::default(),
+            Some(scenario) => Some(CrashPoints::find(backend, scenario, tally.start, plan)?),
+            None => None,
         };
-        tally.crash_points = crash_points.count();
+        tally.crash_points = crash_points.as_ref().map_or(0, CrashPoints::count);
 
         Ok(Self {
             plan,
@@ -61,29 +61,45 @@ impl<'a> Trials<'a> {
     }
 
     /// The next trial, which the tally then lists as open.
-    pub(super) fn next(&mut self, tally: &mut Tally) -> Option<Trial> {
-        self.runs_left = self.runs_left.checked_sub(1)?;
+    ///
+    /// # Errors
+    /// If a run that lists crash points was aborted. No trial follows then.
+    pub(super) fn next(&mut self, tally: &mut Tally) -> Result<Option<Trial>, Error> {
+        let Some(runs_left) = self.runs_left.checked_sub(1) else { return Ok(None) };
+        self.runs_left = runs_left;
         let number = self.interrupted.pop().unwrap_or(tally.begun);
-        let trial = self.trial(number, tally.start)?;
+
+        let index = number / self.crash_point_one_in();
+        if let Some(points) = &mut self.crash_points {
+            points.list_up_to(index).inspect_err(|_| self.runs_left = 0)?;
+            tally.crash_points = points.count();
+        }
+        let Some(trial) = self.trial(number, tally.start) else { return Ok(None) };
 
         tally.begun = tally.begun.max(number + 1);
         tally.open.insert(number);
-        Some(trial)
+        Ok(Some(trial))
+    }
+
+    fn crash_point_one_in(&self) -> u64 {
+        if self.plan.scenarios.is_empty() { 1 } else { CRASH_POINT_ONE_IN }
     }
 
     /// The trial of a number. `None` if the plan has only crash points, and none is left.
     fn trial(&self, number: u64, start: u64) -> Option<Trial> {
         let Plan { scenarios, slice: (slice, slices), .. } = self.plan;
-        let one_in = if scenarios.is_empty() { 1 } else { CRASH_POINT_ONE_IN };
+        let one_in = self.crash_point_one_in();
         if (number + 1).is_multiple_of(one_in)
-            && let Some((crash_point, scenario)) = self.crash_points.get(number / one_in)
+            && let Some(points) = &self.crash_points
+            && let Some((crash_point, scenario)) = points.get(number / one_in)
         {
             let seed = scenario.seed.unwrap_or(start);
             return Some(Trial { number, scenario, seed, crash_point: Some(crash_point) });
         }
 
         // The crash points so far have used neither a turn nor a seed.
-        let turn = number - self.crash_points.count().min(number / one_in);
+        let points = self.crash_points.as_ref().map_or(0, CrashPoints::count);
+        let turn = number - points.min(number / one_in);
         let scenario = &scenarios[turn.checked_rem(scenarios.len() as u64)? as usize];
         let seed = start.wrapping_add(turn.wrapping_mul(*slices)).wrapping_add(*slice);
         Some(Trial { number, scenario: scenario.drawn(seed), seed, crash_point: None })

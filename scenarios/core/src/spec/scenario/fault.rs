@@ -189,6 +189,16 @@ impl<T> Fault<T> {
         }
     }
 
+    /// Whether its hosts lose power, so that its effect depends on the disk model.
+    #[must_use]
+    pub fn cuts_power(&self) -> bool {
+        matches!(
+            self,
+            Self::PowerLoss(_)
+                | Self::Disk { fault: DiskFault::TornTail | DiskFault::LostWrites, .. }
+        )
+    }
+
     /// Whether the fault is instantaneous, so that a scenario gives it no end.
     #[must_use]
     pub fn is_instantaneous(&self) -> bool {

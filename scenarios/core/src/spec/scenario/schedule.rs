@@ -38,6 +38,7 @@ impl ScheduledFault {
     /// Completes a description of the fault with its point.
     pub(crate) fn with_point(&self, what: String) -> String {
         match &self.point {
+            Some(point) if self.start == Start::StartUp => format!("{what}, {point} in start-up"),
             Some(point) => format!("{what}, {point}"),
             None => what,
         }
@@ -61,14 +62,20 @@ pub enum Start {
     When(Trigger),
     /// As soon as the clients have completed this number of operations.
     After(Count),
+    /// With the first start of the cluster. The fault is a crash at a point before the workload,
+    /// after which its hosts start again at once.
+    StartUp,
 }
 
 impl Start {
+    /// The value of `when` for [`Start::StartUp`].
+    pub(super) const START_UP: &str = "start-up";
+
     /// The earliest time at which the condition can hold.
     pub(super) fn earliest(&self) -> Duration {
         match *self {
             Self::At(at) => at,
-            Self::When(_) | Self::After(_) => Duration::ZERO,
+            Self::When(_) | Self::After(_) | Self::StartUp => Duration::ZERO,
         }
     }
 }

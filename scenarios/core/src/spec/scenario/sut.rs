@@ -9,7 +9,7 @@ use checker::Event;
 
 use super::{Fault, Random, Scenario, ScenarioError, ScheduledFault, random, suite, validate};
 use crate::problem::{Located, Problem, listed};
-use crate::spec::system::System;
+use crate::spec::system::{DiskModel, System};
 use crate::workload::WorkloadKind;
 
 /// The system for which a scenario is parsed, with the settings of the command that tests it.
@@ -23,6 +23,8 @@ pub struct SystemUnderTest {
     pub workload: Option<WorkloadKind>,
     /// Factor by which [`SystemUnderTest::find`] multiplies the rate of the clients.
     pub rate_factor: Option<f64>,
+    /// A disk model that [`SystemUnderTest::find`] puts in place of that of the scenario.
+    pub disk_model: Option<DiskModel>,
     /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
     pub runs: Option<PathBuf>,
     /// With `--keep-data`: the directory of the runs, into which a backend copies the nodes' data.
@@ -118,6 +120,7 @@ impl SystemUnderTest {
             hooks: &NoHooks,
             workload: None,
             rate_factor: None,
+            disk_model: None,
             runs: None,
             keep_data_in: None,
         }
@@ -154,6 +157,7 @@ impl SystemUnderTest {
     pub fn find(&self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
         let mut scenario = self.find_as_written(name_or_file)?;
         scenario.workload.ops_per_second *= self.rate_factor.unwrap_or(1.0);
+        scenario.disk_model = self.disk_model.or(scenario.disk_model);
         Ok(scenario)
     }
 

@@ -186,6 +186,7 @@ fn fault(text: &mut String, fault: &ScheduledFault) -> fmt::Result {
     match &fault.start {
         Start::At(at) => writeln!(text, "at = \"{}\"", HumanDuration(*at))?,
         Start::When(trigger) => writeln!(text, "when = \"{trigger}\"")?,
+        Start::StartUp => writeln!(text, "when = \"{}\"", Start::START_UP)?,
         Start::After(count) => writeln!(text, "after = \"{count}\"")?,
     }
     if let Some(point) = &fault.point {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
+use testbed::cluster::calls::SeenCall;
 use testbed::spec::scenario::{Call, Side};
 use tracer::{Effect, Hook};
 
@@ -35,12 +36,13 @@ impl HostHook {
         let call = match effect {
             Effect::Log => return self.pass_lines(side, &subject, now),
             Effect::Send => Call::Send,
-            Effect::Write => Call::Write,
+            Effect::Write | Effect::Resize => Call::Write,
             Effect::Sync => Call::Sync,
             Effect::Rename => Call::Rename,
             Effect::Unlink => Call::Unlink,
         };
-        self.points.pass(self.host, side, call, &subject, now);
+        let seen = SeenCall { call, subject: &subject, is_resize: effect == Effect::Resize };
+        self.points.pass(self.host, side, seen, now);
     }
 
     /// Counts each line that a write to the log completes as one call.
@@ -53,7 +55,7 @@ impl HostHook {
 
         let (lines, rest) = text.rsplit_once('\n').unwrap_or(("", &text));
         for line in lines.lines() {
-            self.points.pass(self.host, side, Call::Log, line, now);
+            self.points.pass(self.host, side, SeenCall::line(line), now);
         }
 
         // Both sides of a call get the same text, so only the second one may consume it.
@@ -64,10 +66,6 @@ impl HostHook {
 }
 
 impl Hook for HostHook {
-    fn is_listening(&self) -> bool {
-        self.points.has_begun.load(Ordering::Relaxed)
-    }
-
     fn before(&self, effect: Effect, subject: &[u8], now: Duration) {
         self.pass(Side::Before, effect, subject, now);
     }

@@ -133,7 +133,7 @@ impl Router {
             return self.transcript.lose(index, Loss::Partition);
         }
         if let Address::Node(id) = dest
-            && !self.ports.contains_key(&id)
+            && !self.has_receiver(id, &packet)
         {
             return self.transcript.lose(index, Loss::Down);
         }
@@ -148,6 +148,14 @@ impl Router {
             (_, Address::Node(id)) => self.deliver(id, &packet, write),
             _ => unreachable!("only nodes send to services, and replies to clients take no time"),
         }
+    }
+
+    /// Whether the process that a message is for still runs. Each process of a node gets its own
+    /// `init`, and need not expect that of an earlier one.
+    fn has_receiver(&self, id: u64, packet: &Packet) -> bool {
+        let Some(port) = self.ports.get(&id) else { return false };
+        let is_setup = packet.from == Address::Client(self.scenario.sessions());
+        !is_setup || port.setup.front().map(ToString::to_string).as_deref() == Some(&*packet.body)
     }
 
     /// Adds a message to the input of a node.

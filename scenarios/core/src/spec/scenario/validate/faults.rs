@@ -12,7 +12,7 @@ use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::fault::read::Field;
 use crate::spec::scenario::file::fault::{self as file, FaultFields};
 use crate::spec::scenario::{
-    DiskFault, Fault, Group, Point, Scenario, ScheduledFault, Side, Target,
+    DiskFault, End, Fault, Group, Point, Scenario, ScheduledFault, Side, Start, Target,
 };
 
 /// Validates the faults and refuses duplicates. Faults may overlap. An effect that two of them have
@@ -57,6 +57,9 @@ fn scheduled_fault(
     let end = times::end(scenario, &written, &start, &fault)?;
     let scheduled = ScheduledFault { start, point, start_by, fault, end };
 
+    if scheduled.start == Start::StartUp {
+        check_start_up(&scheduled).map_err(at_fault)?;
+    }
     if let Fault::Disk { fault: DiskFault::OldCopy(age), .. } = scheduled.fault {
         scheduled.check_age("age", age, &scenario.workload).map_err(at_fault)?;
     }
@@ -65,6 +68,30 @@ fn scheduled_fault(
         trust::check_argument(scenario.system(), action).map_err(at_fault)?;
     }
     Ok(scheduled)
+}
+
+/// Checks that a fault can happen while the cluster starts for the first time.
+fn check_start_up(scheduled: &ScheduledFault) -> Result<(), Problem> {
+    let refuse = |why: &str| Err(Problem::contradiction("a fault of the start-up", why));
+
+    let (Fault::Kill(hit) | Fault::PowerLoss(hit)) = &scheduled.fault else {
+        return refuse("is a crash; use `kill` or `power_loss`");
+    };
+    let Some(point) = &scheduled.point else {
+        return refuse("waits for a system call; add `point`");
+    };
+    if scheduled.end != End::WithTheWorkload {
+        return refuse("ends at once; remove its end");
+    }
+
+    // No role is taken yet, and the services start before the nodes.
+    let named = || hit.0.iter().chain(&point.node.0).filter(|target| **target != Target::Caller);
+    if named().all(|target| matches!(target, Target::All | Target::Any | Target::Node(_)))
+        || named().all(|target| matches!(target, Target::Service(_)))
+    {
+        return Ok(());
+    }
+    refuse("names either services, or nodes without a role; use `all`, `any` or `node(ID)`")
 }
 
 /// Validates the point of a fault, if it has one. `span` is the position of the fault's type.

@@ -25,6 +25,7 @@ pub(super) fn start(scenario: &Scenario, written: &FaultFields, table_at: Span) 
             Err(contradiction(at, "at", why))
         }
         (Some(at), None, None) => Ok(Start::At(at.get_ref().0)),
+        (None, Some(when), None) if when.get_ref() == Start::START_UP => Ok(Start::StartUp),
         (None, Some(when), None) => match trigger(scenario, when.get_ref()) {
             Ok(trigger) => Ok(Start::When(trigger)),
             Err(problem) => Err((when.span(), problem)),
@@ -121,7 +122,7 @@ fn end_after(
 
     let from = match start {
         Start::At(at) => format!(" from {} on", HumanDuration(*at)),
-        Start::When(_) | Start::After(_) => String::new(),
+        Start::When(_) | Start::After(_) | Start::StartUp => String::new(),
     };
     let why = format!(
         "({length}){from} is longer than the workload ({workload_end}), at whose end all faults \

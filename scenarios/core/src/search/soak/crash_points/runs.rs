@@ -1,0 +1,138 @@
+//! The runs that list crash points: a short one, some with a recovery, and a long one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::crashes::{Crash, Manner, Stage, Tolerated, partial_states};
+use super::steps::Step;
+use crate::cluster::Endpoint;
+use crate::run::backend::Backend;
+use crate::run::survey::survey;
+use crate::spec::scenario::{
+    End, Expectation, Fault, FaultKind, Group, MachineFault, Scenario, ScheduledFault, Side, Target,
+};
+use crate::workload::limits::PROGRESS;
+use crate::workload::settings::Setting;
+
+/// The short run that stands in for `random` has operations for this long.
+const LENGTH: Duration = Duration::from_millis(1_500);
+
+/// The time that each of its syncs takes in addition.
+const SYNC_DELAY: Duration = Duration::from_millis(10);
+
+/// The time for which a host is down before its recovery.
+pub(super) const DOWNTIME: Duration = Duration::from_millis(50);
+
+/// The time by which a run with a recovery is longer than the short one.
+const RECOVERY_LENGTH: Duration = Duration::from_secs(3);
+
+/// Maximum number of the kinds of files whose interrupted write gets a recovery of its own.
+const INTERRUPTED_FILES_MAX: usize = 3;
+
+/// The length of the long run, and the least number of its operations. Servers compact after some
+/// time, or after some amount of writes.
+const LONG_LENGTH: Duration = Duration::from_secs(35);
+const LONG_OPERATIONS: f64 = 3_000.0;
+
+/// The run in which every call gets crashes.
+pub(super) fn short(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Scenario {
+    let mut base = match survey(backend, scenario) {
+        Some(survey) => without_random(scenario, survey.warm_up + LENGTH),
+        None => Scenario::clone(&scenario.drawn(seed)),
+    };
+
+    // The first points come before any operation has succeeded.
+    base.workload.stated_min_ok = Some(0);
+    base.expect.entry(base.variant).or_default().insert(PROGRESS, Expectation::Any);
+    base
+}
+
+/// The short run that stands in for a scenario with `random`.
+fn without_random(scenario: &Scenario, duration: Duration) -> Scenario {
+    let mut short = Scenario { random: None, ..scenario.clone() };
+    short.title = "a crash at one system call".to_owned();
+    short.workload.duration = duration;
+    if short.workload.kind.obeys(Setting::Keys, &short.client_capabilities()) {
+        short.workload.keys = 3;
+    }
+
+    // On a fast disk, a sync is over before any other node has acted on what came before it.
+    let limits = scenario.random.clone().unwrap_or_default();
+    let may_be_slow =
+        |target: &Target| short.kinds_at(&limits, *target).contains(&FaultKind::SlowDisk);
+    let targets: Vec<_> = short.drawn_targets().filter(may_be_slow).collect();
+    if !targets.is_empty() {
+        let slow = Fault::Machine(Group(targets), MachineFault::SlowDisk(SYNC_DELAY));
+        short.faults.push(ScheduledFault::within(slow, Duration::ZERO, duration));
+    }
+    short
+}
+
+/// The run that reaches rare steps.
+pub(super) fn long(short: &Scenario) -> Scenario {
+    let mut long = Scenario { faults: Vec::new(), ..short.clone() };
+    let workload = &mut long.workload;
+    workload.duration = LONG_LENGTH;
+    workload.ops_per_second *= (LONG_OPERATIONS / workload.operations()).ceil();
+    long
+}
+
+/// Runs whose last fault is a brief crash at one of the short run's steps, each with the host that
+/// has to recover from it.
+pub(super) fn recoveries(
+    short: &Scenario,
+    steps: &[Step],
+    tolerated: &Tolerated,
+) -> Vec<(Endpoint, Scenario)> {
+    let mut longer = short.clone();
+    longer.workload.duration += RECOVERY_LENGTH;
+
+    let mut runs = Vec::new();
+    for peers in short.drawn_targets() {
+        for crash in first_crashes(short, &interrupted(steps, peers), tolerated) {
+            let mut run = crash.added_to(&longer);
+            run.faults.last_mut().expect("it is the crash").end = End::For(DOWNTIME);
+            runs.push((crash.step.made.host, run));
+        }
+    }
+    runs
+}
+
+/// The steps of the nodes, or of a service, at which a crash leaves work for the recovery: the last
+/// write to each kind of file. If there is none, as with mapped files, any last step has to do.
+fn interrupted(steps: &[Step], peers: Target) -> Vec<&Step> {
+    let latest_first = || steps.iter().rev().filter(|step| step.made.host.with_peers() == peers);
+
+    let mut kinds = BTreeSet::new();
+    let writes: Vec<_> = latest_first()
+        .filter(|step| step.can_tear() && kinds.insert(&step.made.kind))
+        .take(INTERRUPTED_FILES_MAX)
+        .collect();
+    if writes.is_empty() { latest_first().take(1).collect() } else { writes }
+}
+
+/// The harshest crash that is tolerated at each of these steps. The first step also gets each crash
+/// state, which then applies to the crashes in its recovery, too.
+fn first_crashes(short: &Scenario, steps: &[&Step], tolerated: &Tolerated) -> Vec<Crash> {
+    let crash = |step: &Step, side, manner| {
+        let crash = Crash { step: step.clone(), stage: Stage::Workload, side, manner };
+        tolerated.allows(&crash).then_some(crash)
+    };
+
+    let mut crashes = Vec::new();
+    for step in steps {
+        let harshest = crash(step, Side::Before, Manner::TornWrite)
+            .filter(|_| step.can_tear())
+            .or_else(|| crash(step, Side::After, Manner::PowerLoss(None)))
+            .or_else(|| crash(step, Side::After, Manner::Kill));
+        crashes.extend(harshest);
+    }
+
+    if let Some(step) = steps.first().filter(|_| short.crash_state.is_none()) {
+        for state in partial_states(short) {
+            crashes.extend(crash(step, Side::After, Manner::PowerLoss(Some(state))));
+        }
+    }
+    crashes
+}

@@ -1,0 +1,112 @@
+//! Repeats runs that have passed under the disk models that are stricter than the chosen one.
+//!
+//! What fails only there breaks no promise of the system, but would lose data on another file
+//! system. So it is listed apart, and does not change the outcome of the soak.
+
+use std::sync::Arc;
+
+use rand::Rng as _;
+
+use super::findings::{Keep, Outcome, Triage};
+use super::tally::{StricterFailure, fired};
+use super::{Trial, dir};
+use crate::error::Error;
+use crate::run::result::{RunResult, SeedReport};
+use crate::run::runner::{check_not_aborted, run_seed};
+use crate::search::shrink::Symptom;
+use crate::seed::stream;
+use crate::spec::scenario::{CrashState, Scenario};
+use crate::spec::system::DiskModel;
+
+/// Of the trials with a power loss, those with a lower number are all repeated. Of the later ones,
+/// one in [`REPEATED_ONE_IN`] is.
+const ALL_REPEATED_BELOW: u64 = 64;
+const REPEATED_ONE_IN: u32 = 4;
+
+/// A run that has failed under a stricter model.
+struct Failed {
+    trial: Trial,
+    symptom: Symptom,
+    report: SeedReport,
+}
+
+impl Triage<'_> {
+    /// Repeats the trial, which has passed with this result, if a stricter model may make it fail.
+    pub(super) fn try_stricter_models(&self, result: &RunResult) -> Result<(), Error> {
+        let Trial { scenario, seed, number, .. } = self.trial;
+        if scenario.profile().is_built_in {
+            return Ok(()); // Simulated disks have a model of their own.
+        }
+
+        let chosen = scenario.disk_model();
+        let mut models = DiskModel::ALL.into_iter().filter(|model| *model > chosen);
+        let Some(strictest) = models.next_back() else { return Ok(()) };
+
+        let mut rng = stream(*seed, "stricter models", *number);
+        let is_due = *number < ALL_REPEATED_BELOW || rng.random_ratio(1, REPEATED_ONE_IN);
+        let faults = fired(scenario, &result.events);
+        if !is_due || !faults.iter().any(|scheduled| scheduled.fault.cuts_power()) {
+            return Ok(());
+        }
+
+        // The trial was made for the chosen model, so it aims at no state that only others have.
+        let mut states = vec![scenario.crash_state];
+        let is_new = |state: &&CrashState| !CrashState::all(chosen).contains(state);
+        states.extend(CrashState::all(strictest).iter().filter(is_new).copied().map(Some));
+
+        for state in states {
+            let failed = self.run_under(strictest, state)?;
+            self.tally.lock().stricter_runs += 1;
+            let Some(mut failed) = failed else { continue };
+
+            // The mildest model that fails says most about the cause.
+            let has_state = |model: &DiskModel| {
+                state.is_none_or(|state| CrashState::all(*model).contains(&state))
+            };
+            for model in models.clone().filter(has_state) {
+                if let Some(milder) = self.run_under(model, state)? {
+                    failed = milder;
+                    break;
+                }
+            }
+            return self.note_stricter(&failed);
+        }
+        Ok(())
+    }
+
+    /// Runs the trial with other disks. Returns its failure, if it has one.
+    fn run_under(
+        &self,
+        model: DiskModel,
+        crash_state: Option<CrashState>,
+    ) -> Result<Option<Failed>, Error> {
+        let scenario = Scenario::clone(&self.trial.scenario);
+        let scenario = Arc::new(Scenario { disk_model: Some(model), crash_state, ..scenario });
+        let (report, _) = run_seed(self.backend, &scenario, self.trial.seed);
+        check_not_aborted(&report)?;
+
+        let Outcome::Failed(mut symptoms) = Outcome::of(Keep::Unexpected, &scenario, &report)
+        else {
+            return Ok(None);
+        };
+        let trial = Trial { scenario, ..*self.trial };
+        Ok(Some(Failed { trial, symptom: symptoms.remove(0), report }))
+    }
+
+    /// Counts the run. The first one of each model and symptom is saved.
+    fn note_stricter(&self, Failed { trial, symptom, report }: &Failed) -> Result<(), Error> {
+        let model = trial.scenario.disk_model();
+        let what = symptom.name();
+
+        let failures = &mut self.tally.lock().stricter;
+        match failures.iter_mut().find(|known| known.model == model && known.what == what) {
+            Some(known) => known.count += 1,
+            None => {
+                let lines =
+                    Triage { trial, ..*self }.save_example(dir::STRICTER, symptom, report)?;
+                failures.push(StricterFailure { model, what, count: 1, lines });
+            }
+        }
+        Ok(())
+    }
+}
