@@ -25,7 +25,7 @@ use super::{Keep, Plan, check_works};
 use crate::error::Error;
 use crate::fault_event::FaultEvent;
 use crate::run::backend::Backend;
-use crate::run::result::{RunResult, SeedReport};
+use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, run_seed};
 use crate::spec::scenario::Scenario;
 
@@ -44,6 +44,8 @@ pub(super) struct CrashPoints<'a> {
     short: Option<(Arc<Scenario>, Vec<Step>)>,
     /// The points of all slices, in their order.
     entries: Vec<Entry>,
+    /// Number of the steps so far with each signature. Several recoveries may be alike.
+    repetitions: BTreeMap<(Stage, Signature), usize>,
 }
 
 /// One crash point.
@@ -80,8 +82,16 @@ impl<'a> CrashPoints<'a> {
         check_works(&short, &report)?;
 
         let tolerated = Tolerated::by(scenario);
-        let mut points =
-            Self { backend, plan, scenario, seed, tolerated, short: None, entries: Vec::new() };
+        let mut points = Self {
+            backend,
+            plan,
+            scenario,
+            seed,
+            tolerated,
+            short: None,
+            entries: Vec::new(),
+            repetitions: BTreeMap::new(),
+        };
         let steps = steps::of_workload(&short, &result.calls);
         points.add_if_failed(&short, &report);
         points.add(&short, Stage::Workload, &steps);
@@ -94,9 +104,12 @@ impl<'a> CrashPoints<'a> {
             return Ok(points);
         }
 
-        let refuse = |why| {
+        let refuse = |why: &str| {
             Err(Error::Usage(format!("cannot try the crash points of {}: {why}", scenario.id)))
         };
+        if let Some(failure @ Failure::NotReady { .. }) = report.failures.first() {
+            return refuse(&failure.reason());
+        }
         if !result.calls.is_complete() {
             return refuse("it has too many; lower its `duration` or its `ops_per_second`");
         }
@@ -189,9 +202,13 @@ impl<'a> CrashPoints<'a> {
             alike.entry(&step.signature).or_default().push(step);
         }
 
-        for (turn, steps) in alike.into_values().enumerate() {
+        for (turn, (signature, steps)) in alike.into_iter().enumerate() {
+            let count = self.repetitions.entry((stage, signature.clone())).or_default();
+            let earlier = *count;
+            *count += steps.len();
+
             // The last one comes first, since it has most data to lose.
-            for (repetition, step) in steps.into_iter().rev().enumerate() {
+            for (repetition, step) in (earlier..).zip(steps.into_iter().rev()) {
                 let crashes = crashes::at(step, stage, base, &self.tolerated);
                 self.entries.extend(crashes.into_iter().enumerate().map(|(index, crash)| Entry {
                     rank: Rank { repetition, crash: index, turn },

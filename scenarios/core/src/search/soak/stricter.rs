@@ -50,9 +50,12 @@ impl Triage<'_> {
         }
 
         // The trial was made for the chosen model, so it aims at no state that only others have.
+        // These differ from its own state only if something was unsynced.
         let mut states = vec![scenario.crash_state];
-        let is_new = |state: &&CrashState| !CrashState::all(chosen).contains(state);
-        states.extend(CrashState::all(strictest).iter().filter(is_new).copied().map(Some));
+        if result.events.iter().any(|event| event.kind.has_name("disk_loss")) {
+            let is_new = |state: &CrashState| !CrashState::all(chosen).contains(state);
+            states.extend(CrashState::all(strictest).into_iter().filter(is_new).map(Some));
+        }
 
         for state in states {
             let failed = self.run_under(strictest, state)?;

@@ -15,7 +15,7 @@ use crate::spec::scenario::{
 const REPEATED_BEFORE_END: Duration = Duration::from_millis(10);
 
 /// The part of a server's life to which a step belongs.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     /// The first start, before the workload.
     StartUp,
