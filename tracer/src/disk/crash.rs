@@ -59,13 +59,15 @@ impl Survival {
 }
 
 /// One power loss.
-pub(super) struct Crash {
+pub(super) struct Crash<'a> {
     pub(super) survival: Survival,
     /// The sequence number of the change during which the disk has stopped, if any.
     pub(super) torn: Option<u64>,
     pub(super) appends_leave_zeros: bool,
     /// The sequence number up to which the journal is on the disk, if the model has one.
     pub(super) journal: Option<u64>,
+    /// The files that programs have ever synced.
+    pub(super) synced: &'a BTreeSet<Serial>,
 }
 
 /// A change among those of all files.
@@ -80,11 +82,11 @@ struct Step {
 /// The changes of all files, oldest first.
 struct Steps(Vec<Step>);
 
-impl Crash {
+impl Crash<'_> {
     /// Marks the changes that survive as durable.
     pub(super) fn decide(&self, logs: &mut BTreeMap<Serial, UndoLog>, rng: &mut impl Rng) {
         let mut steps = Steps::take_from(logs);
-        let last = self.torn.or_else(|| steps.last_write(rng));
+        let last = self.torn.or_else(|| steps.last_write(self.synced, rng));
         let is_torn = self.torn.is_some() || self.survival == Survival::Torn;
         let tear = last.filter(|_| is_torn).map(|last| (last, steps.tear(last, rng)));
 
@@ -125,7 +127,7 @@ impl Crash {
             Survival::Sizes => steps.keep(|_, change| change.written().is_none()),
             Survival::Torn => steps.keep(|_, _| true),
             Survival::AllButOne => {
-                let open = steps.of_one_file(|change| !self.is_certain(change), rng);
+                let open = steps.of_one_file(|step| !self.is_certain(&step.change), rng);
                 let skipped = if rng.random() { open.len().saturating_sub(RECENT) } else { 0 };
                 let victim = open[skipped..].choose(rng).copied();
 
@@ -169,23 +171,29 @@ impl Steps {
 
     /// The indexes of the wanted changes of one file. Each file that has any is equally likely, so
     /// that a busy log of messages does not crowd out the data.
-    fn of_one_file(&self, is_wanted: impl Fn(&Change) -> bool, rng: &mut impl Rng) -> Vec<usize> {
-        let wanted = || (0..).zip(&self.0).filter(|(_, step)| is_wanted(&step.change));
+    fn of_one_file(&self, is_wanted: impl Fn(&Step) -> bool, rng: &mut impl Rng) -> Vec<usize> {
+        let wanted = || (0..).zip(&self.0).filter(|(_, step)| is_wanted(step));
         let files: BTreeSet<_> = wanted().map(|(_, step)| step.file).collect();
         let file = files.into_iter().choose(rng);
         wanted().filter(|(_, step)| Some(step.file) == file).map(|(index, _)| index).collect()
     }
 
     /// The sequence number of the last write. Any store that was found after it may be later.
-    fn last_write(&self, rng: &mut impl Rng) -> Option<u64> {
+    fn last_write(&self, synced: &BTreeSet<Serial>, rng: &mut impl Rng) -> Option<u64> {
         let mut changes = self.0.iter().map(|step| &step.change);
         let call = changes
             .rfind(|change| change.cause == Cause::Call && change.written().is_some())
             .map(|change| change.sequence);
 
-        let is_later_store =
-            |change: &Change| change.cause == Cause::Stores && Some(change.sequence) > call;
-        let stores = self.of_one_file(is_later_store, rng);
+        // A mapped file that is never synced mostly has locks, and its pages tell nothing.
+        let is_later =
+            |step: &Step| step.change.cause == Cause::Stores && Some(step.change.sequence) > call;
+        let mut stores =
+            self.of_one_file(|step| is_later(step) && synced.contains(&step.file), rng);
+        if stores.is_empty() && call.is_none() {
+            stores = self.of_one_file(is_later, rng);
+        }
+
         // The first page is often a header, which is written last.
         let store = if rng.random() { stores.first() } else { stores.choose(rng) };
         let store = store.map(|index| self.0[*index].change.sequence);

@@ -57,7 +57,7 @@ impl Cache {
     }
 
     /// The power loss that would happen now.
-    fn crash(&self, rng: &mut ChaCha12Rng) -> Crash {
+    fn crash(&self, rng: &mut ChaCha12Rng) -> Crash<'_> {
         let torn = self.armed.get(&DiskFailure::TornWrite).and_then(|armed| armed.triggered_at);
         let default = torn.map_or(Survival::Nothing, |_| Survival::draw(rng));
         Crash {
@@ -65,6 +65,7 @@ impl Cache {
             torn,
             appends_leave_zeros: self.config.appends_leave_zeros,
             journal: (!self.config.needs_directory_syncs).then_some(self.journal),
+            synced: &self.synced,
         }
     }
 
@@ -73,11 +74,6 @@ impl Cache {
         self.find_all_stores();
         self.shadows.clear();
         self.advance(now);
-
-        // The crash points of a run share its seed, and each needs draws of its own.
-        let mut rng = ChaCha12Rng::seed_from_u64(self.rng.random());
-        rng.set_stream(self.sequence);
-        let crash = self.crash(&mut rng);
 
         let mut logs = std::mem::take(&mut self.logs);
         let names = std::mem::take(&mut self.names);
@@ -111,6 +107,11 @@ impl Cache {
                 changed.push((inode.serial, file));
             }
         }
+
+        // The crash points of a run share its seed, and each needs draws of its own.
+        let mut rng = ChaCha12Rng::seed_from_u64(self.rng.random());
+        rng.set_stream(self.sequence);
+        let crash = self.crash(&mut rng);
         crash.decide(&mut undoable, &mut rng);
 
         for (serial, DiskFile { name, kept_at, metadata }) in changed {

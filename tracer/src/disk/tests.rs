@@ -1,7 +1,11 @@
 //! The model on real files, without a traced program.
 
+mod crashes;
+mod mappings;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::ops::Range;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileExt as _;
 
@@ -65,13 +69,50 @@ impl Fixture {
         self.open(name).write_all_at(bytes, offset).unwrap();
     }
 
+    /// Gives a file durable [`pages`].
+    fn put(&self, name: &str, letters: &str) {
+        fs::write(self.path(name), pages(letters)).unwrap();
+    }
+
+    fn write_pages(&self, name: &str, first: u64, letters: &str) {
+        self.write(name, first * PAGE, &pages(letters));
+    }
+
+    fn map(&self, name: &str) {
+        self.with(name, Cache::map);
+    }
+
+    /// Changes a file as a store to its mapping does: without notice.
+    fn store(&self, name: &str, offset: u64, bytes: &[u8]) {
+        self.open(name).write_all_at(bytes, offset).unwrap();
+    }
+
+    /// The [`pages`] of all files after a power loss. One with mixed content is `~`.
+    fn state(&self) -> String {
+        let letter = |page: &[u8]| match page[0] {
+            first if page != vec![first; page.len()] => '~',
+            0 => '0',
+            first => char::from(first),
+        };
+        let letters = |file: &PathBuf| -> String {
+            self.read(file.to_str().unwrap()).chunks(PAGE as usize).map(letter).collect()
+        };
+
+        self.lose_power();
+        Vec::from_iter(self.disk.files().iter().map(letters)).join(" ")
+    }
+
     fn resize(&self, name: &str, size: u64) {
         self.with(name, |cache, file| cache.before_resize(file, size));
         self.open(name).set_len(size).unwrap();
     }
 
     fn sync(&self, name: &str) -> Result<(), Errno> {
-        let sync = self.disk.cache().begin_sync();
+        self.sync_range(name, WHOLE_FILE)
+    }
+
+    fn sync_range(&self, name: &str, range: Range<u64>) -> Result<(), Errno> {
+        let sync = self.with(name, |cache, file| cache.begin_sync(Some(file.serial), range));
         self.with(name, |cache, file| cache.end_sync(sync, Some(file)))
     }
 
@@ -97,34 +138,30 @@ impl Fixture {
     }
 }
 
-#[test]
-fn power_loss_leaves_the_content_of_the_last_sync() {
-    for seed in 0..50 {
-        let fixture = Fixture::with_log(seed, b"old");
-        let mut rng = ChaCha12Rng::seed_from_u64(seed);
-        let mut synced = fixture.read("log");
-        for step in 1..30 {
-            let offset = rng.random_range(0..20_000);
-            match rng.random_range(0..10) {
-                0 => {
-                    fixture.sync("log").unwrap();
-                    synced = fixture.read("log");
-                }
-                1 | 2 => fixture.resize("log", offset),
-                _ => fixture.write("log", offset, &vec![step; rng.random_range(0..6000)]),
-            }
-        }
+/// A page full of each letter. That of `0` has zeros.
+fn pages(letters: &str) -> Vec<u8> {
+    Vec::from_iter(letters.replace('0', "\0").bytes().map(|byte| [byte; PAGE as usize])).concat()
+}
 
-        fixture.lose_power();
-        assert!(fixture.read("log") == synced, "seed {seed}");
-    }
+fn leaving(survival: Survival) -> DiskConfig {
+    DiskConfig { survival: Some(survival), ..DiskConfig::default() }
+}
+
+/// The states in which power losses leave the files of a program under many seeds, sorted.
+fn states(config: DiskConfig, program: impl Fn(&Fixture)) -> Vec<String> {
+    let states = (0..150).map(|seed| {
+        let fixture = Fixture::new(DiskConfig { seed, ..config.clone() });
+        program(&fixture);
+        fixture.state()
+    });
+    BTreeSet::from_iter(states).into_iter().collect()
 }
 
 #[test]
 fn sync_covers_only_earlier_writes_and_the_report_names_the_others() {
     let fixture = Fixture::with_log(1, b"");
     fixture.write("log", 0, b"a");
-    let sync = fixture.disk.cache().begin_sync();
+    let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE);
     for second in 1..=3 {
         fixture.disk.cache().advance(Duration::from_secs(second));
         fixture.write("log", second, b"b");
@@ -219,18 +256,13 @@ fn full_disk_has_space_only_in_pages_that_are_used_or_reserved() {
 }
 
 #[test]
-fn file_that_is_mapped_or_changed_by_somebody_else_is_left_alone() {
+fn file_that_is_changed_by_somebody_else_is_left_alone() {
     let fixture = Fixture::with_log(1, b"");
     fixture.write("log", 0, b"a");
     fs::write(fixture.path("log"), "by the runner").unwrap();
-    fixture.create("table", "");
-    fixture.write("table", 0, b"a");
-    fixture.with("table", |cache, file| cache.map(file.serial, nix::unistd::getpid()));
-    fixture.write("table", 1, b"b");
 
     let losses = fixture.disk.lose_power(Duration::ZERO).unwrap();
     assert_eq!(losses.lost, []);
-    assert_eq!(losses.mapped, [Path::new("table")]);
     assert_eq!(fixture.read("log"), b"by the runner");
 }
 
@@ -318,7 +350,7 @@ fn syncs_that_overlap_a_failed_one_fail_too() {
     fixture.write("log", 0, b"data");
     fixture.disk.arm(DiskFailure::FailedSync, Duration::ZERO);
 
-    let syncs = [(); 2].map(|()| fixture.disk.cache().begin_sync());
+    let syncs = [(); 2].map(|()| fixture.disk.cache().begin_sync(None, WHOLE_FILE));
     fixture.disk.cache().advance(Duration::from_millis(2));
     for sync in syncs {
         assert_eq!(

@@ -108,7 +108,7 @@ os.posix_fallocate(put('grown', 'new', os.O_APPEND), 0, 9000)
 
     assert_eq!(
         site.survivors(),
-        "all=new dsync=newer emptied=old grown=old mapped=New overwritten=old renamed=new "
+        "all=new dsync=newer emptied=old grown=old overwritten=old renamed=new "
     );
     assert_eq!(fs::read(site.dir.path().join("events")).unwrap(), b"new");
 }
@@ -178,10 +178,33 @@ fn change_from_another_machine_is_durable_and_a_file_keeps_its_status() {
     assert_eq!(site.survivors(), "log=code ");
 }
 
+#[test]
+#[ignore = "needs virtual time"]
+fn msync_and_synchronous_writes_cover_only_their_ranges() {
+    let site = Site::new(DiskConfig::default());
+    site.run("for name in 'dsync', 'forked', 'linked', 'ranged': put(name, '.' * 4 * 4096)");
+    site.disk.track();
+    site.run(
+        "
+put('dsync', 'a'); os.pwrite(put('dsync', '', os.O_DSYNC), b'b', 4096)
+def store(name):
+    memory = mmap.mmap(put(name, ''), 3 * 4096, offset=4096)
+    memory[::4096] = b'abc'
+    return memory
+store('ranged').flush(4096, 1)
+memory = store('linked'); os.link('linked', 'other'); os.unlink('linked'); memory.flush()
+memory = store('forked'); os.fsync(put('forked', ''))
+if os.fork(): os.wait()
+else: memory[0] = ord('X')
+",
+    );
+    assert_eq!(site.survivors().replace('.', ""), "dsync=b forked=abc other=abc ranged=b ");
+}
+
 /// Regression: each of these let MariaDB pass a power loss without syncs.
 #[test]
 #[ignore = "needs virtual time"]
-fn file_is_on_the_disk_unless_it_is_mapped_now() {
+fn file_is_on_the_disk_whether_or_not_it_was_mapped() {
     let site = Site::new(DiskConfig::default());
     site.run("for name in 'refused', 'unmapped': put(name, 'old')");
     site.disk.track();
