@@ -64,6 +64,16 @@ impl Test {
         Ok(self)
     }
 
+    /// Declares files that hold no data, as `--scratch` does.
+    ///
+    /// # Errors
+    /// If the pattern is invalid.
+    pub fn scratch(mut self, pattern: &str) -> Result<Self, Error> {
+        let pattern = pattern.parse().map_err(|error| Error::Usage(format!("{error}")))?;
+        self.system.add_scratch(&[pattern]);
+        Ok(self)
+    }
+
     /// Replaces the workload of the scenario.
     #[must_use]
     pub fn workload(self, workload: impl Workload + 'static) -> Self {

@@ -25,6 +25,9 @@ pub struct Command {
     pub has_input: bool,
     /// Whether what it writes to stdout is collected as stderr.
     pub merges_output: bool,
+    /// Whether it belongs to the system under test, so that its files count for
+    /// [`Disk::outside`](crate::Disk::outside).
+    pub may_keep_data: bool,
     /// Follows its calls.
     pub hook: Option<Arc<dyn Hook>>,
 }

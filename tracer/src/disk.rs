@@ -16,6 +16,7 @@
 //! | `damage.rs` | power losses and bit flips |
 //! | `confined.rs` | the refusal to damage a file outside the run |
 //! | `loss.rs` | the report of what was lost |
+//! | `outside.rs` | the files of the machine that no fault reaches |
 
 mod cache;
 mod change;
@@ -25,6 +26,7 @@ mod damage;
 mod durability;
 mod loss;
 mod names;
+mod outside;
 mod shadow;
 #[cfg(test)]
 mod tests;
@@ -44,6 +46,7 @@ pub use self::crash::Survival;
 pub(crate) use self::durability::PendingSync;
 pub use self::loss::{BitFlip, Loss, LossKind, Losses};
 pub(crate) use self::names::{NameChange, RemovedFile};
+pub use self::outside::Outside;
 
 /// Handle of a disk. It outlives programs and tracers, and its clones are the same disk.
 ///
@@ -127,6 +130,13 @@ impl Disk {
         let mut cache = self.cache();
         cache.write_back_all();
         Ok(cache.lose_power(now)?.lost)
+    }
+
+    /// The files that no fault reaches, of the programs that [may keep
+    /// data](crate::Command::may_keep_data).
+    #[must_use]
+    pub fn outside(&self) -> Outside {
+        self.cache().outside.clone()
     }
 
     /// The regular files that are not empty, in the order of their paths.

@@ -50,6 +50,7 @@ pub(crate) struct Tracee {
     pub(crate) processes: BTreeMap<Number, Process>,
     pub(crate) descriptions: Descriptions,
     pub(crate) stdio: Stdio,
+    pub(crate) may_keep_data: bool,
     pub(crate) hook: Option<Arc<dyn Hook>>,
     /// How its first process has ended.
     pub(crate) status: Option<ExitStatus>,
@@ -111,6 +112,7 @@ impl Tracee {
             processes: BTreeMap::from([(MAIN, Process::new(child.pid, inner_id)?)]),
             descriptions: Descriptions::default(),
             stdio: Stdio::new(child, command)?,
+            may_keep_data: command.may_keep_data,
             hook: command.hook.clone(),
             status: None,
             random: ChaCha12Rng::seed_from_u64(command.seed),

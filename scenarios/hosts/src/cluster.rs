@@ -8,12 +8,14 @@
 //! | `start_up.rs` | crashes in the first start |
 //! | `faults.rs`, `roles.rs`, `records.rs` | faults, roles and logs |
 //! | `probe.rs`, `events.rs`, `fault_log.rs` | what is observed |
+//! | `reach.rs` | the data that the faults of disks have missed |
 
 mod events;
 mod fault_log;
 mod faults;
 pub(crate) mod phases;
 pub(crate) mod probe;
+mod reach;
 mod records;
 mod roles;
 mod start_up;
@@ -36,6 +38,7 @@ use tokio::time::sleep;
 use self::events::EventTail;
 use self::fault_log::FaultLog;
 use self::probe::Prober;
+use self::reach::Missed;
 use self::roles::KnownRoles;
 use crate::client::{self, Alarm};
 use crate::host::clock::RunClock;
@@ -70,6 +73,7 @@ struct State {
     /// Events that were read, but not returned yet.
     events: Vec<NodeEvent>,
     roles: KnownRoles,
+    missed: Missed,
     /// Hosts that a fault has killed, stopped, paused, or given a reason to exit.
     faulty: BTreeSet<Endpoint>,
     has_crashed_in_start_up: bool,
@@ -281,11 +285,6 @@ impl Cluster for ServerCluster {
         fault: DiskFault,
         rng: StdRng,
     ) -> Result<String, Unsupported> {
-        // Otherwise the only copy of the data would seem to survive the loss of its disk.
-        while fault.replaces_data() && self.layout.has_data_only_elsewhere(host) {
-            sleep(POLL_INTERVAL).await;
-        }
-
         let began = self.now();
         let mut done = match self.disks() {
             Some(disks) => Ok(disks.break_disk(self, host, fault, rng).await?),
@@ -294,6 +293,8 @@ impl Cluster for ServerCluster {
             }
             None => return Err(Unsupported),
         };
+
+        self.state().missed.note_fault(&self.layout, self.disks(), host, fault);
 
         // Some of the `[files]` may have been in the data directory.
         if fault.replaces_data() {

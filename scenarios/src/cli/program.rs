@@ -3,7 +3,7 @@
 use clap::Args;
 use hosts::stdio::{Log, Stdio};
 use testbed::error::Error;
-use testbed::spec::system::{DiskModel, NodeCommand, System};
+use testbed::spec::system::{DiskModel, NodeCommand, Scratch, System};
 
 /// Flags for nodes that communicate over stdin and stdout.
 #[derive(Clone, Debug, Args)]
@@ -15,6 +15,9 @@ pub(super) struct ProgramFlags {
     /// Set an environment variable for the nodes; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable, requires = "bin")]
     env: Vec<(String, String)>,
+    /// Declare files outside the data directory that hold no data, such as '*.pid'; may be repeated
+    #[arg(long, value_name = "PATTERN", requires = "bin")]
+    scratch: Vec<Scratch>,
     /// Run in real time; a seed then no longer reproduces the run
     #[arg(long, help_heading = None)]
     pub(super) real_time: bool,
@@ -46,7 +49,10 @@ impl ProgramFlags {
             environment: self.env.clone(),
             is_sandboxed: false,
         };
-        Ok(Some(System::of_node_command(name, program)))
+
+        let mut system = System::of_node_command(name, program);
+        system.add_scratch(&self.scratch);
+        Ok(Some(system))
     }
 
     /// The backend in virtual time.

@@ -63,6 +63,7 @@ run = 'exec python3 observer.py {name} {dir} {ip} {first_ip}'
 ready = 'test -s {dir}/ticks'
 [disk]
 size = '4MiB'
+scratch = ['{dir}/ticks', '{shared}']
 [actions.nothing]
 run = 'true'
 heal = 'true'

@@ -51,8 +51,15 @@ fn node_without_fsync_loses_writes_and_the_report_says_which() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn power_loss_that_cannot_reach_the_data_is_inconclusive() {
-    let ended = run(&site(), "journaled", "power_loss = 'all'", "wrong-directory");
-    ended.assert(3, &["could not affect any file", "/log"]);
+    let site = site();
+    run(&site, "journaled", "power_loss = 'all'", "wrong-directory")
+        .assert(3, &["cannot reach ./log", "--scratch"]);
+
+    // The user has the last word, and the command of a replay repeats it.
+    site.line("run x.toml --seed 1 --scratch log --bin ./journal.py -- wrong-directory")
+        .assert(0, &[]);
+    site.line("run x.toml --seed 1 --scratch log --bin ./journal.py -- no-sync")
+        .assert(1, &["--scratch log"]);
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn service_with_its_data_out_of_reach_is_inconclusive() {
     let outside = ("--dir {dir}/data", "--dir {shared}");
     let site = site(&[UNSYNCED, outside, ("echo x", "sleep 0.7; echo x")]);
     with_faults(&site, RUN, &["power_loss = 'all'", "power_loss = 'db'"])
-        .assert(3, &["fault 2 had no effect (db loses power)"]);
+        .assert(3, &["the disk of db cannot reach {shared}/"]);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn seeds_draw_what_a_service_tolerates_even_beside_one_node() {
 fn replacing_a_directory_without_the_data_is_no_pass() {
     let site = site(&[DURABLE, ("--dir {dir}/data", "--dir {dir}")]);
     let fault = "disk = { node = 'db', fault = 'replaced' }";
-    with_faults(&site, RUN, &[fault]).assert(3, &["no data was replaced"]);
+    with_faults(&site, RUN, &[fault]).assert(3, &["cannot reach {dir}/appendonly"]);
 }
 
 #[test]

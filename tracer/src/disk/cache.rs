@@ -15,6 +15,7 @@ use rustix::fs::{SeekFrom, seek};
 use super::change::{Cause, Change, Edit, PAGE, WHOLE_FILE, tears, whole_pages};
 use super::crash::Survival;
 use super::names::{Entry, NameChange, NameLog, RemovedFile};
+use super::outside::Outside;
 use super::shadow::{ChangedPage, Shadow};
 use super::undo::UndoLog;
 use crate::inodes::{Inodes, Serial};
@@ -30,10 +31,6 @@ const WRITE_MAX: u64 = 256 << 20;
 /// Time for which a torn write waits for the best victim: a write across sectors, to a file that
 /// its program syncs. After that any write will do.
 const TEAR_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum number of files outside the disk that are remembered, and that a report names.
-const OUTSIDE_MAX: usize = 256;
-pub(super) const OUTSIDE_NAMED_MAX: usize = 3;
 
 /// Config of a disk.
 #[derive(Clone, Debug, Default)]
@@ -124,8 +121,7 @@ pub(crate) struct Cache {
     pub(super) memory: usize,
     /// Copies of the files that programs may change through a mapping, until the power is lost.
     pub(super) shadows: BTreeMap<Serial, Shadow>,
-    /// The first files that the programs of the machine have changed elsewhere, and not removed.
-    pub(super) outside: BTreeMap<Serial, PathBuf>,
+    pub(crate) outside: Outside,
     /// For each file, the sequence number of its last change in the cache of the drive.
     pub(super) in_drive: BTreeMap<Serial, u64>,
     /// The sequence number of the last change before the last commit of the journal.
@@ -136,8 +132,6 @@ pub(crate) struct Cache {
     reserved: BTreeMap<Serial, u64>,
     /// Number of changes so far.
     pub(super) sequence: u64,
-    /// Whether a change was a write. A program that maps its files only resizes them.
-    pub(super) has_seen_writes: bool,
     /// The last sync that has failed.
     pub(super) failed_sync: Option<FailedSync>,
     pub(super) now: Duration,
@@ -158,13 +152,12 @@ impl Cache {
             names: NameLog::default(),
             memory: 0,
             shadows: BTreeMap::new(),
-            outside: BTreeMap::new(),
+            outside: Outside::default(),
             in_drive: BTreeMap::new(),
             journal: 0,
             synced: BTreeSet::new(),
             reserved: BTreeMap::new(),
             sequence: 0,
-            has_seen_writes: false,
             failed_sync: None,
             now: Duration::ZERO,
         }
@@ -291,7 +284,6 @@ impl Cache {
         }
 
         self.sequence += 1;
-        self.has_seen_writes |= matches!(edit, Edit::Write(_));
         let sequence = self.sequence;
         let time = self.now;
         let change = Change { sequence, time, edit, cause, is_durable: false, old_size, old_bytes };
@@ -350,21 +342,6 @@ impl Cache {
             self.find_stores(file, &WHOLE_FILE);
         }
         self.shadows.retain(|_, shadow| shadow.file.metadata().is_ok_and(|file| file.nlink() > 0));
-    }
-
-    /// Notes that a program of the machine has changed a file that is on no disk.
-    pub(crate) fn note_outside(&mut self, file: Serial, path: PathBuf) {
-        if self.is_tracking && self.outside.len() < OUTSIDE_MAX {
-            self.outside.insert(file, path);
-        }
-    }
-
-    /// Notes that such a file is gone, so that it keeps no data.
-    pub(crate) fn forget_outside(&mut self, file: Serial) {
-        // Once the list is full, it also stands for the files that it has no room for.
-        if self.outside.len() < OUTSIDE_MAX {
-            self.outside.remove(&file);
-        }
     }
 
     /// Whether changes of directories can be lost.

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha12Rng;
 use walkdir::WalkDir;
 
-use super::cache::{Cache, DiskFailure, OUTSIDE_NAMED_MAX};
+use super::cache::{Cache, DiskFailure};
 use super::change::PAGE;
 use super::confined::{check_links, check_root, resolve};
 use super::crash::{Crash, Survival};
@@ -89,11 +89,7 @@ impl Cache {
             });
         }
 
-        let mut losses = Losses {
-            outside: self.outside.values().take(OUTSIDE_NAMED_MAX).cloned().collect(),
-            has_seen_changes: self.has_seen_writes,
-            ..Losses::default()
-        };
+        let mut losses = Losses::default();
 
         // Only files that still exist take part, and only if nobody else has changed them.
         let mut undoable = BTreeMap::new();

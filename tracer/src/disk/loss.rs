@@ -10,10 +10,6 @@ use std::time::Duration;
 pub struct Losses {
     /// What was undone: first data in the order of the paths, then names from new to old.
     pub lost: Vec<Loss>,
-    /// Some of the files outside the disk that its machine has changed. They have lost nothing.
-    pub outside: Vec<PathBuf>,
-    /// Whether the disk has ever followed a change, so that a missing sync could have shown.
-    pub has_seen_changes: bool,
 }
 
 /// A change that was undone, or several adjacent writes.

@@ -362,13 +362,6 @@ fn syncs_that_overlap_a_failed_one_fail_too() {
 }
 
 #[test]
-fn resizing_alone_does_not_show_the_data_of_a_program() {
-    let fixture = Fixture::with_log(1, b"");
-    fixture.resize("log", 4096);
-    assert!(!fixture.disk.lose_power(Duration::ZERO).unwrap().has_seen_changes);
-}
-
-#[test]
 fn file_with_a_name_outside_is_not_damaged() {
     let fixture = Fixture::with_log(1, b"old");
     fs::hard_link(fixture.path("log"), fixture.path("inside")).unwrap();

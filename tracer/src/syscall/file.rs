@@ -11,12 +11,14 @@
 //! | `status.rs`, `list.rs` | `stat`, `statfs` and times; the entries of directories |
 //! | `mapping.rs` | the shared mappings of a process |
 //! | `lock.rs` | locks, of which each machine has its own |
+//! | `outside.rs` | changes that no disk follows |
 
 mod list;
 mod lock;
 mod mapping;
 mod name;
 mod open;
+mod outside;
 mod status;
 mod sync;
 mod target;
@@ -26,6 +28,7 @@ pub(super) use self::list::*;
 pub(super) use self::lock::*;
 pub(super) use self::name::*;
 pub(super) use self::open::*;
+pub(super) use self::outside::shmget;
 pub(super) use self::status::*;
 pub(super) use self::sync::*;
 pub(super) use self::write::*;

@@ -88,9 +88,10 @@ pub(super) fn rule(call: Sysno) -> Rule {
                 HasAnyOf { argument: 3, bits: libc::MAP_SHARED },
             ],
         ),
+        shmget => emulate(file::shmget),
         brk | munmap | mremap | mprotect | madvise | mincore | membarrier | mlock | mlock2
         | munlock | mlockall | munlockall | mbind | get_mempolicy | set_mempolicy | pkey_alloc
-        | pkey_free | pkey_mprotect | shmget | shmat | shmdt | shmctl | semget | semctl
+        | pkey_free | pkey_mprotect | shmat | shmdt | shmctl | semget | semctl
         | process_vm_readv => Pass,
 
         // Descriptors.

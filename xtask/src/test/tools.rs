@@ -54,6 +54,12 @@ const TOOLS: &[Tool] = &[
         probe: "ls /usr/lib/postgresql/*/bin/initdb && test -x /usr/sbin/mariadbd && \
                 test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpfn true",
     },
+    Tool {
+        name: "engines",
+        probe: "cd /usr/include && ls jansson.h sqlite3.h lmdb.h leveldb/c.h rocksdb/c.h && \
+                test -d /usr/share/gocode/src/go.etcd.io/bbolt && command -v go && \
+                test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true",
+    },
     Tool { name: "micromamba", probe: "command -v micromamba" },
     Tool { name: "promtool", probe: "command -v promtool" },
     Tool { name: "user namespaces", probe: "unshare -Urmpf --kill-child true" },

@@ -112,10 +112,9 @@ impl Nemesis {
             DiskFault::BitFlipIn(_) => Some(
                 "no file with content matches the pattern; look at the files with `replay --until`",
             ),
-            DiskFault::Replaced | DiskFault::OldCopy(_) => Some(
-                "no data was replaced; keep the data in {dir}/data, and let the fault last longer \
-                 than the age of its copy",
-            ),
+            DiskFault::OldCopy(_) => {
+                Some("no data was replaced; let the fault last longer than the age of its copy")
+            }
             DiskFault::Full if !self.scenario.variant().disk.stops_on_error => Some(NOT_MET),
             _ => None,
         }

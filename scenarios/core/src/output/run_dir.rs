@@ -460,6 +460,9 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         for (variable, value) in &program.environment {
             words.push(format!("--env {}", quoted(&format!("{variable}={value}"))));
         }
+        for pattern in &system.base().disk.scratch {
+            words.push(format!("--scratch {}", quoted(&pattern.to_string())));
+        }
         if !program.arguments.is_empty() {
             words.push("--".to_owned());
         }

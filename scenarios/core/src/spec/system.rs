@@ -8,6 +8,7 @@ mod client;
 mod file;
 mod node_command;
 mod parameter;
+mod scratch;
 mod template;
 mod validate;
 mod variants;
@@ -21,6 +22,7 @@ pub use self::client::{Builtin, Client, Isolation, Serves};
 pub use self::file::*;
 pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};
 pub use self::parameter::{Parameter, text};
+pub use self::scratch::{InvalidScratch, Scratch};
 pub use self::template::Template;
 pub(crate) use self::validate::FaultNames;
 use crate::name::Name;
@@ -170,6 +172,13 @@ impl System {
             .map_err(|problem| SystemError::Setting { system: self.name.clone(), problem })?;
         self.settings.insert(name.to_owned(), value);
         Ok(())
+    }
+
+    /// Declares more files that hold no data.
+    pub fn add_scratch(&mut self, patterns: &[Scratch]) {
+        for variant in &mut self.variants {
+            variant.description.disk.scratch.extend_from_slice(patterns);
+        }
     }
 
     fn parse_setting(&self, name: &str, text: &str) -> Result<toml::Value, Problem> {

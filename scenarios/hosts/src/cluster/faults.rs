@@ -43,7 +43,9 @@ impl ServerCluster {
             ResolvedFault::Stop(host) if is_active => self.stop(host).await,
             ResolvedFault::PowerLoss(host) if is_active => {
                 change_hardware()?;
-                self.disks().ok_or(Unsupported)?.lose_power(self, host);
+                let disks = self.disks().ok_or(Unsupported)?;
+                disks.lose_power(self, host);
+                self.state().missed.note_power_loss(disks, host);
                 self.kill(host).await
             }
             ResolvedFault::Kill(host)

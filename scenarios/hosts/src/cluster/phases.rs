@@ -125,6 +125,7 @@ impl ServerCluster {
     /// Adds the assertions and the data to a result, and numbers its events.
     pub(crate) fn complete_without_logs(&self, result: &mut RunResult) {
         result.assertions = assertions::collect(self.layout());
+        result.failures.extend(self.state().missed.failure(self.layout(), self.disks()));
 
         let is_aborted = result
             .failures
@@ -147,7 +148,7 @@ impl ServerCluster {
 
         for (number, observer) in (1..).zip(&layout.system().observer) {
             let name = observer.name.clone().unwrap_or_else(|| format!("observer-{number}"));
-            let printed = layout.dir(Endpoint::Clients).join(format!("{number}.jsonl"));
+            let printed = layout.observed(number);
             let process =
                 self.spawn_observer(&name, &observer.run, &printed).map_err(cannot_start(&name))?;
             self.state().observers.push(process);

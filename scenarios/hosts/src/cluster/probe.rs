@@ -294,6 +294,7 @@ impl Prober<'_> {
         }
 
         for service in self.layout.services() {
+            self.layout.note_given_files(service);
             self.hosts.start(service)?;
         }
         for service in self.layout.services() {
@@ -304,7 +305,9 @@ impl Prober<'_> {
             self.set_up(self.layout.nodes()).await?;
         }
 
+        self.layout.note_given_files(Endpoint::Clients);
         for node in self.layout.nodes() {
+            self.layout.note_given_files(node);
             self.hosts.start(node)?;
         }
         self.bootstrap().await

@@ -11,10 +11,8 @@ use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
 
 use super::confined::Dir;
+pub(crate) use super::layout::ASSERTIONS_SUFFIX as SUFFIX;
 use super::layout::Layout;
-
-/// The end of the name of such a file.
-pub(crate) const SUFFIX: &str = ".assertions";
 
 /// Adds the assertions in a file, and removes it. Only a program with an SDK creates one.
 pub(crate) fn take(assertions: &mut Assertions, program: &str, path: &Path) {

@@ -1,7 +1,11 @@
 //! The data of a node: where it is, and its replacement.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 use std::{fs, io};
+
+use walkdir::WalkDir;
 
 use super::confined::Dir;
 use crate::error::{Error, unusable};
@@ -14,6 +18,44 @@ pub(crate) struct NodeDirs {
     pub(crate) data: PathBuf,
     /// The files that the test bed reads. No fault affects them.
     pub(crate) exempt: Vec<PathBuf>,
+}
+
+/// The files and the empty directories beneath a directory, by their relative paths.
+#[derive(Default)]
+pub(crate) struct Listing(BTreeMap<PathBuf, Version>);
+
+/// What tells two states of a file apart.
+#[derive(PartialEq)]
+enum Version {
+    Directory,
+    File { size: u64, modified: Option<SystemTime> },
+}
+
+impl Listing {
+    /// Lists a directory without following links. Sockets and pipes hold no data, and are left out.
+    pub(crate) fn of(root: &Path, is_skipped: impl Fn(&Path) -> bool) -> Self {
+        let entries = WalkDir::new(root).follow_root_links(false).into_iter();
+        let mut files = BTreeMap::new();
+        for entry in entries.filter_entry(|entry| !is_skipped(entry.path())).flatten() {
+            let Ok(name) = entry.path().strip_prefix(root) else { continue };
+            let Ok(file) = entry.metadata() else { continue };
+
+            let is_empty = || fs::read_dir(entry.path()).is_ok_and(|mut dir| dir.next().is_none());
+            if file.is_file() || file.is_symlink() {
+                let version = Version::File { size: file.len(), modified: file.modified().ok() };
+                files.insert(name.to_owned(), version);
+            } else if file.is_dir() && entry.depth() > 0 && is_empty() {
+                files.insert(name.to_owned(), Version::Directory);
+            }
+        }
+        Self(files)
+    }
+
+    /// The paths that are new, or have another content.
+    pub(crate) fn changes_since(mut self, earlier: &Self) -> Vec<PathBuf> {
+        self.0.retain(|name, version| earlier.0.get(name) != Some(version));
+        self.0.into_keys().collect()
+    }
 }
 
 /// Replaces the content of a directory beneath a root by that of another one, or by nothing. The

@@ -6,7 +6,7 @@ mod report;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::future::poll_fn;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -100,12 +100,7 @@ impl Disks {
             (host, HostDisk { disk, dirs })
         });
 
-        Self {
-            hosts: hosts.collect(),
-            damaged: Mutex::default(),
-            points,
-            report: Mutex::new(Report::new(scenario)),
-        }
+        Self { hosts: hosts.collect(), damaged: Mutex::default(), points, report: Mutex::default() }
     }
 
     /// The disk of a host.
@@ -116,6 +111,16 @@ impl Disks {
     /// Notes that the workload begins.
     pub(crate) fn begin(&self, now: Duration) {
         self.report.lock().origin = now;
+    }
+
+    /// The files that a host has changed, and that its disk does not follow.
+    pub(crate) fn changed_outside(&self, host: Endpoint) -> Vec<PathBuf> {
+        self.of(host).outside().changed().map(Path::to_owned).collect()
+    }
+
+    /// The files that are exempt from faults as output, but that their host reads, too.
+    pub(crate) fn read_back(&self, host: Endpoint) -> Vec<PathBuf> {
+        self.of(host).outside().read_back().map(Path::to_owned).collect()
     }
 
     /// Sets the delay of a slow disk. Zero ends the fault.
@@ -254,7 +259,7 @@ impl Disks {
     async fn reboot(&self, cluster: &dyn Cluster, host: Endpoint) -> Result<(), Unsupported> {
         cluster.inject(&ResolvedFault::Kill(host)).await?;
         let lost = self.of(host).remount(cluster.now());
-        self.note_losses(cluster, host, lost.map(|lost| Losses { lost, ..Losses::default() }));
+        self.note_losses(cluster, host, lost.map(|lost| Losses { lost }));
         Ok(())
     }
 

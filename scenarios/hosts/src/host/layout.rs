@@ -7,7 +7,8 @@
 //! SUBNET.254        the clients      SANDBOX/clients/ {shared}; logs of clients and observers
 //! ```
 
-use std::fs::{DirBuilder, DirEntry};
+use std::collections::BTreeMap;
+use std::fs::DirBuilder;
 use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -22,6 +23,7 @@ use testbed::run::assertions::Assertions;
 use testbed::spec::scenario::{Scenario, search_path};
 use testbed::spec::system::{NodeCommand, OrderedTable, Template, Variant, text};
 
+use super::data::Listing;
 use super::sandbox::Sandbox;
 use super::user::User;
 use crate::error::{Error, unusable};
@@ -32,8 +34,8 @@ pub(crate) const NODES_MAX: u16 = 200;
 /// Name of the directory that the faults of a disk affect.
 const DATA: &str = "data";
 
-/// The ends of the names of files that belong beside that directory.
-const NOT_DATA: [&str; 4] = [".log", ".pid", ".lock", ".assertions"];
+/// The end of the name of a file with the assertions of a program.
+pub(crate) const ASSERTIONS_SUFFIX: &str = ".assertions";
 
 /// Environment variable by which the program knows that it has started itself again.
 pub(crate) const STAGE: &str = "SPLITBRAIN_STAGE";
@@ -55,6 +57,8 @@ pub(crate) struct Server<'a> {
 pub struct Layout {
     /// The assertions of the programs that have ended.
     pub(super) assertions: Mutex<Assertions>,
+    /// What each host had beside its data before its first start.
+    given: Mutex<BTreeMap<Endpoint, Listing>>,
     scenario: Arc<Scenario>,
     subnet: [u8; 3],
     seed: u64,
@@ -99,6 +103,7 @@ impl Layout {
             seen_at,
             user: None,
             assertions: Mutex::default(),
+            given: Mutex::default(),
         };
         layout.create_dirs()?;
         Ok(layout)
@@ -189,21 +194,53 @@ impl Layout {
         if self.node_command().is_some() { self.dir(host) } else { self.dir(host).join(DATA) }
     }
 
-    /// Whether the data directory of a host is empty, while it has made files beside that.
-    pub(crate) fn has_data_only_elsewhere(&self, host: Endpoint) -> bool {
-        let entries = |dir| std::fs::read_dir(dir).into_iter().flatten().flatten();
-        let mut given: Vec<&Path> = self.files(host).names().chain([DATA]).map(Path::new).collect();
-        if let Some(events) = &self.system().events {
-            given.extend(events.messages.iter().chain([&events.file]).map(Path::new));
+    /// Notes what `setup` and `[files]` have put beside the data of a host that is about to start.
+    pub(crate) fn note_given_files(&self, host: Endpoint) {
+        self.given.lock().insert(host, self.beside_data(host));
+    }
+
+    /// The files beside the data of a host that have changed since then, as programs see them.
+    pub(crate) fn changed_beside_data(&self, host: Endpoint) -> Vec<PathBuf> {
+        let changed =
+            self.beside_data(host).changes_since(self.given.lock().entry(host).or_default());
+        changed.iter().map(|name| self.seen_dir(host).join(name)).collect()
+    }
+
+    fn beside_data(&self, host: Endpoint) -> Listing {
+        let dir = self.dir(host);
+        let mut skipped = self.outputs(host);
+        skipped.extend((host != Endpoint::Clients).then(|| self.data(host)));
+
+        // The runner makes up these names as it starts programs.
+        let is_of_runner = |path: &Path| {
+            let name = path.strip_prefix(&dir).unwrap_or(path).to_string_lossy();
+            let is_log = name.starts_with(&format!("{host}-")) && name.ends_with(".log");
+            name.ends_with(ASSERTIONS_SUFFIX) || (host == Endpoint::Clients && is_log)
+        };
+        Listing::of(&dir, |path| skipped.iter().any(|other| other == path) || is_of_runner(path))
+    }
+
+    /// The logs and the events of a node or a service, or the events of the observers.
+    pub(crate) fn outputs(&self, host: Endpoint) -> Vec<PathBuf> {
+        if host == Endpoint::Clients {
+            return (1..=self.system().observer.len())
+                .map(|number| self.observed(number))
+                .collect();
         }
 
-        let may_be_data = |entry: DirEntry| {
-            let name = entry.file_name();
-            entry.file_type().is_ok_and(|kind| kind.is_file() || kind.is_dir())
-                && !given.iter().any(|path| path.starts_with(&name))
-                && !NOT_DATA.iter().any(|suffix| name.to_string_lossy().ends_with(suffix))
-        };
-        entries(self.data(host)).next().is_none() && entries(self.dir(host)).any(may_be_data)
+        let servers = self.servers(host);
+        let mut files: Vec<_> =
+            servers.iter().map(|server| self.log(host, server.name.as_deref())).collect();
+        if let Some(events) = &self.system().events {
+            let names = events.messages.iter().chain([&events.file]);
+            files.extend(names.map(|name| self.dir(host).join(name)));
+        }
+        files
+    }
+
+    /// Path of the events of an observer. They are numbered from 1.
+    pub(crate) fn observed(&self, observer: usize) -> PathBuf {
+        self.dir(Endpoint::Clients).join(format!("{observer}.jsonl"))
     }
 
     /// Path of a log of a host. Its name is that of the artifact.

@@ -67,14 +67,11 @@ const CLOCK_SKEW: Duration = Duration::from_millis(1);
 fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     let root = layout.dir(node);
 
-    let mut exempt = vec![root.join(assertions::SUFFIX)];
+    let mut exempt = layout.outputs(node);
+    exempt.push(root.join(assertions::SUFFIX));
     for server in layout.servers(node) {
-        exempt.push(layout.log(node, server.name.as_deref()));
         let asserted = Purpose::Server { name: server.name }.assertions_file();
         exempt.extend(asserted.map(|name| root.join(name)));
-    }
-    if let Some(events) = &layout.system().events {
-        exempt.extend(events.messages.iter().chain([&events.file]).map(|file| root.join(file)));
     }
     NodeDirs { root, data: layout.data(node), exempt }
 }

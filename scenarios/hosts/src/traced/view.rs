@@ -144,6 +144,7 @@ impl View {
                 .collect(),
             working_dir: Some(self.working_dir.clone()),
             has_input: matches!(job.purpose, Purpose::Client { .. } | Purpose::Node(_)),
+            may_keep_data: job.is_server() || matches!(job.purpose, Purpose::Client { .. }),
             merges_output: matches!(job.purpose, Purpose::Server { .. }),
             ..command
         }

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::libc::{self, AT_FDCWD, AT_SYMLINK_NOFOLLOW};
 
+use super::outside;
 use super::target::{Target, file_time, resolve, with_disk};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
-use crate::disk::{Cache, DiskFailure, NameChange, RemovedFile};
+use crate::disk::{Cache, DiskFailure, NameChange, Outside, RemovedFile};
 use crate::files::{Place, seen_path};
 use crate::inodes::{FileId, Origin, Times};
 
@@ -99,6 +100,7 @@ pub(super) fn note_created(call: &mut Call, file: &File) -> Result<(), Failure> 
         call.cluster.files.update(info, |inode| inode.is_unlinked = true);
     } else if let Some(name) = Name::new(call, &path) {
         name.note_added(call);
+        outside::note(call, &path, &metadata, Outside::note_created);
     }
     Ok(())
 }
@@ -168,6 +170,7 @@ pub(in crate::syscall) fn linkat(
     // A file of `O_TMPFILE` is known as one without a name.
     if let Some(file) = resolve(call, &name.path, AT_SYMLINK_NOFOLLOW) {
         let metadata = file.metadata()?;
+        outside::note(call, &name.path, &metadata, Outside::note_created);
         if let Some(info) = call.cluster.files.find(FileId::of(&metadata), metadata.nlink() - 1) {
             note_links(call, &Target { file, metadata, info });
         }
@@ -187,7 +190,7 @@ pub(in crate::syscall) fn unlinkat(call: &mut Call, directory: Fd, path: Ptr<u8>
     call.perform()?;
 
     note_links(call, &target);
-    target.note_unlinked(call);
+    outside::note(call, &name.path, &target.metadata, Outside::note_removed);
     let change = name.on_disk().zip(removed);
     note_change(call, &[&name], change.map(|(path, removed)| NameChange::Remove { path, removed }));
     Ok(Outcome::Return(0))
@@ -226,6 +229,12 @@ pub(in crate::syscall) fn renameat2(
         note_links(call, victim);
     }
     note_links(call, &moved);
+
+    let arrival = if victim.is_some() { Outside::note_written } else { Outside::note_created };
+    outside::note(call, &new.path, &moved.metadata, arrival);
+    outside::note(call, &old.path, &moved.metadata, |outside, old| {
+        outside.note_renamed(old, &new.path)
+    });
 
     // Each disk has its own table of files.
     if moved.info.machine != new.machine() {

@@ -13,6 +13,7 @@ use syscalls::Sysno;
 
 use super::lock::try_again;
 use super::name::note_created;
+use super::outside;
 use super::sync::SYNCS_WRITES;
 use super::target::{Target, resolve};
 use crate::abi::{Fd, Ptr};
@@ -98,13 +99,16 @@ fn create(call: &mut Call, request: Request, path: &Path) -> Handled {
 }
 
 fn open_existing(call: &mut Call, request: Request, file: File) -> Handled {
-    let kind = file.metadata()?.file_type();
+    let metadata = file.metadata()?;
+    let kind = metadata.file_type();
     if kind.is_fifo() && !request.has(libc::O_NONBLOCK) && !request.has(libc::O_RDWR) {
         return open_fifo(call, request, &file);
     }
 
     if kind.is_file() && request.has(libc::O_TRUNC) {
         Target::new(file, call)?.change(call, |cache, file| cache.before_resize(file, 0));
+    } else if kind.is_file() && metadata.len() > 0 && !request.has(libc::O_WRONLY) {
+        outside::note_read(call, &file);
     }
     if kind.is_file() && request.has(libc::O_DSYNC) {
         return Ok(Outcome::Return(request.perform(call)?.into()));

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 
 use nix::libc;
 
+use super::outside;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure};
 use crate::clock::WALL;
-use crate::disk::{Cache, OpenFile};
+use crate::disk::{Cache, OpenFile, Outside};
 use crate::files::{FileInfo, seen_path};
 use crate::inodes::Origin;
 use crate::sys;
@@ -121,6 +122,7 @@ impl Target {
             }
             Some(_) => {
                 self.on_disk(call, |cache, file| cache.write_back(file.serial));
+                self.note_outside(call);
             }
             None => self.note_outside(call),
         }
@@ -134,25 +136,10 @@ impl Target {
         self.on_disk(call, Cache::map);
     }
 
-    /// Announces that a name of the file has been removed.
-    pub(super) fn note_unlinked(&self, call: &Call) {
-        if self.info.machine.is_none() && self.metadata.nlink() == 1 {
-            let file = self.info.inode.serial;
-            with_disk(call, Some(call.tracee.machine), |cache| cache.forget_outside(file));
-        }
-    }
-
-    /// Tells the disk of the caller about a change that no power loss will undo.
+    /// Announces a change of the content that no power loss will undo.
     fn note_outside(&self, call: &Call) {
-        let machine = &call.cluster.machines[call.tracee.machine];
-        let is_in_memory = machine.private_device() == Some(self.info.id.device);
-        if !is_in_memory && self.metadata.nlink() > 0 && self.info.inode.origin != Origin::Kernel {
-            let path = seen_path(&self.file);
-            if !call.cluster.files.is_in_a_disk(&path) {
-                with_disk(call, Some(call.tracee.machine), |cache| {
-                    cache.note_outside(self.info.inode.serial, path)
-                });
-            }
+        if self.metadata.nlink() > 0 && self.info.inode.origin != Origin::Kernel {
+            outside::note(call, &seen_path(&self.file), &self.metadata, Outside::note_written);
         }
     }
 }

@@ -72,6 +72,11 @@ pub enum Failure {
         /// What was missing, and the remedy.
         why: String,
     },
+    /// A fault has hit a disk, but its machine may keep data elsewhere.
+    OutOfReach {
+        /// The files, and the remedy.
+        what: String,
+    },
     /// Every fault that the seed has drawn was skipped.
     NoDrawnFault {
         /// Their number.
@@ -194,6 +199,7 @@ impl Failure {
             | Self::NeverFired { .. }
             | Self::NoTarget { .. }
             | Self::NoEffect { .. }
+            | Self::OutOfReach { .. }
             | Self::NoDrawnFault { .. }
             | Self::Broken { .. }
             | Self::BadWorkload { .. }
@@ -230,6 +236,7 @@ impl Failure {
             Self::Stalled { .. } => "stalled without a fault",
             Self::NeverFired { .. } | Self::NoTarget { .. } => "a fault never fired",
             Self::NoEffect { .. } => "a fault had no effect",
+            Self::OutOfReach { .. } => "data out of reach",
             Self::NoDrawnFault { .. } => "no fault fired",
             Self::Broken { .. } => "a process does not work",
             Self::BadWorkload { .. } => "the workload does not work",
@@ -304,6 +311,7 @@ impl Failure {
             Self::Operator { what }
             | Self::BrokenPromise { what }
             | Self::Broken { what }
+            | Self::OutOfReach { what }
             | Self::BadWorkload { what }
             | Self::Misbehaved { what, .. }
             | Self::NeedsRealTime { what }
@@ -329,6 +337,7 @@ impl fmt::Display for Failure {
             | Self::NeverFired { .. }
             | Self::NoTarget { .. }
             | Self::NoEffect { .. }
+            | Self::OutOfReach { .. }
             | Self::NoDrawnFault { .. }
             | Self::StepMissed { .. } => "vacuous: ",
             _ => "",

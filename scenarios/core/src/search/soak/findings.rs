@@ -112,11 +112,15 @@ fn is_defect(symptom: &Symptom, scenario: &Scenario) -> bool {
 
 /// Whether a run is inconclusive for more than bad luck: a part of the test does not work.
 fn is_serious(symptom: &Symptom) -> bool {
-    use Failure::{Broken, FaultFailed, NeedsRealTime, NoEffect};
+    use Failure::{Broken, FaultFailed, NeedsRealTime, NoEffect, OutOfReach};
     matches!(
         symptom,
         Symptom::Failed(
-            Broken { .. } | FaultFailed { .. } | NeedsRealTime { .. } | NoEffect { .. }
+            Broken { .. }
+                | FaultFailed { .. }
+                | NeedsRealTime { .. }
+                | NoEffect { .. }
+                | OutOfReach { .. }
         )
     )
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
-use super::{Client, OrderedTable, Parameter, Template};
+use super::{Client, OrderedTable, Parameter, Scratch, Template};
 use crate::spec::pattern::Pattern;
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::Check;
@@ -164,6 +164,9 @@ pub struct Disk {
     /// Whether a node must exit after a failed write or sync.
     #[serde(default)]
     pub stops_on_error: bool,
+    /// Files that hold no data. Any other that a fault cannot reach makes a run inconclusive.
+    #[serde(default)]
+    pub scratch: Vec<Scratch>,
     /// What a power loss can undo in virtual time.
     #[serde(default)]
     pub model: DiskModel,

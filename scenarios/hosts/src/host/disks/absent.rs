@@ -1,5 +1,7 @@
 //! Takes the place of `disks.rs` where there is no virtual time. No value of its type exists.
 
+use std::path::PathBuf;
+
 use checker::NodeEvent;
 use rand::rngs::StdRng;
 use testbed::cluster::{Cluster, Endpoint, Unsupported};
@@ -9,6 +11,14 @@ pub(crate) enum Disks {}
 
 impl Disks {
     pub(crate) fn excuses_exit(&self, _host: Endpoint) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn changed_outside(&self, _host: Endpoint) -> Vec<PathBuf> {
+        match *self {}
+    }
+
+    pub(crate) fn read_back(&self, _host: Endpoint) -> Vec<PathBuf> {
         match *self {}
     }
 

@@ -1,15 +1,12 @@
 //! What the disks of a run have lost: events for the timeline and the page, notes for the summary.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::time::Duration;
 
-use checker::text::{counted, listed, printable, seconds};
+use checker::text::{counted, printable, seconds};
 use checker::{NodeEvent, NodeEventKind};
 use serde_json::{Value, json};
 use testbed::cluster::{Cluster, Endpoint};
 use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{DiskFault, Fault, Scenario, Target};
 use testbed::units::nanoseconds;
 use tracer::{Loss, LossKind, Losses};
 
@@ -30,44 +27,9 @@ pub(super) struct Report {
     pub(super) errors: Vec<String>,
     /// A sentence for each loss.
     lines: Vec<String>,
-    /// Files that were written outside a node's directory. A power loss cannot undo that.
-    outside: BTreeSet<String>,
-    /// For each host, whether all that it had written before its first power loss was out of sight.
-    was_unseen: BTreeMap<Endpoint, bool>,
-    power_losses: Vec<PowerLoss>,
-}
-
-/// A fault of the scenario that cuts the power.
-struct PowerLoss {
-    /// Its number, from 1.
-    fault: usize,
-    what: String,
-    /// Its targets, and those whose calls its point counts if it hits the caller.
-    targets: Vec<Target>,
 }
 
 impl Report {
-    pub(super) fn new(scenario: &Scenario) -> Self {
-        let power_losses = (1..).zip(&scenario.faults).filter_map(|(fault, scheduled)| {
-            let cuts_power = matches!(
-                scheduled.fault,
-                Fault::PowerLoss(_) | Fault::Disk { fault: DiskFault::LostWrites, .. }
-            );
-
-            let mut targets: Vec<_> =
-                scheduled.fault.targets().into_iter().flat_map(|group| group.0).collect();
-            if targets.contains(&Target::Caller) {
-                targets.extend(scheduled.point.iter().flat_map(|point| &point.node.0));
-            }
-            cuts_power.then(|| PowerLoss {
-                fault,
-                what: scheduled.fault.describe(scenario),
-                targets,
-            })
-        });
-        Self { power_losses: power_losses.collect(), ..Self::default() }
-    }
-
     /// Records what a disk has lost at one power loss or reboot.
     pub(super) fn add(&mut self, cluster: &dyn Cluster, host: Endpoint, losses: &Losses) {
         let now = seconds(self.time(cluster.now()));
@@ -82,14 +44,6 @@ impl Report {
             let more = counted(losses.lost.len() - EVENTS_MAX, "more change");
             self.note(cluster, host, &format!("loses {more}; see {ARTIFACT}"), Vec::new());
         }
-
-        let has_unseen = !losses.outside.is_empty();
-        if has_unseen || losses.has_seen_changes {
-            self.was_unseen.entry(host).or_insert(!losses.has_seen_changes);
-        }
-
-        let name = |file: &PathBuf| String::from(printable(&file.to_string_lossy()));
-        self.outside.extend(losses.outside.iter().map(name));
     }
 
     /// Nanoseconds since the workload began.
@@ -147,46 +101,14 @@ impl Report {
         });
     }
 
-    /// Whether the data of a service, or that of all nodes together, was out of sight. The files
-    /// of the nodes say nothing about those of a service, and a host without files is normal.
-    fn is_out_of_reach(&self, target: Target) -> bool {
-        let peers = if target.is_node() { Target::All } else { target };
-        let mut hosts =
-            self.was_unseen.iter().filter(|(host, _)| host.with_peers() == peers).peekable();
-        hosts.peek().is_some() && hosts.all(|(_, was_unseen)| *was_unseen)
-    }
-
     /// Adds the failures, the notes and the file [`ARTIFACT`] to the result of the run.
     pub(super) fn complete(self, result: &mut RunResult) {
         result.failures.extend(self.errors.iter().cloned().map(|why| Failure::FaultFailed { why }));
-
-        // Without this, a store that never syncs would pass.
-        let has_no_effect =
-            |loss: &&PowerLoss| loss.targets.iter().any(|target| self.is_out_of_reach(*target));
-        if let Some(loss) = self.power_losses.iter().find(has_no_effect) {
-            let why = format!(
-                "the power loss could not affect any file that was written ({}); keep the data in \
-                 the directory of its node or service",
-                listed(self.outside.iter().cloned())
-            );
-            result.failures.push(Failure::NoEffect {
-                fault: loss.fault,
-                what: loss.what.clone(),
-                why,
-            });
-        }
 
         result.notes.extend(self.lines.iter().take(NOTES_MAX).cloned());
         if self.lines.len() > NOTES_MAX {
             let more = counted(self.lines.len() - NOTES_MAX, "more change");
             result.notes.push(format!("the disks lose {more}; a kept run has all in {ARTIFACT}"));
-        }
-
-        if !self.outside.is_empty() {
-            result.notes.push(format!(
-                "files outside a node's directory count as durable, such as {}",
-                listed(self.outside)
-            ));
         }
 
         if !self.lines.is_empty() {

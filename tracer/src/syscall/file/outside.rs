@@ -1,0 +1,62 @@
+//! Tells a disk of the changes that it cannot undo: see [`Outside`].
+
+use std::fs::{File, Metadata};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use nix::libc;
+
+use crate::call::{Call, Handled, Outcome};
+use crate::disk::Outside;
+use crate::files::seen_path;
+
+fn with_outside(call: &Call, machine: usize, work: impl FnOnce(&mut Outside)) {
+    if let Some(disk) = call.cluster.files.disk(Some(machine))
+        && call.tracee.may_keep_data
+    {
+        work(&mut disk.cache().outside);
+    }
+}
+
+/// Applies `record` to a path that the caller changes, unless a power loss can reach that change.
+pub(super) fn note(
+    call: &Call,
+    path: &Path,
+    file: &Metadata,
+    record: impl FnOnce(&mut Outside, &Path),
+) {
+    let own = call.tracee.machine;
+    let is_in_memory = call.cluster.machines[own].private_device() == Some(file.dev());
+    let can_hold_data = file.is_file() || file.is_dir() || file.is_symlink();
+    if is_in_memory || !can_hold_data {
+        return;
+    }
+
+    let machine = match call.cluster.files.place(path) {
+        // A change from another machine bypasses the cache of the disk.
+        Some(place) if place.machine != own => place.machine,
+        None if !call.cluster.files.is_in_a_disk(path) => own,
+        _ => return,
+    };
+    with_outside(call, machine, |outside| record(outside, path));
+}
+
+/// Notes that the caller can read what a regular file has held so far.
+pub(super) fn note_read(call: &Call, file: &File) {
+    let path = seen_path(file);
+    let files = &call.cluster.files;
+    if files.is_in_a_disk(&path) && files.place(&path).is_none() {
+        with_outside(call, call.tracee.machine, |outside| outside.note_read(path));
+    }
+}
+
+/// A power loss ends the segments of a machine with its IPC namespace. Without namespaces they
+/// stay, under the name that `/proc/PID/maps` gives them.
+pub(in crate::syscall) fn shmget(call: &mut Call, key: i32) -> Handled {
+    let own = call.tracee.machine;
+    if key != libc::IPC_PRIVATE && call.cluster.machines[own].private_device().is_none() {
+        let name = format!("/SYSV{key:08x}");
+        with_outside(call, own, |outside| outside.note_written(Path::new(&name)));
+    }
+    Ok(Outcome::Pass)
+}
