@@ -1,12 +1,11 @@
-//! The clock of a machine, as a function of the time of the run.
+//! The monotonic clock of a machine, as a function of the time of the run.
 
 use std::time::Duration;
 
 /// The rate of a correct clock, in parts per million.
 const EXACT_RATE: i64 = 1_000_000;
 
-/// A clock that can jump forward, drift and stop, but never goes back. By default it shows the time
-/// of the run.
+/// A clock that can drift and stop, but never jumps. By default it shows the time of the run.
 ///
 /// The times of its changes must not decrease.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,6 +19,12 @@ pub struct Clock {
 }
 
 impl Clock {
+    /// A clock that is ahead of the time of the run from the start.
+    #[must_use]
+    pub fn ahead_by(lead: Duration) -> Self {
+        Self { shown_then: lead, ..Self::default() }
+    }
+
     /// What it shows at a time of the run.
     #[must_use]
     pub fn at(self, now: Duration) -> Duration {
@@ -41,21 +46,21 @@ impl Clock {
         Some(self.changed_at + saturating_nanos(wait))
     }
 
-    /// Moves it forward.
-    pub fn jump(&mut self, now: Duration, by: Duration) {
-        self.shown_then = self.at(now) + by;
+    /// Keeps what it shows now, before its rate changes.
+    fn begin_change(&mut self, now: Duration) {
+        self.shown_then = self.at(now);
         self.changed_at = now;
     }
 
     /// Lets it run faster from now on by these parts per million, or slower if they are negative.
     pub fn set_drift(&mut self, now: Duration, drift_ppm: i64) {
-        self.jump(now, Duration::ZERO);
+        self.begin_change(now);
         self.drift_ppm = drift_ppm;
     }
 
     /// Stops it, or lets it continue from the time that it shows.
     pub fn set_stopped(&mut self, now: Duration, is_stopped: bool) {
-        self.jump(now, Duration::ZERO);
+        self.begin_change(now);
         self.is_stopped = is_stopped;
     }
 
@@ -91,9 +96,8 @@ mod tests {
         for _ in 0..2000 {
             now += NANOSECOND * rng.random_range(0..2_000_000_000);
             let before = clock;
-            match rng.random_range(0..3) {
-                0 => clock.jump(now, NANOSECOND * rng.random_range(0..1_000_000_000)),
-                1 => clock.set_drift(now, rng.random_range(-900_000..900_000)),
+            match rng.random_range(0..2) {
+                0 => clock.set_drift(now, rng.random_range(-900_000..900_000)),
                 _ => clock.set_stopped(now, rng.random_bool(0.3)),
             }
             check(now, before, clock);
@@ -101,9 +105,9 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_never_goes_back() {
+    fn a_clock_never_jumps() {
         for_each_change(|now, before, after| {
-            assert!(before.at(now) <= after.at(now));
+            assert_eq!(before.at(now), after.at(now));
             assert!(after.at(now) <= after.at(now + NANOSECOND));
         });
     }
@@ -135,10 +139,10 @@ mod tests {
 
     #[test]
     fn a_clock_misses_the_time_for_which_it_was_stopped() {
-        let mut clock = Clock::default();
+        let mut clock = Clock::ahead_by(SECOND);
         clock.set_stopped(2 * SECOND, true);
         clock.set_stopped(5 * SECOND, false);
-        assert_eq!(clock.at(6 * SECOND), 3 * SECOND);
+        assert_eq!(clock.at(6 * SECOND), 4 * SECOND);
     }
 
     #[test]

@@ -13,6 +13,6 @@ pub mod network;
 mod queue;
 
 pub use self::clock::Clock;
-pub use self::link::{Arrivals, Conditions, Latency, Link, Loss};
+pub use self::link::{Arrivals, Capacity, Conditions, Latency, Link, Loss};
 pub use self::network::{Network, Readiness, SocketId};
 pub use self::queue::{Queue, Ticket};

@@ -4,11 +4,15 @@
 //! messages of that link at the same time. So a run keeps the rest of its course if some messages
 //! are left out, as in shrinking.
 
+mod capacity;
+
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
+
+pub use self::capacity::Capacity;
 
 /// The microseconds of a hop. They stand for the kernel and the computing, which take no virtual
 /// time. Without them, no two operations would overlap.
@@ -58,6 +62,8 @@ pub struct Conditions {
     pub reorder_delay: Option<Duration>,
     /// Maximum additional delay, drawn uniformly for each message. It keeps their order.
     pub delay: Duration,
+    /// The bandwidth, if it is limited.
+    pub capacity: Option<Capacity>,
 }
 
 /// The times at which a message arrives.
@@ -87,6 +93,8 @@ pub struct Link {
     pub conditions: Conditions,
     latency: Latency,
     has_hops: bool,
+    /// The time at which its queue is empty.
+    drained_at: Duration,
     /// The time before which no further message can leave without overtaking one.
     busy_until: Duration,
     seed: u64,
@@ -106,6 +114,7 @@ impl Link {
             conditions: Conditions::default(),
             latency,
             has_hops,
+            drained_at: Duration::ZERO,
             busy_until: Duration::ZERO,
             seed,
             drawn_at: Duration::ZERO,
@@ -113,11 +122,33 @@ impl Link {
         }
     }
 
-    /// Decides when a message arrives that is sent now. The times of calls must not decrease.
+    /// Time until it has sent all that is in its queue.
+    #[must_use]
+    pub fn backlog(&self, now: Duration) -> Duration {
+        self.drained_at.saturating_sub(now)
+    }
+
+    /// The time from which its queue has room. Without a bandwidth it always has.
+    #[must_use]
+    pub fn room_at(&self) -> Duration {
+        let queue = self.conditions.capacity.map_or(Duration::MAX, |capacity| capacity.queue);
+        self.drained_at.saturating_sub(queue)
+    }
+
+    /// Adds the first bytes of a message to the queue. [`Self::send`] adds the last ones.
+    pub fn enqueue(&mut self, now: Duration, bytes: usize) {
+        let time = self.conditions.capacity.map(|capacity| capacity.time_for(bytes));
+        self.drained_at = self.drained_at.max(now) + time.unwrap_or_default();
+    }
+
+    /// Decides when a message of this size arrives that is sent now. The times of calls must not
+    /// decrease.
     ///
     /// # Errors
     /// If the message is lost.
-    pub fn send(&mut self, now: Duration) -> Result<Arrivals, Loss> {
+    pub fn send(&mut self, now: Duration, bytes: usize) -> Result<Arrivals, Loss> {
+        // A message that is lost on its way has used the bandwidth, too.
+        self.enqueue(now, bytes);
         if self.is_cut {
             return Err(Loss::Cut);
         }
@@ -130,16 +161,17 @@ impl Link {
             return Err(Loss::Random);
         }
 
-        let original = self.draw_arrival(now);
-        let copy = self.happens(self.conditions.duplicate).then(|| self.draw_arrival(now));
+        let original = self.draw_arrival();
+        let copy = self.happens(self.conditions.duplicate).then(|| self.draw_arrival());
         Ok(Arrivals { original, copy })
     }
 
-    fn draw_arrival(&mut self, now: Duration) -> Duration {
+    fn draw_arrival(&mut self) -> Duration {
         // A hop and a delay also hold up the messages behind this one.
         let hop_us = if self.has_hops { self.rng.random_range(HOP_US) } else { 0 };
         let delay = scaled(self.conditions.delay, self.rng.random());
-        self.busy_until = self.busy_until.max(now + Duration::from_micros(hop_us) + delay);
+        self.busy_until =
+            self.busy_until.max(self.drained_at + Duration::from_micros(hop_us) + delay);
 
         // Only a latency that varies, and `reorder`, change the order.
         let latency = self.latency.quantile(self.rng.random());
@@ -182,6 +214,7 @@ mod tests {
         reorder: 0.2,
         reorder_delay: None,
         delay: Duration::from_millis(5),
+        capacity: None,
     };
 
     fn link(seed: u64, conditions: Conditions) -> Link {
@@ -190,7 +223,7 @@ mod tests {
 
     /// Sends messages at an interval, the first at time zero.
     fn send_all(mut link: Link, interval: Duration) -> Vec<Result<Arrivals, Loss>> {
-        (0..MESSAGES).map(|index| link.send(interval * index)).collect()
+        (0..MESSAGES).map(|index| link.send(interval * index, 1)).collect()
     }
 
     fn arrival_times(link: Link, interval: Duration) -> Vec<Duration> {
@@ -221,10 +254,10 @@ mod tests {
     fn a_cut_link_delivers_nothing_until_it_heals() {
         let mut link = link(1, Conditions::default());
         link.is_cut = true;
-        assert_eq!(link.send(MILLISECOND), Err(Loss::Cut));
+        assert_eq!(link.send(MILLISECOND, 1), Err(Loss::Cut));
 
         link.is_cut = false;
-        assert!(link.send(MILLISECOND).is_ok());
+        assert!(link.send(MILLISECOND, 1).is_ok());
     }
 
     #[test]
@@ -249,9 +282,21 @@ mod tests {
     }
 
     #[test]
+    fn a_message_is_held_back_for_up_to_its_limit() {
+        for (reorder_delay, most) in [(None, REORDER_MAX + MEAN), (Some(MEAN), MEAN)] {
+            let link = link(1, Conditions { reorder: 1.0, reorder_delay, ..Default::default() });
+            let last = arrival_times(link, Duration::ZERO).into_iter().max().unwrap();
+            assert!(last.abs_diff(MEAN + most) < MILLISECOND, "{last:?}");
+        }
+    }
+
+    #[test]
     fn each_distribution_has_its_mean() {
         for latency in [Latency::Constant, Latency::Uniform, Latency::Exponential] {
             let times = arrival_times(Link::new(1, latency(MEAN), false), Duration::ZERO);
+            let is_spread = times.iter().any(|time| *time < MEAN / 2);
+            assert_eq!(is_spread, !matches!(latency(MEAN), Latency::Constant(_)));
+
             let mean = times.iter().sum::<Duration>() / MESSAGES;
             assert!(mean.abs_diff(MEAN) < MEAN / 10, "{mean:?} for {:?}", latency(MEAN));
         }
@@ -272,7 +317,7 @@ mod tests {
 
         let mut sparse = link(1, ALL_FAULTS);
         for index in (0..MESSAGES).step_by(3) {
-            assert_eq!(sparse.send(interval * index), all[index as usize]);
+            assert_eq!(sparse.send(interval * index, 1), all[index as usize]);
         }
     }
 }

@@ -35,7 +35,7 @@ use std::mem;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use self::connection::{Connection, Context};
+use self::connection::{Connection, Context, Uplink};
 use self::host::Host;
 pub use self::host::{NETMASK, broadcast_address};
 pub use self::mailbox::Received;
@@ -168,7 +168,12 @@ impl Network {
         let State::Connected(connection) = &mut socket.state else { return None };
         let host = self.hosts.get_mut(&socket.host).expect("a socket has a host");
 
-        let mut context = Context::new(host.uptime(self.now), &socket.options);
+        let peer = socket.peer.expect("a connection has a peer");
+        let (from, to) = (socket.host, host.next_hop(peer.ip()));
+        let route = self.routes.get(&(from, to)).filter(|_| from != to);
+        let uplink = route.map(|route| Uplink::of(&route.link, self.now)).unwrap_or_default();
+
+        let mut context = Context::new(host.uptime(self.now), &socket.options, uplink);
         let was_closed = connection.is_closed();
         let result = step(connection, &mut context);
         let Context { segments, wakes, .. } = context;
@@ -186,15 +191,12 @@ impl Network {
         // A closed connection frees its addresses at once. Its socket stays while a program has it,
         // or can still accept it.
         let local = socket.local;
-        let peer = socket.peer.expect("a connection has a peer");
         if connection.is_closed() && !was_closed {
             host.connections.remove(&(local, peer));
         }
         let is_garbage =
             connection.is_closed() && matches!(socket.owner, Owner::Nobody | Owner::Handshake(_));
 
-        let from = socket.host;
-        let to = host.next_hop(peer.ip());
         for segment in segments {
             let body = Body::Tcp(segment);
             self.transmit(Packet { from, to, source: local, destination: peer, body });

@@ -3,11 +3,13 @@
 //! It has sequence numbers, acknowledgements and windows, because they decide what a program sees
 //! under faults. It has no congestion control, no Nagle's algorithm and no urgent data. This file
 //! has the calls of the program; `input.rs` handles segments, and `timers.rs` their absence.
+//! `pacing.rs` keeps it within the bandwidth of its link.
 
 mod buffer;
 mod incoming;
 mod input;
 mod outgoing;
+mod pacing;
 mod timers;
 
 use std::net::Shutdown;
@@ -15,6 +17,7 @@ use std::time::Duration;
 
 use self::incoming::Incoming;
 use self::outgoing::Outgoing;
+pub(super) use self::pacing::Uplink;
 use self::timers::Timers;
 use super::options::Options;
 use super::packet::Segment;
@@ -25,6 +28,7 @@ pub(super) struct Context<'a> {
     /// The clock of the host.
     now: Duration,
     options: &'a Options,
+    uplink: Uplink,
     /// The segments to send.
     pub(super) segments: Vec<Segment>,
     /// Whether to wake the threads that wait for the socket.
@@ -32,8 +36,8 @@ pub(super) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    pub(super) fn new(now: Duration, options: &'a Options) -> Self {
-        Self { now, options, segments: Vec::new(), wakes: false }
+    pub(super) fn new(now: Duration, options: &'a Options, uplink: Uplink) -> Self {
+        Self { now, options, uplink, segments: Vec::new(), wakes: false }
     }
 }
 
@@ -66,7 +70,7 @@ impl Connection {
 
     /// Sends the SYN.
     pub(super) fn connect(&mut self, context: &mut Context) {
-        self.emit(self.outgoing.oldest(), context);
+        self.emit(self.outgoing.syn(), context);
         self.expect_ack(context);
     }
 
@@ -179,13 +183,15 @@ impl Connection {
         self.flush(context);
     }
 
-    /// Sends what is new, as far as the peer's window allows.
+    /// Sends what is new, as far as the peer's window and the link allow.
     fn flush(&mut self, context: &mut Context) {
         // After a timeout, Linux keeps one segment in flight until the peer acknowledges it.
         while self.timers.retries() == 0
-            && let Some(segment) = self.outgoing.take_new()
+            && self.timers.send_at.is_none()
+            && let Some(segment) = self.outgoing.take_new(context.uplink.segment_max())
         {
             self.emit(segment, context);
+            self.timers.send_at = context.uplink.excess().map(|excess| context.now + excess);
         }
         self.expect_ack(context);
     }
@@ -203,6 +209,7 @@ impl Connection {
         }
 
         self.timers.ack_at = None;
+        context.uplink.count(&segment);
         context.segments.push(segment);
     }
 

@@ -9,6 +9,15 @@ pub const MSS: usize = 1448;
 /// Maximum payload of a segment. As with a network card's offloading, one stands for many frames.
 pub(super) const SEGMENT_MAX: usize = 44 * MSS;
 
+/// Bytes of the headers of a frame: those of Ethernet, IP, and TCP with timestamps or UDP.
+const TCP_HEADERS: usize = 66;
+const UDP_HEADERS: usize = 42;
+
+/// The size of a payload with the headers of its frames.
+fn framed(payload: &[u8], headers: usize) -> usize {
+    payload.len() + payload.len().div_ceil(MSS).max(1) * headers
+}
+
 /// An IP packet. Its two addresses have the same family, and neither is v4-mapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packet {
@@ -62,6 +71,15 @@ pub struct Segment {
 }
 
 impl Packet {
+    /// The bytes that count against a bandwidth.
+    pub(super) fn wire_bytes(&self) -> usize {
+        match &self.body {
+            Body::Tcp(segment) => segment.wire_bytes(),
+            Body::Udp(payload) => framed(payload, UDP_HEADERS),
+            Body::PortUnreachable => UDP_HEADERS,
+        }
+    }
+
     /// A packet in the opposite direction.
     pub(super) fn reply(&self, body: Body) -> Self {
         Self {
@@ -75,6 +93,11 @@ impl Packet {
 }
 
 impl Segment {
+    /// The bytes that count against a bandwidth.
+    pub(super) fn wire_bytes(&self) -> usize {
+        framed(&self.payload, TCP_HEADERS)
+    }
+
     /// The sequence number after this segment.
     pub(super) fn end(&self) -> u64 {
         self.sequence + self.payload.len() as u64 + u64::from(self.syn) + u64::from(self.fin)

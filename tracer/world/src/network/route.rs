@@ -31,6 +31,8 @@ pub(super) struct Route {
     last_arrival: Duration,
     /// Bytes of the datagrams in flight.
     datagram_bytes: usize,
+    /// The time from which the last datagram fits into the queue of the link.
+    datagram_room_at: Duration,
 }
 
 impl Route {
@@ -46,6 +48,7 @@ impl Route {
             last_drawn: Duration::ZERO,
             last_arrival: Duration::ZERO,
             datagram_bytes: 0,
+            datagram_room_at: Duration::ZERO,
         }
     }
 
@@ -80,7 +83,17 @@ impl Route {
 
     /// Decides when a packet to another host arrives, if at all.
     pub(super) fn send(&mut self, packet: &Packet, now: Duration) -> Option<Arrivals> {
-        let Arrivals { original: drawn, copy } = self.link.send(now).ok()?;
+        // Datagrams take turns like one more connection, or a busy one would shut them all out.
+        let is_datagram = matches!(packet.body, Body::Udp(_));
+        if is_datagram && now < self.datagram_room_at.min(self.link.room_at()) {
+            return None;
+        }
+        let sent = self.link.send(now, packet.wire_bytes());
+        if is_datagram {
+            self.datagram_room_at = self.link.room_at();
+        }
+
+        let Arrivals { original: drawn, copy } = sent.ok()?;
         if !self.admit(packet) {
             return None;
         }

@@ -1,6 +1,6 @@
 //! Detects a storm of messages, with a leaky bucket.
 //!
-//! Computing takes no virtual time and links have no bandwidth, so nothing else would limit
+//! Computing takes no virtual time and healthy links have no limit, so nothing else would stop
 //! messages that multiply: the run would just never end.
 
 use std::time::Duration;

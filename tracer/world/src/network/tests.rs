@@ -1,9 +1,14 @@
 //! The network under faults. What one healthy host shows is compared with Linux in `tracer/tests`.
 
+mod bandwidth;
+mod calls;
+mod datagrams;
+mod recovery;
+
 use std::net::{Shutdown, SocketAddr};
 
 use super::*;
-use crate::Conditions;
+use crate::{Capacity, Conditions};
 
 const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 const SERVER: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
@@ -48,6 +53,22 @@ impl Network {
         id
     }
 
+    /// A UDP socket that is bound to an address.
+    fn udp(&mut self, host: Ipv4Addr, local: &str) -> SocketId {
+        let id = self.open(host, Family::V4, Protocol::Udp);
+        self.bind(id, address(local)).unwrap();
+        id
+    }
+
+    /// Reads all datagrams that wait, and returns their number.
+    fn drain(&mut self, id: SocketId) -> usize {
+        std::iter::from_fn(|| self.read(id).ok()).count()
+    }
+
+    fn events(&self, id: SocketId) -> u32 {
+        self.readiness(id).events
+    }
+
     fn read(&mut self, id: SocketId) -> Result<Vec<u8>, SocketError> {
         self.receive(id, usize::MAX, false).map(|received| received.bytes)
     }
@@ -63,6 +84,10 @@ impl Network {
     }
 }
 
+fn address(text: &str) -> SocketAddr {
+    text.parse().unwrap()
+}
+
 fn keep_alive() -> Options {
     Options {
         keeps_alive: true,
@@ -76,8 +101,16 @@ fn keep_alive() -> Options {
 /// Sends a stream through an echo server over bad links. Returns the packets.
 fn echo_under_faults(seed: u64) -> Vec<(Duration, Packet)> {
     let Pair { mut network, client, server, .. } = pair(seed);
-    let conditions =
-        Conditions { loss: 0.1, duplicate: 0.2, reorder: 0.2, reorder_delay: None, delay: MOMENT };
+    let capacity =
+        seed.is_multiple_of(3).then_some(Capacity { bits_per_second: 1_000_000, queue: MOMENT });
+    let conditions = Conditions {
+        loss: 0.1,
+        duplicate: 0.2,
+        reorder: 0.2,
+        reorder_delay: None,
+        delay: MOMENT,
+        capacity,
+    };
     network.link(CLIENT, SERVER).conditions = conditions;
     network.link(SERVER, CLIENT).conditions = conditions;
     let small = Options { send_buffer: 9000, receive_buffer: 5000, ..Options::default() };
@@ -296,11 +329,7 @@ fn nothing_remains_of_closed_sockets_whatever_was_lost() {
 fn a_broadcast_reaches_all_hosts_and_a_multicast_its_members() {
     let Pair { mut network, .. } = pair(1);
     let group: SocketAddr = "239.1.1.1:53".parse().unwrap();
-    let [sender, member] = [CLIENT, SERVER].map(|host| {
-        let id = network.open(host, Family::V4, Protocol::Udp);
-        network.bind(id, "0.0.0.0:53".parse().unwrap()).unwrap();
-        id
-    });
+    let [sender, member] = [CLIENT, SERVER].map(|host| network.udp(host, "0.0.0.0:53"));
     network.set_options(sender, Options { may_broadcast: true, ..Options::default() });
     network.set_options(member, Options { groups: [group.ip()].into(), ..Options::default() });
 

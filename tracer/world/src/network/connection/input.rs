@@ -23,7 +23,7 @@ impl Connection {
             if !self.outgoing.is_confirmed_by(segment) {
                 // The peer repeats its SYN, so it has not received the reply.
                 if segment.syn {
-                    self.emit(self.outgoing.oldest(), context);
+                    self.emit(self.outgoing.syn(), context);
                 }
                 return;
             }
@@ -44,7 +44,9 @@ impl Connection {
             self.on_payload(segment, context);
         }
         if !self.is_closed() {
-            if let Some(lost) = self.outgoing.take_lost(segment.reports_gap) {
+            if let Some(lost) =
+                self.outgoing.take_lost(segment.reports_gap, context.uplink.segment_max())
+            {
                 self.emit(lost, context);
             }
             self.flush(context);

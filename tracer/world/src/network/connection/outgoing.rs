@@ -1,7 +1,7 @@
 //! The stream that one end sends: what is written, in flight, and acknowledged.
 
 use super::buffer::Buffer;
-use crate::network::packet::{SEGMENT_MAX, Segment};
+use crate::network::packet::Segment;
 
 /// All numbers are sequence numbers.
 #[derive(Debug)]
@@ -100,7 +100,7 @@ impl Outgoing {
     }
 
     /// The next segment that was never sent, if the window has room for it.
-    pub(super) fn take_new(&mut self) -> Option<Segment> {
+    pub(super) fn take_new(&mut self, bytes_max: usize) -> Option<Segment> {
         // A FIN needs no room.
         let fits = self.bytes_end() <= self.window_end;
         let end =
@@ -109,37 +109,38 @@ impl Outgoing {
             return None;
         }
 
-        let segment = self.segment(self.sent, end);
+        let segment = self.segment(self.sent, end, bytes_max);
         self.sent = segment.end();
         Some(segment)
     }
 
     /// The segment to send after a timeout.
-    pub(super) fn on_timeout(&mut self) -> Segment {
+    pub(super) fn on_timeout(&mut self, bytes_max: usize) -> Segment {
         self.lost_until = self.sent;
-        self.resend()
+        self.resend(bytes_max)
     }
 
     /// The segment to send again without waiting for a timeout, if one is known to be lost.
-    pub(super) fn take_lost(&mut self, peer_has_gap: bool) -> Option<Segment> {
+    pub(super) fn take_lost(&mut self, peer_has_gap: bool, bytes_max: usize) -> Option<Segment> {
         let is_lost = peer_has_gap || self.acknowledged < self.lost_until;
         let is_resent = self.acknowledged < self.resent_until;
-        (self.is_in_flight() && is_lost && !is_resent).then(|| self.resend())
+        (self.is_in_flight() && is_lost && !is_resent).then(|| self.resend(bytes_max))
     }
 
-    fn resend(&mut self) -> Segment {
-        let segment = self.oldest();
+    /// The first segment in flight.
+    fn resend(&mut self, bytes_max: usize) -> Segment {
+        let segment = if self.acknowledged < self.start {
+            self.syn()
+        } else {
+            self.segment(self.acknowledged, self.sent, bytes_max)
+        };
         self.resent_until = segment.end();
         segment
     }
 
-    /// The first segment in flight.
-    pub(super) fn oldest(&self) -> Segment {
-        if self.acknowledged < self.start {
-            Segment { sequence: self.acknowledged, syn: true, ..Segment::default() }
-        } else {
-            self.segment(self.acknowledged, self.sent)
-        }
+    /// The SYN, while it is not acknowledged.
+    pub(super) fn syn(&self) -> Segment {
+        Segment { sequence: self.acknowledged, syn: true, ..Segment::default() }
     }
 
     pub(super) fn empty(&self) -> Segment {
@@ -151,8 +152,8 @@ impl Outgoing {
         Segment { sequence: self.acknowledged - 1, ..Segment::default() }
     }
 
-    fn segment(&self, sequence: u64, limit: u64) -> Segment {
-        let end = limit.min(sequence + SEGMENT_MAX as u64);
+    fn segment(&self, sequence: u64, limit: u64, bytes_max: usize) -> Segment {
+        let end = limit.min(sequence + bytes_max as u64);
         let offset = |number: u64| (number.min(self.bytes_end()) - self.start) as usize;
         let payload = self.buffer.copy(offset(sequence)..offset(end));
         Segment { sequence, payload, fin: end > self.bytes_end(), ..Segment::default() }

@@ -24,6 +24,8 @@ const FIN_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Timers {
     /// When a delayed acknowledgement is sent.
     pub(super) ack_at: Option<Duration>,
+    /// When the link has room for the next new segment.
+    pub(super) send_at: Option<Duration>,
     /// When the peer was last heard, or last sent a keep-alive probe.
     pub(super) quiet_since: Duration,
     pub(super) round_trip: Duration,
@@ -70,7 +72,8 @@ impl Connection {
     /// Starts the retransmission timer if something is not acknowledged, unless it runs.
     pub(super) fn expect_ack(&mut self, context: &Context) {
         if self.timers.stall.is_none() && !self.outgoing.is_delivered() {
-            let retry_at = context.now + self.timeout();
+            // As on Linux, a segment is not repeated while it is still in the queue of the link.
+            let retry_at = context.now + context.uplink.backlog + self.timeout();
             self.timers.stall = Some(Stall { since: context.now, retries: 0, retry_at });
         }
     }
@@ -87,7 +90,8 @@ impl Connection {
         if self.is_closed() {
             return None;
         }
-        self.timers.ack_at.into_iter().chain(self.silence_deadline(options)).min()
+        let timers = [self.timers.ack_at, self.timers.send_at, self.silence_deadline(options)];
+        timers.into_iter().flatten().min()
     }
 
     /// When the silence of the peer calls for a retransmission, a probe, or the end.
@@ -113,6 +117,9 @@ impl Connection {
     }
 
     pub(in crate::network) fn on_timer(&mut self, context: &mut Context) {
+        if self.timers.send_at.take_if(|due| *due <= context.now).is_some() {
+            self.flush(context);
+        }
         if self.timers.ack_at.is_some_and(|due| due <= context.now) {
             self.acknowledge(context);
         }
@@ -133,14 +140,15 @@ impl Connection {
 
         // With nothing in flight, the stall is a wait for the peer's window to open.
         if self.outgoing.is_in_flight() {
-            let segment = self.outgoing.on_timeout();
+            let segment = self.outgoing.on_timeout(context.uplink.segment_max());
             self.emit(segment, context);
         } else {
             self.probe(context);
         }
 
         stall.retries += 1;
-        stall.retry_at = context.now + (2 * self.timeout()).min(TIMEOUT_MAX);
+        stall.retry_at =
+            context.now + context.uplink.backlog + (2 * self.timeout()).min(TIMEOUT_MAX);
         self.timers.stall = Some(stall);
     }
 

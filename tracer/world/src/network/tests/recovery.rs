@@ -1,0 +1,161 @@
+//! How TCP deals with single packets that are lost or late, and when it gives up.
+
+use super::*;
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+impl Network {
+    /// Sends bytes from the client, and loses their first transmission.
+    fn lose(&mut self, client: SocketId, bytes: &[u8]) {
+        self.link(CLIENT, SERVER).is_cut = true;
+        self.send(client, bytes, None).unwrap();
+        self.link(CLIENT, SERVER).is_cut = false;
+    }
+
+    /// The number of packets that a host sends until nothing is left to happen.
+    fn packets_until_idle(&mut self, host: Ipv4Addr) -> usize {
+        self.set_capturing(true);
+        self.wait(7200 * SECOND);
+        assert_eq!(self.next_event(), None);
+        self.take_captured().iter().filter(|(_, packet)| packet.from == host).count()
+    }
+}
+
+#[test]
+fn a_gap_is_filled_once_and_without_a_timeout() {
+    for (later, ends) in [(&b"bcd"[..], false), (b"", true)] {
+        let Pair { mut network, client, server, .. } = pair(1);
+        network.lose(client, b"a");
+        for byte in later {
+            network.send(client, &[*byte], None).unwrap();
+        }
+        if ends {
+            network.shutdown(client, Shutdown::Write).unwrap();
+        }
+
+        network.set_capturing(true);
+        network.wait(MOMENT);
+        assert_eq!(network.read(server).unwrap(), [b"a", later].concat());
+        assert_eq!(network.status(client).unacknowledged, 0);
+        assert_eq!(
+            network.take_captured().iter().filter(|(_, sent)| sent.from == CLIENT).count(),
+            1
+        );
+    }
+}
+
+#[test]
+fn one_timeout_recovers_all_that_was_in_flight() {
+    let Pair { mut network, client, server, .. } = pair(1);
+    network.lose(client, &vec![0; 200_000]);
+    network.wait(195 * MILLISECOND);
+    assert_eq!(network.status(server).unread, 0);
+    network.wait(20 * MILLISECOND);
+    assert_eq!(network.status(server).unread, 200_000);
+}
+
+#[test]
+fn the_timeout_follows_the_round_trip_time() {
+    let Pair { mut network, client, .. } = pair(1);
+
+    // Each acknowledgement waits 40 ms for a reply, and a sample has a weight of an eighth.
+    for (messages, round_trip_ms) in [(1, 5), (60, 40)] {
+        for _ in 0..messages {
+            network.send(client, b"a", None).unwrap();
+            network.wait(SECOND);
+        }
+        let Status { round_trip, timeout, .. } = network.status(client);
+        assert_eq!(round_trip.as_millis(), round_trip_ms);
+        assert_eq!(timeout, round_trip + 200 * MILLISECOND);
+    }
+}
+
+#[test]
+fn each_kind_of_wait_has_its_number_of_retries() {
+    let Pair { mut network, client, .. } = pair(1);
+    network.power_off(SERVER);
+    network.close(client);
+    assert_eq!(network.packets_until_idle(CLIENT), 8, "tcp_orphan_retries");
+
+    let Pair { mut network, .. } = pair(1);
+    network.link(SERVER, CLIENT).is_cut = true;
+    network.dial();
+    network.power_off(CLIENT);
+    assert_eq!(network.packets_until_idle(SERVER), 5, "tcp_synack_retries");
+
+    let Pair { mut network, client, .. } = pair(1);
+    network.send(client, &vec![0; 1 << 20], None).unwrap();
+    network.wait(60 * SECOND);
+    network.power_off(SERVER);
+    assert_eq!(network.packets_until_idle(CLIENT), 15, "tcp_retries2, for a full window");
+
+    let Pair { mut network, client, .. } = pair(1);
+    network.close(client);
+    assert_eq!(network.packets_until_idle(CLIENT), 0, "tcp_fin_timeout");
+}
+
+#[test]
+fn the_user_timeout_replaces_the_count_of_probes_but_allows_one() {
+    for (limit, expected) in [(1, 12), (29, 30)] {
+        let Pair { mut network, client, .. } = pair(1);
+        network.set_options(client, Options { user_timeout: Some(limit * SECOND), ..keep_alive() });
+        network.power_off(SERVER);
+        assert_eq!(network.seconds_to_timeout(client), expected);
+    }
+}
+
+#[test]
+fn an_inherited_keep_alive_continues_after_a_suspension() {
+    let Pair { mut network, listener, .. } = pair(1);
+    network.set_options(listener, keep_alive());
+    network.dial();
+    let (server, _) = network.accept(listener).unwrap();
+    network.power_off(CLIENT);
+
+    network.set_suspended(SERVER, true);
+    network.wait(60 * SECOND);
+    network.set_suspended(SERVER, false);
+    assert_eq!(network.seconds_to_timeout(server), 10 + 3 * 2);
+}
+
+#[test]
+fn simultaneous_handshakes_do_not_overfill_the_backlog() {
+    let Pair { mut network, listener, .. } = pair(1);
+    for _ in 0..3 {
+        let id = network.open(CLIENT, Family::V4, Protocol::Tcp);
+        network.connect(id, SERVICE).unwrap_err();
+    }
+
+    for (time, accepted) in [(MOMENT, 2), (2 * SECOND, 1)] {
+        network.wait(time);
+        assert_eq!(std::iter::from_fn(|| network.accept(listener).ok()).count(), accepted);
+    }
+}
+
+#[test]
+fn a_new_connection_replaces_a_forgotten_one_and_ignores_its_late_segments() {
+    let Pair { mut network, listener, client, server } = pair(1);
+    let local = network.local_address(client);
+    network.set_capturing(true);
+    network.send(client, &vec![0; 2 << 20], None).unwrap();
+    for _ in 0..10 {
+        network.wait(MOMENT);
+        network.read(server).ok();
+    }
+    let late = network.take_captured();
+
+    network.power_off(CLIENT);
+    network.close(client);
+    network.power_on(CLIENT);
+    let again = network.open(CLIENT, Family::V4, Protocol::Tcp);
+    network.bind(again, local).unwrap();
+    network.connect(again, SERVICE).unwrap_err();
+    network.wait(2 * SECOND);
+    assert_eq!(network.read(server), Err(SocketError::Reset));
+
+    let (accepted, _) = network.accept(listener).unwrap();
+    for (_, packet) in late {
+        network.deliver(packet);
+    }
+    assert_eq!(network.read(accepted), Err(SocketError::WouldBlock));
+}
