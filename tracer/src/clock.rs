@@ -2,6 +2,10 @@
 //!
 //! Each read of the clock returns some nanoseconds more than the last, and waits end on a coarser
 //! grid. So further reads, as for a line of a log, do not move later events.
+//!
+//! The time of a machine never jumps, and all deadlines are given in it. Each clock of a program is
+//! that time plus an origin. A step of the wall clock moves its origin, and the deadlines that were
+//! set on it.
 
 use nix::libc;
 use nix::unistd::Pid;
@@ -23,15 +27,15 @@ pub(crate) const BLOCK: u64 = 64;
 /// A wait that is longer than ten years has no end.
 pub(crate) const WAIT_MAX: u64 = 10 * 365 * 86_400 * SECOND;
 
-/// What the clock with this id shows at time zero.
-pub(crate) fn origin(clock: libc::clockid_t) -> u64 {
-    match clock {
+/// Whether the clock with this id follows the steps of the wall clock.
+pub(crate) fn is_wall(clock: libc::clockid_t) -> bool {
+    matches!(
+        clock,
         libc::CLOCK_REALTIME
-        | libc::CLOCK_REALTIME_COARSE
-        | libc::CLOCK_REALTIME_ALARM
-        | libc::CLOCK_TAI => WALL,
-        _ => UPTIME,
-    }
+            | libc::CLOCK_REALTIME_COARSE
+            | libc::CLOCK_REALTIME_ALARM
+            | libc::CLOCK_TAI
+    )
 }
 
 /// The time at which a wait with this deadline ends.
@@ -47,6 +51,8 @@ pub(crate) struct Clock {
     seen: u64,
     /// The process whose vDSO has the block that ends there.
     borrower: Option<Pid>,
+    /// The sum of the steps of the wall clock.
+    wall_offset: i64,
 }
 
 impl Clock {
@@ -60,6 +66,21 @@ impl Clock {
 
     pub(crate) fn now(&self) -> u64 {
         self.now
+    }
+
+    /// What the wall clock would have shown at time zero, as it is set now.
+    pub(crate) fn wall_origin(&self) -> u64 {
+        WALL.saturating_add_signed(self.wall_offset)
+    }
+
+    /// The same for the clock with this id.
+    pub(crate) fn origin(&self, clock: libc::clockid_t) -> u64 {
+        if is_wall(clock) { self.wall_origin() } else { UPTIME }
+    }
+
+    pub(crate) fn step_wall(&mut self, step: i64) {
+        self.wall_offset += step;
+        self.end_loan();
     }
 
     /// Returns a time for a program, which is later than all that it has seen.
@@ -80,7 +101,7 @@ impl Clock {
         Some(first)
     }
 
-    /// Forgets who has the last block, since an `exec` has replaced that memory.
+    /// Forgets who has the last block, so that its vDSO is set again.
     pub(crate) fn end_loan(&mut self) {
         self.borrower = None;
     }
@@ -101,6 +122,6 @@ impl Clock {
 
     /// The time that is left until the clock with this id shows `time`.
     pub(crate) fn until(&self, clock: libc::clockid_t, time: u64) -> u64 {
-        time.saturating_sub(origin(clock) + self.seen)
+        time.saturating_sub(self.origin(clock) + self.seen)
     }
 }

@@ -340,12 +340,15 @@ impl Scheduler<'_> {
     /// Gives the vDSO of a thread the present time.
     fn lend_time(&mut self, number: Number) {
         let thread = &self.tracee.threads[&number];
-        let process = &self.tracee.processes[&thread.process];
+        let process = self.tracee.processes.get_mut(&thread.process).expect("the process lives");
+        let clock = &mut self.cluster.machines[self.tracee.machine].time;
 
         // If time always jumped after an even number of reads, a loop that compares two reads might
         // never see it move.
-        if let Some(first) = self.cluster.machines[self.tracee.machine].time.lend(process.pid) {
-            let _ = sys::write(thread.pid, process.clock_word, &[first + thread.spin.waits % 2]);
+        if let Some(first) = clock.lend(process.pid)
+            && let Some(vdso) = &mut process.vdso
+        {
+            let _ = vdso.set_time(thread.pid, first + thread.spin.waits % 2, clock.wall_origin());
         }
     }
 

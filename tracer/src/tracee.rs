@@ -27,13 +27,15 @@ use self::stdio::Stdio;
 pub use self::stdio::Streams;
 use self::thread::{Event, Number, Thread, Wait, WakeReason};
 use self::timer::{SignalTimer, TimerId};
-use crate::abi::{Fd, Ptr};
+use crate::abi::Fd;
+use crate::clock::Clock;
 use crate::cluster::{Cluster, Notice, Recipient};
 use crate::command::Command;
 use crate::error::Error;
 use crate::hook::Hook;
 use crate::init::Child;
 use crate::sys::{self, Resume, Status, Stop};
+use crate::vdso::Vdso;
 
 /// Maximum numbers of processes and threads that a program has at one time.
 const PROCESSES_MAX: usize = 200;
@@ -72,8 +74,7 @@ pub(crate) struct Process {
     /// Its emulated descriptors.
     pub(crate) descriptors: BTreeMap<Fd, DescriptionId>,
     pub(crate) timers: BTreeMap<TimerId, SignalTimer>,
-    /// The word from which its vDSO reads the time, or null.
-    pub(crate) clock_word: Ptr<u64>,
+    pub(crate) vdso: Option<Vdso>,
     pidfd: OwnedFd,
 }
 
@@ -84,7 +85,7 @@ impl Process {
             inner_id,
             descriptors: BTreeMap::new(),
             timers: BTreeMap::new(),
-            clock_word: Ptr::NULL,
+            vdso: None,
             pidfd: sys::pidfd(pid)?,
         })
     }
@@ -268,7 +269,7 @@ impl Tracee {
             let original = &self.processes[&process];
             let copy = Process {
                 descriptors: original.descriptors.clone(),
-                clock_word: original.clock_word,
+                vdso: original.vdso,
                 ..Process::new(pid, status.inner_id())?
             };
             for description in copy.descriptors.values() {
@@ -317,8 +318,22 @@ impl Tracee {
 
         let mut random = [0; 16];
         self.random.fill_bytes(&mut random);
-        process.clock_word = exec::prepare(process.pid, random).unwrap_or(Ptr::NULL);
+        process.vdso = exec::prepare(process.pid, random).unwrap_or(None);
         cluster.machines[self.machine].time.end_loan();
+    }
+
+    /// Moves the deadlines that are times on the wall clock, which has stepped by these nanoseconds.
+    pub(crate) fn on_clock_step(&mut self, clock: &Clock, step: i64) {
+        for wait in self.threads.values_mut().filter_map(|thread| thread.wait.as_mut()) {
+            if wait.follows_wall_clock && !clock.has_passed(wait.deadline) {
+                wait.deadline = wait.deadline.map(|time| time.saturating_add_signed(-step));
+            }
+        }
+
+        let signals = self.processes.values_mut().flat_map(|process| process.timers.values_mut());
+        for timer in signals.map(|signal| &mut signal.timer).chain(self.descriptions.timers_mut()) {
+            timer.step(clock, step);
+        }
     }
 
     /// Notes that a signal was sent. Returns whether the recipient may be in this program.

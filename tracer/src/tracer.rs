@@ -232,6 +232,17 @@ impl Tracer {
         }
     }
 
+    /// Sets the wall clock of a machine forward by some nanoseconds, or back if they are negative,
+    /// as `clock_settime` does. Its monotonic clock does not change.
+    pub fn step_wall_clock(&mut self, machine: usize, step: i64) {
+        let clock = &mut self.cluster.machines[machine].time;
+        clock.step_wall(step);
+        for job in self.jobs.values_mut().filter(|job| job.tracee.machine == machine) {
+            job.tracee.on_clock_step(clock, step);
+            job.has_events = true;
+        }
+    }
+
     /// Tells the programs what the network and the other programs have done.
     fn deliver_events(&mut self) -> Result<(), TraceeError> {
         while let Some(notice) = self.cluster.notices.pop_first() {

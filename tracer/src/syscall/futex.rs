@@ -4,7 +4,7 @@ use nix::errno::Errno;
 use nix::libc;
 
 use crate::abi::{Ptr, TimeSpec};
-use crate::call::{Call, Handled, Outcome, unsupported};
+use crate::call::{Call, Failure, Handled, Outcome, unsupported};
 use crate::cluster::Notice;
 use crate::tracee::thread::{Event, Futex, Thread, Wait, WakeReason};
 
@@ -30,12 +30,13 @@ pub(super) fn futex(
     let is_shared = operation & libc::FUTEX_PRIVATE_FLAG == 0;
     let futex = Futex { word, value, bits: ANY, is_shared, turn: call.tracee.futex_waits };
     match operation & libc::FUTEX_CMD_MASK {
-        libc::FUTEX_WAIT => wait(call, futex, call.read_timeout(timeout)?),
+        libc::FUTEX_WAIT => Ok(Outcome::Block(wait(call, futex, call.read_timeout(timeout)?)?)),
         libc::FUTEX_WAIT_BITSET => {
             let is_wall = operation & libc::FUTEX_CLOCK_REALTIME != 0;
             let clock = if is_wall { libc::CLOCK_REALTIME } else { libc::CLOCK_MONOTONIC };
             let timeout = call.read_timeout(timeout)?.map(|time| call.clock().until(clock, time));
-            wait(call, Futex { bits: third_value, ..futex }, timeout)
+            let wait = wait(call, Futex { bits: third_value, ..futex }, timeout)?;
+            Ok(Outcome::Block(Wait { follows_wall_clock: is_wall, ..wait }))
         }
         libc::FUTEX_WAKE => wake(call, &futex, value),
         libc::FUTEX_WAKE_BITSET => wake(call, &Futex { bits: third_value, ..futex }, value),
@@ -46,14 +47,14 @@ pub(super) fn futex(
     }
 }
 
-fn wait(call: &mut Call, futex: Futex, timeout: Option<u64>) -> Handled {
+fn wait(call: &mut Call, futex: Futex, timeout: Option<u64>) -> Result<Wait, Failure> {
     if call.read(futex.word)? != futex.value {
         return Err(Errno::EAGAIN.into());
     }
 
     call.tracee.futex_waits += 1;
     call.made_progress();
-    Ok(Outcome::Block(Wait::new(Event::Futex(futex), call.deadline(timeout))))
+    Ok(Wait::new(Event::Futex(futex), call.deadline(timeout)))
 }
 
 /// Wakes the threads that have waited longest, and returns their number.

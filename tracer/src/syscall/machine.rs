@@ -18,7 +18,7 @@ use syscalls::Sysno;
 pub(super) use self::process::{readlink, readlinkat};
 use crate::abi::{Fd, Ptr, SECOND};
 use crate::call::{Call, Failure, Handled, Outcome};
-use crate::clock::{UPTIME, WALL};
+use crate::clock::UPTIME;
 use crate::sys;
 
 /// The processors, as a mask. There are two, so that runtimes use threads.
@@ -180,7 +180,7 @@ fn of_machine(call: &Call, path: &[&str]) -> Option<String> {
         ),
         "stat" => format!(
             "cpu  {idle}\ncpu0 {idle}\ncpu1 {idle}\nbtime {}\n",
-            (WALL - UPTIME) / SECOND,
+            call.clock().wall_origin().saturating_sub(UPTIME) / SECOND,
             idle = "0 0 0 0 0 0 0 0 0 0"
         ),
         "cpuinfo" => {

@@ -46,7 +46,7 @@ pub(super) fn pause(call: &mut Call) -> Handled {
 }
 
 pub(super) fn rt_sigsuspend(_call: &mut Call, mask: Ptr<SignalSet>) -> Handled {
-    Ok(Outcome::Block(Wait { event: Event::None, deadline: None, on_signal: OnSignal::Fail, mask }))
+    Ok(Outcome::Block(Wait { on_signal: OnSignal::Fail, mask, ..Wait::new(Event::None, None) }))
 }
 
 pub(super) fn rt_sigtimedwait(

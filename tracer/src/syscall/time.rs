@@ -4,7 +4,7 @@ use nix::libc::{self, clockid_t};
 
 use crate::abi::{MILLISECOND, Ptr, SECOND, TimeSpec, TimeVal};
 use crate::call::{Call, Handled, Outcome};
-use crate::clock::{GRID, UPTIME, WALL, origin};
+use crate::clock::{GRID, UPTIME, is_wall};
 use crate::tracee::thread::{Event, OnSignal, Wait, WakeReason};
 
 /// Minimum length of a sleep. Go's runtime would otherwise wake every 20 microseconds.
@@ -17,20 +17,20 @@ const TICK: u64 = 10 * MILLISECOND;
 pub(super) type Usage = [u64; 18];
 
 pub(super) fn clock_gettime(call: &mut Call, clock: clockid_t, time: Ptr<TimeSpec>) -> Handled {
-    let now = origin(clock) + call.machine().time.read();
+    let now = call.clock().origin(clock) + call.machine().time.read();
     call.write(time, TimeSpec::from_nanos(now))?;
     call.answer(0)
 }
 
 pub(super) fn gettimeofday(call: &mut Call, time: Ptr<TimeVal>, zone: Ptr<u64>) -> Handled {
-    let now = WALL + call.machine().time.read();
+    let now = call.clock().wall_origin() + call.machine().time.read();
     call.write_unless_null(time, TimeVal::from_nanos(now))?;
     call.write_unless_null(zone, 0)?;
     call.answer(0)
 }
 
 pub(super) fn time(call: &mut Call, copy: Ptr<u64>) -> Handled {
-    let seconds = (WALL + call.machine().time.read()) / SECOND;
+    let seconds = (call.clock().wall_origin() + call.machine().time.read()) / SECOND;
     call.write_unless_null(copy, seconds)?;
     call.answer(seconds.cast_signed())
 }
@@ -73,7 +73,8 @@ pub(super) fn clock_nanosleep(
     call.made_progress();
     let earliest = call.clock().now() + SLEEP_MIN - GRID;
     let wait = Wait::new(Event::None, deadline.map(|deadline| deadline.max(earliest)));
-    Ok(Outcome::Block(Wait { on_signal: OnSignal::Fail, ..wait }))
+    let follows_wall_clock = is_absolute && is_wall(clock);
+    Ok(Outcome::Block(Wait { on_signal: OnSignal::Fail, follows_wall_clock, ..wait }))
 }
 
 pub(super) fn sched_yield(call: &mut Call) -> Handled {

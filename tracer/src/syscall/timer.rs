@@ -7,9 +7,9 @@ use rustix::event::PollFlags;
 
 use crate::abi::{Fd, IoVec, MICROSECOND, Ptr, SECOND, Time};
 use crate::call::{Call, Handled, Outcome};
-use crate::clock::WAIT_MAX;
+use crate::clock::{WAIT_MAX, is_wall};
 use crate::tracee::descriptor::Description;
-use crate::tracee::timer::{SignalTimer, Timer, TimerId};
+use crate::tracee::timer::{OnStep, SignalTimer, Timer, TimerId};
 
 /// The setting of a timer. A value of zero stops it.
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -56,6 +56,16 @@ fn find<'c>(call: &'c mut Call, named: TimerRef) -> Result<&'c mut Timer, Errno>
     }
 }
 
+fn on_step(clock: clockid_t, flags: i32) -> OnStep {
+    if !is_wall(clock) || flags & libc::TIMER_ABSTIME == 0 {
+        OnStep::Ignore
+    } else if flags & libc::TFD_TIMER_CANCEL_ON_SET == 0 {
+        OnStep::Follow
+    } else {
+        OnStep::Cancel
+    }
+}
+
 /// Stores the setting of a timer at `old`, and replaces it by `new`. Either may be null.
 fn exchange<const UNIT: u64>(
     call: &mut Call,
@@ -74,8 +84,17 @@ fn exchange<const UNIT: u64>(
             length if flags & libc::TIMER_ABSTIME == 0 => call.clock().after(length),
             time => call.clock().after(call.clock().until(previous.clock, time)),
         };
-        *find(call, named)? =
-            Timer { deadline, interval: interval.nanos()?.min(WAIT_MAX), ..previous };
+        let mut timer = previous;
+        timer.deadline = deadline;
+        timer.interval = interval.nanos()?.min(WAIT_MAX);
+        timer.on_step = on_step(timer.clock, flags);
+        timer.is_cancelled = false;
+        *find(call, named)? = timer;
+
+        // A step that no read has reported fails the call, although the timer is set.
+        if previous.is_cancelled && timer.on_step == OnStep::Cancel && value.nanos()? > 0 {
+            return Err(Errno::ECANCELED.into());
+        }
     }
 
     // A timer that is set must not report zero, which means that it is stopped.
@@ -191,11 +210,15 @@ pub(super) fn read(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
 
     let mut timer = *find(call, TimerRef::File(fd))?;
     let count = timer.take_expirations(call.clock());
-    if count == 0 {
+    let is_cancelled = std::mem::take(&mut timer.is_cancelled);
+    if count == 0 && !is_cancelled {
         return call.block_on(fd, PollFlags::IN);
     }
 
     *find(call, TimerRef::File(fd))? = timer;
     call.made_progress();
+    if is_cancelled {
+        return Err(Errno::ECANCELED.into());
+    }
     Ok(Outcome::Return(call.scatter(buffers, 0, &count.to_ne_bytes())? as i64))
 }

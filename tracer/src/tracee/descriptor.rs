@@ -137,6 +137,13 @@ impl Descriptions {
         })
     }
 
+    pub(crate) fn timers_mut(&mut self) -> impl Iterator<Item = &mut Timer> {
+        self.open.values_mut().filter_map(|counted| match &mut counted.description {
+            Description::Timer(timer) => Some(timer),
+            _ => None,
+        })
+    }
+
     /// The part of a watch that only the kernel can answer.
     pub(crate) fn in_kernel<'w>(&'w self, watch: &'w Watch) -> Option<PollFd<'w>> {
         match &watch.file {
@@ -233,9 +240,7 @@ impl Poller<'_> {
             Description::Epoll(epoll) => {
                 readable(epoll.interests.iter().any(|interest| self.report(interest).is_some()), 0)
             }
-            Description::Timer(timer) => {
-                readable(self.clock.has_passed(timer.deadline), timer.deadline.unwrap_or(0))
-            }
+            Description::Timer(timer) => readable(timer.is_readable(self.clock), timer.edge()),
             Description::Signals(set) => {
                 readable(self.signals.has_any(self.thread, *set), self.signals.changes)
             }

@@ -7,7 +7,8 @@ use nix::sys::ptrace;
 use nix::unistd::Pid;
 
 use crate::abi::Ptr;
-use crate::{sys, vdso};
+use crate::sys;
+use crate::vdso::Vdso;
 
 /// An entry of the auxiliary vector (`getauxval(3)`).
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -17,9 +18,8 @@ struct Entry {
     value: u64,
 }
 
-/// Replaces the random bytes and the vDSO of a process that has just called `exec`. Returns the
-/// address from which the vDSO reads the time, or null.
-pub(super) fn prepare(pid: Pid, random: [u8; 16]) -> Result<Ptr<u64>, Errno> {
+/// Replaces the random bytes and the vDSO of a process that has just called `exec`.
+pub(super) fn prepare(pid: Pid, random: [u8; 16]) -> Result<Option<Vdso>, Errno> {
     // The stack has the number of arguments, the arguments, null, the environment, and null.
     let stack = Ptr::<u64>::new(ptrace::getregs(pid)?.rsp);
     let mut variable = stack.at(sys::read(pid, stack)? as usize + 2);
@@ -29,7 +29,7 @@ pub(super) fn prepare(pid: Pid, random: [u8; 16]) -> Result<Ptr<u64>, Errno> {
 
     let hide = |entry| sys::write(pid, entry, &[Entry { key: libc::AT_IGNORE, value: 0 }]);
     let mut vdso = None;
-    let mut clock_word = Ptr::NULL;
+    let mut counter = None;
     let entries = variable.at(1).cast::<Entry>();
     for index in 0.. {
         let entry = entries.at(index);
@@ -40,7 +40,7 @@ pub(super) fn prepare(pid: Pid, random: [u8; 16]) -> Result<Ptr<u64>, Errno> {
             // No program needs this entry, so its value is memory that is free for the clock.
             libc::AT_FLAGS => {
                 hide(entry)?;
-                clock_word = entry.cast::<u64>().at(1);
+                counter = Some(entry.cast::<u64>().at(1));
             }
             libc::AT_RANDOM => sys::write(pid, Ptr::new(value), &random)?,
             _ => {}
@@ -48,11 +48,10 @@ pub(super) fn prepare(pid: Pid, random: [u8; 16]) -> Result<Ptr<u64>, Errno> {
     }
 
     // Without a vDSO the program makes system calls, which is only slower.
-    if let Some((entry, address)) = vdso
-        && (clock_word.is_null()
-            || sys::write_code(pid, address, &vdso::image(clock_word.address)).is_err())
-    {
+    let Some((entry, address)) = vdso else { return Ok(None) };
+    let installed = counter.and_then(|counter| Vdso::install(pid, address, counter).ok());
+    if installed.is_none() {
         hide(entry)?;
     }
-    Ok(clock_word)
+    Ok(installed)
 }

@@ -85,6 +85,8 @@ pub(crate) struct Wait {
     pub(crate) event: Event,
     /// The time on the clock of the machine at which it ends, in nanoseconds.
     pub(crate) deadline: Option<u64>,
+    /// Whether the deadline is a time on the wall clock, and moves when that is set.
+    pub(crate) follows_wall_clock: bool,
     pub(crate) on_signal: OnSignal,
     /// The signals that are blocked meanwhile, or null for the usual ones.
     pub(crate) mask: Ptr<SignalSet>,
@@ -133,7 +135,7 @@ impl Wait {
     /// A wait that a signal interrupts. As on Linux, one with a deadline is not restarted.
     pub(crate) fn new(event: Event, deadline: Option<u64>) -> Self {
         let on_signal = if deadline.is_some() { OnSignal::Fail } else { OnSignal::Restart };
-        Self { event, deadline, on_signal, mask: Ptr::NULL }
+        Self { event, deadline, follows_wall_clock: false, on_signal, mask: Ptr::NULL }
     }
 
     /// A wait that no signal interrupts.

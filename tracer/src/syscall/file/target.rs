@@ -10,7 +10,6 @@ use nix::libc;
 use super::outside;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure};
-use crate::clock::WALL;
 use crate::disk::{Cache, OpenFile, Outside};
 use crate::files::{FileInfo, seen_path};
 use crate::inodes::Origin;
@@ -55,7 +54,7 @@ impl Reference {
 
 /// The time that the caller's changes give to a file.
 pub(super) fn file_time(call: &Call) -> i64 {
-    (WALL + call.clock().now()).cast_signed()
+    (call.clock().wall_origin() + call.clock().now()).cast_signed()
 }
 
 /// Uses the disk of a machine at the present time, if there is one.
