@@ -95,7 +95,6 @@ impl Backend for SimBackend {
         vec![
             Capability::Cuts,
             Capability::LinkConditions,
-            Capability::Bandwidth,
             Capability::Clones,
             Capability::Clocks,
             Capability::DiskModel,
@@ -419,7 +418,11 @@ impl testbed::cluster::Cluster for SimCluster {
                 MachineFault::Clock { offset, drift_ppm },
             ) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
-                    clock.jump(offset);
+                    // The store reads no wall clock. So that a step forward tests something, it ends
+                    // the leases early, which must be safe.
+                    if offset.nanos > 0 {
+                        clock.jump(offset.length());
+                    }
                     clock.set_drift(
                         i32::try_from(drift_ppm).expect("a scenario's drift is bounded"),
                     );
@@ -652,7 +655,7 @@ fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
 /// Converts link conditions to those of the simulated network.
 fn simulated(conditions: LinkConditions) -> network::LinkConditions {
     let healthy = network::LinkConditions::default();
-    let queue = conditions.queue.unwrap_or(network::QUEUE);
+    let queue = conditions.queue.unwrap_or(LinkConditions::QUEUE);
     let capacity = conditions.bandwidth.map(|bandwidth| network::Capacity { bandwidth, queue });
 
     // A queue keeps the order of its messages, so such a link has no jitter of its own.

@@ -33,7 +33,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
 use bottleneck::Bottleneck;
-pub use bottleneck::{Capacity, QUEUE};
+pub use bottleneck::Capacity;
 pub use held::Held;
 pub use transfers::Transfers;
 

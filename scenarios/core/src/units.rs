@@ -10,6 +10,8 @@ use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use serde::ser::{Serialize, Serializer};
 
 const DURATION: &str = "a duration such as \"30s\" (units: us, ms, s, m, h)";
+const OFFSET: &str =
+    "a duration such as \"30s\" or \"-30s\", up to ten years (units: ms, s, m, h, d)";
 const BYTE_SIZE: &str = "a whole number of bytes such as \"8KiB\" (units: B, KiB, MiB, GiB)";
 const BANDWIDTH: &str = "bits per second above zero, such as \"10Mbit\" (units: kbit, Mbit, Gbit)";
 
@@ -27,6 +29,16 @@ const BANDWIDTH_UNITS: [(&str, u64); 3] =
 /// Maximum duration. It is longer than any useful run, and short enough to prevent overflows.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
+/// Maximum offset in either direction. It is enough for certificates to expire.
+const TEN_YEARS: Duration = Duration::from_secs(3653 * 24 * 3600);
+
+/// A duration with a sign.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Offset {
+    /// Its nanoseconds, negative for back in time.
+    pub nanos: i64,
+}
+
 /// A duration that is parsed from text and formatted as text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HumanDuration(pub Duration);
@@ -38,6 +50,14 @@ pub struct ByteSize(pub u64);
 /// Bits per second, above zero. The units are those of Linux's `tc`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bandwidth(pub u64);
+
+impl Offset {
+    /// Its size without the sign.
+    #[must_use]
+    pub fn length(self) -> Duration {
+        Duration::from_nanos(self.nanos.unsigned_abs())
+    }
+}
 
 impl Bandwidth {
     /// Time that it takes to send this many bytes.
@@ -62,6 +82,20 @@ impl FromStr for HumanDuration {
         match humantime::parse_duration(text) {
             Ok(time) if time <= WEEK => Ok(Self(time)),
             _ => Err(InvalidQuantity { text: text.to_owned(), expected: DURATION }),
+        }
+    }
+}
+
+impl FromStr for Offset {
+    type Err = InvalidQuantity;
+
+    fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
+        let sign = if text.starts_with('-') { -1 } else { 1 };
+        match humantime::parse_duration(text.strip_prefix(['-', '+']).unwrap_or(text)) {
+            Ok(time) if time <= TEN_YEARS => {
+                Ok(Self { nanos: sign * nanoseconds(time).cast_signed() })
+            }
+            _ => Err(InvalidQuantity { text: text.to_owned(), expected: OFFSET }),
         }
     }
 }
@@ -115,6 +149,19 @@ impl fmt::Display for HumanDuration {
     }
 }
 
+impl fmt::Display for Offset {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = if self.nanos < 0 { "-" } else { "" };
+        write!(f, "{sign}{}", HumanDuration(self.length()))
+    }
+}
+
+impl fmt::Debug for Offset {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_exactly(f, self.0, &SIZE_UNITS)
@@ -147,6 +194,18 @@ impl Serialize for HumanDuration {
 impl<'de> Deserialize<'de> for HumanDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_str(TextVisitor { expected: DURATION, output: PhantomData })
+    }
+}
+
+impl Serialize for Offset {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Offset {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(TextVisitor { expected: OFFSET, output: PhantomData })
     }
 }
 

@@ -183,10 +183,21 @@ impl LinkChange {
             Self::Cut => link.is_cut = true,
             Self::Heal => link.is_cut = false,
             Self::Conditions(conditions) => {
-                let LinkConditions { loss, duplicate, reorder, reorder_delay, delay, .. } =
-                    conditions;
+                let LinkConditions {
+                    loss,
+                    duplicate,
+                    reorder,
+                    reorder_delay,
+                    delay,
+                    bandwidth,
+                    queue,
+                } = conditions;
+                let capacity = bandwidth.map(|bandwidth| world::Capacity {
+                    bits_per_second: bandwidth.0,
+                    queue: queue.unwrap_or(LinkConditions::QUEUE),
+                });
                 link.conditions =
-                    world::Conditions { loss, duplicate, reorder, reorder_delay, delay };
+                    world::Conditions { loss, duplicate, reorder, reorder_delay, delay, capacity };
             }
         }
     }

@@ -30,12 +30,13 @@ const fn case(fault: &'static str, nodes: usize, observation: &'static str) -> C
 }
 
 /// Signals to several nodes take another path than those to one, so some cases have two nodes.
-const CASES: [Case; 22] = [
+const CASES: [Case; 24] = [
     case("partition = { isolate = T }", 1, "outage"),
     case("network = { from = T, loss = 0.5 }", 1, "loss"),
     case("network = { from = T, duplicate = 0.5 }", 1, "duplicate"),
     case("network = { from = T, reorder = 0.5 }", 1, "reordering"),
     case("network = { from = T, delay = '4s' }", 1, "lag"),
+    case("network = { from = T, bandwidth = '4kbit', queue = '4s' }", 1, "lag"),
     case("kill = T", 2, "downtime"),
     case("restart = T", 1, "restart"),
     case("stop = T", 2, "sigterm"),
@@ -43,6 +44,7 @@ const CASES: [Case; 22] = [
     case("pause = T", 2, "standstill"),
     case("suspend = T", 1, "lag"),
     case("clock = { node = T, offset = '1m' }", 1, "clock ahead"),
+    case("clock = { node = T, offset = '-1m' }", 1, "lag"),
     case("power_loss = T", 2, "loss of unsynced data"),
     case("slow_threads = { node = T, one_in = 10, delay = '1s' }", 1, "slow write"),
     case("slow_disk = { node = T, delay = '1s' }", 1, "slow sync"),

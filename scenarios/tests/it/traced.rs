@@ -99,7 +99,7 @@ fn etcd_and_our_store_hold_under_random_faults() {
 fn events_keep_their_order_when_clocks_differ() {
     let _alone = alone();
     let site = site();
-    let faults = "[{ at = '1s', clock = { node = 'writer(0)', offset = '1m' } }, \
+    let faults = "[{ at = '1s', clock = { node = 'writer(0)', offset = '1m', drift_ppm = 5000 } }, \
                    { at = '2s', suspend = 'replica(0, 0)', for = '1s' }, \
                    { at = '4s', kill = 'writer(0)', for = '1s' }]";
     let workload = "{ duration = '8s', clients = 3, min_ok = 1 }";

@@ -98,6 +98,28 @@ fn leases_are_judged_after_a_clock_has_jumped() {
         .assert(1, &["within its lease"]);
 }
 
+/// Regression: the monotonic clock jumped, too, so no lease was judged across a step.
+#[test]
+#[ignore = "needs virtual time"]
+fn lease_fails_on_the_wall_clock_and_passes_on_the_monotonic_clock() {
+    let site = site();
+    for (offset, sentence) in [("1h", "within its lease"), ("-1h", "nobody got it")] {
+        let step = |at| {
+            format!(
+                "{{ at = '{at}s', for = '1s', clock = {{ node = 'all', offset = '{offset}' }} }}"
+            )
+        };
+        site.write(
+            "x.toml",
+            &format!("{CALM}\nfault = [{}]", [5, 10, 15, 20, 25].map(step).join(", ")),
+        );
+
+        let line = format!("run x.toml {NODE} -w lock --seeds 1..3 --json");
+        site.line(&line).assert(0, &[]);
+        site.line(&format!("{line} -- wall-clock")).assert(1, &[sentence]);
+    }
+}
+
 /// Regression: after an early fault, nothing showed that only watches from the start work.
 #[test]
 #[ignore = "needs virtual time"]

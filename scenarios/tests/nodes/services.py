@@ -45,9 +45,10 @@ def ack(element):
 
 
 def lock(key, owner, lease_ms):
-    if key in locks and (time.monotonic() < locks[key][1] or bug("never-expires")):
+    now = time.time() if bug("wall-clock") else time.monotonic()
+    if key in locks and (now < locks[key][1] or bug("never-expires")):
         return {"granted": False}
-    locks[key] = owner, time.monotonic() + lease_ms / (5000 if bug("short-lease") else 1000)
+    locks[key] = owner, now + lease_ms / (5000 if bug("short-lease") else 1000)
     return {"granted": bug("no-tokens") or next(tokens) * (-1 if bug("old-token", 9) else 1)}
 
 

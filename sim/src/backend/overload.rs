@@ -28,7 +28,6 @@ use testbed::units::Bandwidth;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::SimCluster;
-use crate::network::QUEUE;
 use crate::system::action::{self, LOAD, Load};
 use crate::system::{Settings, is_fenced};
 
@@ -203,7 +202,7 @@ pub(super) fn largest_value(scenario: &Scenario) -> u64 {
 fn is_only_limited(conditions: &LinkConditions) -> bool {
     let others = LinkConditions { bandwidth: None, queue: None, ..*conditions };
     others == LinkConditions::default()
-        && conditions.queue.unwrap_or(QUEUE) <= QUEUE_MAX
+        && conditions.queue.unwrap_or(LinkConditions::QUEUE) <= QUEUE_MAX
         && conditions.bandwidth >= Some(BANDWIDTH_MIN)
 }
 

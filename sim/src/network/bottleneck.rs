@@ -17,9 +17,6 @@ use kv::message::Lane;
 use testbed::units::Bandwidth;
 use tokio::time::Instant;
 
-/// Default length of the queue.
-pub const QUEUE: Duration = Duration::from_millis(50);
-
 /// Bytes that Ethernet, IP, TCP, HTTP/2 and gRPC add to a message.
 const HEADER_BYTES: u64 = 80;
 

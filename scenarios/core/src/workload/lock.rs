@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use checker::registry::Entry;
 use checker::text::seconds;
-use checker::{History, NodeEvent, Operation, Value, Verdict};
+use checker::{History, Operation, Value, Verdict};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -24,7 +24,6 @@ use super::check::{Check, Claims, Judge, calls_of};
 use super::protocol::{Key, Message};
 use super::settings::{ClientCapabilities, Setting};
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
-use crate::fault_event::FaultEvent;
 use crate::units::nanoseconds;
 
 const LEASE: Duration = Duration::from_secs(2);
@@ -56,7 +55,8 @@ const EXCLUSIVE_LEASES: Entry = Entry {
     summary: "A lock is not granted while another client's lease lasts.",
     definition: "A client certainly holds a lock from the grant until it unlocks, or until the \
         lease has passed since its request. No two such periods overlap. Leases rely on clocks, \
-        so drift shortens them, and one during which a clock jumps is not judged.",
+        so drift shortens them. A step of the wall clock excuses nothing: a server can count \
+        them on its monotonic clock.",
     source: LEASES,
     needs: NEEDS,
     evidence: "Both grants.",
@@ -135,8 +135,7 @@ impl Workload for Lock {
 
         vec![
             Judge::new(Check::of(&EXCLUSIVE_LEASES), move |recorded| {
-                let jumps = clock_jumps(recorded.events);
-                Ok(of_each_lock(recorded.history, |grants| exclusive_leases(grants, lease, &jumps)))
+                Ok(of_each_lock(recorded.history, |grants| exclusive_leases(grants, lease)))
             }),
             Judge::new(Check::of(&FENCING_TOKENS), |recorded| {
                 let mut results =
@@ -278,14 +277,10 @@ impl Grant<'_> {
 }
 
 /// Finds a grant that came while another client certainly held the lock.
-fn exclusive_leases<'g>(
-    grants: &'g [Grant<'g>],
-    lease: Duration,
-    jumps: &[u64],
-) -> Option<Conflict<'g>> {
+fn exclusive_leases<'g>(grants: &'g [Grant<'g>], lease: Duration) -> Option<Conflict<'g>> {
     let is_certain = |grant: &&Grant<'_>| {
         let period = grant.lock.invocation().time..grant.certain_until(lease);
-        period.contains(&grant.time) && !jumps.iter().any(|jump| period.contains(jump))
+        period.contains(&grant.time)
     };
 
     let certain: Vec<_> = grants.iter().filter(is_certain).collect();
@@ -301,16 +296,6 @@ fn exclusive_leases<'g>(
         seconds(first.certain_until(lease))
     );
     Some(Conflict { why, grants: [first, second] })
-}
-
-/// The times at which a fault has changed some clock, in nanoseconds.
-fn clock_jumps(events: &[NodeEvent]) -> Vec<u64> {
-    events
-        .iter()
-        .filter_map(FaultEvent::of)
-        .filter(|fault| fault.kind == "clock")
-        .map(|fault| fault.time)
-        .collect()
 }
 
 /// Finds two grants whose tokens are equal, or contradict their order in time.

@@ -26,7 +26,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 use tun::Device;
-use world::{Arrivals, Latency, Link};
+use world::{Arrivals, Capacity, Latency, Link};
 
 pub use crate::host::LinkChange;
 
@@ -34,6 +34,11 @@ pub use crate::host::LinkChange;
 const MTU: u16 = 9000;
 /// Maximum number of packets that wait. Further ones are lost, as in a full queue of a router.
 const WAITING_MAX: usize = 10_000;
+/// Minimum size of the queue of a link with a bandwidth. With fewer packets in flight, TCP notices
+/// each loss only by a timeout.
+const QUEUE_BYTES_MIN: usize = 4 * MTU as usize;
+/// A queue is not made longer than this for that purpose, since its packets outlast the fault.
+const QUEUE_GROWTH_MAX: Duration = Duration::from_secs(1);
 
 /// The links that a fault has changed, by their senders and their receivers.
 type Links = Arc<Mutex<BTreeMap<(Ipv4Addr, Ipv4Addr), Link>>>;
@@ -221,7 +226,14 @@ impl Forwarder {
         };
 
         let now = self.started.elapsed();
-        let Ok(Arrivals { original, copy }) = link.send(now) else { return };
+        let is_full = |limit: Capacity| {
+            link.backlog(now)
+                > limit.queue.max(limit.time_for(QUEUE_BYTES_MIN).min(QUEUE_GROWTH_MAX))
+        };
+        if link.conditions.capacity.is_some_and(is_full) {
+            return;
+        }
+        let Ok(Arrivals { original, copy }) = link.send(now, packet.len()) else { return };
         drop(links); // `deliver` takes the lock again.
 
         for arrival in [original].into_iter().chain(copy) {

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng as _;
-use testbed::cluster::messages::{Loss, Party};
+use testbed::cluster::messages::Party;
 use testbed::seed::stream;
 use testbed::spec::scenario::Scenario;
 use testbed::spec::system::text;
 use testbed::units::HumanDuration;
-use world::{Arrivals, Latency, Link};
+use world::{Latency, Link};
 
 use super::services;
 
@@ -113,11 +113,8 @@ impl Network {
         })
     }
 
-    /// The times at which a packet arrives that is sent now.
-    pub(super) fn send(&mut self, packet: &Packet, now: Duration) -> Result<Arrivals, Loss> {
-        self.link(packet.from, packet.dest).send(now).map_err(|loss| match loss {
-            world::Loss::Cut => Loss::Partition,
-            world::Loss::Random => Loss::Network,
-        })
+    /// The time from which the queue of a link has room.
+    pub(super) fn room_at(&self, from: Address, to: Address) -> Duration {
+        self.links.get(&(from, to)).map(Link::room_at).unwrap_or_default()
     }
 }

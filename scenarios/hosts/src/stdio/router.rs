@@ -4,6 +4,7 @@
 //! `router/delivery.rs` carries a message to its receiver.
 
 mod delivery;
+mod outbox;
 mod output;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,4 @@
-//! Converts the readings of a node's clock to times of the run, in spite of its faults.
+//! Converts the readings of a node's monotonic clock to times of the run, in spite of its faults.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl ClockHistory {
             .last()
             .map_or(reading, |change| change.clock.when(reading).unwrap_or(change.time));
 
-        // A reading that a jump has skipped belongs to the moment of that jump.
+        // A clock that is ahead from the start has never shown the readings before that.
         later.first().map_or(time, |change| time.min(change.time))
     }
 }
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reading_gives_its_time_across_jumps_drifts_and_stops() {
+    fn reading_gives_its_time_across_drifts_and_stops() {
         let second = Duration::from_secs(1);
         let mut history = ClockHistory::default();
         let mut clock = Clock::default();
@@ -49,7 +49,7 @@ mod tests {
             readings.push((now + second, clock.at(now + second)));
 
             match round % 4 {
-                0 => clock.jump(now + 2 * second, 60 * second),
+                0 => clock.set_drift(now + 2 * second, 0),
                 1 => clock.set_drift(now + 2 * second, 500_000),
                 2 => clock.set_drift(now + 2 * second, -500_000),
                 _ => clock.set_stopped(now + 2 * second, true),

@@ -103,7 +103,7 @@ impl Machines {
                 .then(|| owners.map(|owner| owner.to_string().into()).collect());
 
             let earlier_nodes = layout.nodes().position(|node| node == host).unwrap_or(0) as u32;
-            machine.clock.jump(Duration::ZERO, earlier_nodes * CLOCK_SKEW);
+            machine.clock = Clock::ahead_by(earlier_nodes * CLOCK_SKEW);
 
             let mut state = Host { machine: config.machines.len(), ..Host::default() };
             state.clock.push(Duration::ZERO, machine.clock);
@@ -296,10 +296,11 @@ impl Hardware for Machines {
             ResolvedFault::Machine(node, MachineFault::Clock { offset, drift_ppm })
                 if is_active =>
             {
-                self.change_clock(node, |clock, now| {
-                    clock.jump(now, offset);
-                    clock.set_drift(now, drift_ppm);
-                });
+                self.change_clock(node, |clock, now| clock.set_drift(now, drift_ppm));
+                if offset.nanos != 0 {
+                    let machine = self.host(node).machine;
+                    self.driver.get().change().step_wall_clock(machine, offset.nanos);
+                }
             }
             ResolvedFault::Machine(node, MachineFault::Clock { .. }) => {
                 self.change_clock(node, |clock, now| clock.set_drift(now, 0));

@@ -96,8 +96,8 @@ fn of_two_slow_disks_and_two_wrong_clocks_the_one_that_still_lasts_counts() {
         ),
         [
             "5 inject Machine(Node(2), Clock { offset: 1s, drift_ppm: 900 })",
-            "7 inject Machine(Node(2), Clock { offset: 0ns, drift_ppm: -800 })",
-            "10 inject Machine(Node(2), Clock { offset: 0ns, drift_ppm: 900 })",
+            "7 inject Machine(Node(2), Clock { offset: 0us, drift_ppm: -800 })",
+            "10 inject Machine(Node(2), Clock { offset: 0us, drift_ppm: 900 })",
             "15 heal Machine(Node(2), Clock { offset: 1s, drift_ppm: 900 })"
         ]
     );

@@ -154,8 +154,13 @@ pub struct LinkConditions {
     /// Capacity of the link. Without one, it has no limit.
     pub bandwidth: Option<Bandwidth>,
     /// Length of the queue in front of a link with a bandwidth, as the time that the link takes to
-    /// empty it, in place of the backend's.
+    /// empty it, in place of [`Self::QUEUE`].
     pub queue: Option<Duration>,
+}
+
+impl LinkConditions {
+    /// Default length of the queue.
+    pub const QUEUE: Duration = Duration::from_millis(50);
 }
 
 impl<T> Fault<T> {

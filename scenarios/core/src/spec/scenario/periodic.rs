@@ -21,13 +21,16 @@ use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
 use crate::spec::system::{ArgumentKind, System};
-use crate::units::{HumanDuration, millis};
+use crate::units::{Bandwidth, HumanDuration, millis};
 
 /// Minimum time in milliseconds for which a fault lasts, and between two.
 const SHORTEST_MS: u64 = 50;
 
 /// Maximum drift of a clock. Whoever asks for this fault wants more than leases allow for.
 const DRIFT_PPM_MAX: i64 = 500_000;
+
+/// Limits of a link, around what a workload of small values needs.
+const BANDWIDTHS: [Bandwidth; 3] = [Bandwidth(100_000), Bandwidth(250_000), Bandwidth(1_000_000)];
 
 /// Faults that recur.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +85,7 @@ pub enum PeriodicFault {
     Kill,
     /// Kill some nodes, or all, and start them again at once
     Restart,
-    /// Move the clock of a node forward, and change its rate (virtual time)
+    /// Set the wall clock of a node forward or back, and let its clocks drift (virtual time)
     Clock,
     /// Cut the power of some nodes, or all, so that they lose unsynced data (virtual time)
     #[value(alias = "power_loss")]
@@ -96,6 +99,8 @@ pub enum PeriodicFault {
     FailedFsync,
     /// Fill the disk of a node, and restart the node later
     DiskFull,
+    /// Limit the bandwidth of the links
+    Bandwidth,
     /// The system's action of this name, at one node
     #[value(skip)]
     Action(Name),
@@ -124,7 +129,7 @@ impl PeriodicFault {
     pub fn kind(self) -> FaultKind {
         match self {
             Self::Partition | Self::OneWay => FaultKind::Partition,
-            Self::Loss | Self::Duplicate | Self::Reorder => FaultKind::Network,
+            Self::Loss | Self::Duplicate | Self::Reorder | Self::Bandwidth => FaultKind::Network,
             Self::Pause => FaultKind::Pause,
             Self::Kill => FaultKind::Kill,
             Self::Restart => FaultKind::Restart,
@@ -192,9 +197,12 @@ impl Periodic {
         let mut types = self.faults.clone();
         types.retain(|recurring| recurring.affects(&scenario));
         types.sort();
+        types.dedup();
+
         // One fault sets all conditions of a link.
         let is_network = |recurring: &PeriodicFault| recurring.kind() == FaultKind::Network;
-        types.dedup_by(|one, other| one == other || (is_network(one) && is_network(other)));
+        let of_links = types.iter().copied().find(is_network);
+        types.retain(|recurring| !is_network(recurring) || Some(*recurring) == of_links);
 
         let mut faults = Vec::new();
         for recurring in types {
@@ -273,7 +281,10 @@ impl Periodic {
                 }
             },
             PeriodicFault::OneWay => generator.one_way(node),
-            PeriodicFault::Loss | PeriodicFault::Duplicate | PeriodicFault::Reorder => {
+            PeriodicFault::Loss
+            | PeriodicFault::Duplicate
+            | PeriodicFault::Reorder
+            | PeriodicFault::Bandwidth => {
                 let mut share = |recurring| {
                     let percent = generator.rng.random_range(10..=30);
                     if self.faults.contains(&recurring) { f64::from(percent) / 100.0 } else { 0.0 }
@@ -282,6 +293,10 @@ impl Periodic {
                     loss: share(PeriodicFault::Loss),
                     duplicate: share(PeriodicFault::Duplicate),
                     reorder: share(PeriodicFault::Reorder),
+                    bandwidth: self
+                        .faults
+                        .contains(&PeriodicFault::Bandwidth)
+                        .then(|| generator.one_of(&BANDWIDTHS)),
                     ..LinkConditions::default()
                 };
                 Fault::Network { conditions, from: None, to: None }

@@ -1,5 +1,6 @@
 //! The path of a message from its sender to a node or a service, and the limits on that traffic.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use checker::text::shortened;
@@ -8,6 +9,7 @@ use testbed::units::ByteSize;
 use world::{Arrivals, Queue};
 
 use super::Router;
+use super::outbox::Outbox;
 use crate::host::relay::WriteInput;
 use crate::stdio::fatal::Fatal;
 use crate::stdio::network::{Address, Packet};
@@ -17,6 +19,8 @@ use crate::stdio::network::{Address, Packet};
 const BACKLOG_MAX: usize = 256 << 20;
 /// Bytes for which a message on its way counts besides its body.
 const MESSAGE_OVERHEAD: usize = 300;
+/// Bytes of bandwidth that a message takes besides its body: its envelope, TCP, IP and Ethernet.
+const HEADER_BYTES: usize = 100;
 
 /// In virtual time a node may send one message in this time on average, and this many more at once.
 /// A faster one would keep the run busy for hours.
@@ -32,6 +36,8 @@ const SHOWN_CHARS_MAX: usize = 120;
 /// The messages that are on their way.
 #[derive(Default)]
 pub(super) struct InFlight {
+    /// Those that wait for a link, by its ends. No outbox is empty.
+    outboxes: BTreeMap<(Address, Address), Outbox<Arrival>>,
     arrivals: Queue<Arrival>,
     bytes: usize,
     /// The nodes that have just been set up, so that the input which was held back is due.
@@ -53,12 +59,17 @@ impl InFlight {
 }
 
 impl Router {
-    /// The time at which the next message arrives.
+    /// The time at which the next message arrives, or a link has room for one that waits.
     pub(in crate::stdio) fn next_delivery(&self) -> Option<Duration> {
         if self.failure.initialized() {
             None
         } else if self.in_flight.released.is_empty() {
-            self.in_flight.arrivals.first().map(|(ticket, _)| ticket.time)
+            let arrival = self.in_flight.arrivals.first().map(|(ticket, _)| ticket.time);
+            let links = self.in_flight.outboxes.keys();
+            links
+                .map(|&(from, to)| self.network.room_at(from, to).max(self.now))
+                .chain(arrival)
+                .min()
         } else {
             Some(self.now)
         }
@@ -71,6 +82,11 @@ impl Router {
                 port.given += port.held.len() as u64;
                 write(id, &std::mem::take(&mut port.held));
             }
+        }
+
+        let links: Vec<_> = self.in_flight.outboxes.keys().copied().collect();
+        for (from, to) in links {
+            self.transmit(from, to);
         }
 
         while !self.failure.initialized()
@@ -91,19 +107,42 @@ impl Router {
         }
 
         let index = self.transcript.send(&packet, self.now);
-        match self.network.send(&packet, self.now) {
-            Ok(Arrivals { original, copy }) => {
-                self.schedule_arrival(original, &packet, index);
-                if let Some(time) = copy {
-                    let index = self.transcript.send(&packet, self.now);
-                    self.schedule_arrival(time, &packet, index);
-                }
-            }
-            Err(loss) => self.transcript.lose(index, loss),
+        let outbox = self.in_flight.outboxes.entry((from, dest)).or_insert_with(Outbox::new);
+        if outbox.is_full() {
+            self.transcript.lose(index, Loss::Network);
+        } else {
+            outbox
+                .push(Arrival { packet: packet.clone(), index }, packet.body.len() + HEADER_BYTES);
+            self.transmit(from, dest);
         }
 
         if let Address::Node(id) = from {
             self.check_rate(id, &packet);
+        }
+    }
+
+    /// Gives a link the waiting messages for which it has room.
+    fn transmit(&mut self, from: Address, to: Address) {
+        let Some(mut outbox) = self.in_flight.outboxes.remove(&(from, to)) else { return };
+
+        while let Some((Arrival { packet, index }, fate)) =
+            outbox.send_next(self.network.link(from, to), self.now)
+        {
+            match fate {
+                Ok(Arrivals { original, copy }) => {
+                    self.schedule_arrival(original, &packet, index);
+                    if let Some(time) = copy {
+                        let index = self.transcript.send(&packet, self.now);
+                        self.schedule_arrival(time, &packet, index);
+                    }
+                }
+                Err(world::Loss::Cut) => self.transcript.lose(index, Loss::Partition),
+                Err(world::Loss::Random) => self.transcript.lose(index, Loss::Network),
+            }
+        }
+
+        if !outbox.is_empty() {
+            self.in_flight.outboxes.insert((from, to), outbox);
         }
     }
 

@@ -7,12 +7,10 @@ use std::fmt;
 pub enum Capability {
     /// Cuts single links.
     Cuts,
-    /// Loses, duplicates, reorders and delays messages.
+    /// Loses, duplicates, reorders and delays messages, and limits the bandwidth.
     LinkConditions,
     /// Bounds the time for which a reordered message is held back.
     ReorderDelay,
-    /// Limits the bandwidth of a link.
-    Bandwidth,
     /// Kills and pauses clients.
     ClientProcesses,
     /// Runs two machines with the identity of one node.
@@ -45,7 +43,6 @@ impl Capability {
             Self::Cuts => "it cannot cut links",
             Self::LinkConditions => "its traffic does not pass through Splitbrain's router",
             Self::ReorderDelay => "it holds messages back for seconds anyway",
-            Self::Bandwidth => "its links have no bandwidth",
             Self::ClientProcesses => "its clients cannot be killed or paused",
             Self::Clones => "two processes cannot share a node's address and data",
             Self::Clocks => "all its processes share one clock",

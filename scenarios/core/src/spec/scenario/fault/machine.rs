@@ -13,7 +13,7 @@ use crate::problem::{Located, Problem};
 use crate::spec::scenario::file::fault::Names;
 use crate::spec::scenario::file::inline;
 use crate::spec::scenario::{Fault, FaultKind, Generator};
-use crate::units::HumanDuration;
+use crate::units::{HumanDuration, Offset};
 
 /// Maximum time for which a thread is held back. A hold may outlast its fault.
 const HOLD_MAX: Duration = Duration::from_secs(5);
@@ -27,10 +27,10 @@ pub enum MachineFault {
     /// Starts a copy of the machine, with its disk, alongside the original. Both have the same id.
     /// The copy is killed at the end.
     Clone,
-    /// Moves the clock forward and changes its rate.
+    /// Steps the wall clock, and changes the rate of all clocks. The monotonic clock does not jump.
     Clock {
-        /// Size of the jump.
-        offset: Duration,
+        /// Size of the step. It stays when the fault ends.
+        offset: Offset,
         /// Change of the rate in parts per million, negative for slower. The rate is normal again
         /// at the end.
         drift_ppm: i64,
@@ -83,7 +83,7 @@ impl MachineFault {
     pub(crate) fn resumed(self) -> Self {
         match self {
             // The clock jumped when this fault began.
-            Self::Clock { drift_ppm, .. } => Self::Clock { offset: Duration::ZERO, drift_ppm },
+            Self::Clock { drift_ppm, .. } => Self::Clock { offset: Offset::default(), drift_ppm },
             other => other,
         }
     }
@@ -92,9 +92,16 @@ impl MachineFault {
         match self {
             Self::Suspend => format!("{node} is suspended, and its clock stops"),
             Self::Clone => format!("a copy of {node}, with its disk, runs beside it"),
+            Self::Clock { offset: Offset { nanos: 0 }, drift_ppm } => {
+                format!("the clocks of {node} drift by {drift_ppm} ppm")
+            }
+            Self::Clock { offset, drift_ppm: 0 } => {
+                format!("the wall clock of {node} jumps by {offset}")
+            }
             Self::Clock { offset, drift_ppm } => {
-                let offset = HumanDuration(offset);
-                format!("the clock of {node} jumps by {offset} and drifts by {drift_ppm} ppm")
+                format!(
+                    "the wall clock of {node} jumps by {offset}, and its clocks drift by {drift_ppm} ppm"
+                )
             }
             Self::SlowDisk(delay) => {
                 format!("each sync of {node} takes {} longer", HumanDuration(delay))
@@ -110,9 +117,7 @@ impl MachineFault {
     pub(crate) fn to_toml(self, node: Names) -> String {
         match self {
             Self::Suspend | Self::Clone => inline(&node),
-            Self::Clock { offset, drift_ppm } => {
-                inline(&Clock { node, offset: HumanDuration(offset), drift_ppm })
-            }
+            Self::Clock { offset, drift_ppm } => inline(&Clock { node, offset, drift_ppm }),
             Self::SlowDisk(delay) => inline(&SlowDisk { node, delay: HumanDuration(delay) }),
             Self::SlowThreads(Holds { one_in, delay }) => {
                 inline(&SlowThreads { node, one_in, delay: HumanDuration(delay) })
@@ -127,7 +132,7 @@ impl MachineFault {
 pub(super) struct Clock {
     node: Names,
     #[serde(default)]
-    offset: HumanDuration,
+    offset: Offset,
     #[serde(default)]
     drift_ppm: i64,
 }
@@ -157,11 +162,11 @@ pub(super) fn read_clock(written: Spanned<Clock>) -> Located<WrittenFault> {
         let allowed = "-900000 (a tenth of the speed) to 1000000 (twice the speed)";
         return Err((span, Problem::range("drift_ppm", drift_ppm, allowed)));
     }
-    if offset.0.is_zero() && drift_ppm == 0 {
+    if offset.nanos == 0 && drift_ppm == 0 {
         let why = "changes nothing; give at least one of offset, drift_ppm";
         return Err((span, Problem::contradiction("clock", why)));
     }
-    let fault = MachineFault::Clock { offset: offset.0, drift_ppm };
+    let fault = MachineFault::Clock { offset, drift_ppm };
     Ok(Spanned::new(span, Fault::Machine(node, fault)))
 }
 
@@ -192,7 +197,7 @@ pub(super) fn read_slow_threads(written: Spanned<SlowThreads>) -> Located<Writte
 
 pub(super) fn draw_clock(generator: &mut Generator<'_>) -> Fault {
     let node = generator.group();
-    let offset = Duration::from_millis(generator.rng.random_range(1..=10_000));
+    let offset = generator.clock_step();
     let drift_ppm = generator.rng.random_range(-generator.drift_ppm_max..=generator.drift_ppm_max);
     Fault::Machine(node, MachineFault::Clock { offset, drift_ppm })
 }

@@ -230,13 +230,8 @@ pub(super) const DISK_FAULTS: &[DiskRow] = &[
 pub(super) fn needs_of_values(fault: &Fault) -> Vec<Need> {
     let mut needs = Vec::new();
     match fault {
-        Fault::Network { conditions, .. } => {
-            if conditions.bandwidth.is_some() {
-                needs.push(Capability::Bandwidth.or("remove `bandwidth`, or use `cargo sim`"));
-            }
-            if conditions.reorder_delay.is_some() {
-                needs.push(Capability::ReorderDelay.or("remove reorder_delay"));
-            }
+        Fault::Network { conditions, .. } if conditions.reorder_delay.is_some() => {
+            needs.push(Capability::ReorderDelay.or("remove reorder_delay"));
         }
         Fault::Kill(group) | Fault::Pause(group) if group.0.contains(&Target::Clients) => {
             needs.push(Capability::ClientProcesses.or("cut them off with `partition`"));

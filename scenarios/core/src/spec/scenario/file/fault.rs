@@ -221,7 +221,7 @@ mod tests {
             r#"partition = { isolate = "leader", from = ["follower", "clients"] }"#,
             r#"partition = { one_way = { from = "leader" } }"#,
             r#"network = { loss = 1e-5, duplicate = 0.0, reorder = 0.5, delay = "1s" }"#,
-            r#"clock = { node = "any", offset = "1s", drift_ppm = -5 }"#,
+            r#"clock = { node = "any", offset = "-1s", drift_ppm = -5 }"#,
             r#"disk = { node = "any", fault = "bit-flip", files = "*.wal" }"#,
             r#"disk = { node = "any", fault = "bit-flip", where = "tail" }"#,
             r#"disk = { node = "any", fault = "old-copy", age = "3s" }"#,

@@ -18,7 +18,7 @@ use crate::spec::scenario::{
     ShortTarget, Target, Transport,
 };
 use crate::spec::system::{ArgumentKind, LEADER_OR_ANY};
-use crate::units::millis;
+use crate::units::{Bandwidth, Offset, millis};
 
 /// The timeout of a system that has shown none.
 const USUAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,6 +28,9 @@ const SUBSET_SHARE: f64 = 0.4;
 
 /// Share of the slow disks and links whose delay is near a timeout.
 const VERY_SLOW_SHARE: f64 = 0.5;
+
+/// Share of the faults of links that also limit the bandwidth.
+const LIMITED_SHARE: f64 = 0.3;
 
 /// Draws faults for a scenario.
 ///
@@ -123,11 +126,27 @@ impl<'a> Generator<'a> {
                 duplicate: self.chance(20),
                 reorder: self.chance(40),
                 delay: self.delay(1..=150),
+                bandwidth: self.bandwidth(&[250_000, 1_000_000, 4_000_000]),
                 ..LinkConditions::default()
             },
             from: self.rng.random_bool(0.5).then(|| self.group()),
             to: self.rng.random_bool(0.5).then(|| Target::All.into()),
         }
+    }
+
+    /// For some faults of links, one of these limits in bits per second. The simulator draws its
+    /// own, together with a load.
+    pub(crate) fn bandwidth(&mut self, choices: &[u64]) -> Option<Bandwidth> {
+        let is_limited =
+            !self.scenario.profile().is_built_in && self.rng.random_bool(LIMITED_SHARE);
+        is_limited.then(|| Bandwidth(self.one_of(choices)))
+    }
+
+    /// A step of a wall clock, of up to ten seconds. One back does nothing in the simulator.
+    pub(crate) fn clock_step(&mut self) -> Offset {
+        let nanos = self.rng.random_range(1..=10_000) * 1_000_000_i64;
+        let is_back = !self.scenario.profile().is_built_in && self.rng.random_bool(0.5);
+        Offset { nanos: if is_back { -nanos } else { nanos } }
     }
 
     pub(crate) fn disk_fault(&mut self) -> DiskFault {

@@ -326,7 +326,7 @@ impl Composer<'_> {
             reorder: self.generator.one_of(&[0.15, 0.4]),
             delay: self.generator.one_of(&[Duration::ZERO, Duration::from_millis(20)]),
             reorder_delay: None,
-            bandwidth: None,
+            bandwidth: self.generator.bandwidth(&[1_000_000, 4_000_000]),
             queue: None,
         };
         self.reordering(conditions, &[0.25, 1.0, 3.0])
