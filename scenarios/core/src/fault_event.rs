@@ -27,8 +27,6 @@ pub(crate) struct FaultEvent<'a> {
     /// Index of the fault in its scenario, from 0.
     pub(crate) index: usize,
     pub(crate) phase: Phase,
-    /// Name of the fault's kind, as in a scenario file.
-    pub(crate) kind: &'a str,
     /// The ids of the nodes that each target has stood for.
     roles: &'a Map<String, Value>,
 }
@@ -47,7 +45,6 @@ impl<'a> FaultEvent<'a> {
             time: event.time,
             index: number.checked_sub(1)?,
             phase: Phase::deserialize(fields.get("phase")?).ok()?,
-            kind: fields.get("kind")?.as_str()?,
             roles: fields.get("roles")?.as_object()?,
         })
     }

@@ -26,7 +26,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 use tun::Device;
-use world::{Arrivals, Capacity, Latency, Link};
+use world::{Arrivals, Latency, Link};
 
 pub use crate::host::LinkChange;
 
@@ -180,6 +180,13 @@ fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     (version == 4).then_some(address.into())
 }
 
+/// Whether a packet fits into the queue of a link. An idle link takes any.
+fn has_room(link: &Link, now: Duration, bytes: usize) -> bool {
+    let Some(capacity) = link.conditions.capacity else { return true };
+    let queue = capacity.queue.max(capacity.time_for(QUEUE_BYTES_MIN).min(QUEUE_GROWTH_MAX));
+    link.backlog(now) <= queue.saturating_sub(capacity.time_for(bytes))
+}
+
 impl Forwarder {
     async fn run(mut self, mut stopped: oneshot::Receiver<()>) {
         let mut buffer = vec![0; MTU.into()];
@@ -226,11 +233,7 @@ impl Forwarder {
         };
 
         let now = self.started.elapsed();
-        let is_full = |limit: Capacity| {
-            link.backlog(now)
-                > limit.queue.max(limit.time_for(QUEUE_BYTES_MIN).min(QUEUE_GROWTH_MAX))
-        };
-        if link.conditions.capacity.is_some_and(is_full) {
+        if !has_room(link, now, packet.len()) {
             return;
         }
         let Ok(Arrivals { original, copy }) = link.send(now, packet.len()) else { return };
