@@ -132,6 +132,8 @@ fn fault(fields: &Map<String, Value>) -> String {
         "begin" => String::new(),
         "hit" => format!(" HITS {target}"),
         "refusal" => format!(" LEAVES {target} DOWN"),
+        "stays" => " STAYS".to_owned(),
+        "missed" => " WAS NOT POSSIBLE".to_owned(),
         _ => " IS OVER".to_owned(),
     };
 

@@ -17,6 +17,10 @@ pub(crate) enum Phase {
     Refusal,
     /// The fault is healed.
     End,
+    /// The workload is over, and the nodes of the fault stay down.
+    Stays,
+    /// An action has begun, but its command has not succeeded.
+    Missed,
 }
 
 /// A node event of the kind `fault`.

@@ -2,7 +2,7 @@
 //!
 //! Every fault has its own task. The task waits for the fault's start, resolves its targets,
 //! injects it, waits for its end, and heals it. When the workload's duration is over, all faults
-//! heal.
+//! heal, except those that never end.
 //!
 //! The run records each fault with its targets. Each task reports whether its fault fired, so that
 //! the run can decide whether it has tested enough. The actions that a system defines are left to
@@ -13,6 +13,7 @@
 //! | `targets.rs`, `resolve.rs` | from roles to nodes, and then to faults of single endpoints |
 //! | `active.rs`, `inject.rs` | the active faults; injecting and healing faults that overlap |
 //! | `disk.rs` | faults of disks, which take effect only when the node uses its disk |
+//! | `loss.rs` | faults that never end |
 //! | `clients.rs` | faults of the clients |
 //! | `services.rs` | the wait for a service that has been started again |
 //! | `start_up.rs` | crashes before the workload |
@@ -25,6 +26,7 @@ mod disk;
 pub mod effect;
 mod health;
 mod inject;
+mod loss;
 mod resolve;
 mod services;
 pub mod start_up;
@@ -145,6 +147,9 @@ impl Nemesis {
         if scheduled.start == Start::StartUp {
             return self.result_of_start_up(index);
         }
+        if scheduled.is_loss() && self.scenario.can_lose() == 0 {
+            return self.omit_loss(index, self.too_many_losses());
+        }
 
         // If the time runs out, the result says which of these steps was still waiting.
         let mut miss = FaultResult::Never;
@@ -162,6 +167,9 @@ impl Nemesis {
             targets
         };
         let Ok(targets) = timeout(self.start_timeout(index), waiting).await else {
+            if scheduled.is_loss() && scheduled.start_by.is_some() {
+                return self.omit_loss(index, "it has found no target in time".to_owned());
+            }
             return if scheduled.start_by.is_some() { FaultResult::Skipped } else { miss };
         };
 
@@ -170,13 +178,25 @@ impl Nemesis {
             return FaultResult::Failed("it affects no link; name targets that differ".to_owned());
         }
 
+        if let Plan::Hold(faults) = &plan
+            && scheduled.is_loss()
+        {
+            return self.lose(index, faults, &targets).await;
+        }
+
         self.note(Phase::Begin, index, &targets);
         let result = match plan {
             Plan::Hold(faults) => {
                 self.hold(index, &faults, scheduled.end).await;
                 if faults.is_empty() { FaultResult::Skipped } else { FaultResult::Fired }
             }
-            Plan::Perform(actions) => self.actions.perform(&self, index, actions).await,
+            Plan::Perform(actions) => {
+                let result = self.actions.perform(&self, index, actions).await;
+                if result == FaultResult::Skipped && !self.scenario.profile().is_built_in {
+                    self.note(Phase::Missed, index, &targets);
+                }
+                result
+            }
             Plan::BreakDisks(fault, hosts) => self.break_disks(index, fault, hosts).await,
             Plan::Restart(processes) => {
                 self.restart(processes).await;
@@ -214,10 +234,16 @@ impl Nemesis {
     /// How much longer a fault may wait for its start condition and its targets.
     #[must_use]
     pub fn start_timeout(&self, index: usize) -> Duration {
-        match self.scenario.faults[index].start_by {
-            Some(start_by) => start_by.saturating_sub(self.record.now()).min(self.time_left()),
-            None => self.time_left(),
-        }
+        let scheduled = &self.scenario.faults[index];
+        let workload = &self.scenario.workload;
+
+        // A loss needs no workload, since the final reads test it.
+        let latest = if scheduled.is_loss() {
+            workload.duration.max(scheduled.due() + workload.recovery_timeout)
+        } else {
+            workload.duration
+        };
+        scheduled.start_by.unwrap_or(latest).min(latest).saturating_sub(self.record.now())
     }
 
     /// Time until the workload is over.
@@ -290,7 +316,7 @@ impl Nemesis {
         let wanted = match end {
             End::Until(end) => end.saturating_sub(self.record.now()),
             End::For(duration) => duration,
-            End::WithTheWorkload => Duration::MAX,
+            End::WithTheWorkload | End::Never => Duration::MAX,
         };
         wanted.min(self.time_left())
     }

@@ -97,7 +97,8 @@ impl Run {
         Session::new(session, self.scenario.clone(), self.record.clone(), client, self.seed)
     }
 
-    /// Runs the clients and the nemesis at the same time. All faults are healed when this returns.
+    /// Runs the clients and the nemesis at the same time. When this returns, all faults that have
+    /// an end are healed.
     pub async fn workload(&mut self, actions: Arc<dyn Actions>) {
         let scenario = self.scenario.clone();
         let cluster = self.cluster.clone();

@@ -70,6 +70,8 @@ struct State {
     tails: Vec<EventTail>,
     /// The leader of each group after the last fault.
     last_leaders: Vec<Option<u64>>,
+    /// The nodes without which the run ends.
+    lost: BTreeSet<u64>,
     /// Events that were read, but not returned yet.
     events: Vec<NodeEvent>,
     roles: KnownRoles,
@@ -247,7 +249,11 @@ impl Cluster for ServerCluster {
             .filter(|_| scenario.variant().serves() == Serves::Leader)
             .and_then(|group| *self.state().last_leaders.get(group as usize)?);
 
-        let node = leader.unwrap_or(session % u64::from(scenario.cluster.nodes) + 1);
+        // If the leader is unknown, any node that is left has to find it.
+        let lost = self.state().lost.clone();
+        let mut in_turn = (session..).map(|turn| turn % u64::from(scenario.cluster.nodes) + 1);
+        let node =
+            leader.or_else(|| in_turn.find(|node| !lost.contains(node))).expect("a node is left");
         client::new(&self.hosts, session, Endpoint::Node(node), &self.alarm)
     }
 

@@ -14,6 +14,7 @@ mod disks;
 mod engines;
 mod flaws;
 mod histories;
+mod losses;
 mod nodes;
 mod own_system;
 mod points;

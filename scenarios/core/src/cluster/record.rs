@@ -3,7 +3,7 @@
 //! All sessions and the nemesis share one recorder. It also counts completed operations and notices
 //! events of the cluster, since faults wait for these.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +39,8 @@ struct State {
     /// The slot of each key.
     slots: BTreeMap<String, u32>,
     counts: Counts,
+    /// The nodes that are lost for good.
+    lost: BTreeSet<u64>,
     /// First broken invariant of a client.
     violation: Option<String>,
 }
@@ -109,6 +111,17 @@ impl RunRecorder {
         }
 
         Arc::new(record)
+    }
+
+    /// The ids of the nodes that are lost for good.
+    #[must_use]
+    pub fn lost(&self) -> BTreeSet<u64> {
+        self.state.lock().lost.clone()
+    }
+
+    /// Notes that these nodes are lost for good, too.
+    pub(crate) fn lose(&self, nodes: BTreeSet<u64>) {
+        self.state.lock().lost.extend(nodes);
     }
 
     /// Time since the workload began.

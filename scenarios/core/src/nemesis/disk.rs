@@ -56,7 +56,7 @@ impl Nemesis {
         let start_timeout = self.start_timeout(index);
         let wait_max = match scheduled.end {
             End::Until(_) => start_timeout.min(self.time_until(scheduled.end)),
-            End::For(_) | End::WithTheWorkload => start_timeout,
+            End::For(_) | End::WithTheWorkload | End::Never => start_timeout,
         };
         let results = join_all(disks.iter().map(|disk| self.break_disk(*disk, wait_max))).await;
         let mut overall = self.overall_result(scheduled, fault, &results);

@@ -32,13 +32,18 @@ pub fn tells_of_full_disk(text: &str) -> bool {
 /// What the nemesis has noticed beside the results of the faults.
 #[derive(Default)]
 pub(super) struct Findings {
-    /// A sentence for each late fault, by its index.
-    late: Mutex<BTreeMap<usize, String>>,
+    /// A sentence for each fault that came late or was left out, by its index.
+    notes: Mutex<BTreeMap<usize, String>>,
     /// The first fault that the backend has refused.
     refusal: Mutex<Option<String>>,
 }
 
 impl Findings {
+    /// Notes that a scripted fault was left out.
+    pub(super) fn omit(&self, index: usize, sentence: String) {
+        self.notes.lock().insert(index, sentence);
+    }
+
     /// Notes that the backend has refused a fault.
     pub(super) fn refuse(&self, why: String) {
         self.refusal.lock().get_or_insert(why);
@@ -53,7 +58,7 @@ impl Nemesis {
             return;
         }
 
-        self.findings.late.lock().entry(index).or_insert(format!(
+        self.findings.notes.lock().entry(index).or_insert(format!(
             "fault {} was due at {:.1} s and began at {:.1} s: {why}",
             index + 1,
             due.as_secs_f64(),
@@ -61,9 +66,9 @@ impl Nemesis {
         ));
     }
 
-    /// A sentence for each fault that began late.
+    /// A sentence for each fault that began late, or was left out.
     pub(crate) fn notes(&self) -> Vec<String> {
-        self.findings.late.lock().values().cloned().collect()
+        self.findings.notes.lock().values().cloned().collect()
     }
 
     /// The first fault that the backend has refused, with the reason.

@@ -134,6 +134,10 @@ impl FinalPhase<'_> {
         let mut numbers: Vec<u64> =
             (self.scenario.workload.clients.into()..self.scenario.sessions()).collect();
         numbers.shuffle(&mut stream(self.seed, "final reads", 0));
+        if self.scenario.variant().serves() == Serves::All {
+            let lost = self.record.lost();
+            numbers.retain(|session| !lost.contains(&self.node_of(*session)));
+        }
         if !self.damaged.is_empty() && self.scenario.variant().serves() == Serves::All {
             self.spare_damaged(&mut numbers).await;
         }
@@ -146,13 +150,17 @@ impl FinalPhase<'_> {
         join_all(ready).await
     }
 
+    /// The id of the node that a session asks. Sessions are bound to the nodes in turn.
+    fn node_of(&self, session: u64) -> u64 {
+        self.scenario.nodes().start() + session % u64::from(self.scenario.cluster.nodes)
+    }
+
     /// Removes the sessions of nodes that have found their data damaged and have exited, unless no
-    /// session would be left. Sessions are bound to the nodes in turn.
+    /// session would be left.
     async fn spare_damaged(&self, sessions: &mut Vec<u64>) {
         let exited = self.cluster.exited().await;
         let should_serve = |session: &u64| {
-            let count = u64::from(self.scenario.cluster.nodes);
-            let node = Endpoint::Node(self.scenario.nodes().start() + session % count);
+            let node = Endpoint::Node(self.node_of(*session));
             !(self.damaged.contains(&node) && exited.contains_key(&node))
         };
 

@@ -15,7 +15,8 @@ use super::result::{Failure, RunResult, SeedReport};
 use super::statistics::Statistics;
 use super::{cause, survey};
 use crate::error::Error;
-use crate::spec::scenario::Scenario;
+use crate::fault_event::{FaultEvent, Phase};
+use crate::spec::scenario::{Expectation, Scenario};
 use crate::workload::Check;
 use crate::workload::check::{RunRecord, UnknownReason};
 
@@ -76,8 +77,20 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
         report.failures.push(failure);
     }
     discard_doubtful_verdicts(scenario, &mut report);
+    report.notes.extend(hint_of_loss(scenario, &report, &result));
     cause::explain(&mut report.verdicts, &mut result);
     (report, result)
+}
+
+/// Tells of the default of `can_lose`, if a run that has relied on it has failed.
+fn hint_of_loss(scenario: &Scenario, report: &SeedReport, result: &RunResult) -> Option<String> {
+    let has_loss =
+        result.events.iter().filter_map(FaultEvent::of).any(|event| event.phase == Phase::Stays);
+    let has_failed = !report.failures.is_empty()
+        || report.verdicts.iter().any(|(check, verdict)| {
+            verdict.is_violated() && scenario.expected(*check) == Expectation::Holds
+        });
+    scenario.hint_of_loss().filter(|_| has_loss && has_failed).map(str::to_owned)
 }
 
 /// Removes the verdicts that the failures of a run make meaningless.

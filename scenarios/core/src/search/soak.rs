@@ -16,6 +16,7 @@
 //! Every file appears only when it is complete, so a soak may be killed at any time.
 
 mod behaviour;
+mod coverage;
 mod crash_points;
 mod dir;
 mod findings;

@@ -23,6 +23,7 @@ mod periodic;
 mod point;
 mod profile;
 mod random;
+mod redundancy;
 mod schedule;
 pub mod suite;
 mod sut;
@@ -196,7 +197,9 @@ impl Scenario {
     /// A fault of the scenario that its system does not claim to survive.
     #[must_use]
     pub fn untolerated(&self) -> Option<String> {
-        self.faults.iter().find_map(|ScheduledFault { fault, .. }| {
+        // A lost node need not recover. Whether the others can do without it is up to `can_lose`.
+        let mut healed = self.faults.iter().filter(|scheduled| !scheduled.is_loss());
+        healed.find_map(|ScheduledFault { fault, .. }| {
             let name = fault.name();
 
             // A link between a node and a service counts as the service's.

@@ -50,6 +50,9 @@ const SHIPPED_FILES: [(&str, &str); 1] =
 /// Name of the only variant of a file without `[variant.NAME]`.
 pub(crate) const UNNAMED: Name = Name::new("default");
 
+/// The setting of every system that overrides `can_lose` of its file.
+pub(crate) const CAN_LOSE: &str = "can_lose";
+
 /// A valid system file.
 pub struct System {
     /// The name of a shipped system, or the stem of the file.
@@ -162,7 +165,7 @@ impl System {
         }
     }
 
-    /// Sets a parameter, or `nodes`, for all scenarios.
+    /// Sets a parameter, `nodes` or `can_lose` for all scenarios.
     ///
     /// # Errors
     /// If the system has no such parameter, or the value is not allowed.
@@ -188,6 +191,10 @@ impl System {
                 _ => Err(Problem::range(name, text, "1 to 1000")),
             };
         }
+        if name == CAN_LOSE {
+            let count = text.parse::<u16>().map_err(|_| Problem::range(name, text, "0 or more"))?;
+            return Ok(i64::from(count).into());
+        }
 
         let parameter = self.base().parameters.get(name).ok_or_else(|| self.no_parameter(name))?;
         let value = parameter.parse(text);
@@ -198,7 +205,7 @@ impl System {
     /// The error for an unknown parameter. It lists the known ones.
     pub(crate) fn no_parameter(&self, name: &str) -> Problem {
         let base = self.base();
-        let known = base.parameters.names().chain(["nodes", self.variant_field()]);
+        let known = base.parameters.names().chain(["nodes", self.variant_field(), CAN_LOSE]);
         let known = listed(known.map(|name| format!("`{name}`")));
         Problem::Invalid(format!("{} has no parameter `{name}`; allowed: {known}", self.name))
     }

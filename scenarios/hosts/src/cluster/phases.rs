@@ -227,7 +227,8 @@ impl ServerCluster {
         let Some(probe) = probe else { return (Vec::new(), None) };
         let timeout = self.layout().scenario().workload.recovery_timeout;
         let more = [("timeout_ms", timeout.as_millis().to_string())];
-        let hosts = self.layout().hosts_of(probe);
+        let mut hosts = self.layout().hosts_of(probe);
+        hosts.retain(|host| !host.node().is_some_and(|node| self.state().lost.contains(&node)));
         let outputs =
             self.prober().run_at_each(probe, &more, hosts, timeout + ENDING_TIMEOUT).await;
 
@@ -254,7 +255,9 @@ impl ServerCluster {
 
 #[async_trait]
 impl Ending for ServerCluster {
-    async fn settle(&self, _record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure> {
+    async fn settle(&self, record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure> {
+        self.state().lost = record.lost();
+
         let system = self.layout().system();
         let scenario = self.layout().scenario();
         if !scenario.faults.is_empty() {

@@ -154,13 +154,16 @@ impl ServerCluster {
     pub(crate) async fn holders(&self, name: &str, shard: u16) -> Result<BTreeSet<u64>, NotYet> {
         let system = self.layout.system();
         let group = system.groups.is_some().then_some(shard);
-        let holders = match system.roles.get(name).expect("the role exists") {
+        let mut holders = match system.roles.get(name).expect("the role exists") {
             Role::Command(command) => self.query_role(name, command, group).await?,
             Role::Event(kind) => {
                 let state = self.refreshed_state();
                 state.roles.holders.get(&(kind.clone(), shard.into())).cloned().unwrap_or_default()
             }
         };
+
+        // The others may still name a node that is lost.
+        holders.retain(|node| !self.state().lost.contains(node));
 
         if holders.is_empty() {
             return Err(NotYet::Vacant { role: name.to_owned(), group });

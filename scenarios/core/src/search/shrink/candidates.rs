@@ -158,10 +158,10 @@ pub(super) fn ends(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duratio
     times.map(|time| Duration::from_secs(time.as_secs() + 1)).filter(|time| *time < now).collect()
 }
 
-/// Ends the workload earlier, without the faults that would begin later.
+/// Ends the workload earlier, without the faults that would begin later. A loss may do so.
 pub(super) fn cut(scenario: &Scenario, end: Duration) -> Scenario {
     let mut smaller = lasting(scenario, end);
-    smaller.faults.retain(|fault| !matches!(fault.start, Start::At(at) if at >= end));
+    smaller.faults.retain(|fault| fault.is_loss() || fault.due() < end);
     smaller
 }
 
@@ -211,6 +211,11 @@ fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
         return None;
     }
 
+    // The user has said what the whole cluster can lose, and not what a smaller one can.
+    if scenario.stated_can_lose().is_some() && scenario.faults.iter().any(ScheduledFault::is_loss) {
+        return None;
+    }
+
     let last = u16::try_from(*smaller.nodes().end()).ok()?;
     for scheduled in &mut smaller.faults {
         scheduled.fault = scheduled.fault.clone().map(|mut group| {
@@ -232,7 +237,7 @@ fn end_in_time(scenario: &mut Scenario) {
             (_, End::Until(until)) => until >= duration,
             (Start::At(at), End::For(lasting)) => *at + lasting >= duration,
             (_, End::For(lasting)) => lasting >= duration,
-            (_, End::WithTheWorkload) => false,
+            (_, End::WithTheWorkload | End::Never) => false,
         };
         if is_late {
             fault.end = End::WithTheWorkload;
@@ -355,7 +360,7 @@ pub(super) fn one_client_per_node(scenario: &Scenario) -> Scenario {
 pub(super) fn earlier(scenario: &Scenario) -> Scenario {
     let mut smaller = scenario.clone();
     let first = starts(scenario).min().unwrap_or(Duration::ZERO);
-    let by = first.saturating_sub(MARGIN);
+    let by = first.min(scenario.workload.duration).saturating_sub(MARGIN);
 
     for step in &mut smaller.workload.script {
         step.at -= by;

@@ -409,5 +409,6 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
     if faults.len() > LISTED_MAX {
         lines.push("  …".to_owned());
     }
+    lines.extend(shrunk.scenario.hint_of_loss().map(|hint| format!("note: {hint}")));
     lines
 }

@@ -85,6 +85,9 @@ impl Tally {
             let runs = counted(self.stricter_runs as usize, "more run");
             row("", format!("{runs} under stricter models"))?;
         }
+        for (title, text) in self.coverage.rows(&self.faults) {
+            row(title, text)?;
+        }
         row("leader", format!("{} seen", counted(self.leader_changes as usize, "change")))?;
 
         if self.assertions.count() > 0 {

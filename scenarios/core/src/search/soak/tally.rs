@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Trial;
 use super::behaviour::Behaviour;
+use super::coverage::Coverage;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::output::summary::Outcome;
 use crate::run::assertions::Assertions;
@@ -58,6 +59,8 @@ pub struct Tally {
     pub disk_models: BTreeSet<DiskModel>,
     /// Number of the repetitions of runs under a stricter model.
     pub stricter_runs: u64,
+    /// What else could have been drawn.
+    pub(super) coverage: Coverage,
     /// How often another node was seen to lead.
     pub leader_changes: u64,
     /// Whether a node was seen to write a file. `None` if no calls were seen, or if services may
@@ -150,6 +153,7 @@ impl Tally {
             self.faults_at_points += u64::from(scheduled.point.is_some());
         }
 
+        self.coverage.add(&fired(&trial.scenario, &result.events), &result.events);
         self.leader_changes += leader_changes(&result.events);
         if trial.scenario.services().next().is_none() {
             let writes = result.calls.kinds().map(|kind| kind.call == Call::Write).max();
@@ -225,6 +229,8 @@ pub(super) fn fired<'a>(scenario: &'a Scenario, events: &[NodeEvent]) -> Vec<&'a
         let effective = if is_of_disk { Phase::Hit } else { Phase::Begin };
         if event.phase == effective {
             indexes.insert(event.index);
+        } else if event.phase == Phase::Missed {
+            indexes.remove(&event.index);
         }
     }
 

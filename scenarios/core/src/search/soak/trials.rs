@@ -38,6 +38,8 @@ impl<'a> Trials<'a> {
                 continue;
             }
 
+            tally.coverage.expect(scenario);
+
             // So a kind that never fires is listed, too.
             let drawn = scenario.random.iter().flat_map(|limits| scenario.drawn_names(limits));
             let scripted = scenario.faults.iter().map(|scheduled| scheduled.fault.name());

@@ -11,6 +11,7 @@
 //! | `generator.rs` | one fault and its target |
 //! | `generator/timing.rs` | when faults come: alone, or in bursts |
 //! | `style.rs` | the faults that belong together, and their points |
+//! | `style/absence.rs` | nodes that stay away for long, or for good |
 //! | `services.rs` | the seeds that aim at a service, and the links that they hit |
 //! | `settings.rs` | the cluster and the workload |
 
@@ -24,13 +25,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 use serde_json::json;
 
 pub use self::generator::{Generator, Rhythm};
 use self::services::Aim;
 pub use self::settings::Dimension;
 use self::style::Composer;
-use super::{CallKind, CrashState, DiskFault, FaultKind, Scenario, ScheduledFault, Target};
+use super::{Action, CallKind, CrashState, DiskFault, FaultKind, Scenario, ScheduledFault, Target};
 use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
@@ -141,6 +143,13 @@ impl Scenario {
         self.services().filter(move |_| has_machines).map(Target::from)
     }
 
+    /// The roles of the system file at which drawn faults aim, besides the leader.
+    pub(crate) fn drawn_roles(&self) -> Vec<Name> {
+        let has_own = self.profile().has_system_file && self.members() > 1;
+        let roles = self.variant().roles.names();
+        roles.filter(|role| has_own && *role != "leader").map(Name::new).collect()
+    }
+
     /// All nodes as one target, and then each of those services.
     pub(crate) fn drawn_targets(&self) -> impl Iterator<Item = Target> + use<> {
         [Target::All].into_iter().chain(self.drawn_services())
@@ -179,6 +188,12 @@ impl Scenario {
             FaultKind::Disk => !self.disk_faults_at(limits, target).is_empty(),
             FaultKind::Partition | FaultKind::Network if is_alone => false,
             FaultKind::Action(_) if !target.is_node() => false,
+            FaultKind::Action(name)
+                if !self.profile().is_built_in
+                    && !<Action>::of(self.system(), name).exists_in(&self.variant) =>
+            {
+                false
+            }
             _ => self.may_draw(limits, kind.name(), target),
         };
 
@@ -215,13 +230,16 @@ impl Scenario {
         names(self.drawn_kinds(limits), &self.drawn_disk_faults(limits))
     }
 
-    /// The common faults, and those of the system. The commands of operators are not among them.
+    /// The common faults, and the actions that take nodes. A simulator has its own way to draw
+    /// commands.
     fn drawable_kinds(&self) -> impl Iterator<Item = FaultKind> {
+        let draws_commands = !self.profile().is_built_in;
         let actions = self
             .variant()
             .actions
             .entries()
-            .filter(|(_, rule)| rule.takes != ArgumentKind::Argument && !rule.is_command());
+            .filter(|(_, rule)| rule.takes != ArgumentKind::Argument && !rule.scripted_only)
+            .filter(move |(_, rule)| draws_commands || !rule.is_command());
         FaultKind::drawable().chain(actions.map(|(name, _)| FaultKind::Action(Name::new(name))))
     }
 
@@ -301,6 +319,7 @@ fn faults(
     let mut generator = Generator::new(scenario, limits, rng);
     generator.disk_faults = scenario.disk_faults_at(limits, target);
     generator.earliest_ms = millis(survey.warm_up);
+    generator.role = scenario.drawn_roles().choose(generator.rng).copied();
     if survey.knows_leaders && scenario.variant().roles.get(&NEW_LEADER).is_some() {
         generator.role = Some(NEW_LEADER);
     }

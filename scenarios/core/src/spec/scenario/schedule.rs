@@ -25,18 +25,29 @@ pub struct ScheduledFault {
     pub start_by: Option<Duration>,
     /// Fault to inject.
     pub fault: Fault,
-    /// End condition. A fault that is still active when the workload ends is healed then.
+    /// End condition. A fault that is still active when the workload ends is healed then,
+    /// unless it never ends.
     pub end: End,
 }
 
 impl ScheduledFault {
     /// The earliest time at which the fault can fire.
-    pub(crate) fn due(&self) -> Duration {
+    #[must_use]
+    pub fn due(&self) -> Duration {
         self.start.earliest()
     }
 
-    /// Completes a description of the fault with its point.
-    pub(crate) fn with_point(&self, what: String) -> String {
+    /// Whether its nodes are lost for good.
+    #[must_use]
+    pub fn is_loss(&self) -> bool {
+        self.end == End::Never
+    }
+
+    /// Completes a description of the fault with its point, and says if it never ends.
+    pub(crate) fn with_point(&self, mut what: String) -> String {
+        if self.is_loss() {
+            what += " for good";
+        }
         match &self.point {
             Some(point) if self.start == Start::StartUp => format!("{what}, {point} in start-up"),
             Some(point) => format!("{what}, {point}"),
@@ -89,6 +100,8 @@ pub enum End {
     For(Duration),
     /// At the end of the workload. An instantaneous fault ends at once.
     WithTheWorkload,
+    /// Not at all: its nodes are lost for good, and the run ends without them.
+    Never,
 }
 
 /// Event inside the cluster, as the system defines it: `writer(0) elected`.

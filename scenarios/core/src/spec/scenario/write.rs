@@ -7,6 +7,7 @@ use std::fmt::{self, Write};
 
 use super::file::inline;
 use super::{End, Scenario, ScheduledFault, Start};
+use crate::spec::system::CAN_LOSE;
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{
@@ -60,7 +61,7 @@ fn cluster(text: &mut String, scenario: &Scenario) -> fmt::Result {
     writeln!(text, "nodes = {}", scenario.cluster.nodes)?;
 
     // Parameters keep the order of the system file.
-    for name in scenario.variant().parameters.names() {
+    for name in scenario.variant().parameters.names().chain([CAN_LOSE]) {
         if let Some(value) = scenario.cluster.parameters.get(name) {
             writeln!(text, "{name} = {value}")?;
         }
@@ -202,6 +203,7 @@ fn fault(text: &mut String, fault: &ScheduledFault) -> fmt::Result {
         End::Until(end) => writeln!(text, "until = \"{}\"", HumanDuration(end)),
         End::For(lasting) => writeln!(text, "for = \"{}\"", HumanDuration(lasting)),
         End::WithTheWorkload => Ok(()),
+        End::Never => writeln!(text, "until = \"never\""),
     }
 }
 

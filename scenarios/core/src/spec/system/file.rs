@@ -30,8 +30,11 @@ pub struct Description {
     pub log_failures: Vec<Pattern>,
     /// The checks that must hold unless a scenario says otherwise. Default: all.
     pub promises: Option<Vec<Spanned<Check>>>,
-    /// The faults that the suite and `random` use. Default: those of networks and processes.
+    /// The faults that the suite and `random` use. Default: those of networks and processes, and
+    /// power losses.
     pub tolerates: Option<Vec<Spanned<String>>>,
+    /// Number of nodes of each group or shard that may be lost for good. Default: a minority.
+    pub can_lose: Option<Spanned<u16>>,
     /// Time that the nodes get to catch up: after the faults, and again before the final reads.
     #[serde(default)]
     pub settle: HumanDuration,
@@ -102,7 +105,7 @@ pub struct Install {
     pub hint: String,
 }
 
-/// `sharding`: names of two parameters.
+/// `sharding`: names of parameters.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Sharding {
@@ -110,6 +113,9 @@ pub struct Sharding {
     pub shards: Spanned<String>,
     /// The number of members of a shard.
     pub members: Spanned<String>,
+    /// The sizes of its quorums, which bound the default of `can_lose`.
+    #[serde(default)]
+    pub quorums: Vec<Spanned<String>>,
 }
 
 /// An entry of `[lists]`.
@@ -274,6 +280,9 @@ pub struct ActionRule {
     pub isolates: Option<Spanned<String>>,
     /// A service that counts as down during the fault.
     pub disables: Option<Spanned<String>>,
+    /// Whether only scenarios use the action, and `random` does not draw it.
+    #[serde(default)]
+    pub scripted_only: bool,
     /// The variants that have the action. Default: all.
     pub variants: Option<Vec<Spanned<String>>>,
 }

@@ -154,7 +154,7 @@ fn names(system: &Description, faults: &FaultNames) -> Located<()> {
         }
     }
 
-    let mut placeholders = [&OF_CLUSTER[..], &OF_HOST, &["argument"]].concat();
+    let mut placeholders = [&OF_CLUSTER[..], &OF_HOST, &["argument", super::CAN_LOSE]].concat();
     if system.groups.is_some() {
         placeholders.extend(OF_GROUP);
     }
@@ -242,6 +242,14 @@ fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
         among(name, "workload", workload::ALL.iter().map(|kind| kind.name()).collect())?;
     }
 
+    let members = system.nodes.as_ref().map_or(3, |nodes| nodes.get_ref() / system.group_count());
+    if let Some(can_lose) = &system.can_lose
+        && system.sharding.is_none()
+        && *can_lose.get_ref() >= members
+    {
+        return Err(out_of_range(can_lose, "can_lose", format!("0 to {}", members - 1)));
+    }
+
     for size in &system.sizes {
         let nodes = *size.get_ref();
         if !(1..=100).contains(&nodes) || !nodes.is_multiple_of(system.group_count()) {
@@ -280,6 +288,9 @@ fn sharding(system: &Description) -> Located<()> {
         }
     }
 
+    for name in &sharding.quorums {
+        among(name, "the parameter", system.parameters.names().collect())?;
+    }
     for name in [&sharding.shards, &sharding.members] {
         among(name, "the parameter", counts.clone())?;
         if system.events.is_none() {

@@ -24,6 +24,9 @@ const TRY_AGAIN: i32 = 75;
 /// Exit code of an action that has begun, and is not done within its timeout.
 const NOT_DONE: i32 = 3;
 
+/// Pause before `heal` is tried again, if another fault may have made it fail.
+const HEAL_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
 /// One of the two commands of an action.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
@@ -80,6 +83,14 @@ impl ServerCluster {
         result
     }
 
+    /// Whether an action is optional, and another fault may be the reason that its command fails.
+    fn may_be_disturbed(&self, nemesis: &Nemesis, index: usize) -> bool {
+        let faults = &self.layout().scenario().faults;
+        let now = nemesis.record().now();
+        faults[index].start_by.is_some()
+            && (0..).zip(faults).any(|(other, fault)| other != index && fault.due() <= now)
+    }
+
     /// Runs the command of an action until it is possible, or may no longer start.
     async fn run_action(
         &self,
@@ -101,11 +112,12 @@ impl ServerCluster {
         let recovery = layout.scenario().workload.recovery_timeout;
         let start_by = match step {
             Step::Run => now + nemesis.start_timeout(index),
-            Step::Heal => now + recovery,
+            Step::Heal => now + nemesis.time_left() + recovery,
         };
         let done_by = match step {
             Step::Run if rule.is_command() => now + nemesis.time_until(scheduled.end),
-            Step::Run | Step::Heal => now + recovery,
+            Step::Run => now + recovery,
+            Step::Heal => start_by,
         };
 
         // Each fault and each target has its own stream of seeds.
@@ -133,6 +145,7 @@ impl ServerCluster {
                 nemesis.record().note(event.node, event.kind);
             }
 
+            let is_excused = self.may_be_disturbed(nemesis, index) && !output.lacks_program();
             return match output.code {
                 Some(0) => FaultResult::Fired,
                 Some(NOT_DONE) if rule.is_command() && scheduled.end == End::WithTheWorkload => {
@@ -140,6 +153,16 @@ impl ServerCluster {
                 }
                 Some(TRY_AGAIN) if Instant::now() + RETRY_AFTER < start_by => {
                     sleep(RETRY_AFTER).await;
+                    continue;
+                }
+                _ if is_excused && step == Step::Run => {
+                    // A command that has timed out may still have had its effect. If it has had
+                    // none, `heal` may well fail.
+                    Box::pin(self.run_action(nemesis, index, action, Step::Heal)).await;
+                    FaultResult::Skipped
+                }
+                _ if is_excused && Instant::now() + HEAL_AGAIN_AFTER < start_by => {
+                    sleep(HEAL_AGAIN_AFTER).await;
                     continue;
                 }
                 Some(TRY_AGAIN) if scheduled.start_by.is_some() && step == Step::Run => {

@@ -75,7 +75,7 @@ pub(super) const FAULTS: &[Row] = &[
         kind: FaultKind::PowerLoss,
         needs: &[Capability::DiskModel.or("use `kill`, or virtual time (the backend virtual)")],
         targets: Targets::Hosts,
-        tolerated: Tolerated::IfListed,
+        tolerated: Tolerated::ByDefault,
         read: |field, _| field.targets(Fault::PowerLoss),
         draw: |draw| Fault::PowerLoss(draw.group()),
     },

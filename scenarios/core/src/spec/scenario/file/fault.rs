@@ -1,7 +1,7 @@
 //! Fields of a fault in a scenario file. The same types read and write them. `validate/faults.rs`
 //! checks what was read.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use toml::Spanned;
 
 use super::inline;
@@ -49,11 +49,35 @@ pub(crate) struct FaultFields {
     pub(crate) point: Option<Spanned<Point>>,
     /// Latest start. Without it, a fault that never fires fails the run.
     pub(crate) start_by: Option<Spanned<HumanDuration>>,
-    /// End: at this time.
-    pub(crate) until: Option<Spanned<HumanDuration>>,
+    /// End: at this time, or never.
+    pub(crate) until: Option<Spanned<Until>>,
     /// End: after this time since the start.
     #[serde(rename = "for")]
     pub(crate) lasting: Option<Spanned<HumanDuration>>,
+}
+
+impl FaultFields {
+    /// Whether the fault has `until = "never"`.
+    pub(crate) fn never_ends(&self) -> bool {
+        self.until.as_ref().is_some_and(|until| matches!(until.get_ref(), Until::Never))
+    }
+}
+
+/// The value of `until`.
+#[derive(Clone, Copy)]
+pub(crate) enum Until {
+    Time(HumanDuration),
+    Never,
+}
+
+impl<'de> Deserialize<'de> for Until {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = toml::Value::deserialize(deserializer)?;
+        if value.as_str() == Some("never") {
+            return Ok(Self::Never);
+        }
+        value.try_into().map(Self::Time).map_err(|error| de::Error::custom(error.message()))
+    }
 }
 
 /// `point = {…}`: `before` or `after` a call. By default it is the first one of the fault's target.

@@ -28,11 +28,8 @@ pub(super) fn aims(scenario: &Scenario, limits: &Random, seed: u64) -> Vec<Aim> 
     let can_fail = |target: &Target| !scenario.kinds_at(limits, *target).is_empty();
     let services: Vec<Target> = scenario.drawn_services().filter(can_fail).collect();
 
-    let at_nodes = |is_shared| Aim {
-        target: Target::All,
-        style: Style::of(seed, scenario.cluster.nodes),
-        is_shared,
-    };
+    let at_nodes =
+        |is_shared| Aim { target: Target::All, style: Style::of(seed, scenario), is_shared };
     let at_service = |is_shared| {
         // Each service has a style before any has the next.
         let round = (seed / 3) as usize;
@@ -42,6 +39,10 @@ pub(super) fn aims(scenario: &Scenario, limits: &Random, seed: u64) -> Vec<Aim> 
 
     match seed % 3 {
         _ if services.is_empty() => vec![at_nodes(false)],
+        // A system may need its services to replace a node, so they stay up for a loss.
+        _ if matches!(Style::of(seed, scenario), Style::Loss(_)) && can_fail(&Target::All) => {
+            vec![at_nodes(false)]
+        }
         0 if can_fail(&Target::All) => vec![at_nodes(false)],
         2 if limits.faults > 1 => vec![at_service(true), at_nodes(true)],
         _ => vec![at_service(false)],

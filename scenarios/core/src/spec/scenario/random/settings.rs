@@ -51,6 +51,8 @@ fn nodes(scenario: &mut Scenario, rng: &mut StdRng) {
     if let Some(size) = scenario.variant().sizes.choose(rng)
         && !scenario.system().settings.contains_key("nodes")
         && !scenario.has_groups()
+        // A smaller cluster need not survive the loss of as many nodes.
+        && (*size.get_ref() >= scenario.cluster.nodes || scenario.stated_can_lose().unwrap_or(0) == 0)
     {
         scenario.cluster.nodes = *size.get_ref();
     }
@@ -74,7 +76,7 @@ fn rate(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
     let factors = match style {
         Style::Storm | Style::Ambush => &[0.125, 0.125, 0.25, 0.5],
         Style::Crashes | Style::Races if is_cheap => &[1.0, 2.0, 2.0, 4.0],
-        Style::Crashes | Style::Mixed => &[0.5, 0.5, 1.0, 1.0],
+        Style::Crashes | Style::Mixed | Style::Loss(_) | Style::Absence => &[0.5, 0.5, 1.0, 1.0],
         Style::Races => &[1.0, 1.0, 1.0, 2.0],
     };
     let factor = one_of(factors, rng);
@@ -108,7 +110,7 @@ fn rate(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
 fn contention(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
     scenario.workload.together = rng.random_bool(match style {
         Style::Races => 0.7,
-        Style::Crashes | Style::Mixed => 0.4,
+        Style::Crashes | Style::Mixed | Style::Loss(_) | Style::Absence => 0.4,
         Style::Storm | Style::Ambush => 0.0, // Their windows would mostly fall between two beats.
     });
 
@@ -116,7 +118,7 @@ fn contention(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
         let counts = match style {
             Style::Races => &[1, 1, 2, 3],
             Style::Storm | Style::Ambush => &[1, 2, 4, 8],
-            Style::Crashes | Style::Mixed => &[3, 8, 16, 16],
+            Style::Crashes | Style::Mixed | Style::Loss(_) | Style::Absence => &[3, 8, 16, 16],
         };
         scenario.workload.keys = one_of(counts, rng);
     }

@@ -3,18 +3,22 @@
 //! Many faults at once keep a cluster down, and a cluster that is down breaks no promise. Most bugs
 //! need one or two kinds of fault, many times, while all else works. So each seed has one style.
 
+mod absence;
+
+use std::ops::Range;
 use std::time::Duration;
 
 use rand::Rng as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
+use self::absence::Victim;
 use super::Survey;
 use super::generator::Generator;
-use super::generator::timing::{Rhythm, between, is_certain};
+use super::generator::timing::{Rhythm, SECOND_MS, between, is_certain};
 use crate::spec::scenario::FaultKind::{self, Disk, Kill, Partition, Pause, PowerLoss, Restart};
 use crate::spec::scenario::{
-    CallKind, Fault, Group, LinkConditions, MachineFault, Point, ScheduledFault, Side, Target,
-    Transport,
+    CallKind, Fault, Group, LinkConditions, MachineFault, Point, Scenario, ScheduledFault, Side,
+    Target, Transport,
 };
 use crate::units::millis;
 
@@ -23,6 +27,9 @@ const BRIEF: f64 = 0.005;
 
 /// Number of different ambushes in a run.
 const AMBUSHES: u64 = 3;
+
+/// Maximum number of actions beside the faults of a style.
+const ACTIONS_MAX: u64 = 3;
 
 /// What the faults of a seed aim at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,18 +44,27 @@ pub(super) enum Style {
     Races,
     /// Independent faults from a random subset of all kinds.
     Mixed,
+    /// As many nodes as the system can lose never return.
+    Loss(Victim),
+    /// One node stays away while the others restart.
+    Absence,
 }
 
 impl Style {
-    /// Consecutive seeds take turns, so a few of them cover all styles.
-    pub(super) fn of(seed: u64, nodes: u16) -> Self {
-        use Style::{Ambush, Crashes, Mixed, Races, Storm};
+    /// Consecutive seeds take turns, so a few of them cover all styles. Any seven of them lose a
+    /// leader. The numbers of turns are prime, so that slices and services get all styles, too.
+    pub(super) fn of(seed: u64, scenario: &Scenario) -> Self {
+        use Style::{Absence, Ambush, Crashes, Loss, Mixed, Races, Storm};
 
-        let turns: &[Self] = match nodes {
+        let can_lose = scenario.can_lose() > 0;
+        let leader = if can_lose { Loss(Victim::Leader) } else { Mixed };
+        let any = if can_lose { Loss(Victim::Any) } else { Crashes };
+
+        let turns: &[Self] = match scenario.cluster.nodes {
             1 => &[Mixed, Crashes, Races, Crashes, Crashes, Races, Crashes],
             _ => &[
-                Ambush, Storm, Crashes, Ambush, Races, Storm, Mixed, Ambush, Storm, Crashes, Storm,
-                Ambush, Storm,
+                Ambush, Storm, Crashes, Ambush, leader, Races, Absence, Mixed, Storm, any, leader,
+                Ambush, Storm, Crashes, Ambush, Absence, leader, Storm, any,
             ],
         };
         turns[(seed % turns.len() as u64) as usize]
@@ -70,6 +86,11 @@ impl Composer<'_> {
     /// Draws at most this many faults and bursts.
     pub(super) fn faults(mut self, style: Style, most: u32) -> Vec<ScheduledFault> {
         let mut parts = match style {
+            Style::Loss(victim) => match self.loss(victim, most) {
+                Some(faults) => return faults,
+                None => self.mixed(most),
+            },
+            Style::Absence => vec![self.absence()],
             Style::Storm => vec![self.storm(), self.sometimes(0.5, Self::network)],
             Style::Ambush => {
                 vec![self.failovers(), self.ambushes(), self.sometimes(0.75, Self::network)]
@@ -82,6 +103,13 @@ impl Composer<'_> {
             ],
             Style::Mixed => self.mixed(most),
         };
+
+        // Only `mixed` would draw these otherwise.
+        if style != Style::Mixed {
+            let Generator { earliest_ms, latest_ms, .. } = self.generator;
+            parts.insert(1, self.actions(earliest_ms..latest_ms, |_| true));
+            parts.push(self.sometimes(0.3, Self::rare_fault));
+        }
 
         // The other styles sometimes borrow from these two.
         if style != Style::Races {
@@ -289,6 +317,46 @@ impl Composer<'_> {
             parts.push(vec![generator.schedule(fault, |_| None)]);
         }
         parts
+    }
+
+    /// Some of the system's own actions, one after the other within these milliseconds.
+    fn actions(&mut self, window: Range<u64>, is_fit: fn(&Fault) -> bool) -> Part {
+        let mut kinds = self.allowed.to_vec();
+        kinds.retain(|kind| matches!(kind, FaultKind::Action(_)));
+        if kinds.is_empty() || self.generator.rng.random_ratio(1, 4) {
+            return Vec::new();
+        }
+
+        let generator = &mut self.generator;
+        let count = generator.rng.random_range(1..=ACTIONS_MAX);
+        let third = window.end.saturating_sub(window.start) / count / 3;
+
+        // Each begins in the first third of its turn, and leaves the last third for its `heal`.
+        let mut actions = Vec::new();
+        for turn in 0..count {
+            let kind = generator.one_of(&kinds);
+            let action = generator.fault(kind);
+            let at = window.start + 3 * third * turn + generator.rng.random_range(0..=third);
+            if third > 0 && is_fit(&action) {
+                actions.push(between(action, at, at + third));
+            }
+        }
+        actions
+    }
+
+    /// A single fault of a kind on which no style is built.
+    fn rare_fault(&mut self) -> Part {
+        use FaultKind::{Clock, Stop, Suspend};
+
+        let is_rare = |kind: &&FaultKind| matches!(kind, Kill | Stop | Suspend | Clock | Disk);
+        let generator = &mut self.generator;
+        let has_room = generator.earliest_ms + SECOND_MS < generator.latest_ms;
+        let kind = self.allowed.iter().filter(is_rare).choose(generator.rng);
+        let Some(&kind) = kind.filter(|_| has_room) else {
+            return Vec::new();
+        };
+        let fault = generator.fault(kind);
+        vec![generator.schedule(fault, |_| None)]
     }
 
     /// A burst in which each fault waits for the next call of a kind.

@@ -5,7 +5,7 @@ use toml::{Spanned, Value};
 use super::trust;
 use crate::problem::{Located, Problem};
 use crate::spec::scenario::Scenario;
-use crate::spec::system::{OrderedTable, text};
+use crate::spec::system::{CAN_LOSE, OrderedTable, text};
 
 /// Sets the variant and the cluster of a scenario.
 pub(super) fn read(
@@ -27,6 +27,13 @@ pub(super) fn read(
     scenario.cluster.nodes =
         nodes(scenario, stated).map_err(|problem| (span_of("nodes"), problem))?;
 
+    let most = i64::from(scenario.members()) - 1;
+    if let Some(stated) = scenario.parameter(CAN_LOSE)
+        && !stated.as_integer().is_some_and(|count| (0..=most).contains(&count))
+    {
+        return Err((span_of(CAN_LOSE), Problem::range(CAN_LOSE, stated, format!("0 to {most}"))));
+    }
+
     let hooks = scenario.sut.hooks;
     hooks.check_cluster(scenario).map_err(|(field, problem)| (span_of(field), problem))
 }
@@ -44,7 +51,7 @@ fn set(scenario: &mut Scenario, name: &str, value: &Value) -> Result<(), Problem
             parameter.check(name, value)?;
             trust::check_parameter(system, name, value)?;
         }
-        None if name == "nodes" => {}
+        None if name == "nodes" || name == CAN_LOSE => {}
         None => return Err(system.no_parameter(name)),
     }
     scenario.cluster.parameters.insert(name.to_owned(), value.clone());

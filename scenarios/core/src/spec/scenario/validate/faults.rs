@@ -123,7 +123,9 @@ fn point(
     if *nth == Some(0) {
         return refuse(Problem::range("nth", 0, "1 or more"));
     }
-    if let Some(until) = &written.until {
+    if let Some(until) = &written.until
+        && !written.never_ends()
+    {
         let why = "may come before the point; give the length of the fault with `for`";
         return Err(contradiction(until, "until", why));
     }

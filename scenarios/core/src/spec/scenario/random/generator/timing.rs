@@ -14,7 +14,7 @@ use crate::spec::scenario::{Cost, End, Fault, FaultKind, ScheduledFault, Start, 
 use crate::spec::system::LEADER_OR_ANY;
 use crate::units::millis;
 
-const SECOND_MS: u64 = 1_000;
+pub(crate) const SECOND_MS: u64 = 1_000;
 
 /// Maximum duration of an ordinary single fault, in milliseconds.
 const LASTS_MS_MAX: u64 = 9_000;

@@ -6,7 +6,7 @@ use toml::Spanned;
 
 use crate::name::Name;
 use crate::problem::{Located, Problem, Span, contradiction};
-use crate::spec::scenario::file::fault::FaultFields;
+use crate::spec::scenario::file::fault::{FaultFields, Until};
 use crate::spec::scenario::validate::exercise;
 use crate::spec::scenario::{End, Fault, Scenario, ScheduledFault, Start, Target, Trigger};
 use crate::units::HumanDuration;
@@ -17,6 +17,15 @@ pub(super) fn start(scenario: &Scenario, written: &FaultFields, table_at: Span) 
     let workload = &scenario.workload;
 
     match (&written.at, &written.when, &written.after) {
+        // The final reads test a loss, so it may come after the workload.
+        (Some(at), None, None) if written.never_ends() => {
+            let latest = HumanDuration(workload.duration + workload.recovery_timeout);
+            if *at.get_ref() > latest {
+                let why = format!("is after the workload and its recovery_timeout ({latest})");
+                return Err(contradiction(at, "at", why));
+            }
+            Ok(Start::At(at.get_ref().0))
+        }
         (Some(at), None, None) if at.get_ref().0 >= workload.duration => {
             let why = format!(
                 "is not before the end of the workload ({}): the fault would never fire",
@@ -100,11 +109,26 @@ pub(super) fn end(
     match (&written.until, &written.lasting) {
         (None, None) => Ok(End::WithTheWorkload),
         (None, Some(lasting)) => end_after(lasting, start, workload_end),
-        (Some(until), None) => end_at(until, start, workload_end),
+        (Some(until), None) => match *until.get_ref() {
+            Until::Time(end) => end_at(&Spanned::new(until.span(), end), start, workload_end),
+            Until::Never => no_end(until, fault),
+        },
         (Some(until), Some(_)) => {
             Err(contradiction(until, "until", "and for cannot both be given; remove one"))
         }
     }
+}
+
+/// Only a fault that silences nodes may never end.
+fn no_end(until: &Spanned<Until>, fault: &Fault) -> Located<End> {
+    if let Fault::Kill(group) | Fault::PowerLoss(group) | Fault::Pause(group) = fault
+        && group.0.iter().all(|target| target.is_node())
+    {
+        return Ok(End::Never);
+    }
+
+    let why = "can be \"never\" only for a kill, a power_loss or a pause of nodes; give a time";
+    Err(contradiction(until, "until", why))
 }
 
 fn end_after(
@@ -167,7 +191,7 @@ impl ScheduledFault {
         let over = match self.end {
             End::Until(end) => end,
             End::For(lasting) => workload.duration.saturating_sub(lasting),
-            End::WithTheWorkload => workload.duration,
+            End::WithTheWorkload | End::Never => workload.duration,
         };
         if self.due() + age < over {
             return Ok(());

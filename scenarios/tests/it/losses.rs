@@ -1,0 +1,157 @@
+//! Nodes that are lost for good, and what else the seeds of a soak draw.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use testbed::spec::scenario::{Scenario, ScheduledFault};
+
+use crate::program::Site;
+use crate::sut;
+
+const PRIMARY: &str = "--bin ./primary.py -w set --jobs 1";
+
+/// A system with a role and two actions of its own.
+const WITH_ACTIONS: &str = "
+    tolerates = ['partition', 'kill', 'stop', 'power_loss', 'clock', 'disk-full', 'demote', 'compact']
+    process = [{ run = 'true' }]
+    client.builtin = 'redis'
+    roles = { leader = 'true', witness = 'true' }
+    actions.demote = { run = 'true', heal = 'true' }
+    actions.compact = { run = 'true' }";
+
+fn site() -> Site {
+    let site = Site::new();
+    site.script("primary.py", include_str!("../nodes/primary.py"));
+    site.script("node.py", include_str!("../../../examples/nodes/node.py"));
+    site.script("raft.py", include_str!("../../../examples/nodes/raft.py"));
+    site
+}
+
+/// The scenarios that the first seeds of `random` draw for the text of a system file.
+fn drawn(system: &str, seeds: u64) -> Vec<Arc<Scenario>> {
+    let site = Site::new();
+    site.write("x.toml", system);
+    let random = Arc::new(sut(site.path("x.toml").to_str().unwrap()).find("random").unwrap());
+    (0..seeds).map(|seed| random.drawn(seed)).collect()
+}
+
+fn faults(scenarios: &[Arc<Scenario>]) -> impl Iterator<Item = &ScheduledFault> {
+    scenarios.iter().flat_map(|scenario| &scenario.faults)
+}
+
+#[test]
+fn can_lose_follows_from_the_cluster_unless_it_is_stated() {
+    for (system, cluster, wanted) in [
+        ("etcd", "nodes = 2", 0),
+        ("etcd", "nodes = 4", 1),
+        ("etcd", "nodes = 5", 2),
+        ("etcd", "can_lose = 2", 2),
+        ("nats", "", 1),
+        ("postgres-standby", "nodes = 3", 0),
+        ("kv", "shards = 3", 1),
+        ("kv", "write_quorum = 1", 0),
+        ("kv", "write_quorum = 3", 0),
+        ("kv", "replication_factor = 5, election_quorum = 4", 1),
+    ] {
+        let sut = sut(system);
+        let read = sut.parse("x", "x", &format!("name = 'x'\ncluster = {{ {cluster} }}")).unwrap();
+        let again = sut.parse("x", "x", &read.to_toml()).unwrap();
+        assert_eq!(again.can_lose(), wanted, "{system}, {cluster}");
+    }
+}
+
+#[test]
+fn impossible_losses_are_refused() {
+    for (text, why) in [
+        ("cluster.can_lose = 3", "0 to 2"),
+        ("[[fault]]\nat = '1s'\nstop = 'any'\nuntil = 'never'", "only for a kill"),
+        ("[[fault]]\nat = '1s'\nkill = 'clients'\nuntil = 'never'", "of nodes"),
+        ("[[fault]]\nat = '9m'\nkill = 'any'\nuntil = 'never'", "recovery_timeout"),
+    ] {
+        let error = sut("etcd").parse("x", "x", &format!("name = 'x'\n{text}")).unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
+    }
+}
+
+#[test]
+fn few_seeds_lose_a_leader_and_draw_an_action() {
+    for few in drawn(WITH_ACTIONS, 100).windows(7) {
+        let mut losses = faults(few).filter(|scheduled| scheduled.is_loss());
+        assert!(losses.any(|loss| loss.fault.to_string().starts_with("leader")));
+        assert!(few.iter().any(|scenario| scenario.actions().next().is_some()));
+    }
+
+    let unreplicated = drawn(&format!("can_lose = 0{WITH_ACTIONS}"), 100);
+    assert!(!faults(&unreplicated).any(ScheduledFault::is_loss));
+}
+
+#[test]
+fn many_seeds_draw_every_fault_and_target() {
+    for many in drawn(WITH_ACTIONS, 1500).chunks(500) {
+        let mut names = BTreeSet::new();
+        for ScheduledFault { fault, .. } in faults(many) {
+            names.insert(fault.name());
+            names.extend(fault.targets().iter().map(ToString::to_string));
+        }
+
+        let tolerated = many[0].variant().tolerates.iter().flatten();
+        let targets = "leader follower witness majority minority all node(1) node(2) node(3)";
+        for name in tolerated.map(|name| name.get_ref().as_str()).chain(targets.split(' ')) {
+            assert!(names.contains(name), "{name}");
+        }
+    }
+}
+
+#[test]
+fn power_is_lost_unless_the_file_opts_out() {
+    for (tolerates, wanted) in [("", true), ("tolerates = ['kill']", false)] {
+        let system =
+            format!("{tolerates}\nprocess = [{{ run = 'true' }}]\nclient.builtin = 'redis'");
+        let scenarios = drawn(&system, 20);
+        assert_eq!(faults(&scenarios).any(|drawn| drawn.fault.name() == "power_loss"), wanted);
+    }
+}
+
+// Such a store passed, since its only copy always came back.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn store_without_replicas_fails_unless_it_claims_none() {
+    let site = site();
+    for scenario in ["leader-killed", "leader-isolated", "leader-power-loss"] {
+        site.line(&format!("run {scenario} --seed 1 {PRIMARY}")).assert(1, &["--set can_lose=0"]);
+    }
+    site.line(&format!("run leader-killed --seed 1 --set can_lose=0 {PRIMARY}"))
+        .assert(0, &["was left out"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn raft_survives_one_loss_and_is_not_blamed_for_two() {
+    let site = site();
+    let one = "name = 'x'\nworkload = { duration = '5s', min_ok = 5 }\n\
+               [[fault]]\nat = '3s'\npause = 'node(1)'\nuntil = 'never'\n";
+    site.write("one.toml", one);
+    site.write(
+        "two.toml",
+        &format!("{one}[[fault]]\nat = '4s'\nkill = 'node(2)'\nuntil = 'never'"),
+    );
+
+    let flags = "--bin ./raft.py -w lin-kv --seed 1";
+    site.line(&format!("run one.toml {flags}")).assert(0, &[]);
+    site.line(&format!("run two.toml {flags}")).assert(3, &["can_lose is 1"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn summary_names_what_was_not_tested() {
+    let flags = "--start 1 --runs 1 --faults pause --set can_lose=0";
+    let ended = site().line(&format!("soak {flags} {PRIMARY}"));
+    assert!(ended.after("never drawn").contains("power_loss"), "{ended:?}");
+    assert!(ended.after("nodes lost").contains("in 0 runs"), "{ended:?}");
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn short_soak_finds_a_store_without_replicas() {
+    site().line(&format!("soak --start 1 --runs 10 {PRIMARY}")).assert(1, &["for good"]);
+}
