@@ -418,8 +418,8 @@ impl testbed::cluster::Cluster for SimCluster {
                 MachineFault::Clock { offset, drift_ppm },
             ) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
-                    // The store reads no wall clock. So that a step forward tests something, it ends
-                    // the leases early, which must be safe.
+                    // The store reads no wall clock. So that a step forward tests something, it
+                    // ends the leases early, which must be safe.
                     if offset.nanos > 0 {
                         clock.jump(offset.length());
                     }

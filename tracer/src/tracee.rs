@@ -322,7 +322,7 @@ impl Tracee {
         cluster.machines[self.machine].time.end_loan();
     }
 
-    /// Moves the deadlines that are times on the wall clock, which has stepped by these nanoseconds.
+    /// Moves the deadlines on the wall clock, which has stepped by these nanoseconds.
     pub(crate) fn on_clock_step(&mut self, clock: &Clock, step: i64) {
         for wait in self.threads.values_mut().filter_map(|thread| thread.wait.as_mut()) {
             if wait.follows_wall_clock && !clock.has_passed(wait.deadline) {

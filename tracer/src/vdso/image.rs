@@ -1,4 +1,4 @@
-//! The vDSO as a shared object, as `elf(5)` describes it. An address in it is an offset in [`Image`].
+//! The vDSO as a shared object, as `elf(5)` describes it. Its addresses are offsets in [`Image`].
 
 use std::mem::offset_of;
 

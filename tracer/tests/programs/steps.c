@@ -53,7 +53,8 @@ static void wait_for(const char *way, clockid_t clock, int flags) {
         end.it_value.tv_sec = INT64_MAX;
         timerfd_settime(file, flags | TFD_TIMER_CANCEL_ON_SET, &end, NULL);
         struct pollfd watch = {file, POLLIN};
-        if (poll(&watch, 1, 10000)) assert(read(file, &count, sizeof count) < 0 && errno == ECANCELED);
+        if (poll(&watch, 1, 10000))
+            assert(read(file, &count, sizeof count) < 0 && errno == ECANCELED);
         assert(poll(&watch, 1, 0) == 0);
     } else {
         timerfd_settime(file, flags, &end, NULL);

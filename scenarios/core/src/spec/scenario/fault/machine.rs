@@ -99,9 +99,7 @@ impl MachineFault {
                 format!("the wall clock of {node} jumps by {offset}")
             }
             Self::Clock { offset, drift_ppm } => {
-                format!(
-                    "the wall clock of {node} jumps by {offset}, and its clocks drift by {drift_ppm} ppm"
-                )
+                format!("the wall clock of {node} jumps by {offset} and drifts by {drift_ppm} ppm")
             }
             Self::SlowDisk(delay) => {
                 format!("each sync of {node} takes {} longer", HumanDuration(delay))
