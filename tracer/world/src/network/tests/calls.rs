@@ -249,3 +249,42 @@ fn ephemeral_ports_take_turns_and_skip_those_in_use() {
         network.close(id);
     }
 }
+
+#[test]
+fn a_socket_does_not_connect_to_itself_and_keeps_only_a_port_that_it_has_named() {
+    for (local, is_kept) in [(None, false), (Some(address("127.0.0.1:9")), true)] {
+        let Pair { mut network, client, .. } = pair(1);
+        let next = address(&format!("127.0.0.1:{}", network.local_address(client).port() + 1));
+        let [id, other] = [(); 2].map(|()| network.open(CLIENT, Family::V4, Protocol::Tcp));
+        if let Some(local) = local {
+            network.bind(id, local).unwrap();
+        }
+
+        network.connect(id, next).unwrap_err();
+        let used = network.local_address(id);
+        assert_ne!(used, next);
+        network.disconnect(id);
+        assert_eq!(network.bind(other, used).is_err(), is_kept);
+    }
+}
+
+#[test]
+fn only_loopback_has_ipv6() {
+    let Pair { mut network, .. } = pair(1);
+    let id = network.open(CLIENT, Family::V6, Protocol::Udp);
+    assert_eq!(network.connect(id, address("[2001:db8::1]:53")), Err(SocketError::Unreachable));
+}
+
+#[test]
+fn only_the_first_write_of_a_connection_does_not_count_for_a_storm() {
+    let Pair { mut network, client, .. } = pair(1);
+    while !network.storms.is_storm(network.now) {
+        network.storms.count(1 << 20, false, network.now);
+    }
+    while network.storms.is_storm(network.now) {
+        network.wait(SECOND / MESSAGES_PER_SECOND_MAX);
+    }
+
+    let results = [(); 3].map(|()| network.send(client, b"a", None));
+    assert_eq!(results, [Ok(1), Ok(1), Err(SocketError::Storm)]);
+}

@@ -146,3 +146,20 @@ fn a_datagram_overtakes_one_that_is_held_back() {
     network.wait(SECOND);
     assert_eq!(network.read(receiver).unwrap(), b"b");
 }
+
+#[test]
+fn a_sender_hears_its_own_multicast_unless_it_opts_out() {
+    let group = address("239.1.1.1:80");
+    for loops_multicast in [true, false] {
+        let Pair { mut network, .. } = pair(1);
+        let members = [CLIENT, SERVER].map(|host| network.udp(host, "0.0.0.0:80"));
+        for id in members {
+            let groups = [group.ip()].into();
+            network.set_options(id, Options { groups, loops_multicast, ..Options::default() });
+        }
+
+        network.send(members[0], b"a", Some(group)).unwrap();
+        network.wait(MOMENT);
+        assert_eq!(members.map(|id| network.drain(id)), [loops_multicast.into(), 1]);
+    }
+}

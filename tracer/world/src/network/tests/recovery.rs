@@ -159,3 +159,65 @@ fn a_new_connection_replaces_a_forgotten_one_and_ignores_its_late_segments() {
     }
     assert_eq!(network.read(accepted), Err(SocketError::WouldBlock));
 }
+
+#[test]
+fn a_segment_outside_the_stream_and_an_old_reset_are_ignored() {
+    let Pair { mut network, client, server, .. } = pair(1);
+    network.set_capturing(true);
+    network.send(client, b"a", None).unwrap();
+    let (_, packet) = network.take_captured().remove(0);
+    let Body::Tcp(Segment { sequence, .. }) = packet.body else { panic!("{packet:?}") };
+    network.wait(SECOND);
+
+    let far = sequence + (1 << 30);
+    for (sequence, rst) in [(sequence, true), (far, true), (far, false), (1, false)] {
+        let body = Body::Tcp(Segment { sequence, rst, fin: !rst, ..Segment::default() });
+        network.deliver(Packet { body, ..packet });
+        assert_eq!(network.status(server).state, TcpState::Established);
+        assert_eq!(network.next_event(), None);
+    }
+}
+
+#[test]
+fn a_peer_that_talks_but_acknowledges_nothing_does_not_delay_a_retransmission() {
+    let Pair { mut network, client, server, .. } = pair(1);
+    network.lose(client, b"a");
+    for _ in 0..50 {
+        network.send(server, b"b", None).unwrap();
+        network.wait(MOMENT);
+    }
+    assert_eq!(network.read(server).unwrap(), b"a");
+}
+
+#[test]
+fn the_user_timeout_ends_the_wait_for_a_full_window() {
+    let Pair { mut network, client, .. } = pair(1);
+    network.set_options(client, Options { user_timeout: Some(5 * SECOND), ..Options::default() });
+    network.send(client, &vec![0; 1 << 20], None).unwrap();
+    network.wait(6 * SECOND);
+
+    assert_eq!(network.take_error(client), Some(SocketError::TimedOut));
+    assert_eq!(network.status(client).unacknowledged, 0);
+}
+
+#[test]
+fn a_window_reopens_once_half_of_the_buffer_is_read() {
+    let Pair { mut network, client, server, .. } = pair(1);
+    let buffer = Options::default().receive_buffer;
+    network.send(client, &vec![0; 2 * buffer], None).unwrap();
+    network.wait(60 * SECOND);
+
+    for (read, unread) in [(buffer / 2 - 1, buffer / 2 + 1), (1, buffer)] {
+        network.receive(server, read, false).unwrap();
+        network.wait(MOMENT);
+        assert_eq!(network.status(server).unread, unread);
+    }
+}
+
+#[test]
+fn the_handshake_gives_the_first_round_trip_time() {
+    let Pair { mut network, .. } = pair(1);
+    network.wait(SECOND);
+    let client = network.dial();
+    assert!(network.status(client).round_trip < MILLISECOND);
+}
