@@ -184,6 +184,9 @@ fn headline(run: &Run) -> String {
     let checked = run.verdicts().len();
 
     match (run.verdicts(), count(Verdict::is_violated), count(Verdict::is_unknown)) {
+        (_, 0, _) if run.about.inconclusive && run.about.has_defect => {
+            "The run has failed".to_owned()
+        }
         (_, 0, _) if run.about.inconclusive => "The run is inconclusive".to_owned(),
         ([only], ..) => {
             format!("{}: {}", only.guarantee.replace('_', " "), only.checked.verdict.word())

@@ -73,6 +73,8 @@ pub(crate) struct Metadata {
     pub(crate) variant: Option<String>,
     /// Whether the run has failed in such a way that it shows no guarantee to hold.
     pub(crate) inconclusive: bool,
+    /// Whether the system is to blame for that, and not the test.
+    pub(crate) has_defect: bool,
     /// Whether the workload has checks of its own, so that only the runner has verdicts.
     pub(crate) own_checks: bool,
     /// The time at which the run was stopped before its end.

@@ -96,12 +96,13 @@ pub(super) const ALL: &[Entry] = &[
     },
     Entry {
         name: "answers_again",
-        summary: "After all faults have healed, every node serves reads again.",
+        summary: "After all faults have healed, the cluster and each of its nodes serve again.",
         definition: "The last final read of each node has succeeded. A client repeats a final \
-            read until then, or gives up.",
+            read until then, or gives up. In a run, the cluster must also have a leader, if it has \
+            that role, and answer each kind of operation, within `recovery_timeout`.",
         source: STRICT,
         needs: "A final read at each node.",
-        evidence: "The first and the last attempt to read.",
+        evidence: "The first and the last attempt to read, or the last operation that failed.",
     },
     Entry {
         name: "consistent_log",
@@ -142,7 +143,7 @@ pub(super) const ALL: &[Entry] = &[
         definition: "The last final read of a key at a node has every append that this node \
             acknowledged. A register that this node has written is not empty there. \
             The check does not ask for replication, so a totally available system \
-            satisfies it.",
+            satisfies it. In a run, the nodes that serve answer for those that no longer do.",
         source: STRICT,
         needs: "A final read of each key at each node that acknowledged a write of it.",
         evidence: "The transaction, and the final read that lacks its write.",

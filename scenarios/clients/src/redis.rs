@@ -1,8 +1,8 @@
 //! Client of Redis. With Sentinel it follows "Sentinel client spec" of the Redis documentation: it
 //! asks for the primary whenever it connects, and verifies the role there.
 //!
-//! The queue is a list that rotates: an element stays in it until its ack. A log is a stream, and a
-//! lock a key that expires.
+//! The queue is a list that rotates: an element stays in it until its ack, and a key that expires
+//! marks it as lent. A log is a stream, and a lock is such a key, too.
 
 use anyhow::{Context as _, bail, ensure};
 use async_trait::async_trait;
@@ -24,6 +24,13 @@ const CAS: &str = "if (redis.call('GET', KEYS[1]) or 'none') ~= ARGV[1] then ret
 const LOCK: &str = "return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) \
                     and redis.call('INCR', KEYS[2])";
 const UNLOCK: &str = "if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('DEL', KEYS[1]) end";
+// A loan lasts a second. If more is left of it, the clock has gone back.
+const DEQUEUE: &str = "for _ = 1, redis.call('LLEN', KEYS[1]) do \
+                       local element = redis.call('RPOPLPUSH', KEYS[1], KEYS[1]) \
+                       local loan = KEYS[1] .. '/' .. redis.sha1hex(element) \
+                       local left = redis.call('PTTL', loan) \
+                       if left < 0 or left > 1000 then \
+                       redis.call('SET', loan, '', 'PX', 1000) return element end end";
 const SEND: &str = "local offset = redis.call('XLEN', KEYS[1]) \
                     redis.call('XADD', KEYS[1], '1-' .. offset, 'msg', ARGV[1]) return offset";
 
@@ -137,7 +144,7 @@ impl Connection for Redis {
             Request::Enqueue { element } => {
                 self.run(cmd("LPUSH").arg((QUEUE, text(element)))).await?
             }
-            Request::Dequeue => self.fetch(cmd("RPOPLPUSH").arg((QUEUE, QUEUE))).await?,
+            Request::Dequeue => self.fetch(cmd("EVAL").arg((DEQUEUE, 1, QUEUE))).await?,
             Request::Ack { element } => {
                 self.run(cmd("LREM").arg((QUEUE, 1, text(element)))).await?
             }

@@ -1,9 +1,15 @@
 //! The events in which the nemesis has recorded its faults, as checks, reports and the search read
 //! them.
 
-use checker::{NodeEvent, NodeEventKind};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use checker::{NodeEvent, NodeEventKind, Operation};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+
+use crate::units::nanoseconds;
 
 /// The step that a fault has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,5 +73,35 @@ impl<'a> FaultEvent<'a> {
     pub(crate) fn nodes_of(self, target: &str) -> Option<Vec<u64>> {
         let ids = self.roles.get(target)?.as_array()?;
         Some(ids.iter().filter_map(Value::as_u64).collect())
+    }
+}
+
+/// The time from the first to the last event of each fault that has fired, by its index.
+pub(crate) struct FaultPeriods(pub(crate) BTreeMap<usize, Range<u64>>);
+
+impl FaultPeriods {
+    /// Time for which a fault may act after its last event. That of a restart precedes the kill.
+    pub(crate) const LAG: Duration = Duration::from_secs(1);
+
+    pub(crate) fn of(events: &[NodeEvent]) -> Self {
+        let mut periods = BTreeMap::new();
+        for FaultEvent { index, time, .. } in events.iter().filter_map(FaultEvent::of) {
+            periods.entry(index).or_insert(time..time).end = time;
+        }
+        Self(periods)
+    }
+
+    /// The end of the last fault, in nanoseconds. `None` if none has fired.
+    pub(crate) fn end(&self) -> Option<u64> {
+        self.0.values().map(|period| period.end).max()
+    }
+
+    /// Whether a fault, or the time `aftermath` that follows it, overlaps the time from the request
+    /// of `first` to the reply of `last`.
+    pub(crate) fn disturb(&self, first: &Operation, last: &Operation, aftermath: Duration) -> bool {
+        self.0.values().any(|period| {
+            first.invocation().time <= period.end + nanoseconds(aftermath)
+                && last.completion().is_none_or(|reply| period.start <= reply.time)
+        })
     }
 }

@@ -15,6 +15,7 @@ mod cause;
 mod effect;
 mod ending;
 pub mod fit;
+mod progress;
 mod promises;
 pub mod repeat;
 pub mod result;
@@ -143,15 +144,17 @@ impl Run {
             scenario: &self.scenario,
             record: &self.record,
             cluster: &*self.cluster,
+            ending,
             damaged: &self.damaged,
             seed: self.seed,
         };
-        let failures = phase.run(ending).await;
+        let mut failures = phase.run().await;
 
         // If the scenario does not expect recovery, only the verdict on that guarantee counts.
-        if self.scenario.must_recover() {
-            self.failures.extend(failures);
+        if !self.scenario.must_recover() {
+            failures.retain(|failure| failure.violates_answers_again(&self.scenario));
         }
+        self.failures.extend(failures);
     }
 
     /// Ends the run before its phases are over. The result has what has happened so far, and no

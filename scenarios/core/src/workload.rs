@@ -209,6 +209,12 @@ pub trait Generator: Send {
         None
     }
 
+    /// If the workload has streams: the next request of one that has yet to deliver the last
+    /// acknowledged write. The end of a run follows it before and after a probe.
+    fn catch_up(&mut self) -> Option<Invocation> {
+        None
+    }
+
     /// The reads that show all data of one node, with the keys of the probes.
     fn final_reads(&mut self, _probed: &[String]) -> Vec<Invocation> {
         Vec::new()

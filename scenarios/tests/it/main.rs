@@ -21,6 +21,7 @@ mod points;
 mod program;
 mod project;
 mod reach;
+mod recovery;
 mod replay;
 mod runner;
 mod safety;

@@ -44,6 +44,8 @@ fn bank_finds_its_bugs() {
         ("overdraws", "negative-balance"),
         ("torn-read", "wrong-total"),
         ("forgets-transfer", "but the transfers leave"),
+        ("invents-balances", "do not explain"),
+        ("refuses-transfer", "which had at least"),
     ];
     finds("bank", &bugs);
 }
@@ -56,6 +58,7 @@ fn queue_finds_its_bugs() {
         ("invents-element", "which no client enqueued"),
         ("never-redelivers", "never delivered again"),
         ("ignores-ack", "again, after its ack"),
+        ("lends-to-all", "although it was lent"),
     ];
     finds("queue", &bugs);
 }
@@ -69,6 +72,7 @@ fn lock_finds_its_bugs() {
         ("old-token", "the token went back"),
         ("no-tokens", "no fencing token told them apart"),
         ("never-expires", "nobody got it"),
+        ("ignores-unlock", "it was still refused"),
     ];
     finds("lock", &bugs);
 }

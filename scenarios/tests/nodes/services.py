@@ -15,6 +15,8 @@ def bug(name, every=1):
 def transfer(to, amount, **request):
     if balances[request["from"]] < amount and not bug("overdraws"):
         return {"done": False}
+    if bug("refuses-transfer", 20):
+        return {"done": False}
     if not bug("forgets-transfer", 20):
         balances[request["from"]] -= amount
         balances[to] += amount
@@ -22,6 +24,8 @@ def transfer(to, amount, **request):
 
 
 def read(accounts):
+    if bug("invents-balances", 20):
+        return {"value": [500, 0, 0, 0, 0]}
     return {"value": [balances[account] + bug("torn-read", 50) for account in accounts]}
 
 
@@ -34,7 +38,7 @@ def dequeue():
     ready = [element for element in due if due[element] <= time.monotonic()]
     if bug("invents-element", 20):
         return {"element": -1}
-    if ready:
+    if ready and not bug("lends-to-all"):
         due[ready[0]] = time.monotonic() + (9999 if bug("never-redelivers") else 3)
     return {"element": ready[0] if ready else None}
 
@@ -53,6 +57,8 @@ def lock(key, owner, lease_ms):
 
 
 def unlock(key, owner):
+    if bug("ignores-unlock"):
+        return
     if key in locks and (locks[key][0] == owner or bug("unlocks-any")):
         del locks[key]
 

@@ -271,6 +271,11 @@ impl RunRecorder {
         look(&self.state.lock().history)
     }
 
+    /// Looks at the events so far.
+    pub(crate) fn with_events<T>(&self, look: impl FnOnce(&[NodeEvent]) -> T) -> T {
+        look(&self.state.lock().events)
+    }
+
     /// Takes the whole record: the history and the nodes' events, both in the order of their
     /// indexes.
     #[must_use]

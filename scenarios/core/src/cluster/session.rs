@@ -44,10 +44,8 @@ impl Session {
         seed: u64,
     ) -> Self {
         let workload = &scenario.workload;
-        let client = Box::new(DeadlineGuard { client, deadline: workload.deadline });
-
         Self {
-            client: workload.kind.adapt(client, &record.shared),
+            client: adapted(client, &scenario, &record),
             generator: workload.kind.generator(record.shared.clone(), workload.is_reader(session)),
             rng: stream(seed, "session", session),
             client_id: ClientId { session, process: session },
@@ -74,6 +72,11 @@ impl Session {
     /// Replaces the client by one that wraps it, outside of every deadline.
     pub(crate) fn wrap_client(self, wrap: impl FnOnce(Box<dyn Client>) -> Box<dyn Client>) -> Self {
         Self { client: wrap(self.client), ..self }
+    }
+
+    /// Continues with another client.
+    pub(crate) fn reconnect(&mut self, client: Box<dyn Client>) {
+        self.client = adapted(client, &self.scenario, &self.record);
     }
 
     /// Performs operations until the workload is over: those of the script if there is one,
@@ -130,7 +133,7 @@ impl Session {
             }
 
             // A skipped operation is drawn, too, so that the later ones stay the same.
-            let invocation = self.generator.next(&mut self.rng);
+            let invocation = self.draw();
             if self.record.shared.breakdown().is_some() {
                 return;
             }
@@ -173,6 +176,19 @@ impl Session {
         self.perform(&invocation.expect("only a workload with scripts gets one")).await;
     }
 
+    /// Draws the next operation.
+    pub(crate) fn draw(&mut self) -> Invocation {
+        self.generator.next(&mut self.rng)
+    }
+
+    /// Performs an operation, and leaves it out of the history.
+    pub(crate) async fn perform_unrecorded(&mut self, invocation: &Invocation) -> Completion {
+        self.client.prepare().await;
+        let completion = self.client.invoke(invocation).await;
+        self.generator.observe(invocation, &completion);
+        completion
+    }
+
     /// Performs and records an operation. Returns its outcome and its result.
     pub(crate) async fn perform(&mut self, invocation: &Invocation) -> Completion {
         self.client.prepare().await;
@@ -187,6 +203,12 @@ impl Session {
         }
         completion
     }
+}
+
+/// Gives a client its deadline, and fits it to the workload.
+fn adapted(client: Box<dyn Client>, scenario: &Scenario, record: &RunRecorder) -> Box<dyn Client> {
+    let client = Box::new(DeadlineGuard { client, deadline: scenario.workload.deadline });
+    scenario.workload.kind.adapt(client, &record.shared)
 }
 
 /// A client that panics instead of missing its deadline.

@@ -257,6 +257,9 @@ struct VerdictFile<'a> {
     variant: Name,
     /// Whether the failures leave no guarantee shown.
     inconclusive: bool,
+    /// Whether one of them is a defect of the system.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_defect: bool,
     /// Whether the workload has checks of its own, which the checker cannot repeat.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     own_checks: bool,
@@ -347,6 +350,7 @@ impl<'a> VerdictFile<'a> {
                 .flat_map(|statistics| statistics.lines())
                 .collect(),
             inconclusive: !scenario.profile().checks_node_state && !report.failures.is_empty(),
+            has_defect: report.failures.iter().any(|failure| !failure.is_vacuous()),
             own_checks: !scenario.workload.kind.fits_the_checker(),
             stopped_at: result.stopped_at.map(|time| HumanDuration(time).to_string()),
             seed: report.seed,

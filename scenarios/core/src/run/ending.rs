@@ -1,12 +1,16 @@
 //! The end of every run, after the last fault has healed. It makes losses visible.
 //!
 //! 1. The system comes to rest.
-//! 2. A write to each shard, until it is `ok`, shows that the shard works again.
+//! 2. A write to each shard, until it is `ok`, shows that the shard works again. Open streams
+//!    must deliver such a write.
 //! 3. Each node that should serve is asked for all data.
+//! 4. The other kinds of operations show that they work again (`ending/revival.rs`).
 //!
 //! If the system file allows stale reads, a node may lack data that it is about to get. So the
 //! reads are repeated while something is missing. An eventually consistent workload instead gives
 //! the nodes a fixed time to converge, as in Maelstrom.
+
+mod revival;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -21,6 +25,7 @@ use rand::seq::SliceRandom as _;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+pub(super) use self::revival::works_again;
 use super::result::Failure;
 use crate::cluster::record::RunRecorder;
 use crate::cluster::session::Session;
@@ -53,6 +58,12 @@ pub trait Ending: Sync {
         Ok(vec![(0, "probe".to_owned())])
     }
 
+    /// Looks for the leaders again. Returns whether one has changed, so that new clients would be
+    /// bound to other nodes.
+    async fn has_new_leader(&self) -> bool {
+        false
+    }
+
     /// Records the final state, after the final reads. `has_recovered` tells whether these have
     /// succeeded. Returns what is wrong with the cluster.
     async fn inspect(&self, _record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {
@@ -65,6 +76,7 @@ pub(super) struct FinalPhase<'a> {
     pub(super) scenario: &'a Arc<Scenario>,
     pub(super) record: &'a Arc<RunRecorder>,
     pub(super) cluster: &'a dyn Cluster,
+    pub(super) ending: &'a dyn Ending,
     /// Hosts that may refuse to run, because a bit of their data has flipped.
     pub(super) damaged: &'a BTreeSet<Endpoint>,
     pub(super) seed: u64,
@@ -93,21 +105,29 @@ struct Agreement {
 
 impl FinalPhase<'_> {
     /// Returns what has not worked in time.
-    pub(super) async fn run(&self, ending: &dyn Ending) -> Vec<Failure> {
+    pub(super) async fn run(&self) -> Vec<Failure> {
         let workload = &self.scenario.workload;
-        let probes = match ending.settle(self.record).await {
+        let probes = match self.ending.settle(self.record).await {
             Ok(probes) => probes,
             Err(failure) => return vec![failure],
         };
 
         let mut failures = Vec::new();
+        let mut sessions = Vec::new();
+        let mut is_readable = true;
         if workload.kind.has_final_reads() {
-            let mut sessions = self.sessions().await;
+            sessions = self.sessions().await;
             self.record.note(None, NodeEventKind::other("healed", []));
             if workload.kind.is_eventual() {
                 sleep(workload.convergence).await;
             } else {
                 failures = self.probe(&mut sessions, &probes).await;
+            }
+
+            // A stream that has caught up must also deliver what is written afterwards.
+            if failures.is_empty() && self.follow_streams(&mut sessions).await {
+                failures = self.probe(&mut sessions, &probes).await;
+                self.follow_streams(&mut sessions).await;
             }
 
             // The last writes, and the probes, may need this time to reach all nodes.
@@ -117,15 +137,52 @@ impl FinalPhase<'_> {
             }
 
             let probed: Vec<String> = probes.into_iter().map(|(_, key)| key).collect();
-            let unreadable = self.read_in_rounds(sessions, &probed).await.err();
+            let unreadable = self.read_in_rounds(&mut sessions, &probed).await.err();
+            is_readable = unreadable.is_none();
+
             // Without events, the check `answers_again` tells of this, and names the node.
             if failures.is_empty() && self.scenario.variant().events.is_some() {
                 failures.extend(unreadable.map(Failure::from));
             }
         }
 
-        failures.extend(ending.inspect(self.record, failures.is_empty()).await);
+        failures.extend(self.ending.inspect(self.record, failures.is_empty()).await);
+
+        // Nodes with events would report writes that the history lacks.
+        if failures.is_empty() && is_readable && self.scenario.variant().events.is_none() {
+            failures.extend(self.revive(sessions).await);
+        }
         failures
+    }
+
+    /// If only the leaders serve and one has changed, binds the sessions to the present ones. An
+    /// election may well come after the last fault. Returns whether it has done so.
+    async fn follow_leaders(&self, sessions: &mut [Session]) -> bool {
+        let has_moved = self.scenario.variant().client().serves == Some(Serves::Leader)
+            && self.ending.has_new_leader().await;
+        if has_moved {
+            for session in sessions {
+                session.reconnect(self.cluster.client(session.number()));
+            }
+        }
+        has_moved
+    }
+
+    /// Lets the stream of each session catch up. Returns `false` if the workload has no streams.
+    async fn follow_streams(&self, sessions: &mut Vec<Session>) -> bool {
+        if sessions.iter_mut().all(|session| session.generator.catch_up().is_none()) {
+            return false;
+        }
+
+        let patience = self.scenario.claims().recovery;
+        let streams = std::mem::take(sessions).into_iter().map(|mut session| {
+            self.on_machine_of(session.number(), async move {
+                catch_up(&mut session, patience).await;
+                session
+            })
+        });
+        *sessions = join_all(streams).await;
+        true
     }
 
     /// A session for each node that should serve. Their order differs between seeds, so that no
@@ -194,6 +251,7 @@ impl FinalPhase<'_> {
                     break;
                 }
                 sleep(RETRY_AFTER).await;
+                self.follow_leaders(sessions).await;
             }
         }
         failures
@@ -218,7 +276,7 @@ impl FinalPhase<'_> {
     /// Reads all data at each node, until nothing is missing or waiting no longer helps.
     async fn read_in_rounds(
         &self,
-        mut sessions: Vec<Session>,
+        sessions: &mut Vec<Session>,
         probed: &[String],
     ) -> Result<(), Unreadable> {
         let workload = &self.scenario.workload;
@@ -227,7 +285,8 @@ impl FinalPhase<'_> {
         let mut agreement: Option<Agreement> = None;
 
         loop {
-            let rounds = sessions.into_iter().map(|mut session| {
+            let is_in_time = self.record.now() < give_up_at;
+            let rounds = std::mem::take(sessions).into_iter().map(|mut session| {
                 let probed = probed.to_vec();
                 let timeout = workload.recovery_timeout;
                 self.on_machine_of(session.number(), async move {
@@ -236,7 +295,13 @@ impl FinalPhase<'_> {
                 })
             });
             let answers: Vec<Answers>;
-            (sessions, answers) = join_all(rounds).await.into_iter().unzip();
+            (*sessions, answers) = join_all(rounds).await.into_iter().unzip();
+            if answers.iter().any(Result::is_err)
+                && is_in_time
+                && self.follow_leaders(sessions).await
+            {
+                continue;
+            }
             let mut answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
 
             let now = self.record.now();
@@ -291,6 +356,31 @@ impl FinalPhase<'_> {
         let task = self.cluster.spawn(session, work).await;
         task.await.expect("a final session does not panic");
         reported.await.expect("a final session reports")
+    }
+}
+
+/// Follows a stream until it has caught up, or has stood still for `patience`. The checks of the
+/// workload judge that.
+async fn catch_up(session: &mut Session, patience: Duration) {
+    // A wrong stream may move for ever, and never arrive.
+    let give_up_at = session.now() + 3 * patience;
+    let mut last_request = None;
+    let mut moved_at = session.now();
+
+    while let Some(request) = session.generator.catch_up() {
+        if last_request.is_some() {
+            sleep(RETRY_AFTER).await;
+        }
+        let asked_at = session.now();
+        session.perform(&request).await;
+
+        if last_request.as_ref() != Some(&request) {
+            last_request = Some(request);
+            moved_at = session.now();
+        }
+        if asked_at >= give_up_at.min(moved_at + patience) {
+            return;
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use std::ops::Range;
 use checker::{Event, EventKind, Gap, Guarantee, NodeEvent};
 
 use crate::cluster::record::RunRecorder;
-use crate::fault_event::FaultEvent;
+use crate::fault_event::FaultPeriods;
 use crate::run::result::Failure;
 use crate::spec::scenario::{Expectation, Fault, Scenario};
 use crate::units::nanoseconds;
@@ -35,7 +35,7 @@ pub(super) fn check(
         return None;
     }
 
-    let periods = periods(events);
+    let FaultPeriods(periods) = FaultPeriods::of(events);
     periods.iter().find_map(|(index, period)| {
         let overlaps =
             |other: &Range<u64>| other.start < period.end && other.end + RECOVERY_NS > period.start;
@@ -93,7 +93,7 @@ pub(super) fn check_outages(
         return None;
     }
 
-    let periods = periods(events);
+    let FaultPeriods(periods) = FaultPeriods::of(events);
     let hooks = scenario.sut.hooks;
     let timeout_ns = nanoseconds(scenario.workload.availability_timeout);
     let harmless_ns = nanoseconds(hooks.outage_max(scenario, &[])?);
@@ -124,13 +124,4 @@ pub(super) fn check_outages(
         );
         Some(Failure::BrokenPromise { what })
     })
-}
-
-/// The time from the first to the last event of each fault that has fired, by its index.
-fn periods(events: &[NodeEvent]) -> BTreeMap<usize, Range<u64>> {
-    let mut periods = BTreeMap::new();
-    for FaultEvent { index, time, .. } in events.iter().filter_map(FaultEvent::of) {
-        periods.entry(index).or_insert(time..time).end = time;
-    }
-    periods
 }

@@ -8,17 +8,19 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Once};
 use std::thread;
 
-use checker::{History, outcome};
+use checker::maelstrom::Promise;
+use checker::{History, Verdict, outcome};
 
 use super::backend::Backend;
 use super::result::{Failure, RunResult, SeedReport};
 use super::statistics::Statistics;
-use super::{cause, survey};
+use super::{cause, progress, survey};
 use crate::error::Error;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::workload::Check;
 use crate::workload::check::{RunRecord, UnknownReason};
+use crate::workload::limits::PROGRESS;
 
 /// A scenario under one variant, with the seeds to run.
 #[derive(Clone, Debug)]
@@ -132,6 +134,9 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
                 UnknownReason::BadHistory(why) => Failure::BadHistory { why: why.to_string() },
                 UnknownReason::Broken(breakdown) => Failure::from(&breakdown),
             })?,
+            None if check == PROGRESS && statistics.operations > 0 => {
+                progress::check(scenario, history, events)
+            }
             None if check.is_limit() => statistics.check(check, scenario, history),
             None if check == Check::ASSERTIONS && result.assertions.count() == 0 => continue,
             None if check == Check::ASSERTIONS => result.assertions.verdict(),
@@ -143,11 +148,41 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
     }
     report.verdicts = verdicts;
     report.statistics = Some(statistics);
+    judge_stuck_cluster(scenario, history, report);
 
     let gaps = checker::gaps(history, events);
     report.failures.extend(super::promises::check_outages(scenario, &gaps, events));
     report.longest_gap = gaps.into_iter().max_by_key(|gap| gap.waited_ns);
     Ok(())
+}
+
+/// Turns the failure of a cluster that has not recovered into the verdict on `answers_again`.
+fn judge_stuck_cluster(scenario: &Scenario, history: &History, report: &mut SeedReport) {
+    let is_stuck = |failure: &mut Failure| failure.violates_answers_again(scenario);
+    let stuck: Vec<Failure> = report.failures.extract_if(.., is_stuck).collect();
+    let Some(stuck) = stuck.first() else { return };
+
+    // A node that has exited, or a fault that was not healed, is the cause and says more.
+    let is_cause = |failure: &Failure| {
+        matches!(
+            failure,
+            Failure::NodeStopped { .. } | Failure::FaultFailed { .. } | Failure::Broken { .. }
+        )
+    };
+    if report.failures.iter().any(is_cause) {
+        return;
+    }
+
+    let last_failed = history.operations().iter().rfind(|operation| !operation.is_ok());
+    for (check, verdict) in &mut report.verdicts {
+        if *check != Check::from(Promise::AnswersAgain) {
+            continue;
+        }
+        match verdict {
+            Verdict::Violated(evidence) => evidence.why = format!("{}; {stuck}", evidence.why),
+            _ => *verdict = Verdict::Violated(history.evidence(stuck.reason(), last_failed)),
+        }
+    }
 }
 
 /// Does the work of a run on a further thread, for a backend that changes its thread for good. A

@@ -1,7 +1,5 @@
 //! The statistics of a run, as Maelstrom defines them, and the verdicts on their limits.
 
-use std::collections::BTreeMap;
-
 use checker::maelstrom::stable_latencies;
 use checker::outcome::Data;
 use checker::text::{counted, printable, seconds, shortened};
@@ -10,17 +8,14 @@ use serde::Serialize;
 
 use crate::cluster::messages::LogLine;
 use crate::problem::listed;
-use crate::spec::scenario::{Expectation, Scenario};
+use crate::spec::scenario::Scenario;
 use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::Check;
-use crate::workload::limits::{AVAILABILITY, LATENCY, Limits, MESSAGES, OUTAGE, PROGRESS};
+use crate::workload::limits::{AVAILABILITY, LATENCY, Limits, MESSAGES, OUTAGE};
 
 /// The quantiles of the stable latency that are reported, with their names.
 const QUANTILES: [(f64, &str); 5] =
     [(0.0, "min"), (0.5, "median"), (0.95, "p95"), (0.99, "p99"), (1.0, "max")];
-
-/// Number of refusals that may all be right, such as those of a `cas` that finds another value.
-const REFUSALS_MAX: usize = 10;
 
 /// What Python, Java, Ruby and Rust print when a thread dies.
 const CRASHES: [&str; 5] = [
@@ -116,13 +111,6 @@ impl Statistics {
         let limits = scenario.limits;
         let operations = of_workload(scenario, history);
         let violation = match limit {
-            PROGRESS => match never_ok(history, &operations) {
-                // Such a scenario may leave a correct system no chance.
-                Some(Violation { why, .. }) if scenario.expected(PROGRESS) == Expectation::Any => {
-                    return Verdict::unknown(why);
-                }
-                violation => violation,
-            },
             AVAILABILITY => self.unavailable(limits, history, &operations),
             MESSAGES => self.too_many_messages(limits),
             LATENCY if has_stable_latencies(scenario) => {
@@ -269,7 +257,7 @@ fn outage(
 }
 
 /// Whether an operation is a read, or a transaction of nothing but reads.
-fn only_reads(scenario: &Scenario, operation: &Operation) -> bool {
+pub(super) fn only_reads(scenario: &Scenario, operation: &Operation) -> bool {
     let mut functions = scenario.workload.kind.messages().iter().map(|message| message.function);
     let is_read_step =
         |step: &Value| step.as_list().and_then(|parts| parts.first()?.as_str()) == Some("r");
@@ -283,37 +271,9 @@ fn percent(share: f64) -> String {
     format!("{}%", (share * 1e4 + 1e-6).floor() / 100.0)
 }
 
-fn error(history: &History, operation: &Operation) -> String {
+/// The error of an operation, for a sentence.
+pub(super) fn error(history: &History, operation: &Operation) -> String {
     let (_, completion) = history.events(operation);
     let error = completion.and_then(|completion| completion.error);
     printable(&error.unwrap_or_default()).into_owned()
-}
-
-/// Finds a kind of operation that has never succeeded.
-fn never_ok<'h>(history: &History, operations: &[&'h Operation]) -> Option<Violation<'h>> {
-    let mut by_function: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
-    for operation in operations.iter().filter(|operation| !operation.is_final()) {
-        by_function.entry(operation.f()).or_default().push(operation);
-    }
-
-    by_function.into_iter().find_map(|(function, attempts)| {
-        // A few attempts may all have met a fault. A final read then shows that reads work.
-        let works_in_the_end = || {
-            history
-                .operations()
-                .iter()
-                .any(|other| other.f() == function && other.is_final() && other.is_ok())
-        };
-        let may_be_right = attempts.len() < REFUSALS_MAX
-            && (attempts.iter().all(|attempt| attempt.refusal().is_some()) || works_in_the_end());
-        if may_be_right || attempts.iter().any(|attempt| attempt.is_ok()) {
-            return None;
-        }
-
-        let last = *attempts.last()?;
-        let attempts = counted(attempts.len(), "attempt");
-        let error = error(history, last);
-        let why = format!("no {function} has succeeded in {attempts}; the last error is: {error}");
-        Some(Violation { why, proof: Some(last) })
-    })
 }

@@ -299,9 +299,11 @@ impl Shrinker<'_> {
         let mut scenario = self.best;
         scenario.seed = Some(self.seed);
 
-        // The file is about one symptom, so it allows whatever else its run violates.
+        // A file of the simulator expects its symptom, and so allows whatever else its run
+        // violates. That of a user becomes a regression test, in which every promise must count.
+        let expects_symptom = from.profile().is_built_in;
         for (check, verdict) in &self.report.verdicts {
-            if !verdict.holds() && is_side_effect(*check, &self.symptom) {
+            if expects_symptom && !verdict.holds() && is_side_effect(*check, &self.symptom) {
                 let expected = scenario.expect.entry(from.variant).or_default();
                 expected.entry(*check).or_insert(Expectation::Any);
             }

@@ -2,15 +2,18 @@
 //!
 //! An account that no transfer has touched has [`OPENING_BALANCE`], so a bank needs no setup.
 
+mod balances;
+
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use checker::registry::Entry;
 use checker::{Guarantee, History, Operation, Value, Verdict, invariants};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge, node_of};
+use self::balances::{Bounds, no_invented_balance, truthful_refusals};
+use super::check::{Check, Claims, Judge, node_of};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting};
 use super::{Function, Generator, Invocation, Shared, Workload};
@@ -40,6 +43,27 @@ const MESSAGES: &[Message] = &[
         },
     ),
 ];
+
+const NO_INVENTED_BALANCE: Entry = Entry {
+    name: "no_invented_balance",
+    summary: "A read may be stale, but the transfers explain its balances.",
+    definition: "Each balance of a read is within the range that the transfers until its reply \
+        allow. If the system promises the order of real time, all balances fit one moment: the \
+        transfers that were acknowledged before it count, and those still open may count.",
+    source: "Specific to Splitbrain.",
+    needs: "A run of the workload bank.",
+    evidence: "The read.",
+};
+
+const TRUTHFUL_REFUSALS: Entry = Entry {
+    name: "truthful_refusals",
+    summary: "A transfer is refused only if the balance is too low.",
+    definition: "At some moment between the request and the reply of a refused transfer, the \
+        other transfers may have left less than its amount in the account.",
+    source: "Specific to Splitbrain. It follows from strict serializability.",
+    needs: "A run of the workload bank.",
+    evidence: "The refused transfer.",
+};
 
 pub(super) struct Bank;
 
@@ -76,12 +100,22 @@ impl Workload for Bank {
         true
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
+    fn checks(&self, &claims: &Claims) -> Vec<Judge> {
         let total = Some(ACCOUNTS * OPENING_BALANCE);
         vec![
             Judge::new(Guarantee::NoLostWrite, |recorded| Ok(keeps_transfers(recorded.history))),
             Judge::of(invariants::Bank { total, allows_negative: false }),
+            Judge::new(Check::of(&NO_INVENTED_BALANCE), move |recorded| {
+                Ok(no_invented_balance(recorded.history, &claims))
+            }),
+            Judge::new(Check::of(&TRUTHFUL_REFUSALS), |recorded| {
+                Ok(truthful_refusals(recorded.history))
+            }),
         ]
+    }
+
+    fn explanations(&self) -> &'static [Entry] {
+        &[NO_INVENTED_BALANCE, TRUTHFUL_REFUSALS]
     }
 }
 
@@ -119,11 +153,12 @@ impl Generator for Teller {
 fn keeps_transfers(history: &History) -> Verdict {
     let reads = history.operations().iter().filter(|read| read.is_final() && read.is_ok());
     let last_reads: BTreeMap<_, _> = reads.map(|read| (read.node(), read)).collect();
+    let bounds = Bounds::last(history);
 
     for read in last_reads.values().copied() {
         let balances = read.output().and_then(Value::as_list).unwrap_or_default();
-        for (account, balance) in (0..).zip(balances.iter().filter_map(Value::as_i64)) {
-            let possible = possible_balances(history, account);
+        for (account, balance) in balances.iter().filter_map(Value::as_i64).enumerate() {
+            let possible = bounds.least[account]..=bounds.most[account];
             if possible.contains(&balance) {
                 continue;
             }
@@ -152,28 +187,4 @@ fn keeps_transfers(history: &History) -> Verdict {
 
 fn is_done(transfer: &Operation) -> bool {
     transfer.output() == Some(&true.into())
-}
-
-/// The final balances of an account that its transfers allow.
-fn possible_balances(history: &History, account: i64) -> RangeInclusive<i64> {
-    let mut least = OPENING_BALANCE;
-    let mut most = OPENING_BALANCE;
-
-    for transfer in history.operations() {
-        let change = match transfer.input().as_list() {
-            Some([Value::Int(from), _, Value::Int(amount)]) if *from == account => -amount,
-            Some([_, Value::Int(to), Value::Int(amount)]) if *to == account => *amount,
-            _ => continue,
-        };
-
-        if is_done(transfer) {
-            least += change;
-            most += change;
-        } else if !transfer.is_ok() && !transfer.is_failed() {
-            // The outcome is indeterminate, so the transfer only widens the range.
-            least += change.min(0);
-            most += change.max(0);
-        }
-    }
-    least..=most
 }

@@ -9,6 +9,7 @@ pub(super) mod entries;
 use std::cell::OnceCell;
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use checker::maelstrom::Promise;
 use checker::outcome::{self, Data};
@@ -37,7 +38,8 @@ const OF_LOSSES: [&str; 7] = [
 ];
 
 /// The checks that reads return nothing that no client has written.
-const OF_INVENTIONS: [&str; 3] = ["no_invented_value", "no_invented_element", "possible_counts"];
+const OF_INVENTIONS: [&str; 4] =
+    ["no_invented_balance", "no_invented_value", "no_invented_element", "possible_counts"];
 
 /// No check has this name.
 #[derive(Debug, thiserror::Error)]
@@ -141,10 +143,13 @@ impl Check {
                 other.name() == "no_lost_write"
             }
             "no_phantom" => OF_INVENTIONS.contains(&other.name()),
-            _ if other.name() == "bank" => self.level().is_some_and(|level| {
-                level.implies(Consistency::SnapshotIsolation)
-                    || level.implies(Consistency::RepeatableRead)
-            }),
+            "bank" => other.name() == "no_invented_balance",
+            _ if matches!(other.name(), "bank" | "no_invented_balance") => {
+                self.level().is_some_and(|level| {
+                    level.implies(Consistency::SnapshotIsolation)
+                        || level.implies(Consistency::RepeatableRead)
+                })
+            }
             _ => {
                 self.level().is_some() && (other.name() == "reads_own_writes" || self.covers(other))
             }
@@ -159,7 +164,13 @@ impl Check {
 
         match promise.name() {
             "no_phantom" => {
-                matches!(self.name(), "no_phantom" | "no_invented_element" | "possible_counts")
+                matches!(
+                    self.name(),
+                    "no_phantom"
+                        | "no_invented_balance"
+                        | "no_invented_element"
+                        | "possible_counts"
+                )
             }
             "no_lost_write" => matches!(self.name(), "no_lost_write" | "queue"),
             _ => self == promise,
@@ -172,6 +183,10 @@ impl Check {
         match other.name() {
             "no_lost_write" => OF_LOSSES.contains(&self.name()) || self.name() == "counter",
             "keeps_writes" => self.name() == "no_lost_write",
+            "no_invented_balance" | "truthful_refusals" => {
+                matches!(self.name(), "bank" | "no_lost_write")
+            }
+            "exclusive_delivery" => self.name() == "no_redelivery",
             "truthful_errors" => self.name() == "linearizable",
             _ => false,
         }
@@ -261,12 +276,18 @@ pub struct Claims {
     /// Whether the system promises `linearizable` or `strict-serializable`, and its file does not
     /// say that reads may be stale.
     pub forbids_stale_reads: bool,
+    /// Whether it promises that order at least for its writes.
+    pub has_real_time_order: bool,
     /// Whether the nodes record events.
     pub has_events: bool,
     /// Whether the clients use compare-and-set.
     pub has_cas: bool,
     /// The most by which a fault lets a clock run fast, in parts per million.
     pub drift_ppm: i64,
+    /// The time in which a write must reach every node, once the faults have ended.
+    pub recovery: Duration,
+    /// Whether a fault may end a connection without a word to its client.
+    pub drops_connections: bool,
 }
 
 /// What a run has recorded.
@@ -322,6 +343,11 @@ pub(super) fn calls_of(
     function: Function,
 ) -> impl DoubleEndedIterator<Item = &Operation> {
     history.operations().iter().filter(move |operation| operation.f() == function.name())
+}
+
+/// The time of an operation's completion, in nanoseconds. Without one, it never ends.
+pub(super) fn end_of(operation: &Operation) -> u64 {
+    operation.completion().map_or(u64::MAX, |completion| completion.time)
 }
 
 /// The node that has served an operation, for the sentence of a violation.

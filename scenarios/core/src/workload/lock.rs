@@ -20,10 +20,11 @@ use checker::{History, Operation, Value, Verdict};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Claims, Judge, calls_of};
+use super::check::{Check, Claims, Judge, RunRecord, calls_of, end_of};
 use super::protocol::{Key, Message};
 use super::settings::{ClientCapabilities, Setting};
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
+use crate::fault_event::FaultPeriods;
 use crate::units::nanoseconds;
 
 const LEASE: Duration = Duration::from_secs(2);
@@ -93,6 +94,17 @@ const LEASES_EXPIRE: Entry = Entry {
     evidence: "The last refused request.",
 };
 
+const UNLOCK_RELEASES: Entry = Entry {
+    name: "unlock_releases",
+    summary: "A lock is free once its holder has unlocked it.",
+    definition: "After an acknowledged unlock, the lock is not refused twice while nobody else \
+        holds it or asks for it. Each request without an outcome may have taken the lock, and so \
+        excuses this once. The time of a fault, and the second after it, is not judged.",
+    source: LEASES,
+    needs: NEEDS,
+    evidence: "The grant, its unlock, and both refusals.",
+};
+
 pub(super) struct Lock;
 
 impl Workload for Lock {
@@ -149,11 +161,12 @@ impl Workload for Lock {
                 Ok(of_each_lock(recorded.history, mutual_exclusion))
             }),
             Judge::new(Check::of(&LEASES_EXPIRE), |recorded| Ok(leases_expire(recorded.history))),
+            Judge::new(Check::of(&UNLOCK_RELEASES), |recorded| Ok(unlock_releases(recorded))),
         ]
     }
 
     fn explanations(&self) -> &'static [Entry] {
-        &[EXCLUSIVE_LEASES, FENCING_TOKENS, MUTUAL_EXCLUSION, LEASES_EXPIRE]
+        &[EXCLUSIVE_LEASES, FENCING_TOKENS, MUTUAL_EXCLUSION, LEASES_EXPIRE, UNLOCK_RELEASES]
     }
 }
 
@@ -375,4 +388,73 @@ fn leases_expire(history: &History) -> Verdict {
         }
     }
     Verdict::Holds
+}
+
+/// Checks that no lock stays taken after its unlock.
+fn unlock_releases(&RunRecord { history, events, .. }: &RunRecord<'_>) -> Verdict {
+    let faults = FaultPeriods::of(events);
+    let locks = grants(history);
+
+    for (key, grants) in &locks {
+        let requests: Vec<_> =
+            calls_of(history, LOCK).filter(|lock| history.key(lock) == *key).collect();
+        let mut excused = 0;
+
+        for grant in grants {
+            let Some(unlock) = grant.unlock.filter(|unlock| unlock.is_ok()) else { continue };
+
+            // A client that waits in line may give up once, because the server is slow.
+            let mut refusals = needless_refusals(grant.lock, unlock, &requests);
+            let Some((first, second)) = refusals.next().zip(refusals.next()) else { continue };
+            if faults.disturb(grant.lock, second, FaultPeriods::LAG) {
+                continue;
+            }
+
+            let may_hold =
+                |lock: &&&Operation| !lock.is_ok() && !lock.is_failed() && !second.precedes(lock);
+            if excused < requests.iter().filter(may_hold).count() {
+                excused += 1;
+                continue;
+            }
+
+            let why = format!(
+                "lock {}: {} unlocked it at {}, but at {} it was still refused",
+                key.name(),
+                unlock.client(),
+                seconds(unlock.invocation().time),
+                seconds(second.invocation().time)
+            );
+            return Verdict::Violated(history.evidence(why, [grant.lock, unlock, first, second]));
+        }
+    }
+
+    if locks.is_empty() { Verdict::unknown("no lock was granted") } else { Verdict::Holds }
+}
+
+/// The refusals that follow the unlock of a grant, and that no other answered request explains.
+/// `requests` are those for this lock, in the order in which they began.
+fn needless_refusals<'h>(
+    granted: &Operation,
+    unlock: &Operation,
+    requests: &[&'h Operation],
+) -> impl Iterator<Item = &'h Operation> {
+    let is_grant = |request: &Operation| request.output().is_some_and(is_granted);
+
+    // A later grant may hold the lock. A request that fails may hold a part of it while it lasts,
+    // as in Redlock.
+    let explains = move |other: &Operation, refusal: &Operation| {
+        let over_before = if is_grant(other) { granted } else { refusal };
+        (other.is_ok() || other.is_failed())
+            && ![granted.input(), refusal.input()].contains(&other.input())
+            && end_of(other) >= over_before.invocation().time
+            && !refusal.precedes(other)
+    };
+
+    requests[requests.partition_point(|request| !unlock.precedes(request))..]
+        .iter()
+        .copied()
+        .take_while(move |request| !is_grant(request))
+        .filter(move |request| {
+            request.is_ok() && !requests.iter().any(|other| explains(other, request))
+        })
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use checker::maelstrom::Promise;
 use checker::registry::Entry;
@@ -13,16 +14,21 @@ use checker::{Check as _, EventKind, History, Invalid, Operation, Value, Verdict
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Claims, Judge, RunRecord, calls_of, node_of};
+use super::check::{Check, Claims, Judge, RunRecord, calls_of, end_of, node_of};
 use super::protocol::Message;
 use super::settings::ClientCapabilities;
 use super::{Completion, Function, Generator, Invocation, Shared, Workload};
+use crate::fault_event::FaultPeriods;
+use crate::units::nanoseconds;
 
 /// More than half, so that the faults find elements in the queue.
 const SHARE_OF_ENQUEUES: f64 = 0.6;
 
 /// One in this many elements gets no ack, as if its consumer had crashed.
 const FORGOTTEN_ONE_IN: u32 = 10;
+
+/// A queue chooses how long it waits for an ack. No useful timeout is shorter than this.
+const LOAN_MIN: Duration = Duration::from_millis(200);
 
 const ENQUEUE: Function = Function::writing("enqueue");
 const DEQUEUE: Function = Function::writing("dequeue");
@@ -56,6 +62,17 @@ const DELIVERS_UNTIL_ACK: Entry = Entry {
     source: "Delivery at least once, as in AMQP 0-9-1.",
     needs: "A run of the workload queue.",
     evidence: "The dequeue without an ack, and the last one, which found the queue empty.",
+};
+
+const EXCLUSIVE_DELIVERY: Entry = Entry {
+    name: "exclusive_delivery",
+    summary: "An element goes to one consumer at a time.",
+    definition: "For 200 ms after a consumer has asked for an element, no other gets it, unless \
+        the first has gone on to another request than its ack. A fault may end a loan, so \
+        deliveries during one, or in the second after it, are not judged.",
+    source: "The visibility timeout of Amazon SQS, and `AckWait` of NATS JetStream.",
+    needs: "A run of the workload queue.",
+    evidence: "Both dequeues.",
 };
 
 pub(super) struct Queue;
@@ -98,11 +115,12 @@ impl Workload for Queue {
                 Ok(delivers_until_ack(recorded.history))
             }),
             Judge::new(Check::of(&NO_REDELIVERY), |recorded| Ok(no_redelivery(recorded.history))),
+            Judge::new(Check::of(&EXCLUSIVE_DELIVERY), |recorded| Ok(exclusive_delivery(recorded))),
         ]
     }
 
     fn explanations(&self) -> &'static [Entry] {
-        &[DELIVERS_UNTIL_ACK, NO_REDELIVERY]
+        &[DELIVERS_UNTIL_ACK, NO_REDELIVERY, EXCLUSIVE_DELIVERY]
     }
 }
 
@@ -244,6 +262,47 @@ fn no_redelivery(history: &History) -> Verdict {
         if !has_acks {
             removals.insert(output, operation);
         }
+    }
+    Verdict::Holds
+}
+
+fn exclusive_delivery(&RunRecord { history, events, .. }: &RunRecord<'_>) -> Verdict {
+    let faults = FaultPeriods::of(events);
+    let operations = history.operations();
+    let mut last_deliveries = BTreeMap::new();
+
+    for (index, second) in operations.iter().enumerate() {
+        let element = second.output().filter(|_| second.f() == DEQUEUE.name());
+        let Some(element) = element.and_then(Value::as_i64) else { continue };
+        let Some(earlier) = last_deliveries.insert(element, index) else { continue };
+
+        // If the two overlap, the queue may have served either one first.
+        let first = &operations[earlier];
+        let last = std::cmp::max_by_key(first, second, |dequeue| end_of(dequeue));
+        if end_of(last) - first.invocation().time >= nanoseconds(LOAN_MIN)
+            || faults.disturb(first, last, FaultPeriods::LAG)
+        {
+            continue;
+        }
+
+        // A client may give an element back when it goes on without an ack, or when it exits.
+        let may_have_returned = |dequeue: usize| {
+            let is_own = |next: &&Operation| next.process() == operations[dequeue].process();
+            operations[dequeue + 1..].iter().find(is_own).is_none_or(|next| {
+                next.invocation().time <= end_of(last) && !(next.f() == ACK.name() && next.is_ok())
+            })
+        };
+        if may_have_returned(earlier) || (!first.precedes(second) && may_have_returned(index)) {
+            continue;
+        }
+
+        let why = format!(
+            "{} delivered {element} to {}, although it was lent to {}",
+            node_of(second),
+            second.client(),
+            first.client()
+        );
+        return Verdict::Violated(history.evidence(why, [first, second]));
     }
     Verdict::Holds
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use checker::maelstrom::Promise;
-use checker::outcome::Data;
+use checker::outcome::{self, Data};
 use checker::transactions::{ListAppend, RwRegister};
 use checker::{ModelName, Value};
 use rand::Rng as _;
@@ -115,7 +115,7 @@ impl Workload for Transactions {
             Self::ListAppend => Judge::of(ListAppend(claims.level)),
             Self::RwRegister => Judge::of(RwRegister(claims.level)),
         };
-        vec![isolation, Judge::of(Promise::ReadsOwnWrites), Judge::of(Promise::KeepsWrites)]
+        vec![isolation, Judge::of(Promise::ReadsOwnWrites), keeps_writes(self.data())]
     }
 
     fn model(&self) -> Option<ModelName> {
@@ -124,6 +124,20 @@ impl Workload for Transactions {
             Self::RwRegister => ModelName::RwRegister,
         })
     }
+}
+
+/// The check `keeps_writes`. A node that need not serve in the end, such as a former leader, is
+/// never asked. Its writes are kept if all nodes that do serve have them.
+fn keeps_writes(data: Data) -> Judge {
+    Judge::new(Promise::KeepsWrites, move |recorded| {
+        let at_own_node = recorded.check(&Promise::KeepsWrites)?;
+        if !at_own_node.is_unknown() {
+            return Ok(at_own_node);
+        }
+
+        let at_the_others = outcome::no_lost_write(data, recorded.history, recorded.events)?;
+        Ok(if at_the_others.holds() { at_the_others } else { at_own_node })
+    })
 }
 
 /// Draws transactions, each of whose steps reads or writes one key.

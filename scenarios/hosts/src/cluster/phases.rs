@@ -14,7 +14,7 @@ use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
-use testbed::spec::system::Template;
+use testbed::spec::system::{Serves, Template};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -30,7 +30,8 @@ use crate::host::{Hosts, assertions, data};
 /// Time that the commands at the end of a run have beyond `recovery_timeout`.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
 
-/// Waits until the probe `ready` succeeds, or else an operation through each node.
+/// Waits until the probe `ready` succeeds, or else an operation through each node that should
+/// serve.
 pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result<(), Error> {
     match &prober.layout.system().probe.ready {
         Some(ready) => prober.wait(|| prober.is_ready(ready, prober.layout.hosts_of(ready))).await,
@@ -62,6 +63,16 @@ async fn serves(
     });
     let mut failed = join_all(attempts).await;
     failed.retain(|(_, completion)| completion.kind != EventKind::Ok);
+
+    // If followers refuse, one answer speaks for its whole group.
+    if layout.system().client().serves == Some(Serves::Leader) {
+        let silent: Vec<Endpoint> = failed.iter().map(|(node, _)| *node).collect();
+        for group in 0..layout.system().group_count() {
+            if layout.members(group).any(|member| !silent.contains(&member)) {
+                failed.retain(|(node, _)| layout.members(group).all(|member| member != *node));
+            }
+        }
+    }
     *waiting = failed.iter().map(|(node, _)| *node).collect();
 
     if let Some(why) = alarm.reason() {
@@ -281,6 +292,19 @@ impl Ending for ServerCluster {
 
         let probes: Vec<_> = events.iter().filter_map(probe_key).collect();
         Ok(if probes.is_empty() { vec![(0, "probe".to_owned())] } else { probes })
+    }
+
+    async fn has_new_leader(&self) -> bool {
+        let mut has_changed = false;
+        for group in 0..self.layout().system().group_count() {
+            if let Ok(leaders) = self.holders("leader", group).await
+                && let Some(&leader) = leaders.first()
+                && let Some(known) = self.state().last_leaders.get_mut(usize::from(group))
+            {
+                has_changed |= known.replace(leader) != Some(leader);
+            }
+        }
+        has_changed
     }
 
     async fn inspect(&self, record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {

@@ -7,6 +7,7 @@ use checker::text::{printable, seconds};
 use serde::Serialize;
 
 use crate::cluster::Endpoint;
+use crate::spec::scenario::Scenario;
 use crate::workload::Breakdown;
 
 /// Reason why a run fails, regardless of the guarantees.
@@ -220,6 +221,13 @@ impl Failure {
             | Self::Panicked { .. }
             | Self::BadHistory { .. } => false,
         }
+    }
+
+    /// Whether it says that the cluster has stayed stuck, and is reported as a violation of
+    /// `answers_again`. A system with events lacks that check.
+    pub(crate) fn violates_answers_again(&self, scenario: &Scenario) -> bool {
+        matches!(self, Self::NotRecovered { .. } | Self::Unfinished { .. })
+            && scenario.variant().events.is_none()
     }
 
     /// Short name of the failure. Two failures with the same name are probably the same bug. The

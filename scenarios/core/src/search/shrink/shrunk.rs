@@ -24,7 +24,7 @@ pub struct Size {
 /// Small scenario that reproduces a failure.
 #[derive(Clone, Debug)]
 pub struct ShrinkResult {
-    /// The scenario with its seed. Its expectations match the verdicts of its run.
+    /// The scenario with its seed. Only in the simulator does it expect the verdicts of its run.
     pub scenario: Scenario,
     /// The seed with which it fails.
     pub seed: u64,

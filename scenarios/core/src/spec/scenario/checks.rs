@@ -1,10 +1,13 @@
 //! Which checks a run of a scenario has, and which promises of its system they leave out.
 
+use std::collections::BTreeMap;
+
 use checker::maelstrom::Promise;
 use checker::outcome::Data;
 use checker::{Consistency, Guarantee, Verdict};
 
-use super::{Fault, MachineFault, Scenario};
+use super::{Fault, MachineFault, Scenario, Target};
+use crate::spec::system::Serves;
 use crate::workload::Check;
 use crate::workload::check::{Claims, Judge};
 use crate::workload::limits::PROGRESS;
@@ -43,7 +46,7 @@ impl Scenario {
             judges.insert(0, loss);
         }
 
-        if kind.has_final_reads() && !claims.has_events {
+        if !claims.has_events {
             judges.push(self.answers_again());
         }
         judges
@@ -54,8 +57,18 @@ impl Scenario {
     fn answers_again(&self) -> Judge {
         let client = self.variant().client();
         let may_be_intended = client.run.is_some() && client.serves.is_none();
+        let follows_leader = client.serves == Some(Serves::Leader);
+        let sessions = self.sessions();
 
         Judge::new(Promise::AnswersAgain, move |recorded| {
+            // A node that has lost its office meanwhile need not answer, if its successor has.
+            let reads = recorded.history.operations().iter().filter(|read| read.is_final());
+            let last_reads: BTreeMap<_, _> =
+                reads.map(|read| (read.process() % sessions, read)).collect();
+            if follows_leader && last_reads.values().all(|read| read.is_ok()) {
+                return Ok(Verdict::Holds);
+            }
+
             let mut verdict = recorded.check(&Promise::AnswersAgain)?;
             if let Verdict::Violated(evidence) = &mut verdict
                 && may_be_intended
@@ -84,7 +97,18 @@ impl Scenario {
             _ => 0,
         });
 
+        let drops_connections = |fault: &Fault| {
+            matches!(fault, Fault::PowerLoss { .. } | Fault::Disk { .. })
+                || fault.targets().iter().any(|group| group.0.contains(&Target::Clients))
+        };
+
         Claims {
+            recovery: self.workload.recovery_timeout + system.settle.0,
+            drops_connections: self
+                .faults
+                .iter()
+                .any(|scheduled| drops_connections(&scheduled.fault)),
+            has_real_time_order: promises_real_time_order,
             drift_ppm: drifts.fold(0, i64::max),
             level,
             forbids_stale_reads: promises_real_time_order && system.client().stale != Some(true),

@@ -21,7 +21,9 @@ pub(crate) const PROGRESS: Entry = Entry {
     name: "progress",
     summary: "Every kind of operation succeeds at least once.",
     definition: "Each function that the clients have called during the workload was ok at \
-        least once. Fewer than ten compare-and-sets may all be refused.",
+        least once. Fewer than ten compare-and-sets may all be refused. Attempts during a fault, \
+        or within `recovery_timeout` after it, do not count against a function that works at the \
+        end of the run.",
     source: "Jepsen's check `stats` (jepsen.io).",
     needs: "At least one operation.",
     evidence: "The last attempt of the function, with its error.",

@@ -43,10 +43,11 @@ impl Workload for Requests {
     }
 
     fn generator(&self, shared: Arc<Shared>, _: bool) -> Box<dyn Generator> {
-        // Sessions are created in the order of their numbers.
+        // Sessions are created in the order of their numbers. Those of the end of a run take the
+        // places of the first clients, which the program knows.
         let client = shared.with(|state: &mut State| {
             state.clients += 1;
-            state.clients - 1
+            (state.clients - 1) % u64::from(shared.settings.clients.max(1))
         });
 
         Box::new(ScriptGenerator {
