@@ -7,8 +7,10 @@ use crate::program::Site;
 const PAGE: &str = include_str!("../../../docs/engines.md");
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/engines");
 
-/// Runs of each search. An unsafe setting must fail within them, and a safe one must pass all.
-const RUNS: u32 = 300;
+/// Crash points that a safe setting must pass.
+const SAFE_RUNS: u32 = 500;
+/// An unsafe one must fail within these, which take about a minute at most.
+const UNSAFE_RUNS: u32 = 150;
 
 /// A row of the table.
 #[derive(Debug)]
@@ -32,16 +34,18 @@ fn rows() -> impl Iterator<Item = Row> {
 
 impl Row {
     /// Returns the output of the search, if its verdict is not that of the row.
-    fn refutation(&self, runs: u32) -> Option<String> {
+    fn refutation(&self, safe_runs: u32) -> Option<String> {
         let Self { program, settings, model, is_safe } = self;
         let site = Site::new();
         let mut make = Command::new("make");
         make.args(["-s", "-f", &format!("{EXAMPLES}/Makefile"), program]);
         assert!(make.current_dir(site.path("")).status().unwrap().success());
 
+        site.write("commits.toml", include_str!("../../../examples/engines/commits.toml"));
+        let runs = if *is_safe { safe_runs } else { UNSAFE_RUNS };
         let ended = site.line(&format!(
-            "soak --crash-points --runs {runs} --fail-fast --jobs 1 --disk-model {model} \
-             -w set --set nodes=1 --bin ./{program} -- {settings}"
+            "soak commits.toml --crash-points --runs {runs} --fail-fast --start 1 --jobs 1 \
+             --disk-model {model} --bin ./{program} -- {settings}"
         ));
         (ended.code != i32::from(!is_safe)).then(|| format!("{self:?}:\n{}", ended.text))
     }
@@ -50,7 +54,7 @@ impl Row {
 #[test]
 #[ignore = "nightly, needs engines"]
 fn every_row_has_its_verdict() {
-    let wrong = Vec::from_iter(rows().filter_map(|row| row.refutation(RUNS)));
+    let wrong = Vec::from_iter(rows().filter_map(|row| row.refutation(SAFE_RUNS)));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -62,7 +66,6 @@ fn mapped_lmdb_is_safe_only_if_it_waits_for_the_disk() {
     assert!(rows.iter().any(|row| row.is_safe) && rows.iter().any(|row| !row.is_safe));
 
     for row in rows {
-        let runs = if row.is_safe { 10 } else { RUNS };
-        assert_eq!(row.refutation(runs), None);
+        assert_eq!(row.refutation(10), None);
     }
 }
