@@ -107,16 +107,15 @@ fn leases_are_judged_after_a_clock_has_jumped() {
 #[ignore = "needs virtual time"]
 fn lease_fails_on_the_wall_clock_and_passes_on_the_monotonic_clock() {
     let site = site();
-    for (offset, sentence) in [("1h", "within its lease"), ("-1h", "nobody got it")] {
-        let step = |at| {
+    for (step, sentence) in [("1h", "within its lease"), ("-1h", "nobody got it")] {
+        // A lease that lasts too long only shows if its holder never unlocks.
+        let faults = [5, 10, 15, 20, 25].map(|at| {
             format!(
-                "{{ at = '{at}s', for = '1s', clock = {{ node = 'all', offset = '{offset}' }} }}"
+                "{{ at = '{at}s', for = '1s', kill = 'clients' }}, \
+                 {{ at = '{at}900ms', for = '1s', clock = {{ node = 'all', offset = '{step}' }} }}"
             )
-        };
-        site.write(
-            "x.toml",
-            &format!("{CALM}\nfault = [{}]", [5, 10, 15, 20, 25].map(step).join(", ")),
-        );
+        });
+        site.write("x.toml", &format!("{CALM}\nfault = [{}]", faults.join(", ")));
 
         let line = format!("run x.toml {NODE} -w lock --seeds 1..3 --json");
         site.line(&line).assert(0, &[]);

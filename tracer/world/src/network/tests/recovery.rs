@@ -221,3 +221,24 @@ fn the_handshake_gives_the_first_round_trip_time() {
     let client = network.dial();
     assert!(network.status(client).round_trip < MILLISECOND);
 }
+
+#[test]
+fn the_user_timeout_does_not_shorten_the_first_wait() {
+    let Pair { mut network, client, .. } = pair(1);
+    network.set_options(client, Options { user_timeout: Some(MOMENT), ..Options::default() });
+    network.send(client, b"a", None).unwrap();
+    network.wait(SECOND);
+    assert_eq!(network.take_error(client), None);
+}
+
+#[test]
+fn bytes_that_are_written_after_a_timeout_do_not_count_as_lost() {
+    let Pair { mut network, client, server, .. } = pair(1);
+    network.lose(client, &vec![0; 100_000]);
+    network.wait(SECOND);
+    network.send(client, b"a", None).unwrap();
+
+    // This arrives before the acknowledgement of that byte.
+    network.send(server, b"b", None).unwrap();
+    assert_eq!(network.packets_until_idle(CLIENT), 1, "only an acknowledgement");
+}
