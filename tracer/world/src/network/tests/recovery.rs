@@ -242,3 +242,17 @@ fn bytes_that_are_written_after_a_timeout_do_not_count_as_lost() {
     network.send(server, b"b", None).unwrap();
     assert_eq!(network.packets_until_idle(CLIENT), 1, "only an acknowledgement");
 }
+
+#[test]
+fn a_retry_waits_for_the_queue_of_its_link_until_the_user_timeout() {
+    let Pair { mut network, client, .. } = pair(1);
+    network.set_options(client, Options { user_timeout: Some(5 * SECOND), ..Options::default() });
+    network.power_off(SERVER);
+    network.send(client, b"a", None).unwrap();
+
+    let now = network.now;
+    let link = network.link(CLIENT, SERVER);
+    link.conditions.capacity = Some(Capacity { bits_per_second: 8000, queue: 10 * SECOND });
+    link.enqueue(now, 10_000);
+    assert_eq!(network.packets_until_idle(CLIENT), 1);
+}
