@@ -12,7 +12,9 @@ const PRIMARY: &str = "--bin ./primary.py -w set --jobs 1";
 
 /// A system with a role and two actions of its own.
 const WITH_ACTIONS: &str = "
-    tolerates = ['partition', 'kill', 'stop', 'power_loss', 'clock', 'disk-full', 'demote', 'compact']
+    tolerates = [
+        'partition', 'kill', 'stop', 'power_loss', 'clock', 'disk-full', 'demote', 'compact',
+    ]
     process = [{ run = 'true' }]
     client.builtin = 'redis'
     roles = { leader = 'true', witness = 'true' }
@@ -154,4 +156,21 @@ fn summary_names_what_was_not_tested() {
 #[ignore = "nightly, needs virtual time"]
 fn short_soak_finds_a_store_without_replicas() {
     site().line(&format!("soak --start 1 --runs 10 {PRIMARY}")).assert(1, &["for good"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn optional_action_may_fail_only_beside_another_fault() {
+    let site = Site::new();
+    let system = include_str!("../../benches/search/server.toml");
+    site.script("server.py", include_str!("../../benches/search/server.py"));
+    site.write("server.toml", &format!("{system}\n[actions.demote]\nrun = 'false'\nheal = 'true'"));
+
+    let alone = "name = 'x'\nworkload = { duration = '3s', min_ok = 5 }\n\
+                 [[fault]]\nat = '1500ms'\nstart_by = '2s'\ndemote = 'any'\n";
+    site.write("alone.toml", alone);
+    site.write("beside.toml", &format!("{alone}[[fault]]\nat = '1s'\npause = 'all'\nfor = '1s'"));
+
+    site.line("run alone.toml --system server.toml").assert(1, &["demote: any"]);
+    site.line("run beside.toml --system server.toml").assert(0, &[]);
 }

@@ -48,11 +48,13 @@ pub(super) fn draw(scenario: &mut Scenario, limits: &Random, style: Style, rng: 
 }
 
 fn nodes(scenario: &mut Scenario, rng: &mut StdRng) {
+    // A smaller cluster need not survive the loss of as many nodes.
+    let may_be_smaller = scenario.stated_can_lose().unwrap_or(0) == 0;
+
     if let Some(size) = scenario.variant().sizes.choose(rng)
         && !scenario.system().settings.contains_key("nodes")
         && !scenario.has_groups()
-        // A smaller cluster need not survive the loss of as many nodes.
-        && (*size.get_ref() >= scenario.cluster.nodes || scenario.stated_can_lose().unwrap_or(0) == 0)
+        && (*size.get_ref() >= scenario.cluster.nodes || may_be_smaller)
     {
         scenario.cluster.nodes = *size.get_ref();
     }
