@@ -269,10 +269,13 @@ fn a_socket_does_not_connect_to_itself_and_keeps_only_a_port_that_it_has_named()
 }
 
 #[test]
-fn only_loopback_has_ipv6() {
+fn a_socket_for_ipv6_only_reaches_nothing_but_loopback() {
     let Pair { mut network, .. } = pair(1);
     let id = network.open(CLIENT, Family::V6, Protocol::Udp);
-    assert_eq!(network.connect(id, address("[2001:db8::1]:53")), Err(SocketError::Unreachable));
+    network.set_options(id, Options { is_v6_only: true, ..Options::default() });
+    for peer in [SERVICE, address("[2001:db8::1]:53")] {
+        assert_eq!(network.connect(id, peer), Err(SocketError::Unreachable));
+    }
 }
 
 #[test]

@@ -256,3 +256,24 @@ fn a_retry_waits_for_the_queue_of_its_link_until_the_user_timeout() {
     link.enqueue(now, 10_000);
     assert_eq!(network.packets_until_idle(CLIENT), 1);
 }
+
+#[test]
+fn streams_begin_far_apart_also_in_a_capture() {
+    let mut network = Network::new(1);
+    let [first, second] = [(); 2].map(|()| network.initial_sequence());
+    assert!(second - first > 1 << 32);
+    assert_ne!(first as u32, second as u32);
+}
+
+#[test]
+fn a_reset_after_a_fin_at_the_end_of_a_full_window_counts() {
+    let Pair { mut network, client, server, .. } = pair(1);
+    network.lose(client, &vec![0; Options::default().receive_buffer]);
+    network.link(CLIENT, SERVER).is_cut = true;
+    network.shutdown(client, Shutdown::Write).unwrap();
+    network.link(CLIENT, SERVER).is_cut = false;
+
+    network.disconnect(client);
+    network.wait(MOMENT);
+    assert_eq!(network.take_error(server), Some(SocketError::Reset));
+}
