@@ -32,15 +32,20 @@ fn rows() -> impl Iterator<Item = Row> {
     })
 }
 
+/// A site in which a node has been built.
+fn site_with(program: &str) -> Site {
+    let site = Site::new();
+    let mut make = Command::new("make");
+    make.args(["-s", "-f", &format!("{EXAMPLES}/Makefile"), program]);
+    assert!(make.current_dir(site.path("")).status().unwrap().success());
+    site
+}
+
 impl Row {
     /// Returns the output of the search, if its verdict is not that of the row.
     fn refutation(&self, safe_runs: u32) -> Option<String> {
         let Self { program, settings, model, is_safe } = self;
-        let site = Site::new();
-        let mut make = Command::new("make");
-        make.args(["-s", "-f", &format!("{EXAMPLES}/Makefile"), program]);
-        assert!(make.current_dir(site.path("")).status().unwrap().success());
-
+        let site = site_with(program);
         site.write("commits.toml", include_str!("../../../examples/engines/commits.toml"));
         let runs = if *is_safe { safe_runs } else { UNSAFE_RUNS };
         let ended = site.line(&format!(
@@ -68,4 +73,15 @@ fn mapped_lmdb_is_safe_only_if_it_waits_for_the_disk() {
     for row in rows {
         assert_eq!(row.refutation(10), None);
     }
+}
+
+#[test]
+#[ignore = "nightly, needs engines"]
+fn bbolt_survives_a_torn_creation_only_under_another_name() {
+    let site = site_with("bbolt");
+    site.write("x.toml", include_str!("../../../examples/engines/torn-creation.toml"));
+
+    let run = "run x.toml --seeds 1..5 --bin ./bbolt";
+    site.line(run).assert(0, &[]);
+    site.line(&format!("{run} -- -create-in-place")).assert(1, &[]);
 }
