@@ -153,6 +153,8 @@ if is_virtual:
     look_for_damage(data)
     files.append(os.open(f"{data}/synced", flags, 0o644))
 record_tick(files)
+if is_virtual:
+    os.sync()  # A later start compares its files with these.
 if not is_server:
     handle(init)
 
