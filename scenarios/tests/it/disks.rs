@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use testbed::spec::scenario::CrashState;
 use testbed::spec::system::DiskModel;
 
 use crate::program::{Ended, Site, violates};
@@ -97,12 +98,74 @@ fn bit_flip_without_a_matching_file_is_inconclusive() {
     run(&site(), "journaled", fault, "none").assert(3, &["no file with content matches"]);
 }
 
+/// Runs a design of `table.py` under one fault. `settings` go to the top of the scenario.
+fn run_table(settings: &str, fault: &str, design: &str) -> Ended {
+    let site = Site::new();
+    site.script("table.py", include_str!("../nodes/table.py"));
+    let scenario = format!(
+        "name = 'x'\n{settings}\n[cluster]\nnodes = 1\n\
+         [workload]\nkind = 'set'\nduration = '2s'\nmin_ok = 1\n\
+         [[fault]]\nat = '1s'\n{fault}\nfor = '200ms'\n"
+    );
+    site.write("x.toml", &scenario);
+    site.line(&format!("run x.toml --seed 1 --virtual-time --bin ./table.py -- {design}"))
+}
+
+/// Asserts that a power loss shows the flaw of a design, and spares its fix.
+fn assert_is_found(settings: &str, point: &str, design: &str, evidence: &str) {
+    let fault = format!("power_loss = 'all'\n{point}");
+    run_table(settings, &fault, design).assert(1, &[evidence]);
+    run_table(settings, &fault, &format!("{design} fixed")).assert(0, &[]);
+}
+
+const BEFORE_SYNC: &str = "point = { before = 'sync' }";
+
+/// Regression: all that was written before the workload counted as durable.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn what_the_first_start_has_not_synced_is_lost() {
+    assert_is_found("", "", "unsynced-format", "of format, written during start-up");
+    assert_is_found("disk_model = 'strict'", "", "no-directory-sync", "no_lost_write");
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn header_can_survive_without_its_data() {
+    assert_is_found("crash_state = 'last-write'", BEFORE_SYNC, "no-barrier", "header is ahead");
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn append_leaves_zeros_only_under_a_stricter_model() {
+    let settings = "crash_state = 'sizes'\ndisk_model = 'writeback'";
+    assert_is_found(settings, BEFORE_SYNC, "trusts-size", "a record is damaged");
+
+    let fault = format!("power_loss = 'all'\n{BEFORE_SYNC}");
+    run_table("crash_state = 'sizes'", &fault, "trusts-size").assert(0, &[]);
+}
+
+/// Regression: these passed, since they also write a diary.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn stores_to_a_mapping_need_a_sync_that_covers_them() {
+    assert_is_found("", "", "mapped-no-sync", "of table");
+    assert_is_found("", "", "mapped-wrong-range", "of table");
+}
+
+/// Regression: it waited for a write across sectors, which this node never makes.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn torn_write_at_a_point_takes_that_write() {
+    let fault = disk("torn-tail") + "\npoint = { before = 'write', matching = 'table', nth = 2 }";
+    run_table("crash_state = 'torn'", &fault, "no-barrier").assert(0, &["bytes 0..8 of table"]);
+}
+
 #[test]
 fn pattern_and_model_are_checked_and_written_back() {
     let parse = |text: &str| sut("etcd").parse("x", "x.toml", text);
     let with = |fields: &str| {
         parse(&format!(
-            "name = 'x'\ndisk_model = 'strict'\n[[fault]]\nat = '1s'\n\
+            "name = 'x'\ndisk_model = 'strict'\ncrash_state = 'all-but-one'\n[[fault]]\nat = '1s'\n\
              disk = {{ node = 'any', {fields} }}"
         ))
     };
@@ -111,6 +174,7 @@ fn pattern_and_model_are_checked_and_written_back() {
     let again = parse(&scenario.to_toml()).unwrap();
     assert_eq!(again.faults, scenario.faults);
     assert_eq!(again.disk_model, Some(DiskModel::Strict));
+    assert_eq!(again.crash_state, Some(CrashState::AllButOne));
 
     for (fields, remedy) in [
         ("fault = 'bit-flip'", "such as files ="),

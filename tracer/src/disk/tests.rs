@@ -1,6 +1,7 @@
 //! The model on real files, without a traced program.
 
 mod crashes;
+mod limits;
 mod mappings;
 
 use std::collections::BTreeSet;

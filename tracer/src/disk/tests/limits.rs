@@ -1,0 +1,168 @@
+//! What becomes durable without a sync of its own, and what does not despite one.
+
+use super::*;
+
+fn strict() -> Fixture {
+    Fixture::new(DiskConfig { needs_directory_syncs: true, ..DiskConfig::default() })
+}
+
+fn remove(fixture: &Fixture, name: &str) {
+    let removed = fixture.disk.cache().before_removal(Path::new(name)).unwrap();
+    fs::remove_file(fixture.path(name)).unwrap();
+    fixture.note(&[name], NameChange::Remove { path: name.into(), removed });
+}
+
+#[test]
+fn every_way_to_the_disk_frees_the_memory_of_a_change() {
+    let ways: [fn(&Fixture); 5] = [
+        |fixture| fixture.sync("log").unwrap(),
+        |fixture| fixture.disk.cache().advance(Duration::from_secs(30)),
+        |fixture| fixture.with("log", |cache, file| cache.write_back(file.serial)),
+        |fixture| {
+            fixture.with("log", |cache, file| cache.send_to_drive(file.serial));
+            fixture.sync("").unwrap();
+        },
+        |fixture| {
+            fixture.disk.arm(DiskFailure::FailedSync, Duration::ZERO);
+            fixture.sync("log").unwrap_err();
+        },
+    ];
+
+    for way in ways {
+        let fixture = Fixture::with_log(1, &pages("aa"));
+        fixture.write_pages("log", 0, "XYZ");
+        assert_eq!(fixture.disk.cache().memory as u64 / PAGE, 2);
+        way(&fixture);
+        assert_eq!(fixture.disk.cache().memory, 0);
+    }
+}
+
+#[test]
+fn lack_of_memory_writes_back_only_the_oldest_file() {
+    let fixture = Fixture::new(DiskConfig::default());
+    for name in ["older", "newer"] {
+        File::create(fixture.path(name)).unwrap().set_len(10 << 20).unwrap();
+        fixture.resize(name, 0);
+    }
+    assert_eq!(fixture.lose_power(), ["the resizing of newer to 0 bytes"]);
+}
+
+#[test]
+fn many_syncs_of_a_range_write_the_rest_of_the_file_back() {
+    for (syncs, expected) in [(1024, "aa"), (1025, "Xa")] {
+        let fixture = Fixture::with_log(1, &pages("aa"));
+        fixture.write_pages("log", 0, "X");
+        for _ in 0..syncs {
+            fixture.write("log", PAGE, b"a");
+        }
+        fixture.sync_range("log", PAGE..2 * PAGE).unwrap();
+        assert_eq!(fixture.state(), expected);
+    }
+}
+
+#[test]
+fn disk_that_ignores_syncs_makes_nothing_durable_until_it_is_repaired() {
+    for (is_repaired, expected) in [(false, "ab"), (true, "a")] {
+        let fixture = Fixture::with_log(1, &pages("ab"));
+        fixture.disk.arm(DiskFailure::IgnoredSyncs, Duration::ZERO);
+        fixture.resize("log", PAGE);
+        fixture.create("other", "");
+        fixture.disk.cache().advance(Duration::from_secs(100));
+        if is_repaired {
+            fixture.disk.repair(DiskFailure::IgnoredSyncs);
+        }
+
+        fixture.sync("log").unwrap();
+        assert_eq!(fixture.disk.is_armed(DiskFailure::IgnoredSyncs), !is_repaired);
+        assert_eq!(fixture.state(), expected);
+    }
+}
+
+#[test]
+fn failure_waits_for_a_sync_that_has_something_to_write() {
+    let fixture = Fixture::with_log(1, b"old");
+    fixture.disk.arm(DiskFailure::FailedSync, Duration::ZERO);
+    assert_eq!(fixture.sync("log"), Ok(()));
+
+    fixture.resize("log", 2);
+    fixture.write("log", 1, b"b");
+    fixture.write("log", 0, b"a");
+    assert_eq!(fixture.sync("log"), Err(Errno::EIO));
+    assert_eq!(fixture.lose_power(), ["bytes 0..2 of log"]);
+    assert_eq!(fixture.read("log"), b"ol");
+}
+
+#[test]
+fn only_a_slow_disk_reports_when_its_sync_ends() {
+    let disk = Disk::new(DiskConfig::default());
+    let second = Duration::from_secs(1);
+    disk.cache().advance(second);
+    disk.cache().begin_sync(None, WHOLE_FILE);
+    assert_eq!(disk.delayed_until(), Duration::ZERO);
+
+    disk.set_delay(second);
+    let duration = disk.cache().begin_sync(None, WHOLE_FILE).duration;
+    assert!(duration > second);
+    assert_eq!(disk.delayed_until(), second + duration);
+}
+
+#[test]
+fn names_become_durable_by_age_by_a_sync_of_the_disk_and_by_a_release() {
+    let ways: [fn(&Disk); 3] = [
+        |disk| disk.cache().advance(Duration::from_secs(30)),
+        |disk| disk.release(Path::new("")),
+        |disk| {
+            let sync = disk.cache().begin_sync(None, WHOLE_FILE);
+            disk.cache().end_sync(sync, None).unwrap();
+        },
+    ];
+
+    for way in ways {
+        let fixture = strict();
+        fixture.create("early", "a");
+        way(&fixture.disk);
+        fixture.create("late", "b");
+        assert_eq!(fixture.lose_power(), ["the creation of late"]);
+    }
+}
+
+#[test]
+fn only_the_newest_changes_of_names_can_be_lost() {
+    let fixture = strict();
+    for number in 0..1030 {
+        fixture.create(&number.to_string(), "a");
+    }
+    assert_eq!(fixture.lose_power().len(), 1024);
+
+    for number in 0..40 {
+        fixture.put(&number.to_string(), "a");
+        remove(&fixture, &number.to_string());
+    }
+    assert_eq!(fixture.lose_power().len(), 32);
+}
+
+#[test]
+fn name_that_somebody_else_has_taken_is_left_alone() {
+    let fixture = strict();
+    fixture.put("a", "a");
+    fixture.put("b", "b");
+    remove(&fixture, "a");
+    fixture.rename("b", "c");
+
+    fixture.put("a", "X");
+    fixture.put("b", "Y");
+    assert_eq!(fixture.state(), "X Y b");
+}
+
+#[test]
+fn removed_file_whose_only_link_is_outside_is_not_damaged() {
+    let fixture = strict();
+    let outside = tempfile::tempdir().unwrap();
+    fixture.put("log", "a");
+    fixture.write_pages("log", 0, "X");
+    fs::hard_link(fixture.path("log"), outside.path().join("log")).unwrap();
+    remove(&fixture, "log");
+
+    assert!(fixture.disk.lose_power(Duration::ZERO).is_err());
+    assert_eq!(fs::read(outside.path().join("log")).unwrap(), pages("X"));
+}
