@@ -55,14 +55,15 @@ class Node:
             os.fsync(self.journal.fileno())
 
     def load(self):
-        """Returns the records of the journal, without a last one that a kill has cut."""
+        """Returns the records of the journal, without a last one that is cut or has zeros."""
         if not self.dir:
             return []
         self.journal = open(os.path.join(self.dir, "journal"), "ab+", buffering=0)
         self.journal.seek(0)
-        lines, newline, _ = self.journal.read().rpartition(b"\n")
+        lines, newline, _ = self.journal.read().partition(b"\0")[0].rpartition(b"\n")
         self.journal.truncate(len(lines + newline))
         os.fsync(self.journal.fileno())  # A killed process may have written without a sync.
+        os.fsync(os.open(self.dir, os.O_RDONLY))  # The name of a file needs a sync of its own.
         return [json.loads(line) for line in lines.splitlines()]
 
     def handle(self, message):

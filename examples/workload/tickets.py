@@ -2,6 +2,7 @@
 import json, os, sys
 
 journal = open(os.path.join(os.environ["SPLITBRAIN_DATA_DIR"], "journal"), "ab", buffering=0)
+os.fsync(os.open(os.environ["SPLITBRAIN_DATA_DIR"], os.O_RDONLY))  # This saves the journal's name.
 
 for message in map(json.loads, sys.stdin):
     request = message["body"]

@@ -8,7 +8,6 @@ The primary works in rounds. Round 0 of a view transfers the whole state, and ea
 changes of a batch of requests. Clients get their replies once ALL backups have saved the round.
 So any backup that has round 0 can take over, and its silence then stops the old primary.
 """
-import os
 import time
 
 from node import Node
@@ -43,11 +42,6 @@ def init(request):
             boot = record["boot"]
         else:
             apply(record)
-
-    # After a kill, the name of the journal may not be durable yet.
-    directory = os.open(node.dir, os.O_RDONLY)
-    os.fsync(directory)
-    os.close(directory)
 
     boot += 1
     node.save({"boot": boot})

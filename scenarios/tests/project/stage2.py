@@ -12,7 +12,8 @@ class Journal:
         self.path = os.path.join(directory, "journal")
         self.file = open(self.path, "ab+")
         self.file.seek(0)
-        lines, newline, _ = self.file.read().rpartition(b"\n")
+        # On some file systems, an unfinished append leaves zeros.
+        lines, newline, _ = self.file.read().partition(b"\0")[0].rpartition(b"\n")
         self.file.truncate(len(lines + newline))  # A power loss may have cut the last line.
         self.records = [json.loads(line) for line in lines.splitlines()]
 
