@@ -14,8 +14,8 @@ use super::loss::{Loss, LossKind, joined};
 /// Maximum number of pages of a file that failed syncs leave unwritten. Further ones are written.
 const UNWRITTEN_MAX: usize = 1024;
 
-/// Maximum number of durable changes that wait in a log behind an unsynced one. Each sync of a range
-/// goes through them. Beyond that, the file is written back.
+/// Maximum number of durable changes that wait in a log behind an unsynced one. Each sync of a
+/// range goes through them. Beyond that, the file is written back.
 const DURABLE_MAX: usize = 1024;
 
 /// A page whose write-back has failed. Linux marks it clean, so no later sync writes it.
