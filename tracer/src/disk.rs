@@ -44,7 +44,7 @@ pub use self::cache::{DiskConfig, DiskFailure};
 pub(crate) use self::change::{PAGE, WHOLE_FILE};
 pub use self::crash::Survival;
 pub(crate) use self::durability::PendingSync;
-pub use self::loss::{BitFlip, Loss, LossKind, Losses};
+pub use self::loss::{BitFlip, Loss, LossKind};
 pub(crate) use self::names::{NameChange, RemovedFile};
 pub use self::outside::Outside;
 
@@ -113,11 +113,12 @@ impl Disk {
     }
 
     /// Undoes what is not durable, except what [`DiskConfig::survival`] selects. The programs of
-    /// the machine must be dead.
+    /// the machine must be dead. Returns the lost data in the order of the paths, and then the
+    /// lost names from new to old.
     ///
     /// # Errors
     /// The real files cannot be changed.
-    pub fn lose_power(&self, now: Duration) -> io::Result<Losses> {
+    pub fn lose_power(&self, now: Duration) -> io::Result<Vec<Loss>> {
         self.cache().lose_power(now)
     }
 
@@ -129,7 +130,7 @@ impl Disk {
     pub fn remount(&self, now: Duration) -> io::Result<Vec<Loss>> {
         let mut cache = self.cache();
         cache.write_back_all();
-        Ok(cache.lose_power(now)?.lost)
+        cache.lose_power(now)
     }
 
     /// The files that no fault reaches, of the programs that [may keep

@@ -82,9 +82,7 @@ mod watchdog;
 pub use self::clock::{UPTIME, WALL};
 pub use self::command::Command;
 pub use self::config::{Config, Machine, User};
-pub use self::disk::{
-    BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Losses, Outside, Survival,
-};
+pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Outside, Survival};
 pub use self::error::Error;
 pub use self::footprint::{Access, Footprint};
 pub use self::hook::{Effect, Hook};

@@ -15,7 +15,7 @@ use super::cache::{Cache, DiskFailure};
 use super::change::PAGE;
 use super::confined::{check_links, check_root, resolve};
 use super::crash::{Crash, Survival};
-use super::loss::{BitFlip, Losses};
+use super::loss::{BitFlip, Loss};
 use crate::inodes::FileId;
 use crate::sys::path_of;
 
@@ -69,7 +69,7 @@ impl Cache {
         }
     }
 
-    pub(super) fn lose_power(&mut self, now: Duration) -> io::Result<Losses> {
+    pub(super) fn lose_power(&mut self, now: Duration) -> io::Result<Vec<Loss>> {
         check_root(&self.config.directory)?;
         self.find_all_stores();
         self.shadows.clear();
@@ -88,8 +88,6 @@ impl Cache {
                 metadata: file.metadata()?,
             });
         }
-
-        let mut losses = Losses::default();
 
         // Only files that still exist take part, and only if nobody else has changed them.
         let mut undoable = BTreeMap::new();
@@ -110,6 +108,7 @@ impl Cache {
         let crash = self.crash(&mut rng);
         crash.decide(&mut undoable, &mut rng);
 
+        let mut losses = Vec::new();
         for (serial, DiskFile { name, kept_at, metadata }) in changed {
             let file = match kept_at {
                 Some(path) => {
@@ -118,11 +117,11 @@ impl Cache {
                 }
                 None => self.open(&name)?,
             };
-            losses.lost.extend(undoable.remove(&serial).unwrap_or_default().undo(&file, &name)?);
+            losses.extend(undoable.remove(&serial).unwrap_or_default().undo(&file, &name)?);
         }
 
         let kept = crash.survival.names(names.len(), &mut rng);
-        losses.lost.extend(names.undo(kept, &self.config.directory, &mut self.inodes)?);
+        losses.extend(names.undo(kept, &self.config.directory, &mut self.inodes)?);
         Ok(losses)
     }
 

@@ -5,13 +5,6 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The effect of a power loss.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Losses {
-    /// What was undone: first data in the order of the paths, then names from new to old.
-    pub lost: Vec<Loss>,
-}
-
 /// A change that was undone, or several adjacent writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {

@@ -135,7 +135,7 @@ impl Fixture {
     }
 
     fn lose_power(&self) -> Vec<String> {
-        self.disk.lose_power(Duration::ZERO).unwrap().lost.iter().map(Loss::to_string).collect()
+        self.disk.lose_power(Duration::ZERO).unwrap().iter().map(Loss::to_string).collect()
     }
 }
 
@@ -171,7 +171,7 @@ fn sync_covers_only_earlier_writes_and_the_report_names_the_others() {
 
     let loss = Loss::new("log", LossKind::Bytes(1..4), Duration::from_secs(1));
     let losses = fixture.disk.lose_power(Duration::from_secs(4)).unwrap();
-    assert_eq!(losses.lost, [Loss { last: Duration::from_secs(3), ..loss }]);
+    assert_eq!(losses, [Loss { last: Duration::from_secs(3), ..loss }]);
     assert_eq!(fixture.read("log"), b"a");
 }
 
@@ -201,7 +201,7 @@ fn torn_write_keeps_whole_sectors_and_appends_have_no_gaps() {
         fixture.disk.arm(DiskFailure::TornWrite, Duration::ZERO);
         fixture.write("log", 0, &[2; 2 * OLD_SIZE]);
         assert!(fixture.disk.cache().is_stalled());
-        let lost = fixture.disk.lose_power(Duration::ZERO).unwrap().lost;
+        let lost = fixture.disk.lose_power(Duration::ZERO).unwrap();
 
         let content = fixture.read("log");
         for (offset, sector) in (0..).step_by(512).zip(content.chunks(512)) {
@@ -263,7 +263,7 @@ fn file_that_is_changed_by_somebody_else_is_left_alone() {
     fs::write(fixture.path("log"), "by the runner").unwrap();
 
     let losses = fixture.disk.lose_power(Duration::ZERO).unwrap();
-    assert_eq!(losses.lost, []);
+    assert_eq!(losses, []);
     assert_eq!(fixture.read("log"), b"by the runner");
 }
 

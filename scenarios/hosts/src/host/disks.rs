@@ -24,7 +24,7 @@ use testbed::spec::scenario::{CrashState, DiskFault, FilePattern, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::units::HumanDuration;
 use tokio::time::sleep;
-use tracer::{BitFlip, Disk, DiskConfig, DiskFailure, Losses, Survival};
+use tracer::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, Survival};
 
 use self::report::Report;
 use super::confined::Dir;
@@ -145,7 +145,12 @@ impl Disks {
         self.note_losses(cluster, host, self.of(host).lose_power(cluster.now()));
     }
 
-    fn note_losses(&self, cluster: &dyn Cluster, host: Endpoint, losses: std::io::Result<Losses>) {
+    fn note_losses(
+        &self,
+        cluster: &dyn Cluster,
+        host: Endpoint,
+        losses: std::io::Result<Vec<Loss>>,
+    ) {
         if let Some(losses) = self.check(losses.map_err(unusable(&self.hosts[&host].dirs.root))) {
             self.report.lock().add(cluster, host, &losses);
         }
@@ -259,7 +264,7 @@ impl Disks {
     async fn reboot(&self, cluster: &dyn Cluster, host: Endpoint) -> Result<(), Unsupported> {
         cluster.inject(&ResolvedFault::Kill(host)).await?;
         let lost = self.of(host).remount(cluster.now());
-        self.note_losses(cluster, host, lost.map(|lost| Losses { lost }));
+        self.note_losses(cluster, host, lost);
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use testbed::cluster::{Cluster, Endpoint};
 use testbed::run::result::{Failure, RunResult};
 use testbed::units::nanoseconds;
-use tracer::{Loss, LossKind, Losses};
+use tracer::{Loss, LossKind};
 
 /// Maximum number of events of one power loss. The file [`ARTIFACT`] has all losses.
 const EVENTS_MAX: usize = 10;
@@ -31,17 +31,17 @@ pub(super) struct Report {
 
 impl Report {
     /// Records what a disk has lost at one power loss or reboot.
-    pub(super) fn add(&mut self, cluster: &dyn Cluster, host: Endpoint, losses: &Losses) {
+    pub(super) fn add(&mut self, cluster: &dyn Cluster, host: Endpoint, losses: &[Loss]) {
         let now = seconds(self.time(cluster.now()));
-        for (number, loss) in losses.lost.iter().enumerate() {
+        for (number, loss) in losses.iter().enumerate() {
             let what = self.describe(loss);
             self.lines.push(format!("at {now}, the disk of {host} loses {what}"));
             if number < EVENTS_MAX {
                 self.note(cluster, host, &format!("loses {what}"), self.fields(loss));
             }
         }
-        if losses.lost.len() > EVENTS_MAX {
-            let more = counted(losses.lost.len() - EVENTS_MAX, "more change");
+        if losses.len() > EVENTS_MAX {
+            let more = counted(losses.len() - EVENTS_MAX, "more change");
             self.note(cluster, host, &format!("loses {more}; see {ARTIFACT}"), Vec::new());
         }
     }
