@@ -88,7 +88,12 @@ impl Crash<'_> {
         let mut steps = Steps::take_from(logs);
         let last = self.torn.or_else(|| steps.last_write(self.synced, rng));
         let is_torn = self.torn.is_some() || self.survival == Survival::Torn;
-        let tear = last.filter(|_| is_torn).map(|last| (last, steps.tear(last, rng)));
+
+        // A write within one sector is atomic. If it were always lost, no small header could
+        // survive without its data.
+        let uncut = if self.survival == Survival::Torn { 0 } else { u64::MAX };
+        let tear =
+            last.filter(|_| is_torn).map(|last| (last, steps.tear(last, rng).unwrap_or(uncut)));
 
         // A disk on which an append can leave zeros can also leave a shorter file.
         let loses_all_data = matches!(self.survival, Survival::Nothing | Survival::Sizes);
@@ -201,20 +206,20 @@ impl Steps {
         call.into_iter().chain(store).choose(rng)
     }
 
-    /// Splits a write at one of its sectors. Returns the offset, or 0 if it cannot be split.
-    fn tear(&mut self, sequence: u64, rng: &mut impl Rng) -> u64 {
+    /// Splits a write at one of its sectors. Returns the offset, if it can be split.
+    fn tear(&mut self, sequence: u64, rng: &mut impl Rng) -> Option<u64> {
         let first = self.0.partition_point(|step| step.change.sequence < sequence);
         let end = self.0.partition_point(|step| step.change.sequence <= sequence);
         let parts = self.0[first..end].iter().filter_map(|step| step.change.written().cloned());
         let write = parts.reduce(|head, tail| head.start..tail.end).unwrap_or_default();
-        let offset = tears(&write).choose(rng).unwrap_or(0) * SECTOR;
+        let offset = tears(&write).choose(rng)? * SECTOR;
 
         for index in first..end {
             if let Some(rest) = self.0[index].change.split_off(offset) {
                 self.0.insert(index + 1, Step::new(self.0[index].file, rest));
             }
         }
-        offset
+        Some(offset)
     }
 
     fn separate_growth(&mut self) {

@@ -157,6 +157,17 @@ fn nothing_after_a_torn_write_survives() {
 }
 
 #[test]
+fn torn_write_within_one_sector_can_survive_alone() {
+    let found = states(DiskConfig::default(), |disk| {
+        disk.put("log", "aa");
+        disk.write_pages("log", 1, "X");
+        disk.disk.tear_next_write(Duration::ZERO);
+        disk.write("log", 0, b"header");
+    });
+    assert_eq!(found, ["aX", "aa", "~X", "~a"]);
+}
+
+#[test]
 fn torn_write_waits_a_second_for_a_good_victim_unless_it_is_aimed() {
     let is_stalled = |fixture: &Fixture| fixture.disk.cache().is_stalled();
 
@@ -171,7 +182,8 @@ fn torn_write_waits_a_second_for_a_good_victim_unless_it_is_aimed() {
     waiting.write("log", 0, b"a");
     assert!(is_stalled(&waiting));
 
-    let aimed = Fixture::with_log(1, b"old");
+    let aimed = Fixture::new(leaving(Survival::Torn));
+    fs::write(aimed.path("log"), "old").unwrap();
     aimed.disk.tear_next_write(Duration::ZERO);
     aimed.resize("log", 3);
     assert!(!is_stalled(&aimed));
