@@ -166,7 +166,7 @@ impl Soak<'_> {
     /// Runs one trial after the other, until the soak ends.
     fn work(&self) {
         while !self.control.is_over() && self.error.lock().is_none() {
-            let next = self.trials.lock().next(&mut self.tally.lock());
+            let next = self.trials.lock().next(&mut self.tally.lock(), self.control);
             let Some(trial) = next.transpose() else { return };
             match trial.and_then(|trial| self.run(&trial)) {
                 Ok(()) => {}

@@ -21,7 +21,7 @@ use std::time::Duration;
 use self::crashes::{Crash, Stage, Tolerated};
 use self::steps::{Signature, Step};
 use super::findings::Outcome;
-use super::{Keep, Plan, check_works};
+use super::{Control, Keep, Plan, check_works};
 use crate::error::Error;
 use crate::fault_event::FaultEvent;
 use crate::run::backend::Backend;
@@ -29,8 +29,8 @@ use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, run_seed};
 use crate::spec::scenario::Scenario;
 
-/// Beside other scenarios, a soak tries this many points before it makes the runs that list those
-/// of recoveries and of rare steps. A brief soak would spend most of its time on these runs.
+/// A soak tries this many points before it makes the runs that list those of recoveries and of rare
+/// steps. A brief soak would spend most of its time on these runs.
 const EARLY_POINTS: usize = 8;
 
 /// The crash points of a scenario.
@@ -118,7 +118,6 @@ impl<'a> CrashPoints<'a> {
                 "it has none; the nodes must do something, and tolerate `kill` or `power_loss`",
             );
         }
-        points.list_the_rest(0)?;
         Ok(points)
     }
 
@@ -129,10 +128,10 @@ impl<'a> CrashPoints<'a> {
     }
 
     /// Lists what is needed to know the points of this slice up to an index.
-    pub(super) fn list_up_to(&mut self, index: u64) -> Result<(), Error> {
+    pub(super) fn list_up_to(&mut self, index: u64, control: &dyn Control) -> Result<(), Error> {
         let early = EARLY_POINTS.min(self.entries.len());
         if early > 0 && self.number(index) >= early as u64 {
-            self.list_the_rest(early)?;
+            self.list_the_rest(early, control)?;
         }
         Ok(())
     }
@@ -154,13 +153,13 @@ impl<'a> CrashPoints<'a> {
 
     /// Adds the points of recoveries and of rare steps, unless that has been done. The first `kept`
     /// points keep their numbers.
-    fn list_the_rest(&mut self, kept: usize) -> Result<(), Error> {
+    fn list_the_rest(&mut self, kept: usize, control: &dyn Control) -> Result<(), Error> {
         let Some((short, steps)) = self.short.take() else { return Ok(()) };
         let known: BTreeSet<&Signature> = steps.iter().map(|step| &step.signature).collect();
 
         for (host, base) in runs::recoveries(&short, &steps, &self.tolerated) {
             let base = Arc::new(base);
-            let result = self.run(&base)?;
+            let result = self.run(&base, control)?;
             let mut faults = result.events.iter().filter_map(FaultEvent::beginning);
             if let Some(crash) = faults.find(|fault| fault.index + 1 == base.faults.len()) {
                 let restart = Duration::from_nanos(crash.time) + runs::DOWNTIME;
@@ -173,7 +172,7 @@ impl<'a> CrashPoints<'a> {
         // A scenario with faults and operations of its own says itself how far to go.
         if self.scenario.random.is_some() {
             let base = Arc::new(runs::long(&short));
-            let steps = steps::of_workload(&base, &self.run(&base)?.calls);
+            let steps = steps::of_workload(&base, &self.run(&base, control)?.calls);
             self.add(&base, Stage::Rare, &steps::rare(steps, &known));
         }
 
@@ -181,8 +180,12 @@ impl<'a> CrashPoints<'a> {
         Ok(())
     }
 
-    /// Makes a further run that lists calls.
-    fn run(&mut self, base: &Arc<Scenario>) -> Result<RunResult, Error> {
+    /// Makes a further run that lists calls, unless the soak is over.
+    fn run(&mut self, base: &Arc<Scenario>, control: &dyn Control) -> Result<RunResult, Error> {
+        if control.is_over() {
+            return Err(Error::Interrupted);
+        }
+
         let (report, result) = run_seed(self.backend, base, self.seed);
         check_not_aborted(&report)?;
         self.add_if_failed(base, &report);

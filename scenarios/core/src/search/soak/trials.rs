@@ -6,7 +6,7 @@
 
 use super::crash_points::CrashPoints;
 use super::tally::Tally;
-use super::{Plan, Trial};
+use super::{Control, Plan, Trial};
 use crate::error::Error;
 use crate::run::backend::Backend;
 use crate::run::survey::survey;
@@ -66,14 +66,18 @@ impl<'a> Trials<'a> {
     ///
     /// # Errors
     /// If a run that lists crash points was aborted. No trial follows then.
-    pub(super) fn next(&mut self, tally: &mut Tally) -> Result<Option<Trial>, Error> {
+    pub(super) fn next(
+        &mut self,
+        tally: &mut Tally,
+        control: &dyn Control,
+    ) -> Result<Option<Trial>, Error> {
         let Some(runs_left) = self.runs_left.checked_sub(1) else { return Ok(None) };
         self.runs_left = runs_left;
         let number = self.interrupted.pop().unwrap_or(tally.begun);
 
         let index = number / self.crash_point_one_in();
         if let Some(points) = &mut self.crash_points {
-            points.list_up_to(index).inspect_err(|_| self.runs_left = 0)?;
+            points.list_up_to(index, control).inspect_err(|_| self.runs_left = 0)?;
             tally.crash_points = points.count();
         }
         let Some(trial) = self.trial(number, tally.start) else { return Ok(None) };
