@@ -10,6 +10,7 @@ use super::steps::Step;
 use crate::spec::scenario::{
     Call, CrashState, DiskFault, End, Fault, Scenario, ScheduledFault, Side, Start, Target,
 };
+use crate::spec::system::DiskModel;
 
 /// Time before the end of the workload at which a crash of the start-up is repeated.
 const REPEATED_BEFORE_END: Duration = Duration::from_millis(10);
@@ -65,10 +66,14 @@ pub(super) fn at(step: &Step, stage: Stage, base: &Scenario, tolerated: &Tolerat
     let crash = |side, manner| Crash { step: step.clone(), stage, side, manner };
     let power_loss = crash(Side::After, Manner::PowerLoss(None));
 
-    // A state applies to all power losses of a run, so another one would change a recovery.
-    let chooses_state = matches!(stage, Stage::Workload | Stage::Rare)
-        && base.crash_state.is_none()
-        && tolerated.allows(&power_loss);
+    let has_states = match stage {
+        Stage::Workload | Stage::Rare => true,
+        // Few engines survive a half-written creation of their files, which hold no data yet.
+        Stage::StartUp => base.disk_model() > DiskModel::Journaled,
+        // A state applies to all power losses of a run, so another one would change the recovery.
+        Stage::Recovery => false,
+    };
+    let chooses_state = has_states && base.crash_state.is_none() && tolerated.allows(&power_loss);
 
     let mut crashes = vec![power_loss, crash(Side::After, Manner::Kill)];
     if chooses_state {
