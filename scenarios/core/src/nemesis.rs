@@ -167,10 +167,10 @@ impl Nemesis {
             targets
         };
         let Ok(targets) = timeout(self.start_timeout(index), waiting).await else {
-            if scheduled.is_loss() && scheduled.start_by.is_some() {
-                return self.omit_loss(index, "it has found no target in time".to_owned());
-            }
-            return if scheduled.start_by.is_some() { FaultResult::Skipped } else { miss };
+            // Without its scripted loss, a scenario would pass a system that has no failover.
+            let is_needed = scheduled.is_loss() && !self.scenario.generated.contains(index);
+            let may_skip = scheduled.start_by.is_some() && !is_needed;
+            return if may_skip { FaultResult::Skipped } else { miss };
         };
 
         let plan = resolve(&scheduled.fault, &targets);

@@ -87,8 +87,10 @@ fn power_loss_misses_files_and_names_outside_the_disk() {
 #[ignore = "nightly, needs virtual time"]
 fn power_loss_misses_every_other_way_around_the_disk() {
     let map = "python3 -c 'import mmap; mmap.mmap(0, 1)[0] = 1' <> {shared}/given";
+    let attribute = "python3 -c \"import os; os.setxattr('{dir}/given', 'user.vote', b'n2')\"";
     for (start, file) in [
         (map, "{shared}/given"),
+        (attribute, "{dir}/given"),
         ("rm -f {shared}/given", "{shared}/given"),
         ("mkdir -p voted", "./voted"),
         ("ln -sf n2 vote", "./vote"),

@@ -165,10 +165,12 @@ pub(super) fn rule(call: Sysno) -> Rule {
         utimensat => emulate(file::utimensat),
         readlink => emulate(machine::readlink),
         readlinkat => emulate(machine::readlinkat),
+        setxattr | lsetxattr => emulate(file::setxattr),
+        fsetxattr => emulate(file::fsetxattr),
         access | faccessat | faccessat2 | getcwd | chdir | fchdir | umask | chmod | fchmod
         | fchmodat | fchmodat2 | chown | fchown | lchown | fchownat | getxattr | lgetxattr
-        | fgetxattr | listxattr | llistxattr | flistxattr | setxattr | lsetxattr | fsetxattr
-        | removexattr | lremovexattr | fremovexattr => Pass,
+        | fgetxattr | listxattr | llistxattr | flistxattr | removexattr | lremovexattr
+        | fremovexattr => Pass,
 
         // The machine.
         getrandom => emulate(random::getrandom),

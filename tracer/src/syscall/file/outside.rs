@@ -6,9 +6,11 @@ use std::path::Path;
 
 use nix::libc;
 
+use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::disk::Outside;
 use crate::files::seen_path;
+use crate::sys;
 
 fn with_outside(call: &Call, machine: usize, work: impl FnOnce(&mut Outside)) {
     if let Some(disk) = call.cluster.files.disk(Some(machine))
@@ -57,6 +59,30 @@ pub(in crate::syscall) fn shmget(call: &mut Call, key: i32) -> Handled {
     if key != libc::IPC_PRIVATE && call.cluster.machines[own].private_device().is_none() {
         let name = format!("/SYSV{key:08x}");
         with_outside(call, own, |outside| outside.note_written(Path::new(&name)));
+    }
+    Ok(Outcome::Pass)
+}
+
+/// Also `lsetxattr`, since a symbolic link cannot have attributes of the user.
+pub(in crate::syscall) fn setxattr(call: &mut Call, path: Ptr<u8>, name: Ptr<u8>) -> Handled {
+    let path = call.read_path_at(libc::AT_FDCWD, path)?;
+    match sys::resolve(call.pid, &path, 0) {
+        Some(file) => note_attribute(call, &file, name),
+        None => Ok(Outcome::Pass),
+    }
+}
+
+pub(in crate::syscall) fn fsetxattr(call: &mut Call, fd: Fd, name: Ptr<u8>) -> Handled {
+    let file = File::from(call.copy(fd)?);
+    note_attribute(call, &file, name)
+}
+
+/// No disk follows extended attributes. Only those of the user can hold a program's data.
+fn note_attribute(call: &mut Call, file: &File, name: Ptr<u8>) -> Handled {
+    let own = call.tracee.machine;
+    let is_in_memory = call.cluster.machines[own].private_device() == Some(file.metadata()?.dev());
+    if !is_in_memory && call.read_path(name)?.to_string_lossy().starts_with("user.") {
+        with_outside(call, own, |outside| outside.note_written(&seen_path(file)));
     }
     Ok(Outcome::Pass)
 }

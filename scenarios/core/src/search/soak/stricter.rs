@@ -15,7 +15,7 @@ use crate::run::result::{RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, run_seed};
 use crate::search::shrink::Symptom;
 use crate::seed::stream;
-use crate::spec::scenario::{CrashState, Scenario};
+use crate::spec::scenario::{CrashState, Scenario, Start};
 use crate::spec::system::DiskModel;
 
 /// Of the trials with a power loss, those with a lower number are all repeated. Of the later ones,
@@ -55,6 +55,11 @@ impl Triage<'_> {
         if result.events.iter().any(|event| event.kind.has_name("disk_loss")) {
             let is_new = |state: &CrashState| !CrashState::all(chosen).contains(state);
             states.extend(CrashState::all(strictest).into_iter().filter(is_new).map(Some));
+
+            // The crash points of the default model leave the writes of a first start whole.
+            if scenario.faults.iter().any(|scheduled| scheduled.start == Start::StartUp) {
+                states.push(Some(CrashState::Torn));
+            }
         }
 
         for state in states {

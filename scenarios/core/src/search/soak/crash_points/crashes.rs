@@ -66,18 +66,20 @@ pub(super) fn at(step: &Step, stage: Stage, base: &Scenario, tolerated: &Tolerat
     let crash = |side, manner| Crash { step: step.clone(), stage, side, manner };
     let power_loss = crash(Side::After, Manner::PowerLoss(None));
 
-    let has_states = match stage {
-        Stage::Workload | Stage::Rare => true,
-        // Few engines survive a half-written creation of their files, which hold no data yet.
-        Stage::StartUp => base.disk_model() > DiskModel::Journaled,
-        // A state applies to all power losses of a run, so another one would change the recovery.
-        Stage::Recovery => false,
-    };
-    let chooses_state = has_states && base.crash_state.is_none() && tolerated.allows(&power_loss);
+    // A state applies to all power losses of a run, so another one would change a recovery.
+    let chooses_state =
+        stage != Stage::Recovery && base.crash_state.is_none() && tolerated.allows(&power_loss);
 
     let mut crashes = vec![power_loss, crash(Side::After, Manner::Kill)];
     if chooses_state {
-        for state in partial_states(base) {
+        // Well-known engines rely on the write that creates their file to be atomic. To split it
+        // is left to the stricter models, so that it does not hide their other failures.
+        let keeps_writes_whole =
+            stage == Stage::StartUp && base.disk_model() == DiskModel::Journaled;
+        let states =
+            if keeps_writes_whole { vec![CrashState::LastWrite] } else { partial_states(base) };
+
+        for state in states {
             let side = telling_side(step, state);
             crashes.extend(side.map(|side| crash(side, Manner::PowerLoss(Some(state)))));
         }
