@@ -35,6 +35,9 @@ const MARGIN: Duration = Duration::from_millis(50);
 /// One in this many holders pauses, for up to three leases.
 const PAUSED_ONE_IN: u32 = 6;
 
+/// Number of unlocks in a row after which a delayed request may happen to take the lock.
+const COINCIDENCES_MAX: usize = 3;
+
 const LOCK: Function = Function::writing("lock");
 const UNLOCK: Function = Function::writing("unlock");
 
@@ -99,7 +102,8 @@ const UNLOCK_RELEASES: Entry = Entry {
     summary: "A lock is free once its holder has unlocked it.",
     definition: "After an acknowledged unlock, the lock is not refused twice while nobody else \
         holds it or asks for it. Each request without an outcome may have taken the lock, and so \
-        excuses this once. The time of a fault, and the second after it, is not judged.",
+        excuses this once, up to three times in a row. The time of a fault, and the second after \
+        it, is not judged.",
     source: LEASES,
     needs: NEEDS,
     evidence: "The grant, its unlock, and both refusals.",
@@ -206,8 +210,11 @@ impl Generator for Locker {
             && is_granted(&completion.value)
         {
             self.unlock = Some(Invocation::new(UNLOCK, invocation.key.as_deref(), owner.clone()));
-            if self.is_final {
-                self.keys.retain(|key| Some(key) != invocation.key.as_ref());
+            if self.is_final
+                && let Some(index) =
+                    self.keys.iter().position(|key| Some(key) == invocation.key.as_ref())
+            {
+                self.keys.remove(index);
             }
         }
     }
@@ -217,6 +224,13 @@ impl Generator for Locker {
     }
 
     fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
+        // Taking one lock again and again shows whether an unlock frees it. The first time may be
+        // too close to a fault.
+        if !self.is_final {
+            let key = self.keys[0].clone();
+            self.keys.extend(vec![key; COINCIDENCES_MAX + 2]);
+        }
+
         self.is_final = true;
         self.further_reads()
     }
@@ -405,14 +419,17 @@ fn unlock_releases(&RunRecord { history, events, .. }: &RunRecord<'_>) -> Verdic
 
             // A client that waits in line may give up once, because the server is slow.
             let mut refusals = needless_refusals(grant.lock, unlock, &requests);
-            let Some((first, second)) = refusals.next().zip(refusals.next()) else { continue };
+            let Some((first, second)) = refusals.next().zip(refusals.next()) else {
+                excused = 0;
+                continue;
+            };
             if faults.disturb(grant.lock, second, FaultPeriods::LAG) {
                 continue;
             }
 
             let may_hold =
                 |lock: &&&Operation| !lock.is_ok() && !lock.is_failed() && !second.precedes(lock);
-            if excused < requests.iter().filter(may_hold).count() {
+            if excused < requests.iter().filter(may_hold).count().min(COINCIDENCES_MAX) {
                 excused += 1;
                 continue;
             }
@@ -447,6 +464,7 @@ fn needless_refusals<'h>(
         (other.is_ok() || other.is_failed())
             && ![granted.input(), refusal.input()].contains(&other.input())
             && end_of(other) >= over_before.invocation().time
+            && !other.precedes(over_before)
             && !refusal.precedes(other)
     };
 
