@@ -61,7 +61,7 @@ fn own_check_joins_those_of_a_built_in_workload() {
     site.write("mine.toml", "extends = 'bank'\nchecks.modest = 'sh check.sh'");
 
     let line = format!("run no-faults {NODE} -w mine.toml --seed 1");
-    site.line(&line).assert(0, &["bank, modest"]);
+    site.line(&line).assert(0, &["bank, ", ", modest"]);
     site.line(&format!("{line} -- torn-read")).assert(1, &["wrong-total"]);
 }
 

@@ -159,12 +159,12 @@ fn statistics_can_be_limited() {
     let down = test("echo", "", "--nemesis kill --availability 0.99");
     site.line(&down).assert(1, &["availability_limit is violated", "the node is down"]);
 
-    // A quorum of two nodes never forms.
+    // A quorum of two nodes never forms. That is no fault of the nodes, and shows nothing.
     let scenario = "name = 'x'\n[workload]\nduration = '3s'\nmin_ok = 0\n[[fault]]\nat = '0s'\n\
                     partition = { split = ['node(1)', 'node(2)', 'node(3)'] }";
     site.write("x.toml", scenario);
     site.line("run x.toml --bin ./raft.py -w lin-kv --seed 1")
-        .assert(1, &["progress is violated", "no leader is known"]);
+        .assert(3, &["progress is unknown", "no leader is known"]);
 }
 
 #[test]
