@@ -107,6 +107,13 @@ impl Disk {
         self.cache().has_failed(failure)
     }
 
+    /// Whether the last failed sync has covered stores to a mapping. They count as durable, since
+    /// the disk cannot see whether a program repeats them.
+    #[must_use]
+    pub fn has_spared_stores(&self) -> bool {
+        self.cache().failed_sync.is_some_and(|failed| failed.has_spared_stores)
+    }
+
     /// Ends a failure.
     pub fn repair(&self, failure: DiskFailure) {
         self.cache().armed.remove(&failure);

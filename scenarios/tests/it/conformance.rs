@@ -130,12 +130,24 @@ impl Suite {
 
     /// Runs the scenario, and returns the observations that are missing.
     fn missing(&self, flags: &str) -> BTreeSet<String> {
+        let mut missing = self.missing_in_seed(flags, 1);
+
+        // In some crash states nothing is left of a torn write.
+        for seed in 2..=5 {
+            if missing.len() == 1 && missing.iter().all(|line| line.ends_with("torn write.")) {
+                missing = self.missing_in_seed(flags, seed);
+            }
+        }
+        missing
+    }
+
+    fn missing_in_seed(&self, flags: &str, seed: u64) -> BTreeSet<String> {
         let site = Site::new();
         site.script("observer.py", include_str!("../nodes/observer.py"));
         site.write("sqlite.py", include_str!("../files/sqlite.py"));
         site.write("system.toml", SYSTEM);
         site.write("conformance.toml", &format!("{}{CLIENT_FAULTS}", self.scenario));
-        site.line(&format!("run conformance.toml --seed 1 {flags}")).assert(0, &[]);
+        site.line(&format!("run conformance.toml --seed {seed} {flags}")).assert(0, &[]);
 
         let output = all_text(&site.path("runs"));
         assert!(output.contains("the client was killed"));

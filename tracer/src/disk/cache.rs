@@ -78,6 +78,8 @@ pub(super) struct ArmedFailure {
 pub(super) struct FailedSync {
     pub(super) file: Serial,
     pub(super) ended: Duration,
+    /// Whether it has covered stores to a mapping, which it cannot lose.
+    pub(super) has_spared_stores: bool,
 }
 
 /// A file of the disk that a program has open.

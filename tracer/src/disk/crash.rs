@@ -106,6 +106,9 @@ impl Crash<'_> {
         }
 
         self.select(&mut steps, last, rng);
+        if !self.appends_leave_zeros {
+            steps.complete_first_writes();
+        }
         if let Some(tear) = tear {
             steps.lose(|_, change| match change.written() {
                 Some(range) => (change.sequence, range.start) >= tear,
@@ -267,6 +270,14 @@ impl Steps {
                 last_entry = Some(index);
             }
         }
+    }
+
+    /// Lets a write into an empty file survive whole, if its beginning does. With delayed
+    /// allocation it gets its blocks and its size at once. LMDB relies on that.
+    fn complete_first_writes(&mut self) {
+        let begun = self.0.iter().filter(|step| step.survives && step.change.old_size == 0);
+        let begun: BTreeSet<u64> = begun.map(|step| step.change.sequence).collect();
+        self.keep(|_, change| begun.contains(&change.sequence));
     }
 
     /// Lets some more changes survive, and all that they need.

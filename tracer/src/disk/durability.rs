@@ -171,6 +171,7 @@ impl Cache {
         let fails = is_dirty
             && !self.has_failed(DiskFailure::FailedSync)
             && self.trigger(DiskFailure::FailedSync);
+        let has_spared_stores = fails && self.logs[&file.serial].has_stores();
 
         if let Some(log) = self.logs.get_mut(&file.serial) {
             if fails
@@ -183,7 +184,8 @@ impl Cache {
             }
         }
         if fails {
-            self.failed_sync = Some(FailedSync { file: file.serial, ended: self.now });
+            self.failed_sync =
+                Some(FailedSync { file: file.serial, ended: self.now, has_spared_stores });
             return Err(Errno::EIO);
         }
 

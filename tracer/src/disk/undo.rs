@@ -98,6 +98,10 @@ impl UndoLog {
         freed
     }
 
+    pub(super) fn has_stores(&self) -> bool {
+        self.changes.iter().any(|change| change.cause == Cause::Stores)
+    }
+
     /// Like [`commit`](Self::commit), but the pages of these changes never reach the disk.
     pub(super) fn fail(&mut self, last: u64, file: &File) -> io::Result<usize> {
         // Sizes are metadata, which is still written. Stores are spared, since a program that

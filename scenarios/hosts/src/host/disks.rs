@@ -310,6 +310,13 @@ impl Disks {
 
         // The cache hides the loss until it is dropped. The nemesis then starts the host.
         if failure == DiskFailure::FailedSync && self.of(host).has_failed(failure) {
+            if self.of(host).has_spared_stores() && !cluster.exited().await.contains_key(&host) {
+                self.note_error(format!(
+                    "{host} has kept running after a failed sync of a mapped file, and the disk \
+                     cannot see whether it has stored those pages again; let it exit on that \
+                     error, or test it without `failed-fsync`"
+                ));
+            }
             self.check(self.reboot(cluster, host).await);
         }
         self.of(host).repair(failure);

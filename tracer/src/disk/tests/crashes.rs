@@ -60,7 +60,20 @@ fn header_needs_neither_later_appends_nor_a_file_that_is_gone() {
         disk.write_pages("scratch", 0, "s");
         fs::remove_file(disk.path("scratch")).unwrap();
     };
-    assert_eq!(states(leaving(Survival::LastWrite), program), ["H"]);
+    assert_eq!(states(leaving(Survival::LastWrite), program), ["Hb"]);
+}
+
+/// Regression: LMDB could not open a file that had only the first of its two meta pages.
+#[test]
+fn first_write_of_a_file_is_split_only_by_a_tear_or_a_stricter_model() {
+    let program = |disk: &Fixture| {
+        disk.put("table", "");
+        disk.write_pages("table", 0, "ab");
+        disk.write_pages("table", 2, "cd");
+    };
+
+    assert_eq!(states(leaving(Survival::Subset), program), ["", "ab", "abc", "abcd"]);
+    assert!(states(with_zeros(Survival::Subset), program).contains(&"a".to_owned()));
 }
 
 #[test]

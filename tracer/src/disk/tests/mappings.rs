@@ -103,7 +103,18 @@ fn stores_that_are_repeated_after_a_failed_sync_are_durable() {
         fixture.store("table", 0, &pages("X"));
         assert_eq!(fixture.sync("table"), expected);
     }
+    assert!(fixture.disk.has_spared_stores());
     assert_eq!(fixture.state(), "X");
+}
+
+#[test]
+fn failed_sync_of_writes_to_a_mapped_file_spares_nothing() {
+    let fixture = mapped("a");
+    fixture.disk.arm(DiskFailure::FailedSync, Duration::ZERO);
+    fixture.write_pages("table", 0, "X");
+    assert_eq!(fixture.sync("table"), Err(Errno::EIO));
+    assert!(!fixture.disk.has_spared_stores());
+    assert_eq!(fixture.state(), "a");
 }
 
 #[test]

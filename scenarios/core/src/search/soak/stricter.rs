@@ -56,7 +56,7 @@ impl Triage<'_> {
             let is_new = |state: &CrashState| !CrashState::all(chosen).contains(state);
             states.extend(CrashState::all(strictest).into_iter().filter(is_new).map(Some));
 
-            // The crash points of the default model leave the writes of a first start whole.
+            // The crash points of the default model tear no write of a first start.
             if scenario.faults.iter().any(|scheduled| scheduled.start == Start::StartUp) {
                 states.push(Some(CrashState::Torn));
             }

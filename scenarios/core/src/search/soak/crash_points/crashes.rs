@@ -72,12 +72,12 @@ pub(super) fn at(step: &Step, stage: Stage, base: &Scenario, tolerated: &Tolerat
 
     let mut crashes = vec![power_loss, crash(Side::After, Manner::Kill)];
     if chooses_state {
-        // Well-known engines rely on the write that creates their file to be atomic. To split it
+        // Well-known engines rely on the write that creates their file to be atomic. To tear it
         // is left to the stricter models, so that it does not hide their other failures.
-        let keeps_writes_whole =
-            stage == Stage::StartUp && base.disk_model() == DiskModel::Journaled;
-        let states =
-            if keeps_writes_whole { vec![CrashState::LastWrite] } else { partial_states(base) };
+        let mut states = partial_states(base);
+        if stage == Stage::StartUp && base.disk_model() == DiskModel::Journaled {
+            states.retain(|state| *state != CrashState::Torn);
+        }
 
         for state in states {
             let side = telling_side(step, state);
