@@ -69,6 +69,11 @@ impl<'a> FaultEvent<'a> {
         self.roles.keys().map(String::as_str)
     }
 
+    /// The nodes that these targets have stood for.
+    pub(crate) fn nodes(self) -> Vec<u64> {
+        self.targets().filter_map(|target| self.nodes_of(target)).flatten().collect()
+    }
+
     /// The nodes that one of these targets has stood for.
     pub(crate) fn nodes_of(self, target: &str) -> Option<Vec<u64>> {
         let ids = self.roles.get(target)?.as_array()?;

@@ -28,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 
 pub use self::ending::Ending;
 use self::ending::FinalPhase;
@@ -52,6 +53,8 @@ pub struct Run {
     seed: u64,
     /// The clients that are ready, until their sessions begin.
     ready: BTreeMap<u64, Box<dyn Client>>,
+    /// The sessions whose streams stay open for the final checks.
+    watchers: Arc<Mutex<Vec<Session>>>,
     /// Operations that were `ok` before the final checks.
     counts: Option<Counts>,
     /// Hosts that may stop, because their data is damaged.
@@ -72,6 +75,7 @@ impl Run {
             cluster,
             seed,
             ready: BTreeMap::new(),
+            watchers: Arc::default(),
             counts: None,
             damaged: BTreeSet::new(),
             notes: Vec::new(),
@@ -117,7 +121,16 @@ impl Run {
             let connect = move || cluster.client(session);
             let client = self.ready.remove(&session).unwrap_or_else(&connect);
             let create = |client| self.session(session, client);
-            let work = Box::pin(nemesis.session(client, connect, create).work());
+            let mut worker = nemesis.session(client, connect, create);
+
+            let watchers = self.watchers.clone();
+            let has_faults = !scenario.faults.is_empty();
+            let work = Box::pin(async move {
+                worker.work().await;
+                if has_faults && worker.generator.catch_up().is_some() {
+                    watchers.lock().push(worker);
+                }
+            });
             sessions.push(self.cluster.spawn(session, work).await);
         }
 
@@ -148,11 +161,12 @@ impl Run {
             damaged: &self.damaged,
             seed: self.seed,
         };
-        let mut failures = phase.run().await;
+        let watchers = std::mem::take(&mut *self.watchers.lock());
+        let mut failures = phase.run(watchers).await;
 
         // If the scenario does not expect recovery, only the verdict on that guarantee counts.
         if !self.scenario.must_recover() {
-            failures.retain(|failure| failure.violates_answers_again(&self.scenario));
+            failures.retain(|failure| failure.decides_answers_again(&self.scenario));
         }
         self.failures.extend(failures);
     }

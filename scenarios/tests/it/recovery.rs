@@ -31,6 +31,44 @@ run = 'python3 leader_only.py {shared} {name}'
 operations = ['txn']
 serves = 'leader'";
 
+const TWO_NODES: &str = "
+nodes = 2
+promises = ['no_lost_write', 'watch_keeps_up']
+process = [{ run = 'echo >> {shared}/starts; sleep 1000' }]
+probe.ready = 'true'
+parameters.change = 'none'
+disk.scratch = ['{shared}']
+client.run = 'python3 after_restart.py {shared} {name} {change}'
+client.operations = ['read', 'write', 'cas', 'watch']
+";
+
+const SECOND_LOSES_POWER: &str = "
+name = 'x'
+fault = [{ at = '3s', power_loss = 'node(2)' }]
+[workload]
+duration = '4s'
+clients = 2
+min_ok = 5
+recovery_timeout = '2s'
+";
+
+const OWN_WORKLOAD: &str = r#"
+checks.anything = """cat > /dev/null; echo '{"verdict": "holds"}'"""
+[generator]
+run = """sed -u 's/.*"final".*/[]/; t; s/.*/{"type": "generate"}/'"""
+writes = ['generate']
+reads = ['watch']
+ready = { type = 'watch', after = 0 }
+"#;
+
+fn site_of_two_nodes(more_of_system: &str) -> Site {
+    let site = Site::new();
+    site.write("after_restart.py", include_str!("../files/after_restart.py"));
+    site.write("store.toml", &format!("{TWO_NODES}{more_of_system}"));
+    site.write("x.toml", SECOND_LOSES_POWER);
+    site
+}
+
 fn site_of_node(scenario: &str) -> Site {
     let site = Site::new();
     site.script("recovering.py", include_str!("../nodes/recovering.py"));
@@ -63,6 +101,62 @@ fn every_kind_of_operation_and_stream_must_work_again() {
         site.line(&line).assert(0, &[]);
         site.line(&format!("{line} -- {broken}")).assert(1, &parts);
     }
+}
+
+/// Regression: an answer of any node was enough.
+#[test]
+#[ignore = "needs virtual time"]
+fn each_node_must_write_again_unless_followers_refuse() {
+    let site = site_of_two_nodes("");
+    let line = "run x.toml -s store.toml -w register --seed 1 --set change";
+    site.line(&format!("{line}=failover")).assert(0, &[]);
+    site.line(&format!("{line}=n2-write"))
+        .assert(1, &["answers_again is violated", "no write succeeded at"]);
+}
+
+/// Regression: a power loss excused all streams, and those of the workload ended with it.
+#[test]
+#[ignore = "needs virtual time"]
+fn power_loss_excuses_only_the_streams_of_its_node() {
+    let site = site_of_two_nodes("");
+    let line = "run x.toml -s store.toml -w watch --seed 1 --set change";
+    site.line(&format!("{line}=n2-streams")).assert(0, &[]);
+    site.line(&format!("{line}=n1-streams")).assert(1, &["watch_keeps_up is violated"]);
+}
+
+/// Regression: such a system had neither the check nor the last attempts.
+#[test]
+#[ignore = "needs virtual time"]
+fn system_with_events_must_answer_again() {
+    let site = site_of_two_nodes("client.serves = 'all'\nevents.file = 'events.jsonl'");
+    let line = "run x.toml -s store.toml -w watch --seed 1 --set change";
+    site.line(&format!("{line}=none")).assert(0, &[]);
+    site.line(&format!("{line}=n2-write")).assert(1, &["answers_again is violated"]);
+}
+
+/// Regression: `fail` counted as an answer.
+#[test]
+#[ignore = "needs virtual time"]
+fn own_request_that_fails_since_the_faults_is_inconclusive() {
+    let site = site_of_node(DOWN_UNTIL_THE_END);
+    site.write("own.toml", OWN_WORKLOAD);
+    let line = format!("run x.toml {NODE} -w own.toml --seed 1");
+    site.line(&line).assert(0, &[]);
+    site.line(&format!("{line} -- generate")).assert(3, &["no generate succeeded"]);
+}
+
+/// Regression: a soak's file that was shrunk to no faults passed although a function never worked.
+#[test]
+#[ignore = "needs virtual time"]
+fn waiver_of_progress_hides_no_broken_function() {
+    let site = site_of_node(
+        "name = 'x'
+        workload = { duration = '4s', min_ok = 5, recovery_timeout = '2s' }
+        expect.progress = 'any'",
+    );
+    let line = format!("run x.toml {NODE} -w lin-kv --seed 1");
+    site.line(&line).assert(0, &[]);
+    site.line(&format!("{line} -- cas always")).assert(1, &["no cas succeeded"]);
 }
 
 /// Regression: `progress` was violated if all attempts of a function fell into an outage.

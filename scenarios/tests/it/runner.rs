@@ -128,7 +128,8 @@ fn a_run_that_shows_nothing_fails() {
         "{:?}",
         report.verdicts
     );
-    assert!(report.failures.iter().any(|failure| matches!(failure, Failure::NotRecovered { .. })));
+    let answers_again = report.verdict(checker::maelstrom::Promise::AnswersAgain);
+    assert!(answers_again.is_some_and(checker::Verdict::is_violated));
 
     let (report, _) = run(Flaw::NeverReady, "");
     assert!(matches!(report.failures[..], [Failure::NotReady { .. }]), "{:?}", report.failures);

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """One node that outlives its restarts. Its argument names what no longer works after the first:
-a type of request, `streams`, or `data`."""
+a type of request, `streams`, or `data`. With `always`, it has never worked."""
 import json, os, sys
 
 path = os.path.join(os.environ["SPLITBRAIN_DATA_DIR"], "log")
-broken = sys.argv[1:] if os.path.exists(path) else []
+broken = sys.argv[1:] if os.path.exists(path) or "always" in sys.argv else []
 log = open(path, "w+" if "data" in broken else "a+")
 log.seek(0)
 changes, streams = [json.loads(line) for line in log], {}

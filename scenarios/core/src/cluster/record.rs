@@ -34,6 +34,8 @@ pub struct RunRecorder {
 struct State {
     history: Vec<Event>,
     events: Vec<NodeEvent>,
+    /// Whether further events of the nodes are dropped.
+    ignores_nodes: bool,
     /// The triggers that faults wait for.
     watches: Vec<Watch>,
     /// The slot of each key.
@@ -227,9 +229,18 @@ impl RunRecorder {
         });
     }
 
+    /// Records no events of the nodes from now on.
+    pub(crate) fn ignore_nodes(&self) {
+        self.collect();
+        self.state.lock().ignores_nodes = true;
+    }
+
     /// Adds the new events of the nodes.
     fn collect(&self) {
         let mut state = self.state.lock();
+        if state.ignores_nodes {
+            return;
+        }
         let origin = nanoseconds(self.origin);
 
         for mut event in self.cluster.drain() {

@@ -81,7 +81,7 @@ impl Session {
 
     /// Performs operations until the workload is over: those of the script if there is one,
     /// otherwise random ones.
-    pub async fn work(self) {
+    pub async fn work(&mut self) {
         if self.scenario.workload.script.is_empty() {
             self.draw_operations().await;
         } else {
@@ -89,7 +89,7 @@ impl Session {
         }
     }
 
-    async fn follow_script(mut self) {
+    async fn follow_script(&mut self) {
         let scenario = self.scenario.clone();
         let workload = &scenario.workload;
         let end = workload.duration;
@@ -106,7 +106,7 @@ impl Session {
         sleep(end.saturating_sub(self.now())).await;
     }
 
-    async fn draw_operations(mut self) {
+    async fn draw_operations(&mut self) {
         let end = self.scenario.workload.duration;
         let is_steady = self.scenario.variant().client().has_steady_rate();
         let mut due = Duration::ZERO;

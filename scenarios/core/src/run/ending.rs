@@ -1,8 +1,8 @@
 //! The end of every run, after the last fault has healed. It makes losses visible.
 //!
 //! 1. The system comes to rest.
-//! 2. A write to each shard, until it is `ok`, shows that the shard works again. Open streams
-//!    must deliver such a write.
+//! 2. A write to each shard, until it is `ok`, shows that the shard works again. Open streams,
+//!    also those of the workload, must deliver such a write.
 //! 3. Each node that should serve is asked for all data.
 //! 4. The other kinds of operations show that they work again (`ending/revival.rs`).
 //!
@@ -10,6 +10,7 @@
 //! reads are repeated while something is missing. An eventually consistent workload instead gives
 //! the nodes a fixed time to converge, as in Maelstrom.
 
+mod duties;
 mod revival;
 
 use std::collections::BTreeSet;
@@ -104,8 +105,9 @@ struct Agreement {
 }
 
 impl FinalPhase<'_> {
-    /// Returns what has not worked in time.
-    pub(super) async fn run(&self) -> Vec<Failure> {
+    /// Returns what has not worked in time. `watchers` are the sessions of the workload that have a
+    /// stream.
+    pub(super) async fn run(&self, mut watchers: Vec<Session>) -> Vec<Failure> {
         let workload = &self.scenario.workload;
         let probes = match self.ending.settle(self.record).await {
             Ok(probes) => probes,
@@ -123,6 +125,13 @@ impl FinalPhase<'_> {
             } else {
                 failures = self.probe(&mut sessions, &probes).await;
             }
+
+            // The workload may have ended too soon to show that a fault has killed a stream.
+            if failures.is_empty() {
+                watchers.retain(|watcher| self.is_intact(self.scenario.node_of(watcher.number())));
+                self.follow_streams(&mut watchers).await;
+            }
+            drop(watchers);
 
             // A stream that has caught up must also deliver what is written afterwards.
             if failures.is_empty() && self.follow_streams(&mut sessions).await {
@@ -148,8 +157,7 @@ impl FinalPhase<'_> {
 
         failures.extend(self.ending.inspect(self.record, failures.is_empty()).await);
 
-        // Nodes with events would report writes that the history lacks.
-        if failures.is_empty() && is_readable && self.scenario.variant().events.is_none() {
+        if failures.is_empty() && is_readable && self.scenario.checks_answers_again() {
             failures.extend(self.revive(sessions).await);
         }
         failures
@@ -193,7 +201,7 @@ impl FinalPhase<'_> {
         numbers.shuffle(&mut stream(self.seed, "final reads", 0));
         if self.scenario.variant().serves() == Serves::All {
             let lost = self.record.lost();
-            numbers.retain(|session| !lost.contains(&self.node_of(*session)));
+            numbers.retain(|session| !lost.contains(&self.scenario.node_of(*session)));
         }
         if !self.damaged.is_empty() && self.scenario.variant().serves() == Serves::All {
             self.spare_damaged(&mut numbers).await;
@@ -207,9 +215,9 @@ impl FinalPhase<'_> {
         join_all(ready).await
     }
 
-    /// The id of the node that a session asks. Sessions are bound to the nodes in turn.
-    fn node_of(&self, session: u64) -> u64 {
-        self.scenario.nodes().start() + session % u64::from(self.scenario.cluster.nodes)
+    /// Whether a node is neither lost for good, nor has damaged data.
+    fn is_intact(&self, node: u64) -> bool {
+        !self.record.lost().contains(&node) && !self.damaged.contains(&Endpoint::Node(node))
     }
 
     /// Removes the sessions of nodes that have found their data damaged and have exited, unless no
@@ -217,7 +225,7 @@ impl FinalPhase<'_> {
     async fn spare_damaged(&self, sessions: &mut Vec<u64>) {
         let exited = self.cluster.exited().await;
         let should_serve = |session: &u64| {
-            let node = Endpoint::Node(self.node_of(*session));
+            let node = Endpoint::Node(self.scenario.node_of(*session));
             !(self.damaged.contains(&node) && exited.contains_key(&node))
         };
 

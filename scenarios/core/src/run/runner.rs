@@ -158,7 +158,7 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
 
 /// Turns the failure of a cluster that has not recovered into the verdict on `answers_again`.
 fn judge_stuck_cluster(scenario: &Scenario, history: &History, report: &mut SeedReport) {
-    let is_stuck = |failure: &mut Failure| failure.violates_answers_again(scenario);
+    let is_stuck = |failure: &mut Failure| failure.decides_answers_again(scenario);
     let stuck: Vec<Failure> = report.failures.extract_if(.., is_stuck).collect();
     let Some(stuck) = stuck.first() else { return };
 
@@ -180,6 +180,7 @@ fn judge_stuck_cluster(scenario: &Scenario, history: &History, report: &mut Seed
         }
         match verdict {
             Verdict::Violated(evidence) => evidence.why = format!("{}; {stuck}", evidence.why),
+            _ if stuck.is_vacuous() => *verdict = Verdict::unknown(stuck.reason()),
             _ => *verdict = Verdict::Violated(history.evidence(stuck.reason(), last_failed)),
         }
     }

@@ -259,11 +259,15 @@ fn outage(
 /// Whether an operation is a read, or a transaction of nothing but reads.
 pub(super) fn only_reads(scenario: &Scenario, operation: &Operation) -> bool {
     let mut functions = scenario.workload.kind.messages().iter().map(|message| message.function);
-    let is_read_step =
-        |step: &Value| step.as_list().and_then(|parts| parts.first()?.as_str()) == Some("r");
-
     functions.any(|function| function.is_read() && function.name() == operation.f())
-        || operation.input().as_list().is_some_and(|steps| steps.iter().all(is_read_step))
+        || has_only_reads(operation.input())
+}
+
+/// Whether all steps of a transaction are reads.
+pub(super) fn has_only_reads(steps: &Value) -> bool {
+    let is_read =
+        |step: &Value| step.as_list().and_then(|parts| parts.first()?.as_str()) == Some("r");
+    steps.as_list().is_some_and(|steps| steps.iter().all(is_read))
 }
 
 /// Formats a share. It is rounded down, so that 100% means all.

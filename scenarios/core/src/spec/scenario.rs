@@ -258,6 +258,12 @@ impl Scenario {
         u64::from(self.workload.clients) + u64::from(serving)
     }
 
+    /// The id of the node that a session asks. Sessions are bound to the nodes in turn, except for
+    /// final ones that ask a leader.
+    pub(crate) fn node_of(&self, session: u64) -> u64 {
+        self.nodes().start() + session % u64::from(self.cluster.nodes)
+    }
+
     /// Whether a process of the history is a client of the workload, and not of the final checks.
     pub(crate) fn is_of_workload(&self, process: u64) -> bool {
         process % self.sessions() < u64::from(self.workload.clients)

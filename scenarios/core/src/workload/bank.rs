@@ -100,7 +100,8 @@ impl Workload for Bank {
         true
     }
 
-    fn checks(&self, &claims: &Claims) -> Vec<Judge> {
+    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+        let claims = claims.clone();
         let total = Some(ACCOUNTS * OPENING_BALANCE);
         vec![
             Judge::new(Guarantee::NoLostWrite, |recorded| Ok(keeps_transfers(recorded.history))),

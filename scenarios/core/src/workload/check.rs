@@ -188,6 +188,7 @@ impl Check {
             }
             "exclusive_delivery" => self.name() == "no_redelivery",
             "truthful_errors" => self.name() == "linearizable",
+            "answers_again" => self.name() == "recovery",
             _ => false,
         }
     }
@@ -269,7 +270,7 @@ impl Serialize for Check {
 }
 
 /// What a system claims and records. It decides which checks of a workload apply.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Claims {
     /// The isolation level of transactions.
     pub level: Consistency,
@@ -286,8 +287,19 @@ pub struct Claims {
     pub drift_ppm: i64,
     /// The time in which a write must reach every node, once the faults have ended.
     pub recovery: Duration,
-    /// Whether a fault may end a connection without a word to its client.
-    pub drops_connections: bool,
+    /// The faults that may end connections without a word to their clients, each with its index.
+    pub(crate) silent_cuts: Vec<(usize, SilentCut)>,
+    /// Number of sessions. The processes of one session are equal modulo this number.
+    pub(crate) sessions: u64,
+}
+
+/// The connections that a fault may end silently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SilentCut {
+    /// Those to the nodes that it hits.
+    OfTargets,
+    /// Any.
+    OfAll,
 }
 
 /// What a run has recorded.

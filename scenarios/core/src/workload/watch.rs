@@ -76,8 +76,8 @@ impl Workload for Watch {
         true
     }
 
-    fn checks(&self, &claims: &Claims) -> Vec<Judge> {
-        checks::all(claims)
+    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+        checks::all(claims.clone())
     }
 
     fn explanations(&self) -> &'static [Entry] {

@@ -8,19 +8,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use checker::text::printable;
-use checker::{EventKind, History, NodeEvent, NodeEventKind, Operation, Refusal};
+use checker::{EventKind, History, NodeEvent, NodeEventKind};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::duties::{self, Duty};
 use super::{FinalPhase, RETRY_AFTER};
+use crate::cluster::Endpoint;
 use crate::cluster::session::Session;
 use crate::fault_event::FaultPeriods;
 use crate::run::result::Failure;
-use crate::workload::WorkloadKind;
+use crate::run::statistics::has_only_reads;
+use crate::spec::scenario::Scenario;
+use crate::workload::{Function, WorkloadKind};
 
 /// A session gives up after this many draws in a row without a wanted function. A generator need
 /// not draw a function ever again.
@@ -42,99 +45,107 @@ fn event(function: &str) -> NodeEventKind {
     NodeEventKind::other(WORKS_AGAIN, [("f", function.into())])
 }
 
-/// Whether an outcome shows that the system serves a function.
-fn is_answer(workload: &WorkloadKind, outcome: EventKind, refusal: Option<Refusal>) -> bool {
-    // In a user's workload, `fail` may be right for ever, as when the last ticket is sold.
-    let may_fail = refusal.is_some() || matches!(workload, WorkloadKind::Custom(_));
-    outcome == EventKind::Ok || (outcome == EventKind::Fail && may_fail)
+/// What the sessions have found out so far.
+#[derive(Default)]
+struct Findings {
+    /// The duties that have got no answer.
+    open: BTreeSet<Duty>,
+    /// The duties for which some attempt has ended with `fail`.
+    failed: BTreeSet<Duty>,
 }
 
-/// A function that a session has tried in vain for all of `recovery_timeout`.
+/// A duty that a session has tried in vain for all of `recovery_timeout`.
 struct Stuck {
-    function: String,
+    duty: Duty,
     /// The error of the last attempt.
     error: String,
 }
 
 impl FinalPhase<'_> {
-    /// Tries the functions that are not known to work. One answer at any node is enough, since a
-    /// replica may refuse writes. `sessions` is empty if there were no final reads.
+    /// Tries the functions that are not known to work. `sessions` is empty if there were no final
+    /// reads.
     pub(super) async fn revive(&self, mut sessions: Vec<Session>) -> Option<Failure> {
-        let doubtful = self.doubtful_functions();
-        if doubtful.is_empty() {
+        // The checks report a history that contradicts itself.
+        let history = self.record.with_history(History::from_events).ok()?;
+        let faults = self.record.with_events(FaultPeriods::of);
+        let mut duties = duties::open(self.scenario, &history, &faults);
+        drop(history);
+
+        duties.retain(|duty| duty.node.is_none_or(|node| self.is_intact(node)));
+        if duties.is_empty() {
             return None;
         }
         if sessions.is_empty() {
             sessions = self.sessions().await;
         }
+        // The nodes would report writes that the history lacks.
+        if self.scenario.variant().events.is_some() {
+            self.record.ignore_nodes();
+        }
 
-        let wanted = Arc::new(Mutex::new(doubtful.clone()));
+        let open = duties.iter().cloned().collect();
+        let findings = Arc::new(Mutex::new(Findings { open, ..Findings::default() }));
         let workload = &self.scenario.workload;
         let tries = sessions.into_iter().map(|mut session| {
             // The final reads have used up the old generator.
             session.generator = workload.kind.generator(self.record.shared.clone(), false);
             let number = session.number();
-            let kind = workload.kind.clone();
-            self.on_machine_of(
-                number,
-                draw(session, kind, wanted.clone(), workload.recovery_timeout),
-            )
+            self.on_machine_of(number, draw(session, self.scenario.clone(), findings.clone()))
         });
         let stuck = join_all(tries).await;
 
-        let wanted = wanted.lock();
-        for function in doubtful.difference(&wanted) {
-            self.record.note(None, event(function));
+        let Findings { open, failed } = &*findings.lock();
+        for duty in duties.iter().filter(|duty| duty.node.is_none() && !open.contains(duty)) {
+            self.record.note(None, event(&duty.function));
         }
 
-        let Stuck { function, error } =
-            stuck.into_iter().flatten().find(|stuck| wanted.contains(&stuck.function))?;
-        let what = format!(
-            "no {function} succeeded within recovery_timeout after the last fault; the last error \
-             is: {}",
-            printable(&error)
-        );
-        Some(Failure::Unfinished { what })
+        let stuck = stuck.into_iter().flatten().filter(|stuck| open.contains(&stuck.duty));
+        stuck
+            .map(|stuck| self.failure(&stuck, failed.contains(&stuck.duty)))
+            .min_by_key(Failure::is_vacuous)
     }
 
-    /// The functions whose last call began before the last fault was over, or got no answer.
-    fn doubtful_functions(&self) -> BTreeSet<String> {
-        let Some(healed_at) = self.record.with_events(FaultPeriods::of).end() else {
-            return BTreeSet::new();
-        };
-        // The checks report a history that contradicts itself.
-        let Ok(history) = self.record.with_history(History::from_events) else {
-            return BTreeSet::new();
-        };
+    /// Blames the system for a duty, unless it may be right to refuse.
+    fn failure(&self, Stuck { duty, error }: &Stuck, has_failed: bool) -> Failure {
+        let place = duty.node.map(|node| format!(" at {}", Endpoint::Node(node)));
+        let what = format!(
+            "no {} succeeded{} within recovery_timeout after the last fault; the last error is: {}",
+            duty.function,
+            place.unwrap_or_default(),
+            printable(error)
+        );
 
-        let mut last_calls: BTreeMap<&str, &Operation> = BTreeMap::new();
-        for call in history.operations() {
-            last_calls.insert(call.f().trim_start_matches("final-"), call);
-        }
-
-        last_calls.retain(|_, call| {
-            call.invocation().time < healed_at
-                || !is_answer(&self.scenario.workload.kind, call.outcome(), call.refusal())
-        });
-        last_calls.into_keys().map(str::to_owned).collect()
+        let has_commands = self.scenario.faults.iter().any(|planned| planned.fault.is_command());
+        let doubt = if has_failed && matches!(self.scenario.workload.kind, WorkloadKind::Custom(_))
+        {
+            "if it is right to refuse, say so in a reply that is ok"
+        } else if duty.node.is_some() && has_commands {
+            "check whether an action has told the node to refuse"
+        } else {
+            return Failure::Unfinished { what };
+        };
+        Failure::MayBeStuck { what: format!("{what}; {doubt}") }
     }
 }
 
-/// Performs operations, and removes each function that gets an answer from `wanted`. The other
-/// functions are performed, too, since a `cas` needs a value, and an `ack` an element.
+/// Performs operations, and closes each duty that gets an answer. The other functions are
+/// performed, too, since a `cas` needs a value, and an `ack` an element.
 async fn draw(
     mut session: Session,
-    workload: WorkloadKind,
-    wanted: Arc<Mutex<BTreeSet<String>>>,
-    timeout: Duration,
+    scenario: Arc<Scenario>,
+    findings: Arc<Mutex<Findings>>,
 ) -> Option<Stuck> {
-    let give_up_at = session.now() + timeout;
+    let node = scenario.node_of(session.number());
+    let is_own = |duty: &Duty| duty.node.is_none_or(|wanted| wanted == node);
+    let has_work = || findings.lock().open.iter().any(is_own);
+
+    let give_up_at = session.now() + scenario.workload.recovery_timeout;
     let mut attempts: BTreeMap<String, usize> = BTreeMap::new();
     let mut other_draws = 0;
     let mut late_errors = 0;
     let mut follow_up = None;
 
-    while !wanted.lock().is_empty() && other_draws < DRAWS_MAX && late_errors < ATTEMPTS_MIN {
+    while has_work() && other_draws < DRAWS_MAX && late_errors < ATTEMPTS_MIN {
         let is_late = session.now() >= give_up_at;
         let is_drawn = follow_up.is_none();
         let invocation = follow_up.take().unwrap_or_else(|| session.draw());
@@ -144,19 +155,34 @@ async fn draw(
         }
         other_draws += 1;
 
-        let function = invocation.function.name().to_owned();
-        if is_answer(&workload, completion.kind, completion.refusal) {
-            wanted.lock().remove(&function);
+        let function = invocation.function.name();
+        if invocation.function == Function::TXN && has_only_reads(&invocation.value) {
             continue;
         }
+        let is_tried = |duty: &Duty| is_own(duty) && duty.function == function;
+        if completion.kind == EventKind::Ok || completion.refusal.is_some() {
+            findings.lock().open.retain(|duty| !is_tried(duty));
+            continue;
+        }
+        if completion.kind == EventKind::Fail {
+            let Findings { open, failed } = &mut *findings.lock();
+            open.retain(|duty| !(is_tried(duty) && duty.may_fail));
+            failed.extend(open.iter().filter(|duty| is_tried(duty)).cloned());
+        }
 
-        if wanted.lock().contains(&function) {
+        let unmet = findings.lock().open.iter().find(|duty| is_tried(duty)).cloned();
+        if let Some(duty) = unmet {
             other_draws = 0;
-            let failed = attempts.entry(function.clone()).or_default();
+            late_errors = 0;
+            let failed = attempts.entry(duty.function.clone()).or_default();
             *failed += 1;
             if is_late && *failed >= ATTEMPTS_MIN {
-                return Some(Stuck { function, error: completion.error.unwrap_or_default() });
+                return Some(Stuck { duty, error: completion.error.unwrap_or_default() });
             }
+        } else if completion.kind == EventKind::Fail
+            && matches!(scenario.workload.kind, WorkloadKind::Custom(_))
+        {
+            continue; // Another function of a user may be right to fail.
         } else if is_late {
             late_errors += 1; // This node does not serve what leads up to the wanted functions.
         }

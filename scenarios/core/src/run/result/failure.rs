@@ -161,6 +161,11 @@ pub enum Failure {
         /// Description of the unfinished work.
         what: String,
     },
+    /// A kind of operation is refused ever since the faults, but that may be right.
+    MayBeStuck {
+        /// The operation, its error, and the remedy.
+        what: String,
+    },
     /// An invariant of the protocol is broken: two events exclude each other.
     Invariant {
         /// Description of the two events.
@@ -206,6 +211,7 @@ impl Failure {
             | Self::BadWorkload { .. }
             | Self::NeedsRealTime { .. }
             | Self::FaultFailed { .. }
+            | Self::MayBeStuck { .. }
             | Self::StepMissed { .. } => true,
             Self::Interrupted
             | Self::NotReady { .. }
@@ -223,11 +229,14 @@ impl Failure {
         }
     }
 
-    /// Whether it says that the cluster has stayed stuck, and is reported as a violation of
-    /// `answers_again`. A system with events lacks that check.
-    pub(crate) fn violates_answers_again(&self, scenario: &Scenario) -> bool {
-        matches!(self, Self::NotRecovered { .. } | Self::Unfinished { .. })
-            && scenario.variant().events.is_none()
+    /// Whether it is about a cluster that has stayed stuck, and is reported as the verdict on
+    /// `answers_again`.
+    pub(crate) fn decides_answers_again(&self, scenario: &Scenario) -> bool {
+        use Failure::{MayBeStuck, NotRecovered, Unfinished, Unreadable};
+        matches!(
+            self,
+            NotRecovered { .. } | Unreadable { .. } | Unfinished { .. } | MayBeStuck { .. }
+        ) && scenario.checks_answers_again()
     }
 
     /// Short name of the failure. Two failures with the same name are probably the same bug. The
@@ -263,6 +272,7 @@ impl Failure {
             Self::NodeKeptRunning { .. } => "a node kept running after its disk failed",
             Self::BadHistory { .. } => "bad history",
             Self::Unfinished { .. } => "not finished",
+            Self::MayBeStuck { .. } => "may be stuck",
             Self::Invariant { .. } => "an invariant is broken",
             Self::Panicked { message } => {
                 let place = message.rsplit_once(" (").map(|(_, place)| place);
@@ -323,6 +333,7 @@ impl Failure {
             | Self::BadWorkload { what }
             | Self::Misbehaved { what, .. }
             | Self::NeedsRealTime { what }
+            | Self::MayBeStuck { what }
             | Self::Unfinished { what } => what.clone(),
             Self::NodeStopped { node, why } => format!("{node} stopped by itself: {why}"),
             Self::NodeKeptRunning { node, what } => {

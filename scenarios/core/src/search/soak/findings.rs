@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use checker::Verdict;
+use checker::maelstrom::Promise;
 use checker::text::{counted, quoted};
 use clap::ValueEnum;
 use parking_lot::Mutex;
@@ -110,9 +111,13 @@ fn is_defect(symptom: &Symptom, scenario: &Scenario) -> bool {
     }
 }
 
-/// Whether a run is inconclusive for more than bad luck: a part of the test does not work.
+/// Whether a run is inconclusive for more than bad luck: a part of the test does not work, or the
+/// system may be stuck.
 fn is_serious(symptom: &Symptom) -> bool {
     use Failure::{Broken, FaultFailed, NeedsRealTime, NoEffect, OutOfReach};
+    if let Symptom::Unknown(check) = symptom {
+        return *check == Check::from(Promise::AnswersAgain);
+    }
     matches!(
         symptom,
         Symptom::Failed(

@@ -6,10 +6,10 @@ use checker::maelstrom::Promise;
 use checker::outcome::Data;
 use checker::{Consistency, Guarantee, Verdict};
 
-use super::{Fault, MachineFault, Scenario, Target};
+use super::{Fault, MachineFault, Scenario, Target, Transport};
 use crate::spec::system::Serves;
 use crate::workload::Check;
-use crate::workload::check::{Claims, Judge};
+use crate::workload::check::{Claims, Judge, SilentCut};
 use crate::workload::limits::PROGRESS;
 
 impl Scenario {
@@ -46,18 +46,25 @@ impl Scenario {
             judges.insert(0, loss);
         }
 
-        if !claims.has_events {
+        if self.checks_answers_again() {
             judges.push(self.answers_again());
         }
         judges
+    }
+
+    /// Whether a run has the check `answers_again`. The simulator looks into its nodes instead.
+    pub(crate) fn checks_answers_again(&self) -> bool {
+        !self.profile().checks_node_state
     }
 
     /// The check `answers_again`, with a hint: a server that refuses reads may simply be a
     /// follower, and only its file can say so.
     fn answers_again(&self) -> Judge {
         let client = self.variant().client();
-        let may_be_intended = client.run.is_some() && client.serves.is_none();
-        let follows_leader = client.serves == Some(Serves::Leader);
+        let has_events = self.variant().events.is_some();
+        let may_be_intended = client.run.is_some() && client.serves.is_none() && !has_events;
+        // With events, a read that fails need not name its node.
+        let is_by_session = client.serves == Some(Serves::Leader) || has_events;
         let sessions = self.sessions();
 
         Judge::new(Promise::AnswersAgain, move |recorded| {
@@ -65,7 +72,7 @@ impl Scenario {
             let reads = recorded.history.operations().iter().filter(|read| read.is_final());
             let last_reads: BTreeMap<_, _> =
                 reads.map(|read| (read.process() % sessions, read)).collect();
-            if follows_leader && last_reads.values().all(|read| read.is_ok()) {
+            if is_by_session && last_reads.values().all(|read| read.is_ok()) {
                 return Ok(Verdict::Holds);
             }
 
@@ -97,23 +104,40 @@ impl Scenario {
             _ => 0,
         });
 
-        let drops_connections = |fault: &Fault| {
-            matches!(fault, Fault::PowerLoss { .. } | Fault::Disk { .. })
-                || fault.targets().iter().any(|group| group.0.contains(&Target::Clients))
-        };
+        let silent_cuts = (0..)
+            .zip(&self.faults)
+            .filter_map(|(index, scheduled)| Some((index, self.silent_cut(&scheduled.fault)?)));
 
         Claims {
             recovery: self.workload.recovery_timeout + system.settle.0,
-            drops_connections: self
-                .faults
-                .iter()
-                .any(|scheduled| drops_connections(&scheduled.fault)),
+            silent_cuts: silent_cuts.collect(),
+            sessions: self.sessions(),
             has_real_time_order: promises_real_time_order,
             drift_ppm: drifts.fold(0, i64::max),
             level,
             forbids_stale_reads: promises_real_time_order && system.client().stale != Some(true),
             has_events: system.events.is_some(),
             has_cas: self.workload.mix.cas > 0,
+        }
+    }
+
+    /// The connections that a fault may end without a word to their clients.
+    fn silent_cut(&self, fault: &Fault) -> Option<SilentCut> {
+        if matches!(self.profile().transport, Transport::Routed) {
+            return None;
+        }
+
+        let targets: Vec<Target> = fault.targets().into_iter().flat_map(|group| group.0).collect();
+        match fault {
+            // The kernel lives on, and tells the other side.
+            Fault::Kill(_) | Fault::Pause(_) => None,
+            _ if fault.cuts_power() => {
+                // A service may be a proxy, and a client that seeks the leader may be anywhere.
+                let is_direct = self.variant().serves() == Serves::All
+                    && targets.iter().all(|target| target.is_node());
+                Some(if is_direct { SilentCut::OfTargets } else { SilentCut::OfAll })
+            }
+            _ => targets.contains(&Target::Clients).then_some(SilentCut::OfAll),
         }
     }
 
@@ -140,6 +164,13 @@ impl Scenario {
     /// Whether the system promises that a check holds, by its name or by a stronger promise.
     pub(super) fn is_promised(&self, check: Check) -> bool {
         let system = self.variant();
+
+        // Where `recovery` is checked, a variant may be known to stay stuck, and leave it out.
+        let has_recovery = system.events.is_some() && self.workload.kind.data() == Data::Registers;
+        if has_recovery && check == Check::from(Promise::AnswersAgain) {
+            return self.is_promised(Guarantee::Recovery.into());
+        }
+
         check.is_required()
             || check.is_custom()
             || system.is_promised(check)

@@ -9,9 +9,9 @@ use checker::text::seconds;
 use checker::{Guarantee, History, NodeEvent, Operation, Value, Verdict};
 
 use super::Change;
-use crate::fault_event::FaultPeriods;
+use crate::fault_event::{FaultEvent, FaultPeriods};
 use crate::units::nanoseconds;
-use crate::workload::check::{Check, Claims, Judge, RunRecord, node_of};
+use crate::workload::check::{Check, Claims, Judge, RunRecord, SilentCut, node_of};
 
 /// Time for which a watcher may wait for a change, while there is no fault.
 const DELAY_MAX: Duration = Duration::from_secs(3);
@@ -54,8 +54,8 @@ const WATCH_KEEPS_UP: Entry = Entry {
     summary: "Without faults, a change reaches the watchers.",
     definition: "Before the first fault, no watcher asks in vain for 3 s while the write of its \
         next revision is acknowledged. After the last fault, none does for `recovery_timeout`, \
-        whether its stream is open or resumes. If a fault may have ended connections silently, as \
-        a power loss does, only the streams that are opened at the end of the run are judged.",
+        whether its stream is open or resumes. A stream whose connection a fault may have ended \
+        silently, as a power loss of its node does, is excused until it shows a sign of life.",
     source: SOURCE,
     needs: NEEDS,
     evidence: "The write or a watch that has it, and the watches that lack it.",
@@ -254,19 +254,60 @@ fn stall<'h>(
 
 /// Finds a stream that stands still after the last fault, at a node that should serve.
 fn stall_after_faults<'h>(seen: &Observations<'h>, claims: &Claims) -> Option<Violation<'h>> {
-    // A server is not to blame for a client that still listens on a dead connection.
-    let since = if claims.drops_connections {
-        seen.events.iter().find(|event| event.kind.has_name("healed"))?.time
-    } else {
-        FaultPeriods::of(seen.events).end().unwrap_or(0)
-    };
-
+    let healed_at = FaultPeriods::of(seen.events).end().unwrap_or(0);
     let operations = seen.history.operations().iter();
     let serving: BTreeSet<_> =
-        operations.clone().filter(|watch| watch.is_final()).map(Operation::node).collect();
-    let is_judged =
-        |watch: &&Operation| watch.invocation().time >= since && serving.contains(&watch.node());
-    stall(seen, operations.filter(is_judged), claims.recovery)
+        operations.filter(|watch| watch.is_final()).map(Operation::node).collect();
+
+    let is_judged = |watch: &&Operation| {
+        watch.invocation().time >= healed_at && serving.contains(&watch.node())
+    };
+    stall(seen, connected_watches(seen, claims).into_iter().filter(is_judged), claims.recovery)
+}
+
+/// The watches whose connection no fault can have ended silently. A server is not to blame for a
+/// client that still listens on a dead one.
+fn connected_watches<'h>(seen: &Observations<'h>, claims: &Claims) -> Vec<&'h Operation> {
+    let mut cuts = BTreeMap::new();
+    // By session: the revision that its stream has reached, and when it was last known to live.
+    let mut streams: BTreeMap<u64, (i64, u64)> = BTreeMap::new();
+    let mut connected = Vec::new();
+
+    for watch in seen.history.operations() {
+        let Some(after) = watch.input().as_i64() else { continue };
+        let opened = (after, watch.invocation().time);
+        let (revision, alive_at) =
+            streams.entry(watch.process() % claims.sessions).or_insert(opened);
+        if *revision != after {
+            (*revision, *alive_at) = opened;
+        }
+
+        // A change may have waited in a buffer, but it was not sent before its write began.
+        for change in Change::all(watch.output()) {
+            let written_at = seen.write_of(change).map_or(0, |write| write.invocation().time);
+            *revision = change.revision.max(*revision);
+            *alive_at = written_at.max(*alive_at);
+        }
+
+        let node = watch.node();
+        if *alive_at >= *cuts.entry(node).or_insert_with(|| last_cut(seen.events, claims, node)) {
+            connected.push(watch);
+        }
+    }
+    connected
+}
+
+/// The end of the last fault that may have ended a connection to a node silently, or else 0.
+fn last_cut(events: &[NodeEvent], claims: &Claims, node: Option<u64>) -> u64 {
+    let ends = claims.silent_cuts.iter().filter_map(|&(index, cut)| {
+        let steps = || events.iter().filter_map(FaultEvent::of).filter(|step| step.index == index);
+        let hit: Vec<u64> = steps().flat_map(FaultEvent::nodes).collect();
+        let is_spared = cut == SilentCut::OfTargets
+            && !hit.is_empty()
+            && node.is_some_and(|node| !hit.contains(&node));
+        steps().map(|step| step.time).max().filter(|_| !is_spared)
+    });
+    ends.max().unwrap_or(0)
 }
 
 /// Finds a node that has sent a change to a final watch, but not to one that resumes before it.
