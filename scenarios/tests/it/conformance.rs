@@ -91,6 +91,10 @@ impl Case {
         sut("etcd").parse("x", "x.toml", &text).unwrap().faults.remove(0).fault
     }
 
+    fn tears_a_write(&self) -> bool {
+        self.fault.contains("torn-tail")
+    }
+
     fn is_supported_by(&self, backend: &dyn Backend) -> bool {
         self.parse().unmet_need(&backend.capabilities()).is_none()
     }
@@ -106,11 +110,27 @@ struct Suite {
 impl Suite {
     /// With a `substitute`, that fault takes the place of each case's own.
     fn new(backend: &dyn Backend, workload: &str, substitute: Option<&str>) -> Self {
+        let is_wanted = |case: &&Case| case.is_supported_by(backend) && !case.tears_a_write();
+        Self::of(CASES.iter().filter(is_wanted), workload, substitute)
+    }
+
+    /// A torn write has a scenario of its own, since other crash states may leave nothing of it.
+    fn torn_write(workload: &str) -> Self {
+        let mut suite = Self::of(CASES.iter().filter(|case| case.tears_a_write()), workload, None);
+        suite.scenario.insert_str(0, "crash_state = 'torn'\n");
+        suite
+    }
+
+    fn of<'a>(
+        cases: impl Iterator<Item = &'a Case>,
+        workload: &str,
+        substitute: Option<&str>,
+    ) -> Self {
         let mut faults = String::new();
         let mut wanted = BTreeSet::new();
         let mut last_node = 1; // The first node watches the others.
 
-        for case in CASES.iter().filter(|case| case.is_supported_by(backend)) {
+        for case in cases {
             let ids = last_node + 1..=last_node + case.nodes;
             last_node += case.nodes;
             wanted.extend(ids.clone().map(|id| format!("observed n{id} {}.", case.observation)));
@@ -130,24 +150,12 @@ impl Suite {
 
     /// Runs the scenario, and returns the observations that are missing.
     fn missing(&self, flags: &str) -> BTreeSet<String> {
-        let mut missing = self.missing_in_seed(flags, 1);
-
-        // In some crash states nothing is left of a torn write.
-        for seed in 2..=5 {
-            if missing.len() == 1 && missing.iter().all(|line| line.ends_with("torn write.")) {
-                missing = self.missing_in_seed(flags, seed);
-            }
-        }
-        missing
-    }
-
-    fn missing_in_seed(&self, flags: &str, seed: u64) -> BTreeSet<String> {
         let site = Site::new();
         site.script("observer.py", include_str!("../nodes/observer.py"));
         site.write("sqlite.py", include_str!("../files/sqlite.py"));
         site.write("system.toml", SYSTEM);
         site.write("conformance.toml", &format!("{}{CLIENT_FAULTS}", self.scenario));
-        site.line(&format!("run conformance.toml --seed {seed} {flags}")).assert(0, &[]);
+        site.line(&format!("run conformance.toml --seed 1 {flags}")).assert(0, &[]);
 
         let output = all_text(&site.path("runs"));
         assert!(output.contains("the client was killed"));
@@ -194,8 +202,10 @@ fn local_injects_its_faults() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn virtual_injects_its_faults() {
-    let suite = Suite::new(&Virtual::default(), "register", None);
-    assert_eq!(suite.missing("--system system.toml --backend virtual --keep-all"), [].into());
+    for suite in [Suite::new(&Virtual::default(), "register", None), Suite::torn_write("register")]
+    {
+        assert_eq!(suite.missing("--system system.toml --backend virtual --keep-all"), [].into());
+    }
 }
 
 #[test]
@@ -208,8 +218,9 @@ fn plain_injects_its_faults() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn stdio_injects_its_faults_in_virtual_time() {
-    let suite = Suite::new(&stdio(true), "echo", None);
-    assert_eq!(suite.missing("--bin ./observer.py --virtual-time --keep-all"), [].into());
+    for suite in [Suite::new(&stdio(true), "echo", None), Suite::torn_write("echo")] {
+        assert_eq!(suite.missing("--bin ./observer.py --virtual-time --keep-all"), [].into());
+    }
 }
 
 #[test]

@@ -183,7 +183,7 @@ fn pattern_and_model_are_checked_and_written_back() {
         ("fault = 'full', files = '*'", "only for bit-flip"),
     ] {
         let message = with(fields).unwrap_err().to_string();
-        assert!(message.starts_with("x.toml:5: ") && message.contains(remedy), "{message}");
+        assert!(message.starts_with("x.toml:6: ") && message.contains(remedy), "{message}");
     }
 }
 

@@ -166,3 +166,49 @@ fn removed_file_whose_only_link_is_outside_is_not_damaged() {
     assert!(fixture.disk.lose_power(Duration::ZERO).is_err());
     assert_eq!(fs::read(outside.path().join("log")).unwrap(), pages("X"));
 }
+
+#[test]
+fn full_disk_has_room_in_reserved_space_until_a_truncation_frees_it() {
+    let fixture = Fixture::with_log(1, &pages("aa"));
+    let space = || fixture.with("log", |cache, file| cache.space_for(file, 0..4 * PAGE));
+    fixture.with("log", |cache, file| cache.reserve(file.serial, 4 * PAGE));
+    fixture.disk.arm(DiskFailure::Full, Duration::ZERO);
+
+    for size in [2 * PAGE, 3 * PAGE] {
+        fixture.resize("log", size);
+        assert_eq!(space(), 4 * PAGE);
+    }
+    assert!(!fixture.disk.has_failed(DiskFailure::Full));
+
+    fixture.resize("log", PAGE);
+    assert_eq!(space(), PAGE);
+    assert!(fixture.disk.has_failed(DiskFailure::Full));
+}
+
+#[test]
+fn write_far_into_a_large_file_is_lost_like_any_other() {
+    let fixture = Fixture::with_log(1, b"");
+    fixture.open("log").set_len(1 << 30).unwrap();
+    fixture.write("log", 1 << 29, b"x");
+    assert_eq!(fixture.lose_power().len(), 1);
+}
+
+#[test]
+fn sync_does_not_cover_a_name_that_changes_meanwhile() {
+    let fixture = strict();
+    let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE);
+    fixture.create("late", "x");
+    fixture.disk.cache().end_sync(sync, None).unwrap();
+    assert_eq!(fixture.state(), "");
+}
+
+#[test]
+fn path_leads_neither_upwards_nor_through_a_link() {
+    let fixture = Fixture::with_log(1, b"x");
+    std::os::unix::fs::symlink("log", fixture.path("link")).unwrap();
+
+    for name in ["..", "link"] {
+        let refusal = confined::resolve(fixture.dir.path(), Path::new(name)).unwrap_err();
+        assert_eq!(refusal.kind(), io::ErrorKind::CrossesDevices, "{name}");
+    }
+}
