@@ -87,6 +87,17 @@ fn few_seeds_lose_a_leader_and_draw_an_action() {
     assert!(!faults(&unreplicated).any(ScheduledFault::is_loss));
 }
 
+// A store whose only copy was on the third node passed 47 runs.
+#[test]
+fn every_node_is_lost_in_turn() {
+    let without_roles = "process = [{ run = 'true' }]\nclient.builtin = 'redis'";
+    for some in drawn(without_roles, 100).windows(20) {
+        let losses = faults(some).filter(|scheduled| scheduled.is_loss());
+        let victims = losses.flat_map(|loss| loss.fault.targets()).map(|group| group.to_string());
+        assert_eq!(victims.collect::<BTreeSet<_>>().len(), 3);
+    }
+}
+
 #[test]
 fn many_seeds_draw_every_fault_and_target() {
     for many in drawn(WITH_ACTIONS, 1500).chunks(500) {

@@ -201,6 +201,30 @@ else: memory[0] = ord('X')
     assert_eq!(site.survivors().replace('.', ""), "dsync=b forked=abc other=abc ranged=b ");
 }
 
+/// Regression: each of the first three made its file durable.
+#[test]
+#[ignore = "needs virtual time"]
+fn syncs_that_linux_ignores_make_nothing_durable() {
+    let site = Site::new(DiskConfig::default());
+    site.run("for name in 'ignored', 'synced': put(name, '.')");
+    site.disk.track();
+    site.run(
+        "
+import ctypes
+libc = ctypes.CDLL(None); libc.mmap.restype = ctypes.c_void_p
+def msync(fd):
+    address = libc.mmap(None, 1, mmap.PROT_READ, mmap.MAP_SHARED, fd, 0)
+    assert libc.msync(ctypes.c_void_p(address), 1, 4) == 0
+put('ignored', 'a')
+assert libc.fsync(os.open('ignored', os.O_PATH)) == -1
+assert libc.syncfs(os.open('/proc/self', os.O_RDONLY)) == 0
+msync(os.open('ignored', os.O_RDONLY))
+msync(put('synced', 'b'))
+",
+    );
+    assert_eq!(site.survivors(), "ignored=. synced=b ");
+}
+
 /// Regression: each of these let MariaDB pass a power loss without syncs.
 #[test]
 #[ignore = "needs virtual time"]

@@ -156,8 +156,11 @@ fn fields_without_values(result: &RunResult) -> BTreeSet<String> {
         }
     }
 
+    // The last step of a run sends values that the history lacks.
+    let end = result.history.last().map(|event| event.time);
+
     let mut fields = BTreeSet::new();
-    for message in result.messages.iter().take(SAMPLE) {
+    for message in result.messages.iter().take(SAMPLE).filter(|message| message.sent < end) {
         visit_body(message, &mut |field, number| {
             if first_sent.get(&number).is_none_or(|time| Some(*time) > message.sent) {
                 fields.insert(field.to_owned());

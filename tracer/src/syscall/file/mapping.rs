@@ -28,6 +28,22 @@ impl SharedMapping {
         Some(offset(addresses.start)..offset(addresses.end)).filter(|part| !part.is_empty())
     }
 
+    /// Whether `msync` has an effect. Linux treats the mapping of a read-only descriptor as
+    /// private, which only its flags in `smaps` show.
+    pub(super) fn can_be_synced(&self, process: Pid) -> bool {
+        if self.is_writable {
+            return true;
+        }
+
+        let smaps = std::fs::read(format!("/proc/{process}/smaps")).unwrap_or_default();
+        let title = format!("{:08x}-", self.addresses.start);
+        String::from_utf8_lossy(&smaps)
+            .lines()
+            .skip_while(|line| !line.starts_with(&title))
+            .find_map(|line| line.strip_prefix("VmFlags:"))
+            .is_none_or(|flags| flags.split(' ').any(|flag| flag == "sh"))
+    }
+
     /// Reads a line such as `1000-3000 rw-s 0 fe:00 17 /path`.
     fn parse(line: &str) -> Option<Self> {
         let mut fields = line.splitn(6, ' ');

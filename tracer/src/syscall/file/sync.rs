@@ -1,6 +1,7 @@
 //! Syncs, which take virtual time, and shared mappings.
 
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
 
 use nix::libc;
 use rustix::fs::{OFlags, fcntl_getfl};
@@ -10,6 +11,7 @@ use super::target::{Target, with_disk};
 use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::disk::{PAGE, WHOLE_FILE};
+use crate::inodes::Origin;
 use crate::syscall::random;
 use crate::tracee::thread::Wait;
 
@@ -64,6 +66,11 @@ pub(super) fn resume_sync(call: &mut Call) -> Option<Handled> {
     Some(Target::new(file, call).and_then(|target| sync_file(call, target, WHOLE_FILE)))
 }
 
+/// Whether a file was opened with `O_PATH`. Every kind of sync then fails.
+fn is_only_a_path(target: &Target) -> bool {
+    fcntl_getfl(&target.file).is_ok_and(|flags| flags.contains(OFlags::PATH))
+}
+
 /// Also `fdatasync`, which differs only in the times of the file.
 pub(in crate::syscall) fn fsync(call: &mut Call, fd: Fd) -> Handled {
     if let Some(handled) = resume_sync(call) {
@@ -71,7 +78,8 @@ pub(in crate::syscall) fn fsync(call: &mut Call, fd: Fd) -> Handled {
     }
 
     let target = Target::of(call, fd)?;
-    if !target.metadata.is_file() && !target.metadata.is_dir() {
+    let can_be_synced = target.metadata.is_file() || target.metadata.is_dir();
+    if !can_be_synced || is_only_a_path(&target) {
         return Ok(Outcome::Pass); // It fails.
     }
     sync_file(call, target, WHOLE_FILE)
@@ -81,10 +89,18 @@ pub(in crate::syscall) fn sync(call: &mut Call) -> Handled {
     wait_for_sync(call, Some(call.tracee.machine), None, WHOLE_FILE)
 }
 
-/// To a program, all files of the run are on one file system.
+/// To a program, all files are on one file system, except those in memory and of the kernel.
 pub(in crate::syscall) fn syncfs(call: &mut Call, fd: Fd) -> Handled {
-    call.copy(fd)?;
-    sync(call)
+    let target = Target::of(call, fd)?;
+    if is_only_a_path(&target) {
+        return Ok(Outcome::Pass);
+    }
+
+    let memory = call.cluster.machines[call.tracee.machine].private_device();
+    let is_stored = (target.metadata.is_file() || target.metadata.is_dir())
+        && memory != Some(target.metadata.dev())
+        && target.info.inode.origin != Origin::Kernel;
+    if is_stored { sync(call) } else { Ok(Outcome::Return(0)) }
 }
 
 /// By itself it makes nothing durable: it writes no metadata, and does not flush the drive.
@@ -96,6 +112,9 @@ pub(in crate::syscall) fn sync_file_range(
     flags: u32,
 ) -> Handled {
     let target = Target::of(call, fd)?;
+    if is_only_a_path(&target) {
+        return Ok(Outcome::Pass);
+    }
     if flags & (libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER) == 0 {
         return Ok(Outcome::Return(0));
     }
@@ -176,6 +195,9 @@ fn mapped_parts(call: &mut Call, addresses: &Range<u64>) -> Vec<(Target, Range<u
     let mut parts = Vec::new();
     for mapping in SharedMapping::all(call.pid) {
         let Some(part) = mapping.part_at(addresses) else { continue };
+        if !mapping.can_be_synced(call.pid) {
+            continue;
+        }
 
         // The name under which the file was opened may be gone, while another one remains.
         let target = Target::at(call, &mapping.path, 0).or_else(|| {

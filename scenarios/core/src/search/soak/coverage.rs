@@ -7,7 +7,7 @@ use checker::text::counted;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Endpoint;
-use crate::fault_event::FaultEvent;
+use crate::fault_event::{FaultEvent, Phase};
 use crate::problem::listed;
 use crate::spec::scenario::{Scenario, ScheduledFault, Target};
 
@@ -24,6 +24,8 @@ pub(super) struct Coverage {
     can_lose: Option<u16>,
     /// Number of runs that have lost nodes for good.
     runs_with_losses: u64,
+    /// The nodes that a run could lose, and whether one has.
+    was_lost: BTreeMap<String, bool>,
 }
 
 impl Coverage {
@@ -43,6 +45,9 @@ impl Coverage {
 
         self.targets.extend(scenario.drawn_services().filter_map(name));
         self.targets.extend(scenario.drawn_roles().iter().map(ToString::to_string));
+        for id in scenario.nodes().filter(|_| scenario.can_lose() > 0) {
+            self.was_lost.entry(Endpoint::Node(id).to_string()).or_default();
+        }
         if scenario.members() > 1 {
             self.can_lose = Some(scenario.can_lose());
             self.targets.extend(scenario.nodes().map(|id| Endpoint::Node(id).to_string()));
@@ -57,6 +62,11 @@ impl Coverage {
     /// Adds a run, with the faults that have fired in it.
     pub(super) fn add(&mut self, fired: &[&ScheduledFault], events: &[NodeEvent]) {
         self.runs_with_losses += u64::from(fired.iter().any(|scheduled| scheduled.is_loss()));
+
+        for event in events.iter().filter_map(FaultEvent::of) {
+            let lost = event.nodes().into_iter().filter(|_| event.phase == Phase::Stays);
+            self.was_lost.extend(lost.map(|id| (Endpoint::Node(id).to_string(), true)));
+        }
 
         let groups = fired.iter().flat_map(|scheduled| scheduled.fault.targets());
         self.hit.extend(groups.flat_map(|group| group.0).filter_map(name));
@@ -80,10 +90,12 @@ impl Coverage {
 
         let unfired = faults.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name);
         let left_out = self.declared.iter().filter(|name| !faults.contains_key(*name));
+        let spared = self.was_lost.iter().filter(|(_, lost)| !**lost).map(|(name, _)| name);
         for (title, names, why) in [
             ("never fired", Vec::from_iter(unfired), ""),
             ("never drawn", left_out.collect(), " (not possible in this soak)"),
             ("never hit", self.targets.difference(&self.hit).collect(), ""),
+            ("never lost", spared.collect(), ""),
         ] {
             if !names.is_empty() {
                 rows.push((title, listed(names) + why));

@@ -414,6 +414,11 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
     if faults.len() > LISTED_MAX {
         lines.push("  …".to_owned());
     }
+    if let Some(state) = shrunk.scenario.crash_state
+        && faults.iter().any(|scheduled| scheduled.fault.cuts_power())
+    {
+        lines.push(format!("  crash state: {state}"));
+    }
     lines.extend(shrunk.scenario.hint_of_loss().map(|hint| format!("note: {hint}")));
     lines
 }

@@ -32,6 +32,7 @@ pub enum Dimension {
 pub(super) fn draw(scenario: &mut Scenario, limits: &Random, style: Style, rng: &mut StdRng) {
     for varied in &limits.vary {
         match varied {
+            Dimension::Nodes if style.takes_nodes_in_turn() => {}
             Dimension::Nodes => nodes(scenario, rng),
             Dimension::Latency => latency(scenario, rng),
             Dimension::Rate => rate(scenario, style, rng),

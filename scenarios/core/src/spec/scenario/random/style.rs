@@ -50,6 +50,9 @@ pub(super) enum Style {
     Absence,
 }
 
+/// Number of seeds after which the styles of a cluster repeat.
+const CLUSTER_TURNS: usize = 19;
+
 impl Style {
     /// Consecutive seeds take turns, so a few of them cover all styles. Any seven of them lose a
     /// leader. The numbers of turns are prime, so that slices and services get all styles, too.
@@ -58,16 +61,23 @@ impl Style {
 
         let can_lose = scenario.can_lose() > 0;
         let leader = if can_lose { Loss(Victim::Leader) } else { Mixed };
-        let any = if can_lose { Loss(Victim::Any) } else { Crashes };
+        let [first, second] = [0, 1].map(|number| {
+            let turn = seed / CLUSTER_TURNS as u64 * 2 + number;
+            if can_lose { Loss(Victim::InTurn(turn)) } else { Crashes }
+        });
 
-        let turns: &[Self] = match scenario.cluster.nodes {
-            1 => &[Mixed, Crashes, Races, Crashes, Crashes, Races, Crashes],
-            _ => &[
-                Ambush, Storm, Crashes, Ambush, leader, Races, Absence, Mixed, Storm, any, leader,
-                Ambush, Storm, Crashes, Ambush, Absence, leader, Storm, any,
-            ],
-        };
+        let alone = [Mixed, Crashes, Races, Crashes, Crashes, Races, Crashes];
+        let in_cluster: [Self; CLUSTER_TURNS] = [
+            Ambush, Storm, Crashes, Ambush, leader, Races, Absence, Mixed, Storm, first, leader,
+            Ambush, Storm, Crashes, Ambush, Absence, leader, Storm, second,
+        ];
+        let turns: &[Self] = if scenario.cluster.nodes == 1 { &alone } else { &in_cluster };
         turns[(seed % turns.len() as u64) as usize]
+    }
+
+    /// Whether the nodes take turns from seed to seed, so that their number must not vary.
+    pub(super) fn takes_nodes_in_turn(self) -> bool {
+        matches!(self, Self::Loss(Victim::InTurn(_)))
     }
 }
 

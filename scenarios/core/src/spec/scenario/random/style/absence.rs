@@ -1,7 +1,7 @@
 //! The styles in which nodes stay away, so that the others must do without their copies.
 
 use rand::Rng as _;
-use rand::seq::{IteratorRandom as _, SliceRandom as _};
+use rand::seq::IteratorRandom as _;
 
 use super::{Composer, Generator, Part, between};
 use crate::spec::scenario::FaultKind::{Kill, Partition, Pause, PowerLoss, Restart, Stop};
@@ -13,8 +13,9 @@ use crate::units::millis;
 pub(in crate::spec::scenario::random) enum Victim {
     /// One leader after the other.
     Leader,
-    /// Any nodes: a leader may depend on a particular follower.
-    Any,
+    /// The nodes that have this turn. A system may depend on any one of them, which a random
+    /// choice could miss for long.
+    InTurn(u64),
 }
 
 impl Composer<'_> {
@@ -71,8 +72,12 @@ impl Composer<'_> {
         let size = usize::from(scenario.members());
         let mut members: Vec<u64> =
             scenario.nodes().skip(usize::from(shard) * size).take(size).collect();
-        if victim == Victim::Any {
-            members.shuffle(self.generator.rng);
+        if let Victim::InTurn(turn) = victim {
+            if !knows_leaders {
+                members.remove(0); // It is lost as the leader.
+            }
+            let size = members.len();
+            members.rotate_left(turn as usize % size * count % size);
         }
         members.into_iter().take(count).map(|id| Target::Node(id as u16)).collect()
     }
