@@ -47,6 +47,9 @@ pub enum Problem {
         /// Reason, and how to correct it.
         why: String,
     },
+    /// A value of `--set` that does not fit the file. No line is to blame.
+    #[error("{0}")]
+    Setting(Box<Self>),
 }
 
 impl Problem {
@@ -114,7 +117,7 @@ pub(crate) fn deserialize<'a, T: Deserialize<'a>>(document: Spanned<DeTable<'a>>
 
 /// An error in a file, with its location.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-#[error("{file}:{line}: {problem}")]
+#[error("{}: {problem}", self.place())]
 pub struct LineError {
     /// The file.
     pub file: String,
@@ -129,6 +132,13 @@ impl LineError {
     pub(crate) fn new(file: &str, text: &str, (span, problem): (Span, Problem)) -> Self {
         let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
         Self { file: file.to_owned(), line, problem }
+    }
+
+    fn place(&self) -> String {
+        match self.problem {
+            Problem::Setting(_) => format!("--set for {}", self.file),
+            _ => format!("{}:{}", self.file, self.line),
+        }
     }
 }
 

@@ -76,6 +76,13 @@ fn impossible_losses_are_refused() {
 }
 
 #[test]
+fn impossible_setting_is_blamed_on_the_flag() {
+    site()
+        .line(&format!("run leader-killed --set can_lose=9 {PRIMARY}"))
+        .assert(2, &["--set for", "can_lose is 9"]);
+}
+
+#[test]
 fn few_seeds_lose_a_leader_and_draw_an_action() {
     for few in drawn(WITH_ACTIONS, 100).windows(7) {
         let mut losses = faults(few).filter(|scheduled| scheduled.is_loss());

@@ -14,28 +14,31 @@ pub(super) fn read(
 ) -> Located<()> {
     let table_at = written.as_ref().map_or(0..0, Spanned::span);
     let written = written.map(Spanned::into_inner).unwrap_or_default();
-    let span_of = |name: &str| written.get(name).map_or(table_at.clone(), Spanned::span);
+    let settings = scenario.system().settings.clone();
+    let locate = |name: &str, problem: Problem| {
+        let span = written.get(name).map_or(table_at.clone(), Spanned::span);
+        (span, if settings.contains_key(name) { Problem::Setting(problem.into()) } else { problem })
+    };
 
     for (name, value) in written.iter() {
         set(scenario, name.get_ref(), value.get_ref()).map_err(|problem| (name.span(), problem))?;
     }
     // `--set` overrides the file.
-    scenario.cluster.parameters.extend(scenario.system().settings.clone());
+    scenario.cluster.parameters.extend(settings.clone());
 
     // The number of nodes comes last, since it depends on the parameters of the shards.
     let stated = scenario.cluster.parameters.remove("nodes");
-    scenario.cluster.nodes =
-        nodes(scenario, stated).map_err(|problem| (span_of("nodes"), problem))?;
+    scenario.cluster.nodes = nodes(scenario, stated).map_err(|problem| locate("nodes", problem))?;
 
     let most = i64::from(scenario.members()) - 1;
     if let Some(stated) = scenario.parameter(CAN_LOSE)
         && !stated.as_integer().is_some_and(|count| (0..=most).contains(&count))
     {
-        return Err((span_of(CAN_LOSE), Problem::range(CAN_LOSE, stated, format!("0 to {most}"))));
+        return Err(locate(CAN_LOSE, Problem::range(CAN_LOSE, stated, format!("0 to {most}"))));
     }
 
     let hooks = scenario.sut.hooks;
-    hooks.check_cluster(scenario).map_err(|(field, problem)| (span_of(field), problem))
+    hooks.check_cluster(scenario).map_err(|(field, problem)| locate(field, problem))
 }
 
 /// Applies one field of the table.
