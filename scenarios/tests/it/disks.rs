@@ -58,7 +58,7 @@ fn power_loss_that_cannot_reach_the_data_is_inconclusive() {
 
     // The user has the last word, and the command of a replay repeats it.
     site.line("run x.toml --seed 1 --scratch log --bin ./journal.py -- wrong-directory")
-        .assert(0, &[]);
+        .assert(0, &["declared as scratch: ./log"]);
     site.line("run x.toml --seed 1 --scratch log --bin ./journal.py -- no-sync")
         .assert(1, &["--scratch log"]);
 }

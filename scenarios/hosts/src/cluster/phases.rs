@@ -137,6 +137,7 @@ impl ServerCluster {
     pub(crate) fn complete_without_logs(&self, result: &mut RunResult) {
         result.assertions = assertions::collect(self.layout());
         result.failures.extend(self.state().missed.failure(self.layout(), self.disks()));
+        result.notes.extend(self.state().missed.hint_of_scratch(self.layout()));
 
         let is_aborted = result
             .failures

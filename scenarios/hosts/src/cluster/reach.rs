@@ -62,37 +62,77 @@ impl Missed {
             // These show only when the host starts again.
             let read_back = disks.map(|disks| disks.read_back(host)).unwrap_or_default();
 
-            let files = missed.iter().chain(&read_back);
-            let data: BTreeSet<_> = files.filter_map(|file| as_data(layout, host, file)).collect();
+            let data = sort_out(layout, host, missed.iter().chain(&read_back)).data;
             (!data.is_empty()).then(|| Failure::OutOfReach { what: describe(layout, host, &data) })
+        })
+    }
+
+    /// Names the scratch files of the first host that has nothing else. A pattern that is too wide
+    /// would otherwise hide all data in silence.
+    pub(super) fn hint_of_scratch(&self, layout: &Layout) -> Option<String> {
+        self.0.iter().find_map(|(&host, missed)| {
+            let scratch = sort_out(layout, host, missed).scratch;
+            (!scratch.is_empty() && !layout.has_data(host)).then(|| {
+                format!(
+                    "{host} has nothing on its disk, whose faults have missed what is declared as \
+                     scratch: {}; any data in there is not tested",
+                    first_few(&scratch)
+                )
+            })
         })
     }
 }
 
-/// The name of a file in messages and patterns, or `None` if it is scratch.
-fn as_data(layout: &Layout, host: Endpoint, file: &Path) -> Option<String> {
+/// The names of files, by what the user has declared.
+#[derive(Default)]
+struct Names {
+    data: BTreeSet<String>,
+    scratch: BTreeSet<String>,
+}
+
+fn sort_out<'a>(
+    layout: &Layout,
+    host: Endpoint,
+    files: impl IntoIterator<Item = &'a PathBuf>,
+) -> Names {
+    let mut names = Names::default();
+    for file in files {
+        let name = name_of(layout, host, file);
+        if name.iter().any(|part| part == PYTHON_CACHE) {
+            continue;
+        }
+
+        let mut patterns = layout.system().disk.scratch.iter();
+        let is_scratch = patterns
+            .any(|pattern| pattern.covers(if pattern.is_absolute() { file } else { &name }));
+        let kind = if is_scratch { &mut names.scratch } else { &mut names.data };
+        kind.insert(printable(&name.to_string_lossy()).into());
+    }
+    names
+}
+
+/// The name of a file in messages and patterns.
+fn name_of(layout: &Layout, host: Endpoint, file: &Path) -> PathBuf {
     let bases = [
         ("{dir}", Some(layout.seen_dir(host))),
         ("{shared}", Some(layout.seen_dir(Endpoint::Clients))),
         (".", layout.working_dir().canonicalize().ok()),
     ];
-    let name = bases
+    bases
         .into_iter()
         .find_map(|(name, base)| Some(Path::new(name).join(file.strip_prefix(base?).ok()?)))
-        .unwrap_or_else(|| file.to_owned());
+        .unwrap_or_else(|| file.to_owned())
+}
 
-    let mut patterns = layout.system().disk.scratch.iter();
-    let is_scratch = name.iter().any(|part| part == PYTHON_CACHE)
-        || patterns.any(|pattern| pattern.covers(if pattern.is_absolute() { file } else { &name }));
-    (!is_scratch).then(|| printable(&name.to_string_lossy()).into())
+fn first_few(files: &BTreeSet<String>) -> String {
+    let mut names: Vec<String> = files.iter().take(NAMED_MAX).cloned().collect();
+    if files.len() > NAMED_MAX {
+        names.push(counted(files.len() - NAMED_MAX, "more file"));
+    }
+    listed(names)
 }
 
 fn describe(layout: &Layout, host: Endpoint, data: &BTreeSet<String>) -> String {
-    let mut names: Vec<String> = data.iter().take(NAMED_MAX).cloned().collect();
-    if data.len() > NAMED_MAX {
-        names.push(counted(data.len() - NAMED_MAX, "more file"));
-    }
-
     let (home, declaration) = match layout.node_command() {
         Some(_) => ("SPLITBRAIN_DATA_DIR", "--scratch '*.pid'"),
         None => ("{dir}/data", "scratch = [\"*.pid\"] in [disk]"),
@@ -100,6 +140,6 @@ fn describe(layout: &Layout, host: Endpoint, data: &BTreeSet<String>) -> String 
     format!(
         "the faults of the disk of {host} cannot reach {}; {host} itself must write its data, in \
          {home}; declare files that hold no data, as with {declaration}",
-        listed(names)
+        first_few(data)
     )
 }

@@ -51,6 +51,11 @@ impl Listing {
         Self(files)
     }
 
+    /// Whether any file is not empty.
+    pub(crate) fn has_content(&self) -> bool {
+        self.0.values().any(|version| matches!(version, Version::File { size: 1.., .. }))
+    }
+
     /// The paths that are new, or have another content.
     pub(crate) fn changes_since(mut self, earlier: &Self) -> Vec<PathBuf> {
         self.0.retain(|name, version| earlier.0.get(name) != Some(version));

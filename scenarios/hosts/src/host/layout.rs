@@ -206,6 +206,11 @@ impl Layout {
         changed.iter().map(|name| self.seen_dir(host).join(name)).collect()
     }
 
+    /// Whether the data directory of a host has more than empty files, such as locks.
+    pub(crate) fn has_data(&self, host: Endpoint) -> bool {
+        Listing::of(&self.data(host), |_| false).has_content()
+    }
+
     fn beside_data(&self, host: Endpoint) -> Listing {
         let dir = self.dir(host);
         let mut skipped = self.outputs(host);
