@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use syscalls::Sysno;
 use world::Network;
 
 pub(crate) use self::passed::PassedSockets;
@@ -34,6 +35,8 @@ pub(crate) struct Cluster {
     pub(crate) seen_directory: PathBuf,
     /// The paths that programs have tried to execute, or to open for reading.
     pub(crate) opened: BTreeSet<PathBuf>,
+    /// The denied calls that programs have done without, each with the name of the program.
+    pub(crate) dispensable: BTreeSet<(String, Sysno)>,
     /// All paths of all calls, if they are recorded.
     pub(crate) footprint: Option<Footprint>,
     /// What the running program has done that may concern the others.

@@ -1,5 +1,7 @@
 //! Reasons why a program cannot run in virtual time.
 
+use std::process::ExitStatus;
+
 /// Reason why a program cannot continue. Each message continues a sentence that begins with the
 /// program's name.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +20,17 @@ pub enum Error {
     /// The program does something whose outcome would depend on real time.
     #[error("{0}, which virtual time does not support")]
     Unsupported(String),
+    /// The program has failed for lack of a call that others only try.
+    #[error(
+        "has failed ({status}) right after the system call {call}, which virtual time denies. \
+         Configure it to do without that call"
+    )]
+    Denied {
+        /// The system call.
+        call: &'static str,
+        /// How the program has ended.
+        status: ExitStatus,
+    },
     /// The program never blocks, so virtual time cannot advance.
     #[error("is in a loop that never waits")]
     Loop,

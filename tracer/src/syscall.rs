@@ -36,6 +36,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::sys::{self, Registers, Resume, Status, Stop};
 use crate::tracee::Tracee;
+use crate::tracee::denial::Denial;
 use crate::tracee::thread::{Attempt, Event, Number, OnSignal, Wait, WakeReason};
 
 /// Results with which the kernel decides, when it delivers a signal, whether the call fails with
@@ -98,6 +99,7 @@ pub(crate) fn handle(
         Rule::Refuse => unsupported(format!("makes the system call {}", name(id))),
     };
     record(&mut call, rule, &handled);
+    follow_denial(&mut call, rule, &handled);
     if let Some(hook) = &hook {
         handled = effect::after(&mut call, &**hook, handled);
     }
@@ -105,6 +107,24 @@ pub(crate) fn handle(
     match conclude(call, handled) {
         Err(Failure::Fatal(error)) => Err(error),
         _ => Ok(()),
+    }
+}
+
+/// Notes that a call is denied, or that the program goes on after that.
+fn follow_denial(call: &mut Call, rule: &Rule, handled: &Handled) {
+    let Call { tracee, cluster, attempt, .. } = call;
+    let Some(id) = Sysno::new(attempt.registers.orig_rax as usize) else { return };
+
+    match (rule, handled) {
+        (Rule::Fail(_), _) => tracee.denial = Denial::new(id, cluster.now).or(tracee.denial.take()),
+        // Other threads may begin to wait for requests while one fails.
+        (_, Ok(Outcome::Block(_)) | Err(Failure::Errno(Errno::EAGAIN))) => {}
+        _ => {
+            let overcome = tracee
+                .denial
+                .take_if(|denial| denial.is_overcome(id, attempt.arguments(), cluster.now));
+            cluster.dispensable.extend(overcome.map(|denial| (tracee.name.clone(), denial.call)));
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! A tracee: the process of a program with all its descendants, from their creation to their end.
 
 pub(crate) mod busy_wait;
+pub(crate) mod denial;
 pub(crate) mod descriptor;
 mod exec;
 mod spin;
@@ -22,6 +23,7 @@ use rand_chacha::ChaCha12Rng;
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 use siphasher::sip::SipHasher13;
 
+use self::denial::Denial;
 use self::descriptor::{DescriptionId, Descriptions, Poller};
 use self::stdio::Stdio;
 pub use self::stdio::Streams;
@@ -56,6 +58,9 @@ pub(crate) struct Tracee {
     pub(crate) hook: Option<Arc<dyn Hook>>,
     /// How its first process has ended.
     pub(crate) status: Option<ExitStatus>,
+    /// The denied call that it has not overcome yet. Its processes share this, since a shell fails
+    /// after its child.
+    pub(crate) denial: Option<Denial>,
     /// The source of the random bytes that it reads.
     pub(crate) random: ChaCha12Rng,
     /// Number of its writes to stdout.
@@ -116,6 +121,7 @@ impl Tracee {
             may_keep_data: command.may_keep_data,
             hook: command.hook.clone(),
             status: None,
+            denial: None,
             random: ChaCha12Rng::seed_from_u64(command.seed),
             writes: 0,
             futex_waits: 0,

@@ -20,6 +20,7 @@ use crate::footprint::Footprint;
 use crate::launch::{Isolation, Launcher, seen_directory};
 use crate::log::Log;
 use crate::scheduler::{RunState, Scheduler};
+use crate::tracee::denial::is_own_failure;
 use crate::tracee::thread::Thread;
 use crate::tracee::{Streams, Tracee};
 use crate::watchdog::Watchdog;
@@ -147,6 +148,7 @@ impl Tracer {
             unix_sockets: BTreeMap::new(),
             passed_sockets: PassedSockets::default(),
             opened: BTreeSet::new(),
+            dispensable: BTreeSet::new(),
             footprint: config.records_footprint.then(Footprint::default),
             notices: BTreeSet::new(),
             log: Log::new(config.call_log),
@@ -338,6 +340,17 @@ impl Tracer {
     /// How the first process of a program has ended, if it has.
     pub fn status(&self, tracee: TraceeId) -> Option<ExitStatus> {
         self.jobs[&tracee].tracee.status
+    }
+
+    /// [`Error::Denied`], if a program has failed right after a system call was denied, and no
+    /// program of its name has done without that call.
+    pub fn fatal_denial(&self, tracee: TraceeId) -> Option<Error> {
+        let tracee = &self.jobs[&tracee].tracee;
+        let status = tracee.status.filter(|status| is_own_failure(*status))?;
+        let call = tracee.denial.as_ref()?.call;
+
+        let is_needed = !self.cluster.dispensable.contains(&(tracee.name.clone(), call));
+        is_needed.then(|| Error::Denied { call: call.name(), status })
     }
 
     /// Whether a program has any process left.

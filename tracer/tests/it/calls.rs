@@ -1,8 +1,10 @@
 //! Waits, signals, processes, and what a program learns about its machine.
 
+use std::time::Duration;
+
 use splitbrain_tracer::{Command, Error};
 
-use crate::harness::{compile, native, one_machine, traced};
+use crate::harness::{compile, native, one_machine, start, traced};
 
 #[test]
 #[ignore = "needs virtual time"]
@@ -71,4 +73,25 @@ fn thread_that_spins_lets_the_others_run_and_repeats() {
 
     let in_vain = Command { arguments: vec!["never".into()], ..command };
     assert!(matches!(traced(one_machine(), &in_vain), Err(Error::Loop)));
+}
+
+/// Regression: a correct node that needed such a call was reported as a violation.
+#[test]
+#[ignore = "needs virtual time"]
+fn denied_call_explains_only_the_failure_of_a_program_that_needs_it() {
+    let program = compile("cc", "denied.c", &[]);
+    let mut tracer = start(one_machine()).unwrap();
+    let mut time = Duration::ZERO;
+
+    // The last start is a failed recovery: the one before it has worked without the call.
+    for (steps, is_cause) in [("", false), ("d", true), ("da", true), ("dw", false), ("d", false)] {
+        let arguments = vec![steps.into()];
+        let command = Command { program: program.clone(), arguments, ..Command::default() };
+        let tracee = tracer.spawn(0, &command).unwrap();
+        while let Some(next) = tracer.run(time).map_err(|stopped| stopped.error).unwrap() {
+            time = next;
+        }
+
+        assert_eq!(tracer.fatal_denial(tracee).is_some(), is_cause, "{steps}");
+    }
 }

@@ -110,6 +110,7 @@ impl Fatal {
                 tracer::Error::TooMany(..) => "a node has too many threads",
                 tracer::Error::System { .. }
                 | tracer::Error::Unsupported(_)
+                | tracer::Error::Denied { .. }
                 | tracer::Error::Outside(_)
                 | tracer::Error::Storm => return None,
             },

@@ -19,6 +19,7 @@ use testbed::units::nanoseconds;
 use tracer::{Command, Error, Streams, TraceeError, TraceeId, Tracer};
 
 use super::job::Job;
+use crate::host::launch::Purpose;
 use crate::host::printed::Lines;
 use crate::host::relay::{End, Output, Relay};
 
@@ -121,7 +122,20 @@ impl Driver {
             Ok(next) => self.next = next,
             Err(stopped) => self.report(stopped),
         }
+        self.check_denials();
         self.show_progress();
+    }
+
+    /// Ends the run if a server has just failed for lack of a system call.
+    fn check_denials(&mut self) {
+        let failure = self.tracer.active().iter().find_map(|&program| {
+            let error = self.tracer.fatal_denial(program)?;
+            let is_server = matches!(self.jobs[&program].purpose, Purpose::Server { .. });
+            is_server.then(|| self.explain(program, &error))
+        });
+        if let Some(failure) = failure.filter(|_| !self.is_over) {
+            self.fail(failure);
+        }
     }
 
     fn relay_input(&mut self) {
@@ -139,7 +153,9 @@ impl Driver {
         for program in self.tracer.active().to_vec() {
             let Some(node) = self.jobs[&program].relayed_node() else { continue };
             let end = match self.tracer.status(program) {
-                Some(status) => Some(End::Exited(status)),
+                Some(status) => {
+                    Some(self.tracer.fatal_denial(program).map_or(End::Exited(status), End::Traced))
+                }
                 None => self.tracer.is_deadlocked(program).then_some(End::Deadlock),
             };
 
@@ -154,7 +170,7 @@ impl Driver {
     fn report(&mut self, stopped: TraceeError) {
         let node = self.jobs[&stopped.tracee].relayed_node();
         let Some((relay, node)) = self.relay().zip(node) else {
-            return self.fail(self.explain(&stopped));
+            return self.fail(self.explain(stopped.tracee, &stopped.error));
         };
 
         let end = Some(End::Traced(stopped.error));
@@ -246,8 +262,8 @@ impl Driver {
     }
 
     /// The failure of a run in which the tracer has stopped a program.
-    fn explain(&self, TraceeError { tracee: program, error, .. }: &TraceeError) -> Failure {
-        let job = &self.jobs[program];
+    fn explain(&self, program: TraceeId, error: &Error) -> Failure {
+        let job = &self.jobs[&program];
         let words: Vec<_> = job.script.split_whitespace().collect();
         let command = shortened(&words.join(" "), COMMAND_CHARS_MAX);
 
