@@ -42,6 +42,7 @@ fn append_leaves_zeros_only_if_the_model_says_so() {
     };
 
     assert_eq!(states(leaving(Survival::Subset), program), ["a", "aX", "aXY"]);
+    assert_eq!(states(leaving(Survival::AllButOne), program), ["a", "aX"]);
     assert_eq!(states(leaving(Survival::Sizes), program), ["a"]);
     assert_eq!(states(with_zeros(Survival::Nothing), program), ["a"]);
     assert_eq!(states(with_zeros(Survival::Sizes), program), ["a00"]);
