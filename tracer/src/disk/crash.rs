@@ -86,7 +86,13 @@ impl Crash<'_> {
     /// Marks the changes that survive as durable.
     pub(super) fn decide(&self, logs: &mut BTreeMap<Serial, UndoLog>, rng: &mut impl Rng) {
         let mut steps = Steps::take_from(logs);
-        let last = self.torn.or_else(|| steps.last_write(self.synced, rng));
+        let last = match self.torn {
+            // A header is too small to be chosen for a tear, but often follows before the sync.
+            Some(torn) if self.survival == Survival::LastWrite => {
+                Some(steps.last_overwrite_after(torn).unwrap_or(torn))
+            }
+            torn => torn.or_else(|| steps.last_write(self.synced, rng)),
+        };
         let is_torn = self.torn.is_some() || self.survival == Survival::Torn;
 
         // A write within one sector is atomic. If it were always lost, no small header could
@@ -207,6 +213,14 @@ impl Steps {
         let store = store.map(|index| self.0[*index].change.sequence);
 
         call.into_iter().chain(store).choose(rng)
+    }
+
+    /// The sequence number of the last write in place that follows a change in its file.
+    fn last_overwrite_after(&self, sequence: u64) -> Option<u64> {
+        let first = self.0.iter().position(|step| step.change.sequence == sequence)?;
+        let file = self.0[first].file;
+        let mut later = self.0[first..].iter().filter(|step| step.file == file);
+        later.rfind(|step| !step.change.changes_size()).map(|step| step.change.sequence)
     }
 
     /// Splits a write at one of its sectors. Returns the offset, if it can be split.

@@ -170,6 +170,18 @@ fn nothing_after_a_torn_write_survives() {
     assert_eq!(found, ["Xaa", "X~a", "aaa", "a~a"]);
 }
 
+/// Regression: LMDB passed without its barrier, since its small meta page was always lost.
+#[test]
+fn header_that_follows_a_torn_write_can_survive_alone() {
+    let program = |disk: &Fixture| {
+        disk.put("table", "aa");
+        disk.disk.tear_next_write(Duration::ZERO);
+        disk.write_pages("table", 1, "X");
+        disk.write("table", 0, b"header");
+    };
+    assert_eq!(states(leaving(Survival::LastWrite), program), ["~a"]);
+}
+
 #[test]
 fn torn_write_within_one_sector_can_survive_alone() {
     let found = states(DiskConfig::default(), |disk| {

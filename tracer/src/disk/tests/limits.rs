@@ -212,3 +212,23 @@ fn path_leads_neither_upwards_nor_through_a_link() {
         assert_eq!(refusal.kind(), io::ErrorKind::CrossesDevices, "{name}");
     }
 }
+
+#[test]
+fn every_bit_before_the_final_zeros_can_flip() {
+    let content = [&[1, 2, 3][..], &pages(&"0".repeat(40))].concat();
+    let flips = (0..48).map(|draw| {
+        let flip = Fixture::with_log(1, &content).disk.flip_bit(Path::new("log"), draw).unwrap();
+        (flip.offset, flip.bit)
+    });
+
+    let flips = BTreeSet::from_iter(flips);
+    assert_eq!((flips.len(), flips.last()), (24, Some(&(2, 7))));
+}
+
+#[test]
+fn change_of_a_name_that_cannot_be_followed_commits_the_journal() {
+    let fixture = Fixture::with_log(1, &pages("ab"));
+    fixture.resize("log", PAGE);
+    fixture.disk.cache().write_back_names();
+    assert_eq!(fixture.state(), "a");
+}

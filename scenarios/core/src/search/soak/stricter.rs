@@ -18,8 +18,8 @@ use crate::seed::stream;
 use crate::spec::scenario::{CrashState, Scenario, Start};
 use crate::spec::system::DiskModel;
 
-/// Of the trials with a power loss, those with a lower number are all repeated. Of the later ones,
-/// one in [`REPEATED_ONE_IN`] is.
+/// Of the trials of one node with a power loss, those with a lower number are all repeated. Of the
+/// later ones, and of the costly ones of clusters, one in [`REPEATED_ONE_IN`] is.
 const ALL_REPEATED_BELOW: u64 = 64;
 const REPEATED_ONE_IN: u32 = 4;
 
@@ -43,7 +43,8 @@ impl Triage<'_> {
         let Some(strictest) = models.next_back() else { return Ok(()) };
 
         let mut rng = stream(*seed, "stricter models", *number);
-        let is_due = *number < ALL_REPEATED_BELOW || rng.random_ratio(1, REPEATED_ONE_IN);
+        let is_early = *number < ALL_REPEATED_BELOW && scenario.cluster.nodes == 1;
+        let is_due = is_early || rng.random_ratio(1, REPEATED_ONE_IN);
         let faults = fired(scenario, &result.events);
         if !is_due || !faults.iter().any(|scheduled| scheduled.fault.cuts_power()) {
             return Ok(());
