@@ -158,7 +158,7 @@ fn failed_sync_spares_what_a_sync_of_a_range_has_written() {
 }
 
 #[test]
-fn nothing_after_a_torn_write_survives() {
+fn write_after_a_torn_one_survives_only_as_the_last_write() {
     let found = states(DiskConfig::default(), |disk| {
         disk.put("log", "aaa");
         disk.write_pages("log", 0, "X");
@@ -167,7 +167,7 @@ fn nothing_after_a_torn_write_survives() {
         disk.write_pages("log", 2, "Z");
         disk.resize("log", 4 * PAGE);
     });
-    assert_eq!(found, ["Xaa", "X~a", "aaa", "a~a"]);
+    assert_eq!(found, ["Xaa", "X~a", "aaa", "aa~", "a~a"]);
 }
 
 /// Regression: LMDB passed without its barrier, since its small meta page was always lost.
