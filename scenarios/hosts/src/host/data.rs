@@ -1,8 +1,8 @@
 //! The data of a node: where it is, and its replacement.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 use std::{fs, io};
 
 use walkdir::WalkDir;
@@ -28,7 +28,7 @@ pub(crate) struct Listing(BTreeMap<PathBuf, Version>);
 #[derive(PartialEq)]
 enum Version {
     Directory,
-    File { size: u64, modified: Option<SystemTime> },
+    File { size: u64, modified: (i64, i64) },
 }
 
 impl Listing {
@@ -42,7 +42,8 @@ impl Listing {
 
             let is_empty = || fs::read_dir(entry.path()).is_ok_and(|mut dir| dir.next().is_none());
             if file.is_file() || file.is_symlink() {
-                let version = Version::File { size: file.len(), modified: file.modified().ok() };
+                let version =
+                    Version::File { size: file.len(), modified: (file.mtime(), file.mtime_nsec()) };
                 files.insert(name.to_owned(), version);
             } else if file.is_dir() && entry.depth() > 0 && is_empty() {
                 files.insert(name.to_owned(), Version::Directory);

@@ -232,3 +232,14 @@ fn change_of_a_name_that_cannot_be_followed_commits_the_journal() {
     fixture.disk.cache().write_back_names();
     assert_eq!(fixture.state(), "a");
 }
+
+#[test]
+fn durable_name_needs_the_directory_above_it() {
+    let fixture = strict();
+    fs::create_dir(fixture.path("db")).unwrap();
+    fixture.note(&["db"], NameChange::Create { path: "db".into() });
+    fixture.create("db/log", "x");
+
+    fixture.sync("db").unwrap();
+    assert_eq!(fixture.lose_power(), [""; 0]);
+}
