@@ -169,7 +169,8 @@ impl Network {
         let host = self.hosts.get_mut(&socket.host).expect("a socket has a host");
 
         let peer = socket.peer.expect("a connection has a peer");
-        let (from, to) = (socket.host, host.next_hop(peer.ip()));
+        let from = socket.host;
+        let to = host.next_hop(peer.ip());
         let route = self.routes.get(&(from, to)).filter(|_| from != to);
         let uplink = route.map(|route| Uplink::of(&route.link, self.now)).unwrap_or_default();
 

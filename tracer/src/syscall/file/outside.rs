@@ -20,6 +20,11 @@ fn with_outside(call: &Call, machine: usize, work: impl FnOnce(&mut Outside)) {
     }
 }
 
+/// Whether a file is in a directory that the caller's machine keeps in memory, such as `/tmp`.
+pub(super) fn is_in_memory(call: &Call, file: &Metadata) -> bool {
+    call.cluster.machines[call.tracee.machine].private_device() == Some(file.dev())
+}
+
 /// Applies `record` to a path that the caller changes, unless a power loss can reach that change.
 pub(super) fn note(
     call: &Call,
@@ -28,9 +33,8 @@ pub(super) fn note(
     record: impl FnOnce(&mut Outside, &Path),
 ) {
     let own = call.tracee.machine;
-    let is_in_memory = call.cluster.machines[own].private_device() == Some(file.dev());
     let can_hold_data = file.is_file() || file.is_dir() || file.is_symlink();
-    if is_in_memory || !can_hold_data {
+    if is_in_memory(call, file) || !can_hold_data {
         return;
     }
 
@@ -80,8 +84,8 @@ pub(in crate::syscall) fn fsetxattr(call: &mut Call, fd: Fd, name: Ptr<u8>) -> H
 /// No disk follows extended attributes. Only those of the user can hold a program's data.
 fn note_attribute(call: &mut Call, file: &File, name: Ptr<u8>) -> Handled {
     let own = call.tracee.machine;
-    let is_in_memory = call.cluster.machines[own].private_device() == Some(file.metadata()?.dev());
-    if !is_in_memory && call.read_path(name)?.to_string_lossy().starts_with("user.") {
+    let is_stored = !is_in_memory(call, &file.metadata()?);
+    if is_stored && call.read_path(name)?.to_string_lossy().starts_with("user.") {
         with_outside(call, own, |outside| outside.note_written(&seen_path(file)));
     }
     Ok(Outcome::Pass)

@@ -1,12 +1,12 @@
 //! Syncs, which take virtual time, and shared mappings.
 
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
 
 use nix::libc;
 use rustix::fs::{OFlags, fcntl_getfl};
 
 use super::mapping::SharedMapping;
+use super::outside::is_in_memory;
 use super::target::{Target, with_disk};
 use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
@@ -96,9 +96,8 @@ pub(in crate::syscall) fn syncfs(call: &mut Call, fd: Fd) -> Handled {
         return Ok(Outcome::Pass);
     }
 
-    let memory = call.cluster.machines[call.tracee.machine].private_device();
     let is_stored = (target.metadata.is_file() || target.metadata.is_dir())
-        && memory != Some(target.metadata.dev())
+        && !is_in_memory(call, &target.metadata)
         && target.info.inode.origin != Origin::Kernel;
     if is_stored { sync(call) } else { Ok(Outcome::Return(0)) }
 }
