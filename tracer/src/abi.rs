@@ -113,6 +113,13 @@ impl<const UNIT: u64> Time<UNIT> {
         Self { seconds: (nanos / SECOND).cast_signed(), fraction: nanos % SECOND / UNIT }
     }
 
+    /// The sum of both fields in nanoseconds, or 0 if it is negative.
+    pub(crate) fn lenient_nanos(self) -> u64 {
+        let seconds = self.seconds.saturating_mul(SECOND.cast_signed());
+        let fraction = self.fraction.cast_signed().saturating_mul(UNIT.cast_signed());
+        u64::try_from(seconds.saturating_add(fraction)).unwrap_or(0)
+    }
+
     /// The time in nanoseconds, or `EINVAL` if it is malformed.
     pub(crate) fn nanos(self) -> Result<u64, Errno> {
         let seconds = u64::try_from(self.seconds).map_err(|_| Errno::EINVAL)?;

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `cache.rs` | changes, and the faults that they trigger |
 //! | `durability.rs` | syncs and write-back |
+//! | `sync.rs` | a sync that has begun |
 //! | `change.rs`, `undo.rs` | one change, and the undo log of one file |
 //! | `shadow.rs` | the search for stores to a mapped file |
 //! | `crash.rs` | the choice of what survives a power loss |
@@ -28,6 +29,7 @@ mod loss;
 mod names;
 mod outside;
 mod shadow;
+mod sync;
 #[cfg(test)]
 mod tests;
 mod undo;
@@ -43,10 +45,10 @@ pub(crate) use self::cache::{Cache, OpenFile};
 pub use self::cache::{DiskConfig, DiskFailure};
 pub(crate) use self::change::{PAGE, WHOLE_FILE};
 pub use self::crash::Survival;
-pub(crate) use self::durability::PendingSync;
 pub use self::loss::{BitFlip, Loss, LossKind};
 pub(crate) use self::names::{NameChange, RemovedFile};
 pub use self::outside::Outside;
+pub(crate) use self::sync::{PendingSync, SyncResult};
 
 /// Handle of a disk. It outlives programs and tracers, and its clones are the same disk.
 ///

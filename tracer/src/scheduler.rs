@@ -64,6 +64,11 @@ impl Scheduler<'_> {
         self.end_waits();
 
         while *self.stops < STOPS_MAX && self.tracee.stdio.backlog() < OUTPUT_MAX {
+            self.tracee.complete_requests(self.cluster);
+            if self.tracee.is_halted() {
+                return Ok(RunState::Halted);
+            }
+
             match self.next() {
                 Some(number) => self.give_turn(number)?,
                 None if self.tracee.stdio.feed() => {}
@@ -88,7 +93,7 @@ impl Scheduler<'_> {
         // A timerfd that has fired stays so until it is read.
         let files = self.tracee.descriptions.deadlines();
         let files = files.filter(|deadline| !self.clock().has_passed(Some(*deadline)));
-        waits.chain(timers).chain(files).min().map(clock::due)
+        waits.chain(timers).chain(files).chain(self.tracee.aio.deadlines()).min().map(clock::due)
     }
 
     fn fire_timers(&mut self) -> Result<(), Error> {

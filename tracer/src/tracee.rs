@@ -1,5 +1,6 @@
 //! A tracee: the process of a program with all its descendants, from their creation to their end.
 
+pub(crate) mod aio;
 pub(crate) mod busy_wait;
 pub(crate) mod denial;
 pub(crate) mod descriptor;
@@ -23,6 +24,7 @@ use rand_chacha::ChaCha12Rng;
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 use siphasher::sip::SipHasher13;
 
+use self::aio::Aio;
 use self::denial::Denial;
 use self::descriptor::{DescriptionId, Descriptions, Poller};
 use self::stdio::Stdio;
@@ -53,6 +55,7 @@ pub(crate) struct Tracee {
     pub(crate) threads: BTreeMap<Number, Thread>,
     pub(crate) processes: BTreeMap<Number, Process>,
     pub(crate) descriptions: Descriptions,
+    pub(crate) aio: Aio,
     pub(crate) stdio: Stdio,
     pub(crate) may_keep_data: bool,
     pub(crate) hook: Option<Arc<dyn Hook>>,
@@ -117,6 +120,7 @@ impl Tracee {
             threads: BTreeMap::from([(MAIN, Thread::new(child.pid, inner_id, MAIN))]),
             processes: BTreeMap::from([(MAIN, Process::new(child.pid, inner_id)?)]),
             descriptions: Descriptions::default(),
+            aio: Aio::default(),
             stdio: Stdio::new(child, command)?,
             may_keep_data: command.may_keep_data,
             hook: command.hook.clone(),
@@ -233,6 +237,7 @@ impl Tracee {
         for description in process.descriptors.into_values() {
             self.descriptions.release(description, cluster.network.as_mut());
         }
+        self.aio.forget(pid);
         if number == MAIN {
             self.status = Some(status);
         }
@@ -321,6 +326,7 @@ impl Tracee {
 
         // An `exec` deletes POSIX timers, and keeps the alarm.
         process.timers.retain(|id, _| *id == TimerId::Alarm);
+        self.aio.forget(process.pid);
 
         let mut random = [0; 16];
         self.random.fill_bytes(&mut random);

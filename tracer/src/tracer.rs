@@ -297,6 +297,7 @@ impl Tracer {
                 && !job.has_events
             {
                 let watches = job.tracee.threads.values().flat_map(Thread::watches);
+                let watches = watches.chain(job.tracee.aio.watches());
                 files.extend(watches.filter_map(|watch| job.tracee.descriptions.in_kernel(watch)));
                 owners.resize(files.len(), id);
             }
@@ -365,6 +366,7 @@ impl Tracer {
         self.is_alive(tracee)
             && job.may_run()
             && job.deadline.is_none()
+            && job.tracee.aio.in_flight.is_empty()
             && job.tracee.threads.values().all(is_stuck)
     }
 

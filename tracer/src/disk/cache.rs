@@ -17,6 +17,7 @@ use super::crash::Survival;
 use super::names::{Entry, NameChange, NameLog, RemovedFile};
 use super::outside::Outside;
 use super::shadow::{ChangedPage, Shadow};
+use super::sync::BackgroundSync;
 use super::undo::UndoLog;
 use crate::inodes::{Inodes, Serial};
 use crate::sys::path_of;
@@ -134,6 +135,7 @@ pub(crate) struct Cache {
     reserved: BTreeMap<Serial, u64>,
     /// Number of changes so far.
     pub(super) sequence: u64,
+    pub(super) background: Vec<BackgroundSync>,
     /// The last sync that has failed.
     pub(super) failed_sync: Option<FailedSync>,
     pub(super) now: Duration,
@@ -160,6 +162,7 @@ impl Cache {
             synced: BTreeSet::new(),
             reserved: BTreeMap::new(),
             sequence: 0,
+            background: Vec::new(),
             failed_sync: None,
             now: Duration::ZERO,
         }

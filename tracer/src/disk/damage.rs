@@ -74,6 +74,7 @@ impl Cache {
         self.find_all_stores();
         self.shadows.clear();
         self.advance(now);
+        self.background.clear();
 
         let mut logs = std::mem::take(&mut self.logs);
         let names = std::mem::take(&mut self.names);

@@ -1,6 +1,8 @@
 //! The ways in which changes become durable: syncs, write-back, and commits of the journal.
 
 use std::ops::Range;
+use std::os::fd::AsFd as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -9,6 +11,7 @@ use rand::Rng as _;
 use super::cache::{Cache, DiskFailure, FailedSync, OpenFile};
 use super::change::Change;
 use super::names::NameLog;
+use super::sync::{BackgroundSync, PendingSync, SyncResult};
 use super::undo::UndoLog;
 use crate::inodes::Serial;
 
@@ -21,17 +24,6 @@ const SYNC_MICROSECONDS: Range<u64> = 100..2000;
 const WRITE_BACK_INTERVAL_SECONDS: u64 = 5;
 const DIRTY_EXPIRE: Duration = Duration::from_secs(30);
 
-/// A sync that has begun.
-#[derive(Clone, Debug)]
-pub(crate) struct PendingSync {
-    began: Duration,
-    /// The sequence number of the last change that it covers.
-    last: u64,
-    /// The part of the file that it covers.
-    range: Range<u64>,
-    pub(crate) duration: Duration,
-}
-
 impl Cache {
     /// Sets the time, and catches up on write-back, which therefore needs no timer.
     pub(crate) fn advance(&mut self, now: Duration) {
@@ -43,6 +35,7 @@ impl Cache {
         }
 
         self.now = self.now.max(now);
+        self.end_background_syncs();
         if !is_due || self.is_frozen() {
             return;
         }
@@ -143,6 +136,49 @@ impl Cache {
             self.delayed_until = self.delayed_until.max(self.now + duration);
         }
         PendingSync { last: self.sequence, range, began: self.now, duration }
+    }
+
+    /// Lets a sync end by itself when its time has come, unless the power is lost before.
+    pub(crate) fn end_in_background(
+        &mut self,
+        sync: PendingSync,
+        file: OpenFile<'_>,
+    ) -> SyncResult {
+        // A copy of the program's descriptor would keep its locks.
+        let other = self.background.iter().find(|other| other.serial == file.serial);
+        let shared = other.map(|other| other.file.clone());
+        let Some(reopened) = shared.or_else(|| file.reopen().map(Arc::new)) else {
+            return SyncResult::new(self.end_sync(sync, Some(file)).into());
+        };
+
+        let result = SyncResult::default();
+        let serial = file.serial;
+        self.background.push(BackgroundSync {
+            sync,
+            serial,
+            file: reopened,
+            result: result.clone(),
+        });
+        result
+    }
+
+    fn end_background_syncs(&mut self) {
+        if self.background.is_empty() || self.is_stalled() {
+            return;
+        }
+
+        // No program could react to the failure of an abandoned sync.
+        let may_fail = self.is_armed(DiskFailure::FailedSync);
+        let is_due = |sync: &mut BackgroundSync| {
+            sync.end() <= self.now && !(may_fail && sync.is_abandoned())
+        };
+        let due = Vec::from_iter(self.background.extract_if(.., is_due));
+
+        for BackgroundSync { sync, serial, file, result } in due {
+            let size = file.metadata().map_or(0, |metadata| metadata.len());
+            let file = OpenFile { serial, descriptor: file.as_fd(), size };
+            result.get_or_init(|| self.end_sync(sync, Some(file)));
+        }
     }
 
     /// Ends the sync of a file or a directory, or with `None` that of the whole disk.

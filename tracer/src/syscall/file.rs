@@ -8,11 +8,13 @@
 //! | `target.rs` | the file that a descriptor or a path names |
 //! | `open.rs`, `name.rs` | opening; creating, renaming and removing |
 //! | `write.rs`, `sync.rs` | changes of the content, and their durability |
+//! | `aio.rs` | the same through Linux AIO |
 //! | `status.rs`, `list.rs` | `stat`, `statfs` and times; the entries of directories |
 //! | `mapping.rs` | the shared mappings of a process |
 //! | `lock.rs` | locks, of which each machine has its own |
 //! | `outside.rs` | changes that no disk follows |
 
+mod aio;
 mod list;
 mod lock;
 mod mapping;
@@ -24,6 +26,7 @@ mod sync;
 mod target;
 mod write;
 
+pub(super) use self::aio::*;
 pub(super) use self::list::*;
 pub(super) use self::lock::*;
 pub(super) use self::name::*;

@@ -137,7 +137,15 @@ pub(super) fn rule(call: Sysno) -> Rule {
         openat2 => Fail(Errno::ENOSYS),
         pread64 | preadv | lseek | readahead | fadvise64 => Pass,
 
-        // Their names and their status.
+        // The same through Linux AIO.
+        io_setup => emulate(file::io_setup),
+        io_destroy => emulate(file::io_destroy),
+        io_submit => emulate(file::io_submit),
+        io_cancel => emulate(file::io_cancel),
+        io_getevents => emulate(file::io_getevents),
+        io_pgetevents => emulate(file::io_pgetevents),
+
+        // The names of files, and their status.
         mkdir => emulate(file::mkdir),
         mkdirat => emulate(file::mkdirat),
         mknod => emulate(file::mknod),
@@ -206,7 +214,6 @@ pub(super) fn rule(call: Sysno) -> Rule {
 
         // As on a kernel without these. Programs then use calls that are emulated.
         io_uring_setup
-        | io_setup
         | rseq
         | futex_waitv
         | vmsplice

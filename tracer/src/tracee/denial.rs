@@ -54,6 +54,7 @@ fn is_work(call: Sysno, arguments: [u64; 6]) -> bool {
         | Sysno::mkdirat
         | Sysno::pwrite64
         | Sysno::pwritev
+        | Sysno::io_submit
         | Sysno::fsync
         | Sysno::fdatasync
         | Sysno::execve => true,

@@ -101,6 +101,8 @@ pub(crate) enum Event {
     Files(Vec<Watch>),
     /// One of these signals, even if it is blocked.
     Signal(SignalSet),
+    /// The end of a request of this context of Linux AIO.
+    Completion(u64),
     /// The end of a child.
     Child,
     /// The `exec` or the end of this child of `vfork`.

@@ -30,19 +30,19 @@ fn python(script: &str, dir: &std::path::Path) -> Command {
 }
 
 /// A directory that is the disk of a machine.
-struct Site {
-    dir: TempDir,
-    disk: Disk,
+pub(crate) struct Site {
+    pub(crate) dir: TempDir,
+    pub(crate) disk: Disk,
 }
 
 impl Site {
-    fn new(config: DiskConfig) -> Self {
+    pub(crate) fn new(config: DiskConfig) -> Self {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let disk = Disk::new(DiskConfig { directory: dir.path().into(), ..config });
         Self { dir, disk }
     }
 
-    fn config(&self) -> Config {
+    pub(crate) fn config(&self) -> Config {
         let mut config = Config { directory: self.dir.path().into(), ..one_machine() };
         config.machines[0].disk = Some(self.disk.clone());
         config
@@ -53,7 +53,7 @@ impl Site {
     }
 
     /// The content of all files that have any after a power loss.
-    fn survivors(&self) -> String {
+    pub(crate) fn survivors(&self) -> String {
         self.disk.lose_power(Duration::ZERO).unwrap();
         let read = |name| fs::read_to_string(self.dir.path().join(name)).unwrap();
         let files = self.disk.files();

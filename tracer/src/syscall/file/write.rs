@@ -95,57 +95,97 @@ fn write_at(
     }
 
     let target = Target::new(copy, call)?;
-    let length = IoVec::total(buffers) as u64;
     let Some(flags) = target.flags_for_writing() else { return Ok(Outcome::Pass) };
-    if length == 0 {
+    let write = Write::new(&target, flags, buffers, offset, extra);
+    if write.range.is_empty() {
         return Ok(Outcome::Pass);
     }
 
-    let appends = flags.contains(OFlags::APPEND) || extra & libc::RWF_APPEND != 0;
-    let syncs = flags.contains(SYNCS_WRITES) || extra & (libc::RWF_DSYNC | libc::RWF_SYNC) != 0;
-
-    // On Linux, even `pwrite` obeys `O_APPEND`.
-    let position = || tell(&target.file).unwrap_or(0);
-    let start = if appends { target.metadata.len() } else { offset.unwrap_or_else(position) };
-    let wanted = start..start.saturating_add(length);
-    let end = target.space_for(call, &wanted);
-    if end == start {
-        return Err(Errno::ENOSPC.into());
-    }
-
     // The usual write needs no second stop.
-    if end == wanted.end && !syncs {
+    if !write.syncs && target.space_for(call, &write.range) == write.range.end {
         call.gather(buffers, 0, LOGGED_MAX)?;
-        target.change(call, |cache, file| cache.before_write(file, wanted));
-        if flags.contains(OFlags::DIRECT) {
-            target.on_disk(call, |cache, file| cache.send_to_drive(file.serial));
-        }
+        write.announce(call, &target, write.range.end);
         return Ok(Outcome::Pass);
     }
 
     // The write is cut short, or must wait for its sync. So the tracer makes it for the caller.
-    let bytes = call.gather(buffers, 0, TRANSFER_MAX.min((end - start) as usize))?;
-    target.change(call, |cache, file| cache.before_write(file, start..start + bytes.len() as u64));
-    let written = write_aligned(&target, &bytes, start)?;
+    let written = write.perform(call, &target, buffers)?;
     if offset.is_none() {
-        seek(&target.file, SeekFrom::Start(start + written as u64))?;
+        seek(&target.file, SeekFrom::Start(written.end))?;
     }
 
-    call.attempt.progress = written;
-    if syncs {
-        sync_file(call, target, start..start + written as u64)
+    call.attempt.progress = (written.end - written.start) as usize;
+    if write.syncs {
+        sync_file(call, target, written)
     } else {
-        Ok(Outcome::Return(written as i64))
+        Ok(Outcome::Return(call.attempt.progress as i64))
     }
 }
 
-/// Writes for the caller, from memory that is aligned as `O_DIRECT` needs it.
-fn write_aligned(target: &Target, bytes: &[u8], offset: u64) -> rustix::io::Result<usize> {
-    let mut memory = vec![0; bytes.len() + PAGE as usize];
+/// A write that a program asks for.
+pub(super) struct Write {
+    pub(super) range: Range<u64>,
+    pub(super) syncs: bool,
+    pub(super) is_direct: bool,
+}
+
+impl Write {
+    /// `flags` are those of the open file. The other arguments are those of [`write_at`].
+    pub(super) fn new(
+        target: &Target,
+        flags: OFlags,
+        buffers: &[IoVec],
+        offset: Option<u64>,
+        extra: i32,
+    ) -> Self {
+        // On Linux, even `pwrite` obeys `O_APPEND`.
+        let appends = flags.contains(OFlags::APPEND) || extra & libc::RWF_APPEND != 0;
+        let position = || tell(&target.file).unwrap_or(0);
+        let start = if appends { target.metadata.len() } else { offset.unwrap_or_else(position) };
+
+        Self {
+            range: start..start.saturating_add(IoVec::total(buffers) as u64),
+            syncs: flags.contains(SYNCS_WRITES) || extra & (libc::RWF_DSYNC | libc::RWF_SYNC) != 0,
+            is_direct: flags.contains(OFlags::DIRECT),
+        }
+    }
+
+    /// Tells the disk that the part before `end` is about to be written.
+    fn announce(&self, call: &mut Call, target: &Target, end: u64) {
+        target.change(call, |cache, file| cache.before_write(file, self.range.start..end));
+        if self.is_direct && !self.syncs {
+            target.on_disk(call, |cache, file| cache.send_to_drive(file.serial));
+        }
+    }
+
+    /// Writes for the caller as far as there is space, without the sync. Returns that part.
+    pub(super) fn perform(
+        &self,
+        call: &mut Call,
+        target: &Target,
+        buffers: &[IoVec],
+    ) -> Result<Range<u64>, Failure> {
+        let start = self.range.start;
+        let space = target.space_for(call, &self.range) - start;
+        if space == 0 {
+            return Err(Errno::ENOSPC.into());
+        }
+
+        let bytes = call.gather(buffers, 0, TRANSFER_MAX.min(space as usize))?;
+        self.announce(call, target, start + bytes.len() as u64);
+        let written = with_aligned(bytes.len(), |memory| {
+            memory.copy_from_slice(&bytes);
+            rustix::io::pwrite(&target.file, memory, start)
+        })?;
+        Ok(start..start + written as u64)
+    }
+}
+
+/// Lends memory that is aligned as `O_DIRECT` needs it.
+pub(super) fn with_aligned<T>(length: usize, work: impl FnOnce(&mut [u8]) -> T) -> T {
+    let mut memory = vec![0; length + PAGE as usize];
     let first = memory.as_ptr().align_offset(PAGE as usize);
-    let aligned = &mut memory[first..][..bytes.len()];
-    aligned.copy_from_slice(bytes);
-    rustix::io::pwrite(&target.file, aligned, offset)
+    work(&mut memory[first..][..length])
 }
 
 /// Also `sendfile` between regular files. A null offset means the position of the file.
