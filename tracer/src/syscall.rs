@@ -116,7 +116,12 @@ fn follow_denial(call: &mut Call, rule: &Rule, handled: &Handled) {
     let Some(id) = Sysno::new(attempt.registers.orig_rax as usize) else { return };
 
     match (rule, handled) {
-        (Rule::Fail(_), _) => tracee.denial = Denial::new(id, cluster.now).or(tracee.denial.take()),
+        (Rule::Fail(_), _) => {
+            if let Some(denial) = Denial::new(id, cluster.now) {
+                tracee.denial = Some(denial);
+                tracee.denied.insert(id.name().to_owned());
+            }
+        }
         // Other threads may begin to wait for requests while one fails.
         (_, Ok(Outcome::Block(_)) | Err(Failure::Errno(Errno::EAGAIN))) => {}
         _ => {

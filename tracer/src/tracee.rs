@@ -10,8 +10,9 @@ pub(crate) mod stdio;
 pub(crate) mod thread;
 pub(crate) mod timer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher as _};
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -64,6 +65,10 @@ pub(crate) struct Tracee {
     /// The denied call that it has not overcome yet. Its processes share this, since a shell fails
     /// after its child.
     pub(crate) denial: Option<Denial>,
+    /// All calls that it was denied, as a message names them.
+    pub(crate) denied: BTreeSet<String>,
+    /// The TCP addresses on which it has ever listened.
+    pub(crate) listened: BTreeSet<SocketAddr>,
     /// The source of the random bytes that it reads.
     pub(crate) random: ChaCha12Rng,
     /// Number of its writes to stdout.
@@ -126,6 +131,8 @@ impl Tracee {
             hook: command.hook.clone(),
             status: None,
             denial: None,
+            denied: BTreeSet::new(),
+            listened: BTreeSet::new(),
             random: ChaCha12Rng::seed_from_u64(command.seed),
             writes: 0,
             futex_waits: 0,

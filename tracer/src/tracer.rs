@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use nix::libc;
-use world::Network;
+use world::{Flow, Network};
 
 use crate::abi::MILLISECOND;
 use crate::capture::Capture;
@@ -352,6 +353,27 @@ impl Tracer {
 
         let is_needed = !self.cluster.dispensable.contains(&(tracee.name.clone(), call));
         is_needed.then(|| Error::Denied { call: call.name(), status })
+    }
+
+    /// The calls of a program that have failed because virtual time lacks them.
+    pub fn denied(&self, tracee: TraceeId) -> &BTreeSet<String> {
+        &self.jobs[&tracee].tracee.denied
+    }
+
+    /// The TCP addresses on which a program has ever listened.
+    pub fn listened(&self, tracee: TraceeId) -> &BTreeSet<SocketAddr> {
+        &self.jobs[&tracee].tracee.listened
+    }
+
+    /// The recent traffic of the network, between the names of machines.
+    pub fn flows(&self) -> Vec<Flow> {
+        let Cluster { network: Some(network), machines, now, .. } = &self.cluster else {
+            return Vec::new();
+        };
+        network.flows().recent(*now, |address| {
+            let machine = machines.iter().find(|machine| machine.address == address);
+            machine.map_or_else(|| address.to_string(), |machine| machine.name.clone())
+        })
     }
 
     /// Whether a program has any process left.

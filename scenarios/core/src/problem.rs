@@ -131,6 +131,8 @@ impl LineError {
     /// Finds the line of a problem in the text of its file.
     pub(crate) fn new(file: &str, text: &str, (span, problem): (Span, Problem)) -> Self {
         let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
+        let source = text.lines().nth(line - 1).unwrap_or_default();
+        let problem = wrong_brackets(source, &problem).unwrap_or(problem);
         Self { file: file.to_owned(), line, problem }
     }
 
@@ -140,6 +142,34 @@ impl LineError {
             _ => format!("{}:{}", self.file, self.line),
         }
     }
+}
+
+/// The better error for a line that has `[NAME]` in place of `[[NAME]]`, or the reverse. Serde only
+/// names the types.
+fn wrong_brackets(line: &str, problem: &Problem) -> Option<Problem> {
+    let (name, _) = line.trim_start().strip_prefix('[')?.split_once(']')?;
+    let message = problem.to_string();
+    let types = message.strip_prefix("invalid type: ")?;
+
+    let advice = match name.strip_prefix('[') {
+        Some(name) if types.starts_with("sequence") || types.starts_with("map") => {
+            format!("{name} is no list of tables; for one table, write [{name}]")
+        }
+        None if types == "map, expected a sequence" => {
+            format!("{name} is a list; write [[{name}]]")
+        }
+        _ => return None,
+    };
+    Some(Problem::Invalid(advice))
+}
+
+/// The name of which `given` is probably a misspelling: at most one letter in four differs.
+pub(crate) fn most_similar<'a>(
+    given: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
+    let (distance, name) = names.map(|name| (strsim::osa_distance(given, name), name)).min()?;
+    (4 * distance <= name.len()).then_some(name)
 }
 
 /// Lists names for a message: `a, b`, or `none`.

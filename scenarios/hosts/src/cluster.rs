@@ -6,10 +6,12 @@
 //! |---|---|
 //! | `phases.rs` | start, actions and end of a run |
 //! | `start_up.rs` | crashes in the first start |
+//! | `diagnosis.rs` | what a message says about hosts that do not start |
 //! | `faults.rs`, `roles.rs`, `records.rs` | faults, roles and logs |
 //! | `probe.rs`, `events.rs`, `fault_log.rs` | what is observed |
 //! | `reach.rs` | the data that the faults of disks have missed |
 
+mod diagnosis;
 mod events;
 mod fault_log;
 mod faults;
@@ -29,6 +31,7 @@ use checker::NodeEvent;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Roles, Unsupported};
+use testbed::problem::listed;
 use testbed::run::result::Failure;
 use testbed::spec::scenario::{DiskFault, Fault, Point, Target};
 use testbed::spec::system::Serves;
@@ -78,6 +81,8 @@ struct State {
     missed: Missed,
     /// Hosts that a fault has killed, stopped, paused, or given a reason to exit.
     faulty: BTreeSet<Endpoint>,
+    /// Hosts that have started more than once.
+    restarted: BTreeSet<Endpoint>,
     has_crashed_in_start_up: bool,
     paused: BTreeSet<Endpoint>,
     suspended: BTreeSet<Endpoint>,
@@ -183,6 +188,7 @@ impl ServerCluster {
             }
 
             if !self.disks().is_some_and(|disks| disks.excuses_exit(host)) {
+                let why = why + &diagnosis::of_exited(&*self.hosts, host);
                 return Some(Failure::NodeStopped { node: host, why });
             }
         }
@@ -195,6 +201,17 @@ impl ServerCluster {
         if let Some(why) = state.observers.iter_mut().find_map(|observer| observer.exit_summary()) {
             self.alarm.raise(format!("an observer stopped by itself: {why}"));
         }
+    }
+
+    /// Describes the hosts that run again after a fault, if there are any.
+    fn describe_restarted(&self) -> Option<String> {
+        let mut restarted = self.state().restarted.clone();
+        let states = self.hosts.states();
+        restarted.retain(|host| states.get(host).is_some_and(|state| state.ended.is_none()));
+
+        let names = listed(&restarted);
+        let diagnosis = diagnosis::of_silent(&*self.hosts, restarted.into_iter(), None);
+        (!diagnosis.is_empty()).then(|| format!("after the restart of {names}:{diagnosis}"))
     }
 
     /// Adds to the failures of a run what only the cluster knows.

@@ -75,12 +75,12 @@ pub enum Error {
     /// The cluster is not ready, and waiting would not help.
     #[error(transparent)]
     NeverReady(NotYet),
-    #[error("after {timeout} (start_timeout), {reason}{excerpt}")]
+    #[error("after {timeout} (start_timeout), {reason}{diagnosis}")]
     StartTimeout {
         timeout: HumanDuration,
         reason: Box<NotYet>,
-        /// The end of the first node's log. Empty if it has none.
-        excerpt: String,
+        /// Further lines, with the logs and the addresses of hosts.
+        diagnosis: String,
     },
 }
 

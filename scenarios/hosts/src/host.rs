@@ -10,6 +10,8 @@
 //! | `relay.rs`, `pipes.rs` | the streams of nodes that have no network; those in real time |
 //! | `environment.rs` | the variables of programs in virtual time |
 //! | `excerpt.rs`, `printed.rs` | the lines of a log that a message shows; those of a page |
+//! | `denied.rs`, `listener.rs` | the denied calls and the addresses that a message shows |
+//! | `progress.rs`, `traffic.rs` | the lines about a slow run; who sends to whom |
 //! | `data.rs`, `disks.rs` | the data of a node; its disk in virtual time, and the faults of that |
 //! | `small_disk.rs` | a disk that can be filled in real time |
 //! | `points.rs` | the system calls of nodes in virtual time, and faults at one of them |
@@ -21,6 +23,7 @@ pub(crate) mod assertions;
 pub(crate) mod clock;
 pub(crate) mod confined;
 pub(crate) mod data;
+pub(crate) mod denied;
 #[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64")), path = "host/disks/absent.rs")]
 pub(crate) mod disks;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -28,14 +31,17 @@ pub(crate) mod environment;
 pub(crate) mod excerpt;
 pub(crate) mod launch;
 pub mod layout;
+pub(crate) mod listener;
 pub(crate) mod pipes;
 pub(crate) mod points;
 pub(crate) mod printed;
 pub(crate) mod process;
+pub(crate) mod progress;
 pub(crate) mod relay;
 pub mod sandbox;
 pub(crate) mod small_disk;
 pub(crate) mod strays;
+pub(crate) mod traffic;
 pub(crate) mod user;
 #[cfg(target_os = "linux")]
 pub(crate) mod visible;
@@ -52,6 +58,7 @@ use self::clock::RunClock;
 use self::disks::Disks;
 use self::launch::{Launch, NativeProcess, Process};
 use self::layout::Layout;
+use self::listener::Listener;
 use self::process::Signal;
 use self::relay::Relay;
 use crate::error::Error;
@@ -104,6 +111,11 @@ pub(crate) trait Hosts: Send + Sync {
         0
     }
 
+    /// The addresses on which a host listens, if the backend can tell.
+    fn listeners(&self, _host: Endpoint) -> Option<BTreeSet<Listener>> {
+        None
+    }
+
     /// Completes the logs in the directories of the hosts.
     fn write_logs(&self) {}
 
@@ -129,6 +141,9 @@ pub(crate) trait Hardware: Sync {
 
     /// Whether a host may be waiting for a slow disk, or for threads that are held back.
     fn is_slowed_down(&self, host: Endpoint) -> bool;
+
+    /// The system calls that the servers of a host were denied since their last start.
+    fn denied_calls(&self, host: Endpoint) -> BTreeSet<String>;
 
     /// The disks of the hosts.
     fn disks(&self) -> &Disks;

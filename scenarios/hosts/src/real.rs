@@ -33,6 +33,7 @@ use testbed::interrupt;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{Capability, Scenario, Target};
+use testbed::units::HumanDuration;
 use tokio::runtime::{Builder, Runtime};
 
 pub use self::docker::Docker;
@@ -44,6 +45,7 @@ use crate::cluster::phases::Phases;
 use crate::cluster::probe::Setup;
 use crate::error::{Error, cannot_start};
 use crate::host::clock::{MachineClock, RunClock};
+use crate::host::progress::Progress;
 use crate::host::{Hosts, small_disk};
 pub use crate::host::{layout, sandbox};
 
@@ -142,12 +144,20 @@ impl RealBackend {
             Err(error) => return RunResult::failed(error.into()),
         };
 
-        let mut result = runtime.block_on(async {
-            tokio::select! {
-                biased;
-                () = interrupt::wait() => RunResult::failed(Failure::Interrupted),
-                result = cluster.run(Setup::Due, std::future::pending()) => result,
-            }
+        let mut result = Progress::show(scenario, seed, |progress| {
+            let workload = async {
+                let length = HumanDuration(scenario.workload.duration);
+                progress
+                    .update(format!("the cluster has started, and the workload takes {length}"));
+                std::future::pending().await
+            };
+            runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    () = interrupt::wait() => RunResult::failed(Failure::Interrupted),
+                    result = cluster.run(Setup::Due, workload) => result,
+                }
+            })
         });
 
         drop(runtime); // This drops the last tasks, so that the cluster can be removed.

@@ -49,6 +49,7 @@ mod run {
         _: &Virtual,
         _: &Scenario,
         _seed: u64,
+        _progress: impl Sized,
         _new_cluster: impl Sized,
     ) -> Result<RunResult, Failure> {
         Err(Failure::NeedsRealTime { what: NoVirtualTime::Platform.to_string() })
@@ -70,6 +71,7 @@ use crate::cluster::phases::Phases;
 use crate::error::NoVirtualTime;
 use crate::host::Hosts;
 use crate::host::clock::RunClock;
+use crate::host::progress::Progress;
 use crate::real::RealBackend;
 
 /// Runs the servers of a system file in virtual time, so that a seed repeats a run.
@@ -99,8 +101,11 @@ impl Virtual {
         seed: u64,
         new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C + Send,
     ) -> RunResult {
-        on_tracing_thread(|| {
-            run::run(self, scenario, seed, new_cluster).unwrap_or_else(RunResult::failed)
+        Progress::show(scenario, seed, |progress| {
+            on_tracing_thread(|| {
+                run::run(self, scenario, seed, progress, new_cluster)
+                    .unwrap_or_else(RunResult::failed)
+            })
         })
     }
 }

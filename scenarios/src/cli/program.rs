@@ -72,7 +72,7 @@ impl ProgramFlags {
             match self.virtual_time().and_then(&work) {
                 Err(Error::NeedsRealTime(why)) if !self.virtual_time => {
                     eprintln!(
-                        "note: {why}.\nFalling back to real time, in which a seed does not \
+                        "note: {why}\nFalling back to real time, in which a seed does not \
                          repeat a run."
                     );
                 }

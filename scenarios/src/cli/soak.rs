@@ -32,7 +32,8 @@ pub(super) struct SoakFlags {
     scenarios: Vec<String>,
     /// Stop after this time, such as 1h [default: run until Ctrl-C]
     ///
-    /// A failure that is being shrunk then gets a quarter of that time more, and at least a minute.
+    /// Runs in progress are cut short, and a soak in which none has ended is inconclusive.
+    /// A failure that is being shrunk gets a quarter of that time more, and at least a minute.
     /// Ctrl-C keeps all findings. A second Ctrl-C does not wait for the runs in progress.
     #[arg(long = "for", value_name = "LENGTH")]
     length: Option<HumanDuration>,
@@ -189,7 +190,7 @@ fn run_on(
         plan.out.display()
     ));
 
-    let tally = soak::soak(backend, &plan, tally, &terminal)?;
+    let tally = terminal.watch(|| soak::soak(backend, &plan, tally, &terminal))?;
     drop(terminal);
     print(&tally.summary(&plan.out, backend.is_real_time()));
     Ok(exit_code(tally.outcome()))

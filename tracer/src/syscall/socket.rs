@@ -63,13 +63,13 @@ pub(super) fn socket(call: &mut Call, domain: i32, kind: i32, protocol: i32) -> 
         libc::AF_NETLINK => return Err(Errno::EPROTONOSUPPORT.into()),
         libc::AF_INET => Family::V4,
         libc::AF_INET6 => Family::V6,
-        _ => return Err(Errno::EAFNOSUPPORT.into()),
+        _ => return deny(call, &format!("family {domain}"), Errno::EAFNOSUPPORT),
     };
     let protocol = match (kind & !CREATION_FLAGS, protocol) {
         (libc::SOCK_STREAM, 0 | libc::IPPROTO_TCP) => Protocol::Tcp,
         (libc::SOCK_DGRAM, 0 | libc::IPPROTO_UDP) => Protocol::Udp,
-        (libc::SOCK_RAW, _) => return Err(Errno::EPERM.into()),
-        _ => return Err(Errno::EPROTONOSUPPORT.into()),
+        (libc::SOCK_RAW, _) => return deny(call, "SOCK_RAW", Errno::EPERM),
+        _ => return deny(call, &format!("protocol {protocol}"), Errno::EPROTONOSUPPORT),
     };
 
     let fd = create_placeholder(call, kind & CREATION_FLAGS)?;
@@ -77,6 +77,12 @@ pub(super) fn socket(call: &mut Call, domain: i32, kind: i32, protocol: i32) -> 
     let socket = call.network().open(host, family, protocol);
     install(call, fd, socket)?;
     Ok(Outcome::Return(fd.into()))
+}
+
+/// Refuses a kind of socket that the network lacks.
+fn deny(call: &mut Call, kind: &str, errno: Errno) -> Handled {
+    call.tracee.denied.insert(format!("socket ({kind})"));
+    Err(errno.into())
 }
 
 fn create_placeholder(call: &mut Call, flags: i32) -> Result<Fd, Failure> {
@@ -110,6 +116,9 @@ pub(super) fn bind(call: &mut Call, fd: Fd, address: Ptr<u8>, length: u32) -> Ha
 pub(super) fn listen(call: &mut Call, fd: Fd, backlog: u32) -> Handled {
     let Some(socket) = call.inet_socket(fd) else { return Ok(Outcome::Pass) };
     call.network().listen(socket, backlog as usize)?;
+
+    let address = call.network().local_address(socket);
+    call.tracee.listened.insert(address);
     Ok(Outcome::Return(0))
 }
 

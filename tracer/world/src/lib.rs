@@ -8,11 +8,13 @@
 #![warn(missing_docs)]
 
 mod clock;
+mod flows;
 mod link;
 pub mod network;
 mod queue;
 
 pub use self::clock::Clock;
+pub use self::flows::{Flow, Flows};
 pub use self::link::{Arrivals, Capacity, Conditions, Latency, Link, Loss};
 pub use self::network::{Network, Readiness, SocketId};
 pub use self::queue::{Queue, Ticket};

@@ -48,7 +48,7 @@ pub use self::status::{Readiness, SocketError, Status, TcpState};
 pub use self::storm::MESSAGES_PER_SECOND_MAX;
 use self::storm::StormDetector;
 pub use self::table::SocketEntry;
-use crate::{Link, Queue};
+use crate::{Flows, Link, Queue};
 
 /// Time that a packet takes within a host. Without it, two programs that talk to each other would
 /// keep the clock from advancing.
@@ -77,6 +77,7 @@ pub struct Network {
     /// Whether packets are sent in reaction to an event, and not by a program.
     is_reacting: bool,
     storms: StormDetector,
+    flows: Flows<Ipv4Addr>,
     captured: Option<Vec<(Duration, Packet)>>,
 }
 

@@ -47,6 +47,8 @@ pub struct RunResult {
     pub failures: Vec<Failure>,
     /// What happened otherwise than asked, without failing the run, such as a late fault.
     pub notes: Vec<String>,
+    /// The state of the servers that were restarted. It becomes a note if the cluster is stuck.
+    pub restarted: Option<String>,
     /// Other artifacts to keep, by file name in the run's directory.
     pub artifacts: BTreeMap<String, Vec<u8>>,
     /// With `--keep-data`: a copy of the nodes' data, which is moved into the run's directory.

@@ -80,8 +80,21 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
     }
     discard_doubtful_verdicts(scenario, &mut report);
     report.notes.extend(hint_of_loss(scenario, &report, &result));
+    if is_stuck(&report) {
+        report.notes.extend(result.restarted.take());
+    }
     cause::explain(&mut report.verdicts, &mut result);
     (report, result)
+}
+
+/// Whether some part of the cluster does not serve at the end of a run.
+fn is_stuck(report: &SeedReport) -> bool {
+    let answers_again = Check::from(Promise::AnswersAgain);
+    report.failures.iter().any(Failure::is_of_stuck_cluster)
+        || report
+            .verdicts
+            .iter()
+            .any(|(check, verdict)| *check == answers_again && verdict.is_violated())
 }
 
 /// Tells of the default of `can_lose`, if a run that has relied on it has failed.

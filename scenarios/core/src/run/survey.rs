@@ -84,7 +84,7 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
         scenario.nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect()
     };
 
-    let mut first = Scenario { random: None, ..scenario.clone() };
+    let mut first = Scenario { id: "survey".to_owned(), random: None, ..scenario.clone() };
     // A node that is alone gets time for its rare steps, such as a snapshot.
     let mut at = if victims.is_empty() { 10 * CALM } else { CALM };
 

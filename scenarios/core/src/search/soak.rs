@@ -96,6 +96,9 @@ pub trait Control: Sync {
 
     /// A failure seems to be new. It is confirmed and shrunk next.
     fn found(&self, _finding: &Finding) {}
+
+    /// The runs that confirm and shrink such a failure have ended.
+    fn examined(&self) {}
 }
 
 /// Runs trials until `control` ends the soak or the plan is done, and adds them to a tally.
@@ -111,7 +114,10 @@ pub fn soak(
     open(&plan.out)?;
     let trials = match Trials::new(backend, plan, &mut tally) {
         Ok(trials) => trials,
-        Err(error) => return finish(plan, tally, Some(error)),
+        Err(error) => {
+            tally.elapsed += control.elapsed();
+            return finish(plan, tally, Some(error));
+        }
     };
 
     let soak = Soak {
@@ -138,7 +144,7 @@ pub fn soak(
 /// Saves the tally with the error that has ended the soak, if there is one. So `merge` notices a
 /// soak that has broken down, or that has never got to a run.
 fn finish(plan: &Plan, mut tally: Tally, error: Option<Error>) -> Result<Tally, Error> {
-    // Ctrl-C is an ordinary way to end a soak.
+    // Ctrl-C and `--for` are ordinary ways to end a soak.
     let error = error.filter(|error| !matches!(error, Error::Interrupted));
     if let Some(error) = &error {
         tally.error = Some(error.to_string());

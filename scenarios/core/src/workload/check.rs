@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{ALL, Breakdown, Function, WorkloadKind};
 use crate::name::Name;
-use crate::problem::listed;
+use crate::problem::{listed, most_similar};
 
 /// The name of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +43,7 @@ const OF_INVENTIONS: [&str; 4] =
 
 /// No check has this name.
 #[derive(Debug, thiserror::Error)]
-#[error("unknown guarantee \"{name}\"; the guarantees are {}", listed(.known.iter().copied()))]
+#[error("unknown guarantee \"{name}\"; {}", self.advice())]
 pub struct UnknownCheck {
     name: String,
     known: Vec<Check>,
@@ -55,6 +55,13 @@ impl UnknownCheck {
         let custom = of_workload.iter().copied().filter(|check| check.is_custom());
         let known = custom.chain(explanations().map(Check::of)).collect();
         Self { name: name.to_owned(), known }
+    }
+
+    fn advice(&self) -> String {
+        match most_similar(&self.name, self.known.iter().map(|check| check.name())) {
+            Some(name) => format!("did you mean \"{name}\"?"),
+            None => format!("the guarantees are {}", listed(&self.known)),
+        }
     }
 }
 

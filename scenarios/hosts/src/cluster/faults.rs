@@ -117,6 +117,7 @@ impl ServerCluster {
     async fn start_again(&self, host: Endpoint) -> Result<(), Error> {
         self.call(move |hosts| hosts.start(host)).await?;
         self.state().faulty.remove(&host);
+        self.state().restarted.insert(host);
         Ok(())
     }
 

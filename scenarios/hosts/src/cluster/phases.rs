@@ -128,6 +128,7 @@ impl Phases for ServerCluster {
 
     fn complete(&self, result: &mut RunResult) {
         result.artifacts = self.artifacts();
+        result.restarted = self.describe_restarted();
         self.complete_without_logs(result);
     }
 }

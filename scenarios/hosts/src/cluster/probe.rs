@@ -15,6 +15,7 @@ use testbed::spec::system::Template;
 use testbed::units::HumanDuration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::diagnosis;
 use crate::error::{Error, NotYet};
 use crate::host::Hosts;
 use crate::host::excerpt::{last_lines, last_lines_of};
@@ -73,11 +74,20 @@ impl Output {
         {
             summary
         } else {
-            format!("it did not finish within {}{}", HumanDuration(timeout), last_lines(&stderr))
+            let details = last_lines(&stderr) + &program.remarks();
+            format!("it did not finish within {}{details}", HumanDuration(timeout))
         };
 
         let code = status.and_then(|status| status.code());
         Self { code, is_late: status.is_none(), stdout, stderr, how }
+    }
+
+    /// Tools such as `redis-cli` print their errors on stdout.
+    fn how_with_stdout(&self) -> String {
+        if self.stdout.trim_ascii().is_empty() {
+            return self.how.clone();
+        }
+        self.how.clone() + &last_lines_of("stdout", &String::from_utf8_lossy(&self.stdout))
     }
 
     pub(super) fn is_ok(&self) -> bool {
@@ -250,6 +260,7 @@ impl Prober<'_> {
         // This comes first: the exit of a server is the likely cause of the failed attempt.
         for (host, state) in self.hosts.states() {
             if let Some(how) = state.ended {
+                let how = how + &diagnosis::of_exited(&**self.hosts, host);
                 return Err(Error::Exited { host, how });
             }
         }
@@ -258,25 +269,14 @@ impl Prober<'_> {
             return Err(Error::NeverReady(reason));
         }
         if Instant::now() >= deadline {
+            let running = self.hosts.states().into_keys();
             return Err(Error::StartTimeout {
                 timeout: HumanDuration(self.start_timeout()),
+                diagnosis: diagnosis::of_silent(&**self.hosts, running, reason.suspect()),
                 reason: Box::new(reason),
-                excerpt: self.first_node_excerpt().unwrap_or_default(),
             });
         }
         Ok(())
-    }
-
-    /// The last lines of the first node's log, as the end of a message.
-    fn first_node_excerpt(self) -> Option<String> {
-        self.hosts.write_logs();
-
-        // If a node has several processes, each log has the name or the number of one.
-        let named = self.layout.system().process.iter().find_map(|process| process.name.as_deref());
-        let log = [None, named, Some("1")]
-            .into_iter()
-            .find_map(|process| std::fs::read(self.layout.log(Endpoint::Node(1), process)).ok())?;
-        Some(format!("\nn1 runs{}", last_lines(&String::from_utf8_lossy(&log))))
     }
 
     /// Runs the `ready` probe of a service once, if it has one.
@@ -343,7 +343,8 @@ impl Prober<'_> {
             let purpose = |stdout| Purpose::Setup { stdout };
             let output = self.run_as(script, purpose, host, self.start_timeout()).await;
             if !output.is_ok() {
-                return Err(Error::Setup { host, how: output.how });
+                let how = output.how_with_stdout() + &diagnosis::of_exited(&**self.hosts, host);
+                return Err(Error::Setup { host, how });
             }
         }
         Ok(())
@@ -365,11 +366,7 @@ impl Prober<'_> {
                     return Ok(());
                 }
 
-                // Tools such as `redis-cli` print their errors on stdout.
-                let mut how = output.how.clone();
-                if !output.stdout.trim_ascii().is_empty() {
-                    how += &last_lines_of("stdout", &String::from_utf8_lossy(&output.stdout));
-                }
+                let how = output.how_with_stdout();
                 Err(NotYet::Bootstrap { host, how, lacks_program: output.lacks_program() })
             };
             self.wait(attempt).await?;

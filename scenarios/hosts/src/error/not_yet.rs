@@ -42,6 +42,14 @@ pub enum NotYet {
 }
 
 impl NotYet {
+    /// The host that has not answered, if that is known.
+    pub(crate) fn suspect(&self) -> Option<Endpoint> {
+        match self {
+            Self::Probe { host, .. } | Self::Operation { node: host, .. } => Some(*host),
+            _ => None,
+        }
+    }
+
     /// Whether another attempt is useless.
     pub(crate) fn is_hopeless(&self) -> bool {
         match self {

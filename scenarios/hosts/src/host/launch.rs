@@ -23,7 +23,7 @@ use crate::error::{Error, cannot_start};
 /// Maximum length of a client's reply in bytes.
 pub(crate) const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of bytes at the end of a log that are searched. A backtrace can be long.
-const TAIL_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const TAIL_BYTES_MAX: u64 = 1 << 20;
 /// Poll interval for the end of a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -125,9 +125,14 @@ pub(crate) trait Process: Send {
     /// The end of what it has written to its log.
     fn log(&self) -> String;
 
+    /// Further lines for a message, with what the tracer has seen of it.
+    fn remarks(&self) -> String {
+        String::new()
+    }
+
     /// Describes how it has ended, with the last lines of its log. `None` while it runs.
     fn exit_summary(&mut self) -> Option<String> {
-        Some(ending(self.ended()?) + &last_lines(&self.log()))
+        Some(ending(self.ended()?) + &last_lines(&self.log()) + &self.remarks())
     }
 }
 

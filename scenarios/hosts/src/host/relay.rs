@@ -22,6 +22,9 @@ pub(crate) trait Relay: Send + Sync {
     /// Takes what a node has printed.
     fn accept(&self, now: Duration, node: u64, output: Output<'_>);
 
+    /// The recent traffic.
+    fn flows(&self) -> Vec<world::Flow>;
+
     /// Whether it has ended the run, so that the nodes need not continue.
     fn has_failed(&self) -> bool;
 }

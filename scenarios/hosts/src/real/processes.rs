@@ -2,7 +2,7 @@
 
 mod relay;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Weak};
 
@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::host::clock::RunClock;
 use crate::host::launch::{Launch, NativeProcess, Process};
 use crate::host::layout::Layout;
+use crate::host::listener::Listener;
 use crate::host::pipes::NodePipes;
 use crate::host::process::{Signal, wait_for_killed};
 use crate::host::relay::Relay;
@@ -200,6 +201,11 @@ impl Hosts for Processes {
     fn relay_to(self: Arc<Self>, relay: Weak<dyn Relay>, clock: Arc<dyn RunClock>) {
         let Some(relay) = relay.upgrade() else { return };
         tokio::spawn(async move { self.serve_relay(&*relay, &*clock).await });
+    }
+
+    #[cfg(target_os = "linux")]
+    fn listeners(&self, host: Endpoint) -> Option<BTreeSet<Listener>> {
+        self.router.as_ref()?.at(self.layout.ip(host), Listener::in_namespace).ok()?
     }
 
     fn unread_input(&self, node: Endpoint) -> u64 {

@@ -1,6 +1,7 @@
 //! The reasons why a node cannot continue. Each one ends the run, and tells the author of the node
 //! what to look for.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::process::ExitStatus;
 
@@ -10,6 +11,7 @@ use testbed::workload::protocol::ReplyError;
 
 use super::network::Address;
 use super::routing::LineError;
+use crate::host::denied;
 use crate::host::process::ending;
 use crate::host::relay::End;
 
@@ -24,6 +26,8 @@ pub(super) enum Fatal {
     Start(io::Error),
     #[error("has ended with {}{}", ending(*.0), exit_advice(*.0))]
     Exited(ExitStatus),
+    #[error("has ended with {}{}", ending(*.status), denied::remark(.calls))]
+    ExitedAfterDenial { status: ExitStatus, calls: BTreeSet<String> },
     #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
     #[error("{error}{}", tracer_advice(.error))]
     Traced { error: tracer::Error },
@@ -60,11 +64,11 @@ pub(super) enum Fatal {
     Deadlock,
 
     #[error(
-        "takes part in a storm of messages, such as this one to {dest}:\n  {body}\nLook for a \
-         message that is passed on although it is known, a reply to a reply, or a loop that sends \
-         without waiting"
+        "takes part in a storm of messages, such as this one to {dest}:\n  {body}\n{traffic}\n\
+         Look for a message that is passed on although it is known, a reply to a reply, or a loop \
+         that sends without waiting"
     )]
-    Storm { dest: Address, body: String },
+    Storm { dest: Address, body: String, traffic: String },
     #[error("has filled {service} with more than {limit}; write less, or reuse keys")]
     FullService { service: &'static str, limit: ByteSize },
     #[error("has more than {limit} in its directory; write less, or raise max_dir_size")]
@@ -89,11 +93,24 @@ impl Fatal {
         Self::Unterminated { line: shortened(&beginning, SHOWN_CHARS_MAX) }
     }
 
+    /// The same in the first start of a node, whose log may show that a denied call was harmless.
+    pub(super) fn in_start_up(self, log: &str) -> Self {
+        match self {
+            #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+            Self::Traced { error: tracer::Error::Denied { call, status } }
+                if denied::has_other_cause(log, call) =>
+            {
+                Self::ExitedAfterDenial { status, calls: [call.to_owned()].into() }
+            }
+            other => other,
+        }
+    }
+
     /// A short name for what the node did wrong. `None` if it only needs real time.
     pub(super) fn misbehavior(&self) -> Option<&'static str> {
         Some(match self {
             Self::Start(_) => "a node cannot start",
-            Self::Exited(_) => "a node stopped",
+            Self::Exited(_) | Self::ExitedAfterDenial { .. } => "a node stopped",
             Self::WrongMessage { .. } | Self::Unterminated { .. } => "a wrong message",
             Self::WrongReply { .. } => "a wrong reply",
             Self::SetupUnread { .. } | Self::SetupUnanswered { .. } | Self::InputUnread { .. } => {

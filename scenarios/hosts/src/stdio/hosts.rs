@@ -197,6 +197,10 @@ impl Relay for RoutedHosts {
         }
     }
 
+    fn flows(&self) -> Vec<world::Flow> {
+        self.router.lock().flows()
+    }
+
     fn has_failed(&self) -> bool {
         self.router.lock().failure.initialized()
     }

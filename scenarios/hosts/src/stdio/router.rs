@@ -80,12 +80,12 @@ impl Router {
             Some(_) => format!("at {}", seconds(self.transcript.time(self.now))),
             None => format!("{} after its start", seconds(nanoseconds(self.now))),
         };
-        let what = format!("{when}, n{id} {fatal}");
+        let log = self.transcript.last_lines(id);
+        let fatal = if self.transcript.origin.is_none() { fatal.in_start_up(&log) } else { fatal };
+        let what = format!("{when}, n{id} {fatal}{log}");
 
         let _ = self.failure.set(match fatal.misbehavior() {
-            Some(kind) => {
-                Failure::Misbehaved { kind, what: what + &self.transcript.last_lines(id) }
-            }
+            Some(kind) => Failure::Misbehaved { kind, what },
             None => Failure::NeedsRealTime { what },
         });
     }

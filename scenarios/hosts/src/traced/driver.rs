@@ -8,34 +8,32 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use checker::text::{seconds, shortened};
-use parking_lot::Mutex;
 use testbed::cluster::messages::LogLine;
 use testbed::interrupt;
+use testbed::problem::listed;
 use testbed::run::result::Failure;
 use testbed::units::nanoseconds;
 use tracer::{Command, Error, Streams, TraceeError, TraceeId, Tracer};
 
 use super::job::Job;
+use crate::host::excerpt::last_lines_of;
 use crate::host::launch::Purpose;
 use crate::host::printed::Lines;
+use crate::host::progress::Progress;
 use crate::host::relay::{End, Output, Relay};
+use crate::host::{denied, traffic};
 
 /// Time after which the programs notice a change. The runner's stamps, one nanosecond apart, fit in
 /// between.
 const REACTION: Duration = Duration::from_micros(20);
 
-/// Real time after which a run shows its progress.
-const SLOW_AFTER: Duration = Duration::from_secs(10);
-
-/// Least real time between two such lines of all runs together, and the time of the last one.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
-static LAST_PROGRESS: Mutex<Option<Instant>> = Mutex::new(None);
-
 /// Maximum length of a command in a message.
 const COMMAND_CHARS_MAX: usize = 60;
+/// Maximum number of addresses in a message.
+const ADDRESSES_SHOWN: usize = 10;
 
 /// The tracer, its programs and its time.
 pub(super) struct Driver {
@@ -58,13 +56,11 @@ pub(super) struct Driver {
     /// Whether time has stopped for good.
     is_over: bool,
     printed: Lines,
-    /// The name of the run and its real start, for the lines about its progress.
-    title: String,
-    began: Instant,
+    progress: Arc<Progress>,
 }
 
 impl Driver {
-    pub(super) fn new(tracer: Tracer, title: String) -> Self {
+    pub(super) fn new(tracer: Tracer, progress: Arc<Progress>) -> Self {
         Self {
             tracer,
             jobs: BTreeMap::new(),
@@ -77,8 +73,7 @@ impl Driver {
             failure: None,
             is_over: false,
             printed: Lines::default(),
-            title,
-            began: Instant::now(),
+            progress,
         }
     }
 
@@ -123,15 +118,23 @@ impl Driver {
             Err(stopped) => self.report(stopped),
         }
         self.check_denials();
-        self.show_progress();
+        if self.progress.is_outdated() {
+            self.update_progress();
+        }
     }
 
     /// Ends the run if a server has just failed for lack of a system call.
     fn check_denials(&mut self) {
         let failure = self.tracer.active().iter().find_map(|&program| {
             let error = self.tracer.fatal_denial(program)?;
-            let is_server = matches!(self.jobs[&program].purpose, Purpose::Server { .. });
-            is_server.then(|| self.explain(program, &error))
+            let job = &self.jobs[&program];
+            let is_server = matches!(job.purpose, Purpose::Server { .. });
+
+            // Only in the start-up may the log decide. Later, a wrong guess would be a false alarm.
+            let is_mistake = self.origin.is_none()
+                && matches!(error, Error::Denied { call, .. }
+                    if denied::has_other_cause(&job.logged.tail(), call));
+            (is_server && !is_mistake).then(|| self.explain(program, &error))
         });
         if let Some(failure) = failure.filter(|_| !self.is_over) {
             self.fail(failure);
@@ -274,26 +277,32 @@ impl Driver {
             Error::Storm => ". Look for a retry without a pause, or lower the load",
             _ => "",
         };
-        let what = format!("after {}, {} (`{command}`) {error}{advice}", self.time(), job.title());
-        Failure::NeedsRealTime { what }
+        let mut what =
+            format!("after {}, {} (`{command}`) {error}{advice}", self.time(), job.title());
+        if matches!(error, Error::Storm) {
+            what += &format!("\n{}", traffic::busiest(&self.tracer.flows()));
+        }
+        what += &last_lines_of("log", &job.logged.tail());
+        Failure::NeedsRealTime { what: what + &self.remarks(program) }
     }
 
-    fn show_progress(&self) {
-        let elapsed = self.began.elapsed();
-        if elapsed < SLOW_AFTER {
-            return;
+    /// Further lines for a message about a program that does not work.
+    pub(super) fn remarks(&self, program: TraceeId) -> String {
+        let mut text = denied::remark(self.tracer.denied(program));
+        let addresses = self.tracer.listened(program);
+        if !addresses.is_empty() {
+            text +=
+                &format!("\nit has listened on {}", listed(addresses.iter().take(ADDRESSES_SHOWN)));
         }
+        text
+    }
 
-        let mut last = LAST_PROGRESS.lock();
-        if last.is_none_or(|last| last.elapsed() >= PROGRESS_INTERVAL) {
-            *last = Some(Instant::now());
-            eprintln!(
-                "{}: still running after {} s: {}, {} system calls",
-                self.title,
-                elapsed.as_secs(),
-                self.time(),
-                self.tracer.calls()
-            );
-        }
+    fn update_progress(&self) {
+        let setup = self.jobs.values().find(|job| matches!(job.purpose, Purpose::Setup { .. }));
+        let stage = setup.map_or_else(|| self.time(), |job| format!("in {}", job.title()));
+
+        let flows = self.relay().map_or_else(|| self.tracer.flows(), |relay| relay.flows());
+        let calls = self.tracer.calls();
+        self.progress.update(format!("{stage}, {calls} system calls{}", traffic::remark(&flows)));
     }
 }

@@ -1,7 +1,7 @@
 //! What the runner knows of a traced program, and where its output goes.
 
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use testbed::cluster::messages::LogLine;
 use testbed::units::nanoseconds;
 use tracer::{TraceeId, Tracer};
 
-use crate::host::launch::{Launch, Purpose};
+use crate::host::launch::{Launch, Log, Purpose};
 use crate::host::printed::Lines;
 
 /// Bytes of a line that the page of a run gets. The log file has all of them.
@@ -22,6 +22,8 @@ pub(super) struct Job {
     pub(super) script: String,
     pub(super) purpose: Purpose,
     log: File,
+    /// The part of that file which it has written.
+    pub(super) logged: Log,
     /// The line of its log that has no end yet.
     line: Vec<u8>,
     /// The task that waits for its reply or its end.
@@ -29,8 +31,9 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn new(host: Endpoint, Launch { script, purpose, log }: Launch) -> Self {
-        Self { host, script, purpose, log, line: Vec::new(), waiter: None }
+    pub(super) fn new(host: Endpoint, Launch { script, purpose, log }: Launch) -> io::Result<Self> {
+        let logged = Log::rest_of(&log)?;
+        Ok(Self { host, script, purpose, log, logged, line: Vec::new(), waiter: None })
     }
 
     pub(super) fn is_server(&self) -> bool {

@@ -26,10 +26,12 @@ use crate::error::Error;
 use crate::host::clock::RunClock;
 use crate::host::data::NodeDirs;
 use crate::host::disks::Disks;
-use crate::host::launch::{Launch, Log, Process, Purpose};
+use crate::host::launch::{Launch, Process, Purpose};
 use crate::host::layout::Layout;
+use crate::host::listener::Listener;
 use crate::host::points::Points;
 use crate::host::process::Signal;
+use crate::host::progress::Progress;
 use crate::host::relay::Relay;
 use crate::host::{Hardware, Hosts, LinkChange, State, assertions};
 
@@ -84,6 +86,7 @@ impl Machines {
         view: &View,
         seed: u64,
         recording: Config,
+        progress: &Arc<Progress>,
     ) -> Result<Arc<Self>, Failure> {
         let mut config = view.config(layout, recording);
         config.network =
@@ -113,10 +116,9 @@ impl Machines {
 
         let tracer = Tracer::start(config)
             .map_err(|error| Failure::NeedsRealTime { what: format!("the nodes {error}") })?;
-        let title = format!("{}, seed {}", layout.scenario().system().name, layout.seed());
         Ok(Arc::new(Self {
             hosts,
-            driver: SharedDriver::new(Driver::new(tracer, title)),
+            driver: SharedDriver::new(Driver::new(tracer, progress.clone())),
             disks,
             points,
             last_stamp: Mutex::default(),
@@ -132,8 +134,7 @@ impl Machines {
 
     /// Starts a program on a host. On a suspended host, it begins paused.
     fn launch(&self, at: Endpoint, launch: Launch) -> io::Result<TracedProcess> {
-        let log = Log::rest_of(&launch.log)?;
-        let job = Job::new(at, launch);
+        let job = Job::new(at, launch)?;
         let mut host = self.host(at);
 
         // Its seed does not depend on the starts of other programs, which shrinking may remove.
@@ -153,7 +154,7 @@ impl Machines {
         let mut driver = self.driver.get();
         let id = driver.spawn(host.machine, &command, job)?;
         driver.change().set_paused(id, host.is_suspended);
-        Ok(TracedProcess { driver: self.driver.clone(), id, log })
+        Ok(TracedProcess { driver: self.driver.clone(), id })
     }
 
     /// Lets those programs of a host run that no fault holds. A pause spares probes and roles.
@@ -281,6 +282,11 @@ impl Hosts for Machines {
         host.servers.iter().map(|server| driver.tracer.unread(server.id)).sum()
     }
 
+    fn listeners(&self, host: Endpoint) -> Option<BTreeSet<Listener>> {
+        let ip = self.layout.ip(host);
+        self.view.is_connected.then(|| Listener::in_network(self.driver.get().tracer.network(), ip))
+    }
+
     fn hardware(&self) -> Option<&dyn Hardware> {
         Some(self)
     }
@@ -318,6 +324,12 @@ impl Hardware for Machines {
 
     fn is_slowed_down(&self, host: Endpoint) -> bool {
         self.points.has_slow_threads(host) || self.disks.is_slow(host, self.now())
+    }
+
+    fn denied_calls(&self, host: Endpoint) -> BTreeSet<String> {
+        let host = self.host(host);
+        let driver = self.driver.get();
+        host.servers.iter().flat_map(|server| driver.tracer.denied(server.id)).cloned().collect()
     }
 
     fn disks(&self) -> &Disks {

@@ -22,6 +22,7 @@ use crate::error::{Error, NoVirtualTime, unusable};
 use crate::host::Hosts;
 use crate::host::clock::RunClock;
 use crate::host::layout::{Layout, OWN_SUBNET};
+use crate::host::progress::Progress;
 use crate::host::sandbox::Sandbox;
 
 pub(super) fn probe() -> Result<(), NoVirtualTime> {
@@ -33,6 +34,7 @@ pub(super) fn run<C: Phases>(
     backend: &Virtual,
     scenario: &Scenario,
     seed: u64,
+    progress: &Arc<Progress>,
     new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
 ) -> Result<RunResult, Failure> {
     let layout = lay_out(scenario, seed)?;
@@ -42,6 +44,7 @@ pub(super) fn run<C: Phases>(
     runtime.expect("timers need no resources").block_on(run_cluster(
         backend,
         Arc::new(layout),
+        progress,
         new_cluster,
     ))
 }
@@ -58,14 +61,15 @@ fn lay_out(scenario: &Scenario, seed: u64) -> Result<Layout, Error> {
 async fn run_cluster<C: Phases>(
     backend: &Virtual,
     layout: Arc<Layout>,
+    progress: &Arc<Progress>,
     new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
 ) -> Result<RunResult, Failure> {
     let view = View::of(&layout)?;
     let call_log = backend.call_log.as_deref().map(create).transpose()?;
-    let done = setup::ahead(&layout, &view).await?;
+    let done = setup::ahead(&layout, &view, progress).await?;
 
     let recording = Config { call_log, ..Config::default() };
-    let machines = Machines::create(&layout, &view, layout.seed(), recording)?;
+    let machines = Machines::create(&layout, &view, layout.seed(), recording, progress)?;
     if let Some(path) = &backend.pcap {
         machines.driver.get().tracer.capture(create(path)?).map_err(unusable(path))?;
     }

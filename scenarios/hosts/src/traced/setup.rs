@@ -21,6 +21,7 @@ use super::view::View;
 use crate::cluster::probe::{Prober, Setup};
 use crate::error::Error;
 use crate::host::layout::Layout;
+use crate::host::progress::Progress;
 use crate::host::{Hosts, data};
 
 /// A setup with fewer system calls is cheaper to run than to look up.
@@ -48,14 +49,15 @@ impl SetupResult {
 pub(super) async fn ahead(
     layout: &Arc<Layout>,
     view: &View,
+    progress: &Arc<Progress>,
 ) -> Result<Option<SetupResult>, Failure> {
     if layout.system().setup.is_some()
         && !may_need_services(layout)
-        && let Some(result) = set_up(layout, view, layout.hosts().collect()).await?
+        && let Some(result) = set_up(layout, view, progress, layout.hosts().collect()).await?
     {
         return Ok(Some(result));
     }
-    set_up(layout, view, layout.services().collect()).await
+    set_up(layout, view, progress, layout.services().collect()).await
 }
 
 /// Whether the system file shows a way from the nodes' setup to a running service: it names the
@@ -75,6 +77,7 @@ fn may_need_services(layout: &Layout) -> bool {
 async fn set_up(
     layout: &Arc<Layout>,
     view: &View,
+    progress: &Arc<Progress>,
     wanted: Vec<Endpoint>,
 ) -> Result<Option<SetupResult>, Failure> {
     let Some(key) = key(layout, view, &wanted) else { return Ok(None) };
@@ -88,7 +91,7 @@ async fn set_up(
     }
 
     let recording = Config { records_footprint: true, ..Config::default() };
-    let machines = Machines::create(layout, view, 0, recording)?;
+    let machines = Machines::create(layout, view, 0, recording, progress)?;
     let hosts: Arc<dyn Hosts> = machines.clone();
     let prober = Prober { layout, hosts: &hosts };
     let has_nodes = wanted.iter().any(|host| host.node().is_some());

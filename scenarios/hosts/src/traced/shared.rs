@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use tracer::TraceeId;
 
 use super::driver::Driver;
-use crate::host::launch::{Log, Process, REPLY_BYTES_MAX};
+use crate::host::launch::{Process, REPLY_BYTES_MAX};
 
 /// A driver on the clock of the runtime.
 #[derive(Clone)]
@@ -78,7 +78,6 @@ impl SharedDriver {
 pub(super) struct TracedProcess {
     pub(super) driver: SharedDriver,
     pub(super) id: TraceeId,
-    pub(super) log: Log,
 }
 
 impl TracedProcess {
@@ -125,7 +124,11 @@ impl Process for TracedProcess {
     }
 
     fn log(&self) -> String {
-        self.log.tail()
+        self.driver.get().job(self.id).logged.tail()
+    }
+
+    fn remarks(&self) -> String {
+        self.driver.get().remarks(self.id)
     }
 }
 

@@ -1,4 +1,7 @@
 //! Runs servers in virtual time if they can run there, and otherwise on the backend `local`.
+//!
+//! Only a known limit of virtual time is a reason for that. A cluster that just does not start has
+//! nearly always a mistake in its file, and an error of `local` would lead away from it.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
@@ -7,10 +10,6 @@ use hosts::real::RealBackend;
 use hosts::stdio::Stdio;
 use hosts::traced::Virtual;
 use testbed::error::Error;
-use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult};
-use testbed::run::runner::Batch;
-use testbed::spec::scenario::{Capability, Scenario};
 
 use super::Flags;
 use super::plan::Plan;
@@ -37,10 +36,6 @@ pub(super) fn run(
             format!("{why}; or use `--backend plain`, which has no network faults"),
         )),
         Err(why) => Err(why.into()),
-        Ok(()) if local.is_ok() => {
-            let trial = Trial { backend: &backend, batches: plan.batches.clone() };
-            execute(Plan { backend: &trial, ..plan })
-        }
         Ok(()) => execute(plan),
     };
 
@@ -68,61 +63,4 @@ pub(in crate::cli) fn restart_on_local(why: &str) -> Error {
         Err(error) => error,
     };
     Error::Backend(format!("cannot re-execute this program: {error}; add --backend local"))
-}
-
-/// Virtual time on trial. If a user's system does not work in its very first run, the tracer may be
-/// the cause, and only real time can tell.
-struct Trial<'a> {
-    backend: &'a Virtual,
-    batches: Vec<Batch>,
-}
-
-impl Trial<'_> {
-    fn is_first_run(&self, scenario: &Scenario, seed: u64) -> bool {
-        let first = self.batches.iter().find(|batch| batch.scenario.label() == scenario.label());
-        first.is_some_and(|batch| batch.scenario.id == scenario.id && batch.seeds[0] == seed)
-    }
-}
-
-impl Backend for Trial<'_> {
-    fn name(&self) -> &'static str {
-        self.backend.name()
-    }
-
-    fn uses_installed_servers(&self) -> bool {
-        self.backend.uses_installed_servers()
-    }
-
-    fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        self.backend.run_aside(scenario, seed)
-    }
-
-    fn capabilities(&self) -> Vec<Capability> {
-        self.backend.capabilities()
-    }
-
-    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        let mut result = self.backend.run(scenario, seed);
-        let is_shipped = scenario.system().dir.is_none();
-        if is_shipped || !self.is_first_run(scenario, seed) {
-            return result;
-        }
-
-        let has_served = result.ok_reads + result.ok_writes > 0;
-        for failure in &mut result.failures {
-            let does_not_work = match failure {
-                Failure::NotReady { .. } | Failure::Broken { .. } => true,
-                Failure::NodeStopped { .. } => !has_served,
-                _ => false,
-            };
-            if does_not_work {
-                // The other lines are logs. If the system is at fault, `local` prints them, too.
-                let reason = failure.reason();
-                let reason = reason.lines().next().unwrap_or_default().trim_end_matches(':');
-                let what = format!("in virtual time, {reason} (see --backend virtual)");
-                *failure = Failure::NeedsRealTime { what };
-            }
-        }
-        result
-    }
 }

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread;
 use std::time::Duration;
 
 use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
 use testbed::error::Error;
+use testbed::interrupt;
 use testbed::run::backend::Backend;
 use testbed::search::soak::{Control, Finding, Tally};
 
@@ -15,8 +18,13 @@ use crate::cli::{print, stop};
 /// Least time beyond `--for` that a failure gets for its shrinking.
 const OVERTIME_MIN: Duration = Duration::from_secs(60);
 
-/// Seconds between two lines of progress, if stderr is not a terminal.
-const LINE_INTERVAL: u64 = 30;
+/// If stderr is not a terminal: the time of the first line of progress. The pauses between further
+/// lines grow, up to a maximum.
+const FIRST_LINE: Duration = Duration::from_secs(5);
+const LINE_INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+/// Poll interval for the end of `--for`.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Shows a soak's progress, and ends it at Ctrl-C, `--for` or `--fail-fast`.
 pub(super) struct Terminal<'a> {
@@ -25,8 +33,8 @@ pub(super) struct Terminal<'a> {
     is_interrupted: Arc<AtomicBool>,
     has_found: AtomicBool,
     bar: ProgressBar,
-    /// Number of the interval in which the last line was printed.
-    last_line: AtomicU64,
+    /// Number of the failures that are being confirmed and shrunk.
+    examining: AtomicU64,
 }
 
 impl<'a> Terminal<'a> {
@@ -42,12 +50,42 @@ impl<'a> Terminal<'a> {
             is_interrupted: stop::requested().map_err(Error::NoSignals)?,
             has_found: AtomicBool::new(false),
             bar,
-            last_line: AtomicU64::new(0),
+            examining: AtomicU64::new(0),
         })
     }
 
     pub(super) fn print(&self, text: &str) {
         self.bar.suspend(|| print(text));
+    }
+
+    /// Performs a soak. Another thread keeps the time, since a single run can take any length.
+    pub(super) fn watch<T>(&self, soak: impl FnOnce() -> T) -> T {
+        thread::scope(|scope| {
+            let (_running, ended) = mpsc::channel();
+            scope.spawn(move || self.keep_time(&ended));
+            soak()
+        })
+    }
+
+    fn keep_time(&self, ended: &Receiver<()>) {
+        let mut next_line = FIRST_LINE;
+        while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let has_overtime =
+                self.examining.load(Ordering::Relaxed) > 0 && !self.stops_shrinking();
+            if self.is_time_up() && !has_overtime {
+                interrupt::request();
+            }
+
+            let elapsed = self.elapsed();
+            if self.bar.is_hidden() && elapsed >= next_line {
+                next_line = elapsed + elapsed.min(LINE_INTERVAL_MAX);
+                eprintln!("{} {}", FormattedDuration(elapsed), self.bar.message());
+            }
+        }
+    }
+
+    fn is_time_up(&self) -> bool {
+        self.flags.length.is_some_and(|length| self.elapsed() >= length.0)
     }
 }
 
@@ -58,7 +96,7 @@ impl Control for Terminal<'_> {
 
     fn is_over(&self) -> bool {
         self.is_interrupted.load(Ordering::Relaxed)
-            || self.flags.length.is_some_and(|length| self.elapsed() >= length.0)
+            || self.is_time_up()
             || (self.flags.fail_fast && self.has_found.load(Ordering::Relaxed))
     }
 
@@ -69,19 +107,19 @@ impl Control for Terminal<'_> {
 
     fn progress(&self, tally: &Tally) {
         self.bar.set_message(tally.progress());
-
-        let interval = self.elapsed().as_secs() / LINE_INTERVAL;
-        if self.bar.is_hidden() && self.last_line.swap(interval, Ordering::Relaxed) < interval {
-            eprintln!("{} {}", FormattedDuration(self.elapsed()), tally.progress());
-        }
     }
 
     fn found(&self, finding: &Finding) {
         self.has_found.store(true, Ordering::Relaxed);
+        self.examining.fetch_add(1, Ordering::Relaxed);
 
         let next = if self.is_real_time { "trying it again" } else { "shrinking it" };
         let time = FormattedDuration(self.elapsed());
         self.print(&format!("{time} found: {} (seed {}); {next}\n", finding.what, finding.seed));
+    }
+
+    fn examined(&self) {
+        self.examining.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -194,6 +194,7 @@ impl Network {
         socket.peer = Some(peer);
         socket.is_connecting = true;
         self.drive(id, Connection::connect);
+        self.count_flow(id, peer);
         Ok(())
     }
 

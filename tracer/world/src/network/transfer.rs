@@ -1,7 +1,7 @@
 //! The calls that send and receive, and those that tell whether they would succeed.
 
 use std::mem;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use super::Network;
 use super::mailbox::Received;
@@ -9,6 +9,7 @@ use super::packet::{Body, Packet};
 use super::setup::destination;
 use super::socket::{Protocol, SocketId, State};
 use super::status::{Readiness, SocketError, Status};
+use crate::Flows;
 
 /// Maximum payload of a UDP datagram.
 const DATAGRAM_MAX: usize = 65_507;
@@ -66,7 +67,21 @@ impl Network {
 
         let has_sent = mem::replace(&mut self.socket_mut(id).has_sent, true);
         self.storms.count(sent, !has_sent && self.protocol(id) == Protocol::Tcp, self.now);
+        if let Some(peer) = to.map(destination).or(self.sockets[&id].peer) {
+            self.count_flow(id, peer);
+        }
         Ok(sent)
+    }
+
+    /// The writes and the attempts to connect, by their hosts.
+    #[must_use]
+    pub fn flows(&self) -> &Flows<Ipv4Addr> {
+        &self.flows
+    }
+
+    pub(super) fn count_flow(&mut self, id: SocketId, peer: SocketAddr) {
+        let from = self.sockets[&id].host;
+        self.flows.count(from, self.hosts[&from].next_hop(peer.ip()), self.now);
     }
 
     fn send_datagram(

@@ -58,7 +58,9 @@ impl BatchSummary {
         }
 
         self.write_replay(text)?;
-        self.notes.iter().try_for_each(|note| writeln!(text, "    note: {note}"))
+        self.notes
+            .iter()
+            .try_for_each(|note| writeln!(text, "    note: {}", note.replace('\n', "\n      ")))
     }
 
     fn write_headline(&self, text: &mut String) -> fmt::Result {

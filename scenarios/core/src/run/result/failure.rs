@@ -232,11 +232,15 @@ impl Failure {
     /// Whether it is about a cluster that has stayed stuck, and is reported as the verdict on
     /// `answers_again`.
     pub(crate) fn decides_answers_again(&self, scenario: &Scenario) -> bool {
+        self.is_of_stuck_cluster() && scenario.checks_answers_again()
+    }
+
+    pub(crate) fn is_of_stuck_cluster(&self) -> bool {
         use Failure::{MayBeStuck, NotRecovered, Unfinished, Unreadable};
         matches!(
             self,
             NotRecovered { .. } | Unreadable { .. } | Unfinished { .. } | MayBeStuck { .. }
-        ) && scenario.checks_answers_again()
+        )
     }
 
     /// Short name of the failure. Two failures with the same name are probably the same bug. The

@@ -225,6 +225,8 @@ impl Triage<'_> {
         } else {
             self.confirm_and_shrink(finding, symptom, result)?
         };
+        self.control.examined();
+
         let distinct = &mut self.tally.lock().distinct[index];
         distinct.needs = needs;
         distinct.lines = lines;

@@ -54,6 +54,12 @@ impl Tally {
         let mut row = |name: &str, value: String| writeln!(text, "  {name:<15}{value}");
         let time = if is_real_time { "real time" } else { "virtual time" };
         row(time, clock(self.tested))?;
+        if !self.open.is_empty() {
+            row(
+                "cut short",
+                format!("{}, without a verdict", counted(self.open.len(), "more run")),
+            )?;
+        }
         row(
             "ok operations",
             listed(self.operations.iter().map(|(name, ok)| format!("{ok} {name}"))),

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use checker::text::shortened;
+use testbed::cluster::Endpoint;
 use testbed::cluster::messages::Loss;
 use testbed::units::ByteSize;
-use world::{Arrivals, Queue};
+use world::{Arrivals, Flow, Flows, Queue};
 
 use super::Router;
 use super::outbox::Outbox;
 use crate::host::relay::WriteInput;
+use crate::host::traffic;
 use crate::stdio::fatal::Fatal;
 use crate::stdio::network::{Address, Packet};
 
@@ -44,6 +46,7 @@ pub(super) struct InFlight {
     released: Vec<u64>,
     /// Number of messages that nodes were given. It is the `id` of the last one.
     delivered: u64,
+    flows: Flows<Address>,
 }
 
 struct Arrival {
@@ -105,6 +108,7 @@ impl Router {
         if !matches!(src, Address::Client(_)) {
             self.transcript.count();
         }
+        self.in_flight.flows.count(from, dest, self.now);
 
         let index = self.transcript.send(&packet, self.now);
         let outbox = self.in_flight.outboxes.entry((from, dest)).or_insert_with(Outbox::new);
@@ -159,7 +163,7 @@ impl Router {
 
         let is_too_fast = port.sent_until > now + SEND_INTERVAL * BURST_MAX;
         if (self.backend.is_virtual && is_too_fast) || self.in_flight.bytes > BACKLOG_MAX {
-            self.fail(id, storm(packet));
+            self.fail(id, self.storm(packet));
         }
     }
 
@@ -224,7 +228,7 @@ impl Router {
         let unread_max = if port.is_paused { BACKLOG_MAX } else { UNREAD_MAX };
         if unread > unread_max {
             let blamed = if let Address::Node(sender) = from { sender } else { id };
-            self.fail(blamed, storm(packet));
+            self.fail(blamed, self.storm(packet));
         }
     }
 
@@ -237,9 +241,21 @@ impl Router {
             self.fail(id, Fatal::FullService { service, limit: ByteSize(BACKLOG_MAX as u64) });
         }
     }
-}
 
-/// The error of a storm of messages, with this one as the example.
-fn storm(packet: &Packet) -> Fatal {
-    Fatal::Storm { dest: packet.dest, body: shortened(&packet.body, SHOWN_CHARS_MAX) }
+    /// The recent traffic. All clients have the same name.
+    pub(in crate::stdio) fn flows(&self) -> Vec<Flow> {
+        self.in_flight.flows.recent(self.now, |address| match address {
+            Address::Client(_) => Endpoint::Clients.to_string(),
+            other => other.to_string(),
+        })
+    }
+
+    /// The error of a storm of messages, with this one as the example.
+    fn storm(&self, packet: &Packet) -> Fatal {
+        Fatal::Storm {
+            dest: packet.dest,
+            body: shortened(&packet.body, SHOWN_CHARS_MAX),
+            traffic: traffic::busiest(&self.flows()),
+        }
+    }
 }
