@@ -44,7 +44,12 @@ jobs:
       - name: Install the servers and tools
         if: contains(matrix.task, '--grader') || contains(matrix.task, '--nightly')
         run: bash .ci/install
-      - name: Install micromamba, for the servers of the gallery
+      - name: Install the servers of docs/servers.md
+        if: contains(matrix.task, '--nightly')
+        env:
+          DEBIAN_FRONTEND: noninteractive
+        run: apt-get install -y --no-install-recommends $(examples/servers/tried.py --packages all)
+      - name: Install micromamba, for the servers from conda-forge
         if: contains(matrix.task, '--nightly')
         uses: mamba-org/setup-micromamba@v2
         with:

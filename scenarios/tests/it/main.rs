@@ -27,10 +27,12 @@ mod runner;
 mod safety;
 mod search;
 mod services;
+mod starts;
 mod systems;
 #[path = "../../../examples/workload/tickets.rs"]
 mod tickets;
 mod traced;
+mod tried;
 mod workloads;
 
 use testbed::spec::scenario::SystemUnderTest;

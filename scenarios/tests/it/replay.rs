@@ -15,7 +15,7 @@ const FORGETFUL: &str = r#"
 nodes = 2
 start_timeout = "2s"
 variant_parameter = "mode"
-probe.ready = "sleep 0.1; test ! -e {dir}/broken"
+probe.ready = "sleep 0.1"
 parameters.word = "tick"
 client.run = """sed -u 's/.*"type":"\\([a-z]*\\)".*/{"type":"\\1_ok","value":null}/'"""
 [variant.one]
@@ -111,10 +111,9 @@ fn soaks_of_two_systems_merge_and_their_findings_replay() {
 #[test]
 #[ignore = "long, needs servers"]
 fn system_that_starts_only_in_real_time_falls_back_unless_virtual_time_is_needed() {
-    let site =
-        site("case {dir} in /tmp/splitbrain-nodes/*) touch {dir}/broken; exit 9; esac; sleep 600");
+    let site = site("case {dir} in /tmp/splitbrain-nodes/*) ipcmk --queue; esac; sleep 600");
     let ended = site.line("run short.toml --system mine.toml");
-    ended.assert(1, &["exit code 9", "on the backend local", "no_lost_write"]);
+    ended.assert(1, &["msgget", "on the backend local", "no_lost_write"]);
     assert_eq!(ended.text.matches("Falling back").count(), 1, "{ended:?}");
 
     site.write("power.toml", &format!("{SHORT}[[fault]]\nat = '1s'\npower_loss = 'any'"));
@@ -124,11 +123,11 @@ fn system_that_starts_only_in_real_time_falls_back_unless_virtual_time_is_needed
         "run power.toml",
         "replay short.toml --seed 1",
         "shrink short.toml",
-        "soak short.toml",
+        "soak short.toml --virtual-time",
         "repeats short.toml",
     ] {
         let ended = site.line(&format!("{command} --system mine.toml"));
-        ended.assert(2, &["exit code 9"]);
+        ended.assert(2, &["msgget"]);
         assert!(!ended.text.contains("Falling back"), "{ended:?}");
     }
 }

@@ -61,6 +61,10 @@ const TOOLS: &[Tool] = &[
                 test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true",
     },
     Tool { name: "micromamba", probe: "command -v micromamba" },
+    Tool {
+        name: "tried servers",
+        probe: "command -v micromamba && dpkg -s $(examples/servers/tried.py --packages all)",
+    },
     Tool { name: "promtool", probe: "command -v promtool" },
     Tool { name: "user namespaces", probe: "unshare -Urmpf --kill-child true" },
 ];

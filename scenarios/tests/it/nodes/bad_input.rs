@@ -22,7 +22,7 @@ const WAYS: [Way; 12] = [
     ("no-request", 1, &["no request with the msg_id 999"]),
     ("raises", 1, &["exit code 1", "KeyError: 'oops'"]),
     ("stops-reading", 1, &["has not read its input"]),
-    ("storm", 1, &["storm of messages", "\"again\""]),
+    ("storm", 1, &["storm of messages", " from n", "\"again\""]),
     ("fills-disk", 1, &["more than 1GiB in its directory"]),
 ];
 

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::program::{Site, processes, wait_until};
+use crate::program::{Ended, Site, processes, wait_until};
 
 const RUN: [&str; 5] = ["run", "no-faults", "--system=x.toml", "--seed=1", "--virtual-time"];
 
@@ -21,10 +21,11 @@ fn site(script: &str) -> Site {
     site
 }
 
-fn is_refused(script: &str, reason: &str) {
+fn is_refused(script: &str, reason: &str) -> Ended {
     let ended = site(script).run(&RUN);
     ended.assert(2, &["after 2.", "of virtual time, n2 ", "--real-time"]);
     assert_eq!(ended.text.matches(reason).count(), 1, "{ended:?}");
+    ended
 }
 
 #[test]
@@ -50,7 +51,8 @@ fn connection_to_the_outside_is_refused() {
 fn storm_of_messages_is_refused() {
     let send = "while True: udp.sendto(b'x', ('10.77.0.1', 9))";
     let storm = format!("from socket import *\nudp = socket(AF_INET, SOCK_DGRAM)\n{send}");
-    is_refused(&format!("python3 -c \"{storm}\""), "storm of messages");
+    is_refused(&format!("python3 -c \"{storm}\""), "storm of messages")
+        .assert(2, &["from n2 to n1"]);
 }
 
 #[test]
