@@ -18,8 +18,11 @@ async def connect():
 
 
 async def perform(bucket, request):
-    kind, key = request["type"], request["key"]
+    kind, key = request["type"], request.get("key")
     try:
+        if kind == "leader":
+            status = await bucket.status()
+            return {"type": "leader_ok", "leader": status.stream_info.cluster.leader}
         if kind == "write":
             await bucket.put(key, str(request["value"]).encode())
             return {"type": "write_ok"}
@@ -37,9 +40,6 @@ async def perform(bucket, request):
 
 
 async def main():
-    if sys.argv[3:] == ["leader"]:
-        _, bucket = await connect()
-        return print((await bucket.status()).stream_info.cluster.leader)
     connection = None
     while line := await asyncio.to_thread(sys.stdin.readline):
         request = json.loads(line)

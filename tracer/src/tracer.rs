@@ -72,6 +72,8 @@ struct Job {
     deadline: Option<u64>,
     /// Number of stops in the present step.
     stops: u32,
+    /// Number of its emulated calls in all steps.
+    calls: u64,
     /// Number of times in a row that it was busy. Meanwhile it runs only at its deadline.
     busy: u32,
 }
@@ -176,8 +178,15 @@ impl Tracer {
         self.cluster.opened.extend(std::path::absolute(&command.program));
 
         self.spawned += 1;
-        let job =
-            Job { tracee, is_paused: false, has_events: true, deadline: None, stops: 0, busy: 0 };
+        let job = Job {
+            tracee,
+            is_paused: false,
+            has_events: true,
+            deadline: None,
+            stops: 0,
+            calls: 0,
+            busy: 0,
+        };
         self.jobs.insert(TraceeId(self.spawned), job);
         Ok(TraceeId(self.spawned))
     }
@@ -213,7 +222,9 @@ impl Tracer {
                 self.active.push(tracee);
             }
             let machine = job.tracee.machine;
+            let calls_before = self.cluster.log.calls;
             job.run(&mut self.cluster).map_err(|error| TraceeError { tracee, machine, error })?;
+            job.calls += self.cluster.log.calls - calls_before;
             self.poll_other_programs(tracee, machine);
         }
     }
@@ -508,6 +519,11 @@ impl Tracer {
     /// The number of those calls.
     pub fn calls(&self) -> u64 {
         self.cluster.log.calls
+    }
+
+    /// The number of those that one program has made.
+    pub fn calls_of(&self, tracee: TraceeId) -> u64 {
+        self.jobs[&tracee].calls
     }
 }
 

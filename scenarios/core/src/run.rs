@@ -12,6 +12,7 @@
 pub mod assertions;
 pub mod backend;
 mod cause;
+pub mod cost;
 mod effect;
 mod ending;
 pub mod fit;

@@ -2,6 +2,7 @@
 //! speaks JSON (`client/process.rs`).
 
 mod process;
+mod questions;
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,7 +11,9 @@ use testbed::cluster::Endpoint;
 use testbed::workload::Client;
 
 use self::process::{ClientProcess, Source};
+pub(crate) use self::questions::{NoAnswer, ProbeClients};
 use crate::host::Hosts;
+use crate::host::layout::Layout;
 
 /// The first reason why a run cannot continue, such as a client that prints nonsense.
 #[derive(Clone, Default)]
@@ -34,12 +37,25 @@ pub(crate) fn new(
     node: Endpoint,
     alarm: &Alarm,
 ) -> Box<dyn Client> {
-    let layout = hosts.layout();
+    let workload = &hosts.layout().scenario().workload.kind;
+
+    // In virtual time, the libraries of the clients reach the servers only from a traced process.
+    // The requests of a workload file may be anything, and only a process can refuse them.
+    match source(hosts.layout(), node) {
+        Source::Builtin(builtin, config) if !hosts.is_virtual() && workload.file().is_none() => {
+            clients::new(builtin, *config, workload.clone())
+        }
+        source => {
+            Box::new(ClientProcess::new(hosts.clone(), source, Some(session), node, alarm.clone()))
+        }
+    }
+}
+
+/// The client that the system file describes, for a node.
+fn source(layout: &Layout, node: Endpoint) -> Source {
     let section = layout.system().client();
-    let as_process =
-        |source| Box::new(ClientProcess::new(hosts.clone(), source, session, node, alarm.clone()));
     let Some(builtin) = section.builtin else {
-        return as_process(Source::Command(section.run.clone().expect("the file is valid")));
+        return Source::Command(section.run.clone().expect("the file is valid"));
     };
 
     let render = |text: &Option<_>| text.as_ref().map(|text| layout.render(text, node, &[]));
@@ -71,12 +87,5 @@ pub(crate) fn new(
         deadline: workload.deadline,
         value_bytes: workload.value_bytes as usize,
     };
-
-    // In virtual time, only a traced process can reach the servers. The requests of a workload file
-    // may be anything, and only a process can refuse them.
-    if hosts.is_virtual() || workload.kind.file().is_some() {
-        as_process(Source::Builtin(builtin, Box::new(config)))
-    } else {
-        clients::new(builtin, config, workload.kind.clone())
-    }
+    Source::Builtin(builtin, Box::new(config))
 }

@@ -43,7 +43,7 @@ use self::fault_log::FaultLog;
 use self::probe::Prober;
 use self::reach::Missed;
 use self::roles::KnownRoles;
-use crate::client::{self, Alarm};
+use crate::client::{self, Alarm, ProbeClients};
 use crate::host::clock::RunClock;
 use crate::host::disks::Disks;
 use crate::host::launch::Process;
@@ -61,6 +61,7 @@ pub(crate) struct ServerCluster {
     fault_log: FaultLog,
     alarm: Alarm,
     state: Mutex<State>,
+    probe_clients: ProbeClients,
     hosts: Arc<dyn Hosts>,
     layout: Arc<Layout>,
 }
@@ -107,6 +108,7 @@ impl ServerCluster {
             fault_log: FaultLog::default(),
             alarm: Alarm::default(),
             state: Mutex::new(state),
+            probe_clients: ProbeClients::default(),
             hosts,
             layout,
         }
@@ -117,7 +119,7 @@ impl ServerCluster {
     }
 
     fn prober(&self) -> Prober<'_> {
-        Prober { layout: &self.layout, hosts: &self.hosts }
+        Prober { layout: &self.layout, hosts: &self.hosts, clients: &self.probe_clients }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -48,10 +48,14 @@ pub(crate) mod visible;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddrV4;
 use std::sync::{Arc, Weak};
 
+use futures::future::BoxFuture;
 use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
 use testbed::spec::scenario::{LinkConditions, Point};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
 use self::clock::RunClock;
@@ -103,6 +107,11 @@ pub(crate) trait Hosts: Send + Sync {
         NativeProcess::start(self.layout(), host, launch)?.attach()
     }
 
+    /// Opens a TCP connection from where [`spawn`](Self::spawn) would start a command.
+    fn connect(&self, _from: Endpoint, to: SocketAddrV4) -> Connecting {
+        connect_natively(TcpSocket::new_v4(), to)
+    }
+
     /// Connects the nodes on pipes to a relay from now on. Containers have no such nodes.
     fn relay_to(self: Arc<Self>, _relay: Weak<dyn Relay>, _clock: Arc<dyn RunClock>) {}
 
@@ -131,6 +140,19 @@ impl dyn Hosts {
     pub(crate) fn is_virtual(&self) -> bool {
         self.hardware().is_some()
     }
+}
+
+/// A TCP connection of the runner, in real or in virtual time.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// A connection whose handshake has not ended.
+pub(crate) type Connecting = BoxFuture<'static, io::Result<Box<dyn Stream>>>;
+
+/// Connects a real socket, in the network in which it was created.
+pub(crate) fn connect_natively(socket: io::Result<TcpSocket>, to: SocketAddrV4) -> Connecting {
+    Box::pin(async move { Ok(Box::new(socket?.connect(to.into()).await?) as Box<dyn Stream>) })
 }
 
 /// The power, the clocks and the disks of hosts.

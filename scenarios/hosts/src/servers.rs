@@ -21,6 +21,7 @@ use testbed::cluster::Endpoint::Node;
 use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::System;
 
+use crate::client::ProbeClients;
 use crate::cluster::phases;
 use crate::cluster::probe::{Prober, Setup};
 use crate::error::Error;
@@ -79,7 +80,8 @@ impl Servers {
         let run = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let hosts: Arc<dyn Hosts> = self.processes.clone();
-            let prober = Prober { layout: &self.layout, hosts: &hosts };
+            let prober =
+                Prober { layout: &self.layout, hosts: &hosts, clients: &ProbeClients::default() };
             runtime.map_err(Error::Runtime)?.block_on(work(prober))
         };
         std::thread::scope(|scope| scope.spawn(run).join().expect("a probe does not panic"))

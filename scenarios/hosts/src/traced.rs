@@ -14,6 +14,7 @@
 //! | `machines.rs`, `clock.rs` | hosts and their faults; the order of their events |
 //! | `driver.rs`, `shared.rs` | the tracer on the clock of the runtime |
 //! | `job.rs`, `view.rs` | a program's output; its environment, its user and its `/tmp` |
+//! | `socket.rs`, `waiters.rs` | the runner's own connections, for probes |
 //! | `setup.rs`, `cache.rs` | `setup` ahead of the run, and the cache of its result |
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -33,7 +34,11 @@ mod setup;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod shared;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod socket;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod view;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod waiters;
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
 mod run {

@@ -15,6 +15,7 @@ pub use self::tally::Tally;
 use crate::name::Name;
 use crate::output::run_dir::{self, Reproduction};
 use crate::run::assertions::Assertions;
+use crate::run::cost::CallCounts;
 use crate::run::result::{Failure, SeedReport};
 use crate::run::runner::Batch;
 use crate::run::statistics::Statistics;
@@ -195,6 +196,12 @@ fn unmet_assertions(reports: &[SeedReport]) -> Vec<String> {
     all.unmet().map(|message| format!("never happened: \"{message}\"")).collect()
 }
 
+/// A note if the commands of probes and roles are much of the cost.
+fn note_on_cost(reports: &[SeedReport]) -> Vec<String> {
+    let cost = reports.iter().fold(CallCounts::default(), |sum, report| sum.plus(report.cost));
+    Vec::from_iter(cost.note(reports.len() as u64))
+}
+
 impl BatchSummary {
     fn new(batch: &Batch, reports: &[SeedReport], again: &Reproduction) -> Self {
         let scenario = &batch.scenario;
@@ -244,7 +251,12 @@ impl BatchSummary {
                 .map(|seed| again.command(scenario, seed)),
             statistics: shown.and_then(|report| Some((report.seed, report.statistics.clone()?))),
             divergence,
-            notes: [notes(shown.into_iter().chain(reports)), unmet_assertions(reports)].concat(),
+            notes: [
+                notes(shown.into_iter().chain(reports)),
+                unmet_assertions(reports),
+                note_on_cost(reports),
+            ]
+            .concat(),
             only_seed,
             is_row,
             pages,

@@ -13,6 +13,7 @@ pub use self::failure::Failure;
 use crate::cluster::calls::Calls;
 use crate::cluster::messages::{LogLine, Message};
 use crate::run::assertions::Assertions;
+use crate::run::cost::CallCounts;
 use crate::run::statistics::Statistics;
 use crate::workload::Check;
 
@@ -37,6 +38,8 @@ pub struct RunResult {
     pub inputs: Option<Inputs>,
     /// Of programs in virtual time: a hash of all their system calls, and of the bytes they wrote.
     pub digest: Option<u64>,
+    /// Of programs in virtual time: the number of those calls.
+    pub cost: CallCounts,
     /// The time at which `replay --until` has stopped the run. Such a run is not checked.
     pub stopped_at: Option<Duration>,
     /// Number of reads of the workload that were `ok`.
@@ -118,6 +121,9 @@ pub struct SeedReport {
     /// What the programs have asserted.
     #[serde(skip)]
     pub assertions: Assertions,
+    /// What the run has cost.
+    #[serde(skip)]
+    pub cost: CallCounts,
     /// Longest time that clients waited for a write while enough members were healthy.
     pub longest_gap: Option<Gap>,
     /// The statistics. `None` if the history was not checked.

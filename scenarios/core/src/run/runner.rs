@@ -61,6 +61,7 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
         failures: result.failures.clone(),
         notes: result.notes.clone(),
         assertions: result.assertions.clone(),
+        cost: result.cost,
         ..SeedReport::default()
     };
     if result.stopped_at.is_some() {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use regex_lite::Regex;
+use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize, Serializer};
 
 /// A regular expression, which may match anywhere in a text.
@@ -19,6 +19,30 @@ pub struct InvalidPattern {
 }
 
 impl Pattern {
+    /// A pattern in which `^` and `$` match at the ends of each line, as in `grep`.
+    pub fn of_lines(text: String) -> Result<Self, InvalidPattern> {
+        let regex = RegexBuilder::new(&text).multi_line(true).crlf(true).build();
+        regex.map(Self).map_err(|why| InvalidPattern { text, why })
+    }
+
+    /// The regular expression that matches exactly this text.
+    #[must_use]
+    pub fn escape(text: &str) -> String {
+        regex_lite::escape(text)
+    }
+
+    /// Whether it has a capture group.
+    #[must_use]
+    pub fn has_group(&self) -> bool {
+        self.0.captures_len() > 1
+    }
+
+    /// What its first group captures in each match.
+    #[must_use]
+    pub fn captured<'a>(&self, text: &'a str) -> Vec<&'a str> {
+        self.0.captures_iter(text).filter_map(|groups| Some(groups.get(1)?.as_str())).collect()
+    }
+
     /// Whether it matches a part of the text.
     #[must_use]
     pub fn matches(&self, text: &str) -> bool {

@@ -47,7 +47,7 @@ pub(super) enum Source {
 /// Why a client does not work. Each message continues a sentence that begins with its name, and
 /// `excerpt` is the end of its log.
 #[derive(Debug, thiserror::Error)]
-enum ClientError {
+pub(super) enum ClientError {
     #[error("cannot be started: {0}")]
     Start(io::Error),
     #[error(
@@ -63,7 +63,7 @@ enum ClientError {
 
 /// What is wrong with the line that a client has printed.
 #[derive(Debug, thiserror::Error)]
-enum BadReply {
+pub(super) enum BadReply {
     #[error("the line has no end; print a newline, and flush stdout")]
     Unterminated,
     #[error("{0}; print only replies on stdout, and all else on stderr")]
@@ -74,6 +74,8 @@ enum BadReply {
     NotInitOk,
     #[error("implement the request, or remove it from `operations`")]
     NotImplemented,
+    #[error("implement the request, or correct `client` in the probe or the role")]
+    UnknownQuestion,
     #[error(transparent)]
     Protocol(ReplyError),
 }
@@ -83,7 +85,8 @@ pub(super) struct ClientProcess {
     source: Source,
     hosts: Arc<dyn Hosts>,
     layout: Arc<Layout>,
-    session: u64,
+    /// `None` if it answers the questions of probes instead.
+    session: Option<u64>,
     node: Endpoint,
     alarm: Alarm,
     /// `None` before the first operation, and after the process has hung or failed.
@@ -96,7 +99,7 @@ impl ClientProcess {
     pub(super) fn new(
         hosts: Arc<dyn Hosts>,
         source: Source,
-        session: u64,
+        session: Option<u64>,
         node: Endpoint,
         alarm: Alarm,
     ) -> Self {
@@ -107,7 +110,8 @@ impl ClientProcess {
     fn start(&self) -> io::Result<Box<dyn Process>> {
         let script = match &self.source {
             Source::Command(run) => {
-                let seed = stream(self.layout.seed(), "client", self.session).random::<u32>();
+                let number = self.session.unwrap_or(u64::MAX);
+                let seed = stream(self.layout.seed(), "client", number).random::<u32>();
                 self.layout.render(run, self.node, &[("seed", seed.to_string())])
             }
             Source::Builtin(builtin, config) => {
@@ -115,10 +119,13 @@ impl ClientProcess {
             }
         };
 
-        let name = format!("{}-{}", self.session, self.node);
-        let log = self.layout.sandbox().append(&self.layout.log(Endpoint::Clients, Some(&name)))?;
-        let purpose = Purpose::Client { session: self.session };
-        self.hosts.spawn(Endpoint::Clients, Launch { script, purpose, log })
+        let (name, host, purpose) = match self.session {
+            Some(session) => (session.to_string(), Endpoint::Clients, Purpose::Client { session }),
+            None => ("probes".to_owned(), self.node, Purpose::ProbeClient),
+        };
+        let log = self.layout.log(Endpoint::Clients, Some(&format!("{name}-{}", self.node)));
+        let log = self.layout.sandbox().append(&log)?;
+        self.hosts.spawn(host, Launch { script, purpose, log })
     }
 
     /// Sends a request, and converts its reply. Returns `None` if there is none in time.
@@ -179,6 +186,31 @@ impl ClientProcess {
             let log = self.running.as_ref().map(|process| process.log()).unwrap_or_default();
             ClientError::InitTimeout { excerpt: last_lines(&log) }
         })
+    }
+
+    /// Sends the request of a probe. Returns `None` if there is no reply in time.
+    pub(super) async fn ask(
+        &mut self,
+        request: serde_json::Value,
+    ) -> Result<Option<serde_json::Value>, ClientError> {
+        let time_limit = self.layout.scenario().workload.deadline + GRACE;
+        let convert = |reply: &Value| match protocol::error_code(reply) {
+            Some(NOT_SUPPORTED | MALFORMED) => Err(BadReply::UnknownQuestion),
+            _ => Ok(json!(reply)),
+        };
+
+        let exchange = async {
+            if !self.running.as_mut().is_some_and(|process| process.is_alive()) {
+                self.init().await?;
+            }
+            self.call(request, time_limit, convert).await
+        };
+        let reply = exchange.await;
+
+        if !matches!(reply, Ok(Some(_))) {
+            self.running = None;
+        }
+        reply
     }
 
     /// Kills the process, and raises the alarm that ends the run.

@@ -5,7 +5,6 @@ mod actions;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use checker::{EventKind, NodeEvent, NodeEventKind};
@@ -14,7 +13,7 @@ use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
-use testbed::spec::system::{Serves, Template};
+use testbed::spec::system::{Probe, Role, Serves, Template};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -27,17 +26,18 @@ use crate::host::clock::number_from_one;
 use crate::host::launch::{Launch, Process, Purpose};
 use crate::host::{Hosts, assertions, data};
 
-/// Time that the commands at the end of a run have beyond `recovery_timeout`.
-const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
-
 /// Waits until the probe `ready` succeeds, or else an operation through each node that should
 /// serve.
 pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result<(), Error> {
     match &prober.layout.system().probe.ready {
-        Some(ready) => prober.wait(|| prober.is_ready(ready, prober.layout.hosts_of(ready))).await,
+        Some(ready) => {
+            prober
+                .wait(Some(ready), || prober.is_ready(ready, prober.layout.hosts_of_probe(ready)))
+                .await
+        }
         None => {
             let waiting = Mutex::new(prober.layout.nodes().collect());
-            prober.wait(|| serves(prober.hosts, &alarm, &waiting)).await
+            prober.wait(None, || serves(prober.hosts, &alarm, &waiting)).await
         }
     }
 }
@@ -169,8 +169,9 @@ impl ServerCluster {
         }
 
         wait_until_ready(prober, self.alarm.clone()).await?;
-        if layout.system().roles.get("leader").is_some() {
-            prober.wait(|| self.all_groups_have_leaders()).await?;
+        if let Some(role) = layout.system().roles.get("leader") {
+            let probe = if let Role::Probe(probe) = role { Some(probe) } else { None };
+            prober.wait(probe, || self.all_groups_have_leaders()).await?;
         }
         Ok(())
     }
@@ -235,19 +236,17 @@ impl ServerCluster {
     async fn run_final_probe(
         &self,
         name: &str,
-        probe: Option<&Template>,
+        probe: Option<&Probe>,
     ) -> (Vec<NodeEvent>, Option<Failure>) {
         let Some(probe) = probe else { return (Vec::new(), None) };
-        let timeout = self.layout().scenario().workload.recovery_timeout;
-        let more = [("timeout_ms", timeout.as_millis().to_string())];
-        let mut hosts = self.layout().hosts_of(probe);
+        let mut hosts = self.layout().hosts_of_probe(probe);
         hosts.retain(|host| !host.node().is_some_and(|node| self.state().lost.contains(&node)));
         let outputs =
-            self.prober().run_at_each(probe, &more, hosts, timeout + ENDING_TIMEOUT).await;
+            join_all(hosts.iter().map(|host| self.prober().ask_at_end(probe, *host))).await;
 
         let mut events = Vec::new();
         let mut failure = None;
-        for (host, output) in outputs {
+        for (host, output) in hosts.into_iter().zip(outputs) {
             match self.events_of(name, host, &output) {
                 Ok(printed) => events.extend(printed),
                 Err(error) => self.alarm.raise(error),

@@ -1,4 +1,7 @@
-//! Short-lived commands of a system file: probes, roles and actions.
+//! Short-lived commands and requests of a system file: probes, roles and actions.
+
+mod output;
+mod request;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,102 +14,30 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use testbed::cluster::Endpoint;
 use testbed::spec::scenario::Start;
-use testbed::spec::system::Template;
+use testbed::spec::system::Probe;
 use testbed::units::HumanDuration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+pub(super) use self::output::Output;
 use super::diagnosis;
+use crate::client::ProbeClients;
 use crate::error::{Error, NotYet};
 use crate::host::Hosts;
-use crate::host::excerpt::{last_lines, last_lines_of};
-use crate::host::launch::{Launch, Process, Purpose};
+use crate::host::launch::{Launch, Purpose};
 use crate::host::layout::Layout;
-use crate::host::process::tail;
 
 /// Pause before a probe is tried again.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// In virtual time, waiting is free and probing is not. There the pause triples, up to this.
+/// In virtual time, a new process costs more than waiting. There the pause triples, up to this.
 const VIRTUAL_RETRY_MAX: Duration = Duration::from_millis(2700);
+/// The same for a request, which costs less than an idle cluster does in a longer pause.
+const REQUEST_RETRY_MAX: Duration = Duration::from_millis(300);
 /// Time within which `ready` must end.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that the commands at the end of a run have beyond `recovery_timeout`.
+const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
 /// Least time by which the command of a role must lag behind the others to count as hanging.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(400);
-/// Maximum size of the output that is read.
-const OUTPUT_BYTES_MAX: u64 = 16 << 20;
-
-/// Exit codes of a shell that cannot run a program, and that cannot find it.
-const NOT_EXECUTABLE: i32 = 126;
-const NOT_FOUND: i32 = 127;
-
-/// Result of a command.
-pub(crate) struct Output {
-    /// The exit code; `None` after a signal or the timeout.
-    pub(super) code: Option<i32>,
-    /// Whether it was killed at the timeout.
-    pub(super) is_late: bool,
-    pub(super) stdout: Vec<u8>,
-    pub(super) stderr: String,
-    /// How it has ended, with the end of its stderr.
-    pub(super) how: String,
-}
-
-impl Output {
-    fn not_started(error: &io::Error) -> Self {
-        Self {
-            code: Some(NOT_EXECUTABLE),
-            is_late: false,
-            stdout: Vec::new(),
-            stderr: String::new(),
-            how: format!("cannot start it: {error}"),
-        }
-    }
-
-    /// Collects the result of a program that has ended, or has used up this timeout.
-    fn of(program: &mut dyn Process, stdout: &File, timeout: Duration) -> Self {
-        let status = program.ended();
-        let stderr = program.log();
-        let stdout = tail(stdout, 0, OUTPUT_BYTES_MAX);
-
-        let how = if let Some(line) = missing_program(&stderr) {
-            format!("a program is missing, so install it or correct its name{}", last_lines(line))
-        } else if status.is_some()
-            && let Some(summary) = program.exit_summary()
-        {
-            summary
-        } else {
-            let details = last_lines(&stderr) + &program.remarks();
-            format!("it did not finish within {}{details}", HumanDuration(timeout))
-        };
-
-        let code = status.and_then(|status| status.code());
-        Self { code, is_late: status.is_none(), stdout, stderr, how }
-    }
-
-    /// Tools such as `redis-cli` print their errors on stdout.
-    fn how_with_stdout(&self) -> String {
-        if self.stdout.trim_ascii().is_empty() {
-            return self.how.clone();
-        }
-        self.how.clone() + &last_lines_of("stdout", &String::from_utf8_lossy(&self.stdout))
-    }
-
-    pub(super) fn is_ok(&self) -> bool {
-        self.code == Some(0)
-    }
-
-    /// Whether the shell lacks a program, so that another attempt is useless.
-    pub(super) fn lacks_program(&self) -> bool {
-        matches!(self.code, Some(NOT_EXECUTABLE | NOT_FOUND))
-            || missing_program(&self.stderr).is_some()
-    }
-}
-
-/// The line in which the shell reports a program that it cannot run. In a pipeline, the exit code
-/// does not show that.
-fn missing_program(stderr: &str) -> Option<&str> {
-    let lacks = |line: &str| line.ends_with("not found") || line.ends_with("Permission denied");
-    stderr.lines().find(|line| line.starts_with("sh: ") && lacks(line))
-}
 
 /// Whether `setup` has still to run when a cluster starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -122,6 +53,7 @@ pub(crate) enum Setup {
 pub(crate) struct Prober<'a> {
     pub(crate) layout: &'a Arc<Layout>,
     pub(crate) hosts: &'a Arc<dyn Hosts>,
+    pub(crate) clients: &'a ProbeClients,
 }
 
 impl Prober<'_> {
@@ -156,36 +88,57 @@ impl Prober<'_> {
         Output::of(&mut *process, &stdout, timeout)
     }
 
-    /// Runs a probe at each of these hosts at the same time. `more` has further placeholders.
-    pub(super) async fn run_at_each(
+    /// Runs a probe once for a host. `more` has further placeholders of a command.
+    async fn ask(
         self,
-        probe: &Template,
+        probe: &Probe,
         more: &[(&str, String)],
-        hosts: Vec<Endpoint>,
+        host: Endpoint,
         timeout: Duration,
-    ) -> Vec<(Endpoint, Output)> {
-        let run = |host| async move {
-            let script = self.layout.render(probe, host, more);
-            (host, self.run(script, host, timeout).await)
-        };
-        join_all(hosts.into_iter().map(run)).await
+    ) -> Output {
+        match probe {
+            Probe::Command(command) => {
+                let script = self.layout.render(command, host, more);
+                self.run_as(script, |stdout| Purpose::Probe { stdout }, host, timeout).await
+            }
+            Probe::Request { request, expect } => {
+                self.request(request, expect.as_ref(), host, timeout).await
+            }
+        }
     }
 
-    /// Runs the command of a role at each of these hosts, without waiting for those that hang once
+    /// Runs a probe of the end of a run. A command waits for the cluster by itself, and a request
+    /// is repeated for as long as the cluster may take to recover.
+    pub(super) async fn ask_at_end(self, probe: &Probe, host: Endpoint) -> Output {
+        let timeout = self.layout.scenario().workload.recovery_timeout;
+        let deadline = Instant::now() + timeout;
+        let more = [("timeout_ms", timeout.as_millis().to_string())];
+
+        loop {
+            let output = self.ask(probe, &more, host, timeout + ENDING_TIMEOUT).await;
+            let is_decided = probe.is_command() || output.is_ok() || output.lacks_program();
+            if is_decided || Instant::now() >= deadline {
+                return output;
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Runs the probe of a role at each of these hosts, without waiting for those that hang once
     /// the answer is clear.
     ///
     /// After the first success, the others get some more time, since they may have the role, too.
     /// Until then, those that have answered are asked again: one of them may win an election.
     pub(super) async fn until_clear(
         self,
-        command: &Template,
+        probe: &Probe,
         hosts: Vec<Endpoint>,
         timeout: Duration,
     ) -> Vec<(Endpoint, Output)> {
         let ask = |host, pause| async move {
             sleep(pause).await;
             let began = Instant::now();
-            let output = self.run(self.layout.render(command, host, &[]), host, timeout).await;
+            let output = self.ask(probe, &[], host, timeout).await;
             (host, output, began.elapsed())
         };
         let mut asked: FuturesUnordered<_> =
@@ -218,13 +171,10 @@ impl Prober<'_> {
     }
 
     /// Runs a `ready` probe once for some hosts.
-    pub(crate) async fn is_ready(
-        self,
-        probe: &Template,
-        hosts: Vec<Endpoint>,
-    ) -> Result<(), NotYet> {
+    pub(crate) async fn is_ready(self, probe: &Probe, hosts: Vec<Endpoint>) -> Result<(), NotYet> {
         let timeout = READY_TIMEOUT.min(self.start_timeout());
-        for (host, output) in self.run_at_each(probe, &[], hosts, timeout).await {
+        let outputs = join_all(hosts.iter().map(|host| self.ask(probe, &[], *host, timeout))).await;
+        for (host, output) in hosts.into_iter().zip(outputs) {
             if !output.is_ok() {
                 let lacks_program = output.lacks_program();
                 return Err(NotYet::Probe { host, how: output.how, lacks_program });
@@ -238,11 +188,18 @@ impl Prober<'_> {
     }
 
     /// Repeats an attempt until it succeeds, a process exits, or the system's start timeout ends.
-    pub(crate) async fn wait<F>(self, attempt: impl Fn() -> F) -> Result<(), Error>
+    /// `probe` is what the attempt runs, if it runs one.
+    pub(crate) async fn wait<F>(
+        self,
+        probe: Option<&Probe>,
+        attempt: impl Fn() -> F,
+    ) -> Result<(), Error>
     where
         F: Future<Output = Result<(), NotYet>>,
     {
         let deadline = Instant::now() + self.start_timeout();
+        let pause_max =
+            if probe.is_none_or(Probe::is_command) { VIRTUAL_RETRY_MAX } else { REQUEST_RETRY_MAX };
         let mut pause = RETRY_AFTER;
         loop {
             let Err(reason) = attempt().await else { return Ok(()) };
@@ -250,7 +207,7 @@ impl Prober<'_> {
 
             sleep_until(deadline.min(Instant::now() + pause)).await;
             if self.hosts.is_virtual() {
-                pause = (3 * pause).min(VIRTUAL_RETRY_MAX);
+                pause = (3 * pause).min(pause_max);
             }
         }
     }
@@ -316,11 +273,13 @@ impl Prober<'_> {
     /// Waits until a service is ready, and ends its start-up: the nodes and their `setup` may rely
     /// on a service that has answered its probe.
     async fn wait_for_first_start(self, service: Endpoint) -> Result<(), Error> {
-        self.wait(|| self.is_service_ready(service)).await?;
-
         let definition = self.layout.system().service(service.into());
-        let has_probe = definition.is_some_and(|service| service.ready.is_some());
-        let Some(hardware) = self.hosts.hardware().filter(|_| has_probe) else { return Ok(()) };
+        let probe = definition.and_then(|service| service.ready.as_ref());
+        self.wait(probe, || self.is_service_ready(service)).await?;
+
+        let Some(hardware) = self.hosts.hardware().filter(|_| probe.is_some()) else {
+            return Ok(());
+        };
         hardware.end_start_up(service);
 
         // It may have reached a point right after its answer.
@@ -330,7 +289,7 @@ impl Prober<'_> {
         });
         if may_have_crashed {
             sleep(RETRY_AFTER).await;
-            self.wait(|| self.is_service_ready(service)).await?;
+            self.wait(probe, || self.is_service_ready(service)).await?;
         }
         Ok(())
     }
@@ -369,7 +328,7 @@ impl Prober<'_> {
                 let how = output.how_with_stdout();
                 Err(NotYet::Bootstrap { host, how, lacks_program: output.lacks_program() })
             };
-            self.wait(attempt).await?;
+            self.wait(None, attempt).await?;
         }
         Ok(())
     }

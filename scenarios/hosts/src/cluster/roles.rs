@@ -1,4 +1,4 @@
-//! Finds the nodes that have a role, such as the leader: from events, or by running a command.
+//! Finds the nodes that have a role, such as the leader: from events, or by running a probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,19 +7,19 @@ use checker::NodeEventKind;
 use checker::node_events::{Configuration, Transition};
 use testbed::cluster::{Cluster as _, Endpoint, Roles, Shard};
 use testbed::spec::scenario::Target;
-use testbed::spec::system::{Role, Template};
+use testbed::spec::system::{Probe, Role};
 use tokio::time::sleep;
 
 use super::ServerCluster;
 use crate::cluster::probe::RETRY_AFTER;
 use crate::error::NotYet;
 
-/// Time within which the command of a role must end. A node that does not answer has no role.
+/// Time within which the probe of a role must end. A node that does not answer has no role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// In virtual time, the longest pause between two runs of the command of a vacant role.
+/// In virtual time, the longest pause between two runs of the probe of a vacant role.
 const VACANCY_PAUSE_MAX: Duration = Duration::from_millis(800);
 
-/// What events and earlier commands have shown of the roles.
+/// What events and earlier probes have shown of the roles.
 #[derive(Default)]
 pub(super) struct KnownRoles {
     /// Configuration of each shard, from the newest record that any node has reported.
@@ -53,7 +53,7 @@ impl KnownRoles {
     }
 }
 
-/// When the command of a vacant role runs again. It takes no virtual time, so the faults that wait
+/// When the probe of a vacant role runs again. It takes no virtual time, so the faults that wait
 /// for an election would otherwise spend most of a run's processor time on it.
 struct Backoff {
     until: Duration,
@@ -61,7 +61,7 @@ struct Backoff {
 }
 
 impl Backoff {
-    /// Whether the command may run now. If so, the next pause is longer.
+    /// Whether the probe may run now. If so, the next pause is longer.
     fn allows(&mut self, now: Duration) -> bool {
         if now < self.until {
             return false;
@@ -139,8 +139,8 @@ impl ServerCluster {
             Err(vacancy) => self.state().roles.vacancy = Some(vacancy),
         }
 
-        // Events are cheap to read again, but each run of a command starts processes.
-        if matches!(self.layout.system().roles.get(name), Some(Role::Command(_))) {
+        // Events are cheap to read again, but each probe is work for the nodes.
+        if matches!(self.layout.system().roles.get(name), Some(Role::Probe(_))) {
             if self.hosts.is_virtual() {
                 let backoff = Backoff { until: self.now() + RETRY_AFTER, pause: RETRY_AFTER };
                 self.state().roles.backoffs.entry(role).or_insert(backoff);
@@ -155,7 +155,7 @@ impl ServerCluster {
         let system = self.layout.system();
         let group = system.groups.is_some().then_some(shard);
         let mut holders = match system.roles.get(name).expect("the role exists") {
-            Role::Command(command) => self.query_role(name, command, group).await?,
+            Role::Probe(probe) => self.query_role(name, probe, group).await?,
             Role::Event(kind) => {
                 let state = self.refreshed_state();
                 state.roles.holders.get(&(kind.clone(), shard.into())).cloned().unwrap_or_default()
@@ -175,18 +175,18 @@ impl ServerCluster {
         Ok(holders)
     }
 
-    /// Runs the command of a role. On a node, it succeeds if that node has the role. On the machine
-    /// of the clients, it prints the nodes that have it.
+    /// Runs the probe of a role. On a node, it succeeds if that node has the role. On the machine
+    /// of the clients, it names the nodes that have it.
     async fn query_role(
         &self,
         name: &str,
-        command: &Template,
+        probe: &Probe,
         group: Option<u16>,
     ) -> Result<BTreeSet<u64>, NotYet> {
         // With `sharding`, all nodes are one group, and any of them may have the role.
         let members: Vec<Endpoint> = self.layout.members(group.unwrap_or(0)).collect();
-        let hosts = self.hosts_to_ask(command, &members).await;
-        let outputs = self.prober().until_clear(command, hosts, ROLE_TIMEOUT).await;
+        let hosts = self.hosts_to_ask(probe, &members).await;
+        let outputs = self.prober().until_clear(probe, hosts, ROLE_TIMEOUT).await;
 
         let mut holders = BTreeSet::new();
         for (host, output) in outputs.iter().filter(|(_, output)| output.is_ok()) {
@@ -198,7 +198,7 @@ impl ServerCluster {
             }
         }
 
-        // The command fails on every node without the role. Show the failure that says the most.
+        // The probe fails on every node without the role. Show the failure that says the most.
         let clearest = outputs.into_iter().max_by_key(|(_, output)| {
             (output.lacks_program(), output.is_late, output.stderr.len())
         });
@@ -216,8 +216,8 @@ impl ServerCluster {
         Ok(holders)
     }
 
-    /// The hosts for the command of a role, without the nodes that a fault keeps from replying.
-    async fn hosts_to_ask(&self, command: &Template, members: &[Endpoint]) -> Vec<Endpoint> {
+    /// The hosts for the probe of a role, without the nodes that a fault keeps from replying.
+    async fn hosts_to_ask(&self, probe: &Probe, members: &[Endpoint]) -> Vec<Endpoint> {
         let started = self.call(|hosts| hosts.states()).await;
         let state = self.state();
         let is_responsive = |host: &Endpoint| {
@@ -226,7 +226,7 @@ impl ServerCluster {
                 && !state.suspended.contains(host)
         };
 
-        let mut hosts = self.layout.hosts_of(command);
+        let mut hosts = self.layout.hosts_of_probe(probe);
         hosts.retain(|host| {
             *host == Endpoint::Clients || (members.contains(host) && is_responsive(host))
         });

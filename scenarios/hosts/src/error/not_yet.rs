@@ -6,7 +6,8 @@ use testbed::problem::listed;
 /// Why a cluster is not ready, or a role is vacant.
 ///
 /// `how` is the exit status of a command, with the end of its output. `lacks_program` says that
-/// the shell could not run it. `group` is `None` in a system without groups.
+/// the shell could not run it, or that a request is invalid.
+/// `group` is `None` in a system without groups.
 #[derive(Debug, thiserror::Error)]
 pub enum NotYet {
     #[error("`bootstrap`{} fails: {how}", of_host(*.host))]
@@ -22,7 +23,7 @@ pub enum NotYet {
     #[error("no node{} has the role {role}", of_group(*.group))]
     Vacant { role: String, group: Option<u16> },
     #[error(
-        "no node{} has the role {role}; its command{} gives: {how}",
+        "no node{} has the role {role}; its probe{} gives: {how}",
         of_group(*.group),
         of_host(*.host)
     )]
@@ -34,7 +35,7 @@ pub enum NotYet {
         lacks_program: bool,
     },
     #[error(
-        "several nodes{} claim to be the leader: {}; the `leader` command must succeed on only one",
+        "several nodes{} claim to be the leader: {}; the probe of `leader` must succeed on only one",
         of_group(*.group),
         listed(.leaders)
     )]

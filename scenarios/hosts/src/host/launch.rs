@@ -53,7 +53,11 @@ pub(crate) enum Purpose {
     Setup { stdout: File },
     /// The client of a session, which answers requests.
     Client { session: u64 },
-    /// A probe, a role, an action or an observer.
+    /// The client that answers the questions of probes and roles.
+    ProbeClient,
+    /// The command of a probe or a role.
+    Probe { stdout: File },
+    /// An action, an observer or `bootstrap`.
     Helper { stdout: File },
 }
 
@@ -64,7 +68,9 @@ impl Purpose {
             Self::Server { name } => name.as_deref().unwrap_or("server").replace('/', "_"),
             Self::Node(_) => String::new(),
             Self::Client { session } => format!("client-{session}"),
-            Self::Setup { .. } | Self::Helper { .. } => return None,
+            Self::Setup { .. } | Self::ProbeClient | Self::Probe { .. } | Self::Helper { .. } => {
+                return None;
+            }
         };
         Some(program + assertions::SUFFIX)
     }
@@ -179,7 +185,10 @@ impl NativeProcess {
                 command
             }
             Purpose::Server { .. } | Purpose::Setup { .. } => layout.server_shell(&script, host)?,
-            Purpose::Client { .. } | Purpose::Helper { .. } => layout.shell(&script),
+            Purpose::Client { .. }
+            | Purpose::ProbeClient
+            | Purpose::Probe { .. }
+            | Purpose::Helper { .. } => layout.shell(&script),
         };
 
         if let Some(name) = purpose.assertions_file() {
@@ -196,8 +205,12 @@ impl NativeProcess {
             Purpose::Server { .. } => {
                 command.stdout(log.try_clone()?).env(strays::MARK, layout.dir(host))
             }
-            Purpose::Setup { stdout } | Purpose::Helper { stdout } => command.stdout(stdout),
-            Purpose::Client { .. } => command.stdin(Stdio::piped()).stdout(Stdio::piped()),
+            Purpose::Setup { stdout } | Purpose::Probe { stdout } | Purpose::Helper { stdout } => {
+                command.stdout(stdout)
+            }
+            Purpose::Client { .. } | Purpose::ProbeClient => {
+                command.stdin(Stdio::piped()).stdout(Stdio::piped())
+            }
         };
 
         let log = Log::rest_of(&log)?;

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
 use testbed::spec::scenario::{Scenario, search_path};
-use testbed::spec::system::{NodeCommand, OrderedTable, Template, Variant, text};
+use testbed::spec::system::{NodeCommand, OrderedTable, Probe, Template, Variant, text};
 
 use super::data::Listing;
 use super::sandbox::Sandbox;
@@ -267,6 +267,16 @@ impl Layout {
         })
     }
 
+    /// The same for a text in which the values need escaping, such as a regular expression.
+    pub(crate) fn render_escaped(
+        &self,
+        template: &Template,
+        host: Endpoint,
+        escape: fn(&str) -> String,
+    ) -> String {
+        template.render(|name| Some(escape(&self.value(name, host)?)))
+    }
+
     /// The value of a placeholder for a host, if it has one.
     fn value(&self, name: &str, host: Endpoint) -> Option<String> {
         let service = || {
@@ -280,6 +290,7 @@ impl Layout {
             "ip" => self.ip(host).to_string(),
             "dir" => self.seen_dir(host).display().to_string(),
             "nodes" => self.scenario.cluster.nodes.to_string(),
+            "nodes_minus_one" => (self.scenario.cluster.nodes - 1).to_string(),
             "first_ip" => self.ip(Endpoint::Node(1)).to_string(),
             "shared" => self.seen_dir(Endpoint::Clients).display().to_string(),
             "variant" => self.scenario.variant.to_string(),
@@ -302,10 +313,16 @@ impl Layout {
         })
     }
 
-    /// The hosts for which a probe runs: each node if it has a placeholder of one, and else the
+    /// The hosts for which a command runs: each node if it has a placeholder of one, and else the
     /// machine of the clients.
-    pub(crate) fn hosts_of(&self, probe: &Template) -> Vec<Endpoint> {
-        let is_of_nodes = self.system().node_placeholders().iter().any(|name| probe.uses(name));
+    pub(crate) fn hosts_of(&self, command: &Template) -> Vec<Endpoint> {
+        let is_of_nodes = self.system().node_placeholders().iter().any(|name| command.uses(name));
+        if is_of_nodes { self.nodes().collect() } else { vec![Endpoint::Clients] }
+    }
+
+    /// The same for a probe.
+    pub(crate) fn hosts_of_probe(&self, probe: &Probe) -> Vec<Endpoint> {
+        let is_of_nodes = probe.is_of_nodes(&self.system().node_placeholders());
         if is_of_nodes { self.nodes().collect() } else { vec![Endpoint::Clients] }
     }
 

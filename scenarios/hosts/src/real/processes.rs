@@ -4,12 +4,14 @@ mod relay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddrV4;
 use std::sync::{Arc, Weak};
 
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
+use tokio::net::TcpSocket;
 
 #[cfg(target_os = "linux")]
 use super::{isolation::Isolation, router::Router};
@@ -23,7 +25,7 @@ use crate::host::process::{Signal, wait_for_killed};
 use crate::host::relay::Relay;
 #[cfg(target_os = "linux")]
 use crate::host::small_disk;
-use crate::host::{Hosts, LinkChange, State, strays};
+use crate::host::{Connecting, Hosts, LinkChange, State, connect_natively, strays};
 
 /// The processes of a cluster. The fields are dropped in this order.
 pub(crate) struct Processes {
@@ -196,6 +198,16 @@ impl Hosts for Processes {
             return Ok(());
         }
         Err(Error::FixedLink { from, to })
+    }
+
+    #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+    fn connect(&self, from: Endpoint, to: SocketAddrV4) -> Connecting {
+        #[cfg(target_os = "linux")]
+        if let Some(router) = &self.router {
+            let socket = router.at(self.layout.ip(from), TcpSocket::new_v4);
+            return connect_natively(socket.flatten(), to);
+        }
+        connect_natively(TcpSocket::new_v4(), to)
     }
 
     fn relay_to(self: Arc<Self>, relay: Weak<dyn Relay>, clock: Arc<dyn RunClock>) {

@@ -19,6 +19,7 @@ use testbed::units::nanoseconds;
 use tracer::{Command, Error, Streams, TraceeError, TraceeId, Tracer};
 
 use super::job::Job;
+use super::waiters::SocketWaiters;
 use crate::host::excerpt::last_lines_of;
 use crate::host::launch::Purpose;
 use crate::host::printed::Lines;
@@ -43,6 +44,9 @@ pub(super) struct Driver {
     pub(super) relay: Option<Weak<dyn Relay>>,
     /// The programs whose streams go to the relay, by the ids of their nodes.
     relayed: BTreeMap<u64, TraceeId>,
+    pub(super) sockets: SocketWaiters,
+    /// Number of system calls of the commands of probes and roles that have ended.
+    pub(super) probe_calls: u64,
     /// The time up to which all events are handled.
     pub(super) now: Duration,
     /// The time of the tracer's next event.
@@ -66,6 +70,8 @@ impl Driver {
             jobs: BTreeMap::new(),
             relay: None,
             relayed: BTreeMap::new(),
+            sockets: SocketWaiters::default(),
+            probe_calls: 0,
             now: Duration::ZERO,
             next: None,
             waker: Waker::noop().clone(),
@@ -107,6 +113,7 @@ impl Driver {
         self.relay_input();
         let next = self.tracer.run(self.now);
         self.relay_output();
+        self.sockets.wake(&mut self.tracer);
         for (&program, job) in self.jobs.iter_mut().filter(|(_, job)| job.relayed_node().is_none())
         {
             job.collect(&mut self.tracer, program, self.now, &mut self.printed);
@@ -218,6 +225,10 @@ impl Driver {
 
     /// Kills a program, and forgets it.
     pub(super) fn remove(&mut self, program: TraceeId) {
+        if matches!(self.job(program).purpose, Purpose::Probe { .. }) {
+            self.probe_calls += self.tracer.calls_of(program);
+        }
+
         self.change().remove(program);
         self.relayed.retain(|_, other| *other != program);
         if let Some(mut job) = self.jobs.remove(&program) {

@@ -52,7 +52,8 @@ impl Job {
             Purpose::Node(_) => "node".to_owned(),
             Purpose::Setup { .. } => "setup".to_owned(),
             Purpose::Client { session } => format!("client-{session}"),
-            Purpose::Helper { .. } => "command".to_owned(),
+            Purpose::ProbeClient => "client".to_owned(),
+            Purpose::Probe { .. } | Purpose::Helper { .. } => "command".to_owned(),
         }
     }
 
@@ -62,8 +63,13 @@ impl Job {
             (Purpose::Server { .. } | Purpose::Node(_), host) => host.to_string(),
             (Purpose::Setup { .. }, host) => format!("the setup of {host}"),
             (Purpose::Client { session }, _) => format!("client {session}"),
-            (Purpose::Helper { .. }, Endpoint::Clients) => "a command".to_owned(),
-            (Purpose::Helper { .. }, host) => format!("a command on {host}"),
+            (Purpose::ProbeClient, host) => format!("the client on {host}"),
+            (Purpose::Probe { .. } | Purpose::Helper { .. }, Endpoint::Clients) => {
+                "a command".to_owned()
+            }
+            (Purpose::Probe { .. } | Purpose::Helper { .. }, host) => {
+                format!("a command on {host}")
+            }
         }
     }
 
@@ -83,7 +89,9 @@ impl Job {
             let _ = self.log.write_all(&text);
             self.split_lines(&text, now, printed);
         }
-        if let Purpose::Setup { stdout } | Purpose::Helper { stdout } = &mut self.purpose {
+        if let Purpose::Setup { stdout } | Purpose::Probe { stdout } | Purpose::Helper { stdout } =
+            &mut self.purpose
+        {
             let _ = stdout.write_all(&std::mem::take(&mut streams.stdout));
         }
 
@@ -114,7 +122,7 @@ impl Job {
         let source = match (&self.purpose, self.host) {
             (Purpose::Server { name }, Endpoint::Node(_)) => name.clone(),
             (Purpose::Server { .. } | Purpose::Client { .. }, _) => Some(self.title()),
-            (Purpose::Node(_) | Purpose::Setup { .. } | Purpose::Helper { .. }, _) => return,
+            _ => return,
         };
         if !text.is_empty() {
             let node = self.host.node().unwrap_or(0);

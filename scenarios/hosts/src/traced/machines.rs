@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddrV4;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use super::clock::ClockHistory;
 use super::driver::Driver;
 use super::job::Job;
 use super::shared::{SharedDriver, TracedProcess};
+use super::socket::Socket;
 use super::view::View;
 use crate::error::Error;
 use crate::host::clock::RunClock;
@@ -33,7 +35,7 @@ use crate::host::points::Points;
 use crate::host::process::Signal;
 use crate::host::progress::Progress;
 use crate::host::relay::Relay;
-use crate::host::{Hardware, Hosts, LinkChange, State, assertions};
+use crate::host::{Connecting, Hardware, Hosts, LinkChange, State, Stream, assertions};
 
 /// The machines of a cluster and of its clients. The fields are dropped in this order.
 pub(super) struct Machines {
@@ -270,6 +272,11 @@ impl Hosts for Machines {
 
     fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Process>> {
         Ok(Box::new(self.launch(host, launch)?))
+    }
+
+    fn connect(&self, from: Endpoint, to: SocketAddrV4) -> Connecting {
+        let socket = Socket::connect(self.driver.clone(), self.layout.ip(from), to.into());
+        Box::pin(async move { Ok(Box::new(socket.await?) as Box<dyn Stream>) })
     }
 
     fn relay_to(self: Arc<Self>, relay: Weak<dyn Relay>, _: Arc<dyn RunClock>) {

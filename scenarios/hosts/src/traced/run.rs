@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use testbed::run::cost::CallCounts;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::Scenario;
@@ -118,6 +119,7 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
 
     result.inputs = Some(inputs);
     result.digest = Some(driver.tracer.digest());
+    result.cost = CallCounts { all: driver.tracer.calls(), of_probes: driver.probe_calls };
     result.calls = machines.points.take_calls();
     result.printed = driver.take_printed();
 

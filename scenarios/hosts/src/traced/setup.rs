@@ -13,11 +13,13 @@ use std::time::Duration;
 use testbed::cluster::Endpoint;
 use testbed::run::repeat::hash;
 use testbed::run::result::Failure;
+use testbed::spec::system::Probe;
 use tracer::Config;
 
 use super::cache::Entry;
 use super::machines::Machines;
 use super::view::View;
+use crate::client::ProbeClients;
 use crate::cluster::probe::{Prober, Setup};
 use crate::error::Error;
 use crate::host::layout::Layout;
@@ -66,8 +68,8 @@ fn may_need_services(layout: &Layout) -> bool {
     let system = layout.system();
     system.services.entries().any(|(name, service)| {
         let files = service.files.entries().map(|(_, file)| file);
-        let mut templates =
-            service.run.iter().chain(&service.setup).chain(&service.ready).chain(files);
+        let ready = service.ready.iter().flat_map(Probe::templates);
+        let mut templates = service.run.iter().chain(&service.setup).chain(ready).chain(files);
         templates.any(|template| template.uses("shared"))
             || system.setup.iter().any(|setup| setup.uses(&format!("{name}_ip")))
     })
@@ -93,7 +95,7 @@ async fn set_up(
     let recording = Config { records_footprint: true, ..Config::default() };
     let machines = Machines::create(layout, view, 0, recording, progress)?;
     let hosts: Arc<dyn Hosts> = machines.clone();
-    let prober = Prober { layout, hosts: &hosts };
+    let prober = Prober { layout, hosts: &hosts, clients: &ProbeClients::default() };
     let has_nodes = wanted.iter().any(|host| host.node().is_some());
     let services: Vec<_> = layout.services().map(|service| layout.ip(service)).collect();
     let lacks_services = has_nodes && !services.is_empty();

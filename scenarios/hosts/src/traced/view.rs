@@ -143,7 +143,10 @@ impl View {
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
             working_dir: Some(self.working_dir.clone()),
-            has_input: matches!(job.purpose, Purpose::Client { .. } | Purpose::Node(_)),
+            has_input: matches!(
+                job.purpose,
+                Purpose::Client { .. } | Purpose::ProbeClient | Purpose::Node(_)
+            ),
             may_keep_data: job.is_server() || matches!(job.purpose, Purpose::Client { .. }),
             merges_output: matches!(job.purpose, Purpose::Server { .. }),
             ..command

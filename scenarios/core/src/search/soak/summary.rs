@@ -95,6 +95,9 @@ impl Tally {
             row(title, text)?;
         }
         row("leader", format!("{} seen", counted(self.leader_changes as usize, "change")))?;
+        if let Some(note) = self.cost.note(self.runs) {
+            row("cost", note)?;
+        }
 
         if self.assertions.count() > 0 {
             let failed = self.assertions.failed().count();

@@ -13,6 +13,7 @@ use super::coverage::Coverage;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::output::summary::Outcome;
 use crate::run::assertions::Assertions;
+use crate::run::cost::CallCounts;
 use crate::run::result::RunResult;
 use crate::spec::scenario::{Call, FaultKind, Scenario, ScheduledFault};
 use crate::spec::system::DiskModel;
@@ -41,6 +42,9 @@ pub struct Tally {
     pub elapsed: Duration,
     /// The time that its runs have lasted, on their own clocks.
     pub tested: Duration,
+    /// What they have cost.
+    #[serde(default)]
+    pub cost: CallCounts,
     /// Number of operations that were `ok`, for each function that clients have called.
     pub operations: BTreeMap<String, u64>,
     /// The timeouts that the first run has shown.
@@ -133,6 +137,7 @@ impl Tally {
         self.open.remove(&trial.number);
 
         self.runs += 1;
+        self.cost = self.cost.plus(result.cost);
         if trial.crash_point.is_some() {
             self.add_crash_point(&trial.scenario, result);
         }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use toml::Spanned;
 
-use super::{Client, OrderedTable, Parameter, Scratch, Template};
+use super::{Client, OrderedTable, Parameter, Probe, Role, Scratch, Template};
 use crate::spec::pattern::Pattern;
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::Check;
@@ -75,7 +75,7 @@ pub struct Description {
     /// Behaviour of a node's disk.
     #[serde(default)]
     pub disk: Disk,
-    /// Commands that inspect the cluster.
+    /// Commands or requests that inspect the cluster.
     #[serde(default)]
     pub probe: Probes,
     /// Targets of faults.
@@ -151,8 +151,8 @@ pub struct Service {
     pub setup: Option<Template>,
     /// The faults of the service that the system survives. Default: those of the nodes.
     pub tolerates: Option<Vec<Spanned<String>>>,
-    /// A command that succeeds once the service answers. The nodes start after that.
-    pub ready: Option<Template>,
+    /// Succeeds once the service answers. The nodes start after that.
+    pub ready: Option<Probe>,
     /// Its files, by their paths in its directory.
     #[serde(default)]
     pub files: OrderedTable<Template>,
@@ -204,44 +204,12 @@ impl DiskModel {
 #[serde(deny_unknown_fields)]
 pub struct Probes {
     /// Succeeds once the cluster is ready. Default: a write succeeds through each node.
-    pub ready: Option<Template>,
+    pub ready: Option<Probe>,
     /// Ends when the cluster is at rest after the last fault. It may print a `key` of each shard.
-    pub settled: Option<Template>,
+    pub settled: Option<Probe>,
     /// Runs after the final reads, and prints the final state as events.
     #[serde(rename = "final")]
-    pub last: Option<Template>,
-}
-
-/// An entry of `[roles]`.
-#[derive(Debug)]
-pub enum Role {
-    /// A command that says which nodes have the role.
-    Command(Template),
-    /// The last event of this kind names them, in its field `nodes`.
-    Event(String),
-}
-
-impl<'de> Deserialize<'de> for Role {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let written = Spanned::<toml::Value>::deserialize(deserializer)?;
-        let value = written.get_ref();
-
-        if let Some(command) = value.as_str() {
-            return Ok(Self::Command(Template::new(written.span(), command)));
-        }
-        if let Some(table) = value.as_table()
-            && table.len() == 1
-            && let Some(toml::Value::String(event)) = table.get("event")
-        {
-            return Ok(Self::Event(event.clone()));
-        }
-
-        // TOML puts a top-level field into [roles] if it is written below that header.
-        Err(serde::de::Error::custom(
-            "a role is a command, or { event = \"KIND\" }; if this is not a role, move it above \
-             the first table",
-        ))
-    }
+    pub last: Option<Probe>,
 }
 
 /// An entry of `[triggers]`. It has `event` or `role`.

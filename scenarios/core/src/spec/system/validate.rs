@@ -2,14 +2,16 @@
 
 use toml::Spanned;
 
-use super::{ArgumentKind, Builtin, Client, Description, OrderedTable, Role, Serves, Template};
+use super::{
+    ArgumentKind, Builtin, Client, Description, OrderedTable, Probe, Role, Serves, Template,
+};
 use crate::name::Name;
 use crate::problem::{Located, Problem, Span, listed, out_of_range};
 use crate::workload;
 
 /// Placeholders that every text has.
-const OF_CLUSTER: [&str; 7] =
-    ["nodes", "first_ip", "shared", "variant", "seed", "user", "timeout_ms"];
+const OF_CLUSTER: [&str; 8] =
+    ["nodes", "first_ip", "shared", "variant", "seed", "user", "timeout_ms", "nodes_minus_one"];
 /// The placeholders that are specific to one node or service.
 pub(super) const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
 /// The placeholders that a node has if the system has groups.
@@ -53,7 +55,8 @@ pub(super) fn check(system: &Description, variants: &[String], faults: &FaultNam
     actions(system, variants)?;
     triggers(system)?;
     containers(system)?;
-    placeholders(system)
+    placeholders(system)?;
+    probes(system)
 }
 
 fn groups(system: &Description) -> Located<()> {
@@ -327,6 +330,26 @@ fn triggers(system: &Description) -> Located<()> {
     Ok(())
 }
 
+fn probes(system: &Description) -> Located<()> {
+    for ready in system.services.entries().filter_map(|(_, service)| service.ready.as_ref()) {
+        if ready.asks_client() {
+            return invalid(ready.span(), "a service has no client; use tcp, http or a command");
+        }
+    }
+
+    for (_, role) in system.roles.entries() {
+        if let Role::Probe(probe) = role
+            && !probe.is_of_nodes(&system.node_placeholders())
+            && !probe.can_name_nodes()
+        {
+            let why = "this request cannot tell which node has the role; send it to {ip}, or put \
+                       the part of `expect` that names the node in parentheses";
+            return invalid(probe.span(), why);
+        }
+    }
+    Ok(())
+}
+
 fn containers(system: &Description) -> Located<()> {
     for name in system.docker.iter().flat_map(|docker| keys(&docker.services)) {
         among(name, "the service", system.services.names().collect())?;
@@ -383,8 +406,8 @@ fn placeholders(system: &Description) -> Located<()> {
     let at_service = [&OF_HOST.map(str::to_owned), &everywhere[..]].concat();
     for (_, service) in system.services.entries() {
         let files = service.files.entries().map(|(_, file)| file);
-        for template in service.run.iter().chain(&service.setup).chain(&service.ready).chain(files)
-        {
+        let ready = service.ready.iter().flat_map(Probe::templates);
+        for template in service.run.iter().chain(&service.setup).chain(ready).chain(files) {
             template.check(&at_service)?;
         }
     }
@@ -396,17 +419,18 @@ fn placeholders(system: &Description) -> Located<()> {
 fn node_templates(system: &Description) -> Vec<&Template> {
     let client = system.client();
     let probe = &system.probe;
-    let commands =
-        [&system.setup, &system.bootstrap, &probe.ready, &probe.settled, &probe.last, &client.run];
+    let commands = [&system.setup, &system.bootstrap, &client.run];
     let of_builtin =
         [&client.address, &client.user, &client.password, &client.database, &client.primaries];
 
     let mut templates: Vec<&Template> = commands.into_iter().chain(of_builtin).flatten().collect();
+    let probes = [&probe.ready, &probe.settled, &probe.last];
+    templates.extend(probes.into_iter().flatten().flat_map(Probe::templates));
     templates.extend(system.process.iter().map(|process| &process.run));
     templates.extend(system.files.entries().map(|(_, file)| file));
     for (_, role) in system.roles.entries() {
-        if let Role::Command(command) = role {
-            templates.push(command);
+        if let Role::Probe(probe) = role {
+            templates.extend(probe.templates());
         }
     }
 

@@ -1,0 +1,90 @@
+//! The clients that answer the questions of probes and roles.
+//!
+//! Each node gets one at its first question, which then stays. It runs on the node's machine, as a
+//! command would, so no partition lies between them. Its requests are not in the history.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use testbed::cluster::Endpoint;
+use testbed::spec::system::Template;
+
+use super::process::{ClientError, ClientProcess, Source};
+use super::{Alarm, source};
+use crate::host::Hosts;
+
+/// Why a client has not answered a question.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoAnswer {
+    #[error("the client replies {0}")]
+    Error(serde_json::Value),
+    #[error("the client does not reply by its deadline")]
+    Late,
+    /// A fault of its machine may be the reason.
+    #[error("the client {0}")]
+    Gone(String),
+    /// It does not know the request, or does not keep to the protocol.
+    #[error("the client {0}")]
+    Broken(String),
+}
+
+/// The idle clients, by their nodes.
+#[derive(Default)]
+pub(crate) struct ProbeClients(Mutex<BTreeMap<Endpoint, ClientProcess>>);
+
+impl ProbeClients {
+    /// Sends a request to the client of a node. Returns the reply as JSON without spaces.
+    pub(crate) async fn ask(
+        &self,
+        hosts: &Arc<dyn Hosts>,
+        node: Endpoint,
+        request: &Template,
+    ) -> Result<String, NoAnswer> {
+        let request = hosts.layout().render_escaped(request, node, escape);
+        let request = serde_json::from_str(&request).map_err(|_| {
+            NoAnswer::Broken("gets no request, since a parameter in it is not set".to_owned())
+        })?;
+
+        // If this call is cancelled, the client ends with it, and so does its late reply.
+        let idle = self.0.lock().remove(&node);
+        let is_new = idle.is_none();
+        let mut client = idle.unwrap_or_else(|| new_client(hosts, node));
+
+        // A fault since the last question may have ended the client, or its connection.
+        let mut reply = answer(&mut client, &request).await;
+        if !is_new && matches!(reply, Err(NoAnswer::Error(_) | NoAnswer::Gone(_))) {
+            reply = answer(&mut client, &request).await;
+        }
+
+        self.0.lock().insert(node, client);
+        reply
+    }
+}
+
+fn new_client(hosts: &Arc<dyn Hosts>, node: Endpoint) -> ClientProcess {
+    let mut source = source(hosts.layout(), node);
+    if let Source::Builtin(_, config) = &mut source {
+        config.options.primaries = None; // The question is about this node.
+    }
+    ClientProcess::new(hosts.clone(), source, None, node, Alarm::default())
+}
+
+async fn answer(
+    client: &mut ClientProcess,
+    request: &serde_json::Value,
+) -> Result<String, NoAnswer> {
+    match client.ask(request.clone()).await {
+        Ok(Some(reply)) if reply["type"] == "error" => Err(NoAnswer::Error(reply)),
+        Ok(Some(reply)) => Ok(reply.to_string()),
+        Ok(None) => Err(NoAnswer::Late),
+        Err(error @ ClientError::BadReply { .. }) => Err(NoAnswer::Broken(error.to_string())),
+        Err(error) => Err(NoAnswer::Gone(error.to_string())),
+    }
+}
+
+/// A text as a part of a JSON string.
+fn escape(text: &str) -> String {
+    let quoted = serde_json::Value::from(text).to_string();
+    quoted[1..quoted.len() - 1].to_owned()
+}
