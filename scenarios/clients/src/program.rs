@@ -26,7 +26,7 @@ const INDEFINITE: u32 = 0;
 const UNAVAILABLE: u32 = 11;
 
 /// Arguments of the command `client`.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Flags {
     /// The kind of server
     builtin: Builtin,
@@ -111,18 +111,22 @@ pub fn serve(flags: &Flags) -> io::Result<()> {
     // One thread waits for requests and keeps the connection alive: in virtual time, each switch
     // between threads is costly.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+
+    // Between two tasks the runtime switches without a system call, unlike to its main future.
+    let flags = flags.clone();
+    let serving = runtime.spawn(async move {
         let stdin = Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
         let mut lines = BufReader::new(stdin).lines();
         let mut client = None;
 
         while let Some(line) = lines.next_line().await? {
-            let reply = answer(flags, &mut client, &line).await;
+            let reply = answer(&flags, &mut client, &line).await;
             let reply = reply.unwrap_or_else(|why| error(MALFORMED, &why.to_string()));
             io::stdout().write_all(format!("{reply}\n").as_bytes())?;
         }
         Ok(())
-    })
+    });
+    runtime.block_on(serving)?
 }
 
 /// The reply to a line. `init` creates the client. An error means that the request is malformed.

@@ -18,6 +18,9 @@ use crate::host::{environment, user, visible};
 /// The last part of the path at which programs see the sandbox.
 const SANDBOX_NAME: &str = "run";
 
+/// The variable that tells `setup` that costly preparations pay off, since its result is cached.
+const VIRTUAL_TIME: &str = "SPLITBRAIN_VIRTUAL_TIME";
+
 /// Bytes that a node of the grader may keep in its `/tmp` and the like. They are in memory.
 const SANDBOXED_BYTES_MAX: u64 = 32 << 20;
 
@@ -127,6 +130,10 @@ impl View {
             environment.insert("HOME".to_owned(), layout.seen_dir(job.host).display().to_string());
             environment.insert("USER".to_owned(), account.name.clone());
             environment.insert("LOGNAME".to_owned(), account.name.clone());
+        }
+
+        if matches!(job.purpose, Purpose::Setup { .. }) {
+            environment.insert(VIRTUAL_TIME.to_owned(), "1".to_owned());
         }
 
         let mut command = Command::shell(&job.script);
