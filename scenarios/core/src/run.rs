@@ -18,6 +18,7 @@ mod ending;
 pub mod fit;
 mod progress;
 mod promises;
+mod quiet;
 pub mod repeat;
 pub mod result;
 pub mod runner;
@@ -135,6 +136,7 @@ impl Run {
             sessions.push(self.cluster.spawn(session, work).await);
         }
 
+        quiet::end_when_recovered(&scenario, &self.record, &faults).await;
         for session in sessions {
             session.await.expect("a session does not panic");
         }

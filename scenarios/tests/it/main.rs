@@ -18,6 +18,7 @@ mod losses;
 mod nodes;
 mod own_system;
 mod points;
+mod probes;
 mod program;
 mod project;
 mod reach;

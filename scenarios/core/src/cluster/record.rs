@@ -10,6 +10,8 @@ use std::time::Duration;
 use checker::{Event, EventKind, NodeEvent, NodeEventKind};
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
@@ -26,6 +28,8 @@ pub struct RunRecorder {
     /// Start of the workload. All recorded times are relative to there.
     origin: Duration,
     state: Mutex<State>,
+    /// It has no permits, and is closed if the workload ends before its duration.
+    early_end: Semaphore,
     /// What the sessions of the workload share.
     pub(crate) shared: Arc<Shared>,
 }
@@ -103,6 +107,7 @@ impl RunRecorder {
             origin: cluster.now(),
             cluster,
             state: Mutex::new(state),
+            early_end: Semaphore::new(0),
             shared: Arc::new(shared),
         };
 
@@ -130,6 +135,21 @@ impl RunRecorder {
     #[must_use]
     pub fn now(&self) -> Duration {
         self.cluster.now().saturating_sub(self.origin)
+    }
+
+    /// Ends the workload before its duration is over.
+    pub(crate) fn end_workload(&self) {
+        self.early_end.close();
+    }
+
+    /// Whether that has happened.
+    pub(crate) fn has_ended_early(&self) -> bool {
+        self.early_end.is_closed()
+    }
+
+    /// Sleeps for some time, but not beyond an early end of the workload.
+    pub(crate) async fn sleep_in_workload(&self, time: Duration) {
+        let _ = timeout(time, self.early_end.acquire()).await;
     }
 
     /// Records the invocation of an operation.

@@ -127,8 +127,8 @@ impl Session {
             }
             think += self.generator.pause(&mut self.rng);
 
-            sleep(think.min(end.saturating_sub(self.now()))).await;
-            if self.now() >= end {
+            self.record.sleep_in_workload(think.min(end.saturating_sub(self.now()))).await;
+            if self.now() >= end || self.record.has_ended_early() {
                 return;
             }
 

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use tokio::time::sleep;
-
 use super::targets::ResolvedTargets;
 use super::{FaultResult, Nemesis};
 use crate::cluster::{Endpoint, ResolvedFault};
@@ -27,7 +25,7 @@ impl Nemesis {
         self.note(Phase::Begin, index, targets);
         self.inject_all(index, faults).await;
 
-        sleep(self.time_left()).await;
+        self.record.sleep_in_workload(self.time_left()).await;
         self.note(Phase::Stays, index, targets);
         FaultResult::Fired
     }
