@@ -149,10 +149,8 @@ impl Call<'_> {
         assert!(!self.is_performed, "a thread at the exit of a call cannot make another");
         self.is_performed = true;
 
-        match self.tracee.resume(self.number, Resume::ToExit, self.cluster)? {
-            Stop::Exit => {}
-            Stop::Computing => return Err(Error::Loop.into()),
-            _ => return Err(Failure::Gone),
+        if self.tracee.resume(self.number, Resume::ToExit, self.cluster)? != Stop::Exit {
+            return Err(Failure::Gone);
         }
 
         // The kernel returns an error as its negated number.

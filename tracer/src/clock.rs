@@ -1,7 +1,8 @@
 //! The clock of a machine, as its programs read it. All times are nanoseconds.
 //!
 //! Each read of the clock returns some nanoseconds more than the last, and waits end on a coarser
-//! grid. So further reads, as for a line of a log, do not move later events.
+//! grid. So further reads, as for a line of a log, do not move later events. Only a thread that
+//! does nothing but read the clock gets a wider [`Stride`].
 //!
 //! The time of a machine never jumps, and all deadlines are given in it. Each clock of a program is
 //! that time plus an origin. A step of the wall clock moves its origin, and the deadlines that were
@@ -21,7 +22,7 @@ pub const UPTIME: u64 = 1000 * SECOND;
 /// Waits end at multiples of this.
 pub(crate) const GRID: u64 = 100 * MICROSECOND;
 
-/// Number of nanoseconds that a process can count up without a stop.
+/// The vDSO counts the time up until it would reach a multiple of this.
 pub(crate) const BLOCK: u64 = 64;
 
 /// A wait that is longer than ten years has no end.
@@ -43,13 +44,29 @@ pub(crate) fn due(deadline: u64) -> u64 {
     (deadline / GRID + 1) * GRID
 }
 
+/// The nanoseconds from one read of the clock to the next. Both are 1 modulo [`BLOCK`], so the last
+/// bits of the time also count the reads.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Stride {
+    Narrow = 1,
+    /// More than a microsecond, also for a clock that shows only whole ones.
+    Wide = 32 * BLOCK as isize + 1,
+}
+
+/// Reads of the clock that the vDSO answers without a stop. They are fewer than [`BLOCK`].
+#[derive(Clone, Copy)]
+pub(crate) struct Loan {
+    pub(crate) reads: u64,
+    pub(crate) stride: Stride,
+}
+
 /// The time of a machine, and how far its programs have counted it up by reading it.
 #[derive(Default)]
 pub(crate) struct Clock {
     now: u64,
     /// The latest time that a program may have read.
     seen: u64,
-    /// The process whose vDSO has the block that ends there.
+    /// The process whose vDSO has the loan that ends there.
     borrower: Option<Pid>,
     /// The sum of the steps of the wall clock.
     wall_offset: i64,
@@ -84,24 +101,24 @@ impl Clock {
     }
 
     /// Returns a time for a program, which is later than all that it has seen.
-    pub(crate) fn read(&mut self) -> u64 {
+    pub(crate) fn read(&mut self, stride: Stride) -> u64 {
         self.borrower = None;
-        self.seen += 1;
+        self.seen += stride as u64;
         self.seen
     }
 
-    /// Returns the start of a new block for the vDSO of a process, unless it has the last one.
-    pub(crate) fn lend(&mut self, process: Pid) -> Option<u64> {
+    /// Returns the start of a new loan for the vDSO of a process, unless it has the last one.
+    pub(crate) fn lend(&mut self, process: Pid, loan: Loan) -> Option<u64> {
         if self.borrower.replace(process) == Some(process) {
             return None;
         }
 
-        let first = self.seen.next_multiple_of(BLOCK);
-        self.seen = first + BLOCK - 1;
+        let first = self.seen.next_multiple_of(BLOCK) + (BLOCK - 1 - loan.reads);
+        self.seen = first + loan.reads * loan.stride as u64;
         Some(first)
     }
 
-    /// Forgets who has the last block, so that its vDSO is set again.
+    /// Forgets who has the last loan, so that its vDSO is set again.
     pub(crate) fn end_loan(&mut self) {
         self.borrower = None;
     }

@@ -1,6 +1,7 @@
 //! Reasons why a program cannot run in virtual time.
 
 use std::process::ExitStatus;
+use std::time::Duration;
 
 /// Reason why a program cannot continue. Each message continues a sentence that begins with the
 /// program's name.
@@ -32,8 +33,15 @@ pub enum Error {
         status: ExitStatus,
     },
     /// The program never blocks, so virtual time cannot advance.
-    #[error("is in a loop that never waits")]
-    Loop,
+    #[error("is in a loop that never waits: its thread `{thread}`, {location}, {kind}")]
+    Loop {
+        /// The name of the thread.
+        thread: String,
+        /// Its function and file, or else its address, with a preposition.
+        location: String,
+        /// What it does there.
+        kind: LoopKind,
+    },
     /// The program opens a TCP connection to an address that no machine has.
     #[error("connects to {0}, which is outside the run")]
     Outside(std::net::SocketAddr),
@@ -46,6 +54,26 @@ pub enum Error {
     /// The program has too many processes or threads.
     #[error("has started more than {0} {1}")]
     TooMany(usize, &'static str),
+}
+
+/// What a thread does in a loop that ends the run.
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+pub enum LoopKind {
+    /// It repeats exactly the same steps.
+    #[error("spins, and nothing ends the spin")]
+    Spins,
+    /// It spins with the instruction `pause`, but no two rounds are the same.
+    #[error("spins and counts its rounds, which no seed can repeat")]
+    Counts,
+    /// It has used this much processor time since its last stop.
+    #[error("has computed for {} s without input or output", .0.as_secs())]
+    Computes(Duration),
+    /// It makes calls that do not block.
+    #[error("makes one system call after another")]
+    Calls,
+    /// It causes signals, and makes no call.
+    #[error("causes one signal after another")]
+    Signals,
 }
 
 /// Names the call of an error of the operating system.

@@ -37,7 +37,7 @@
 //! | file | content |
 //! |---|---|
 //! | `probe.rs`, `tracer.rs` | what this machine allows; which program runs next |
-//! | `scheduler.rs` | which thread runs next, and what its stops mean |
+//! | `scheduler.rs` | which thread runs next, what its stops mean, and whether it spins |
 //! | `syscall/table.rs` | what happens at each system call. Start here to add one |
 //! | `syscall/` | the handlers |
 //! | `call.rs` | a call as its handler sees it |
@@ -49,7 +49,8 @@
 //! | `hook.rs` | how the caller follows a program, and stops it at a call |
 //! | `disk.rs`, `vdso.rs`, `clock.rs`, `interface.rs` | a machine's disk, clock and interfaces |
 //! | `files.rs`, `inodes.rs` | on whose disk a file is; the numbers and times that it shows |
-//! | `watchdog.rs` | threads that never reach their next call |
+//! | `watchdog.rs` | threads that do not reach their next call |
+//! | `symbol.rs`, `mapping.rs` | the function and the file at an address of a process |
 //! | `sys.rs`, `abi.rs` | `ptrace`, `wait` and the memory of a thread; the types of arguments |
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
@@ -70,8 +71,10 @@ mod inodes;
 mod interface;
 mod launch;
 mod log;
+mod mapping;
 mod probe;
 mod scheduler;
+mod symbol;
 mod sys;
 mod syscall;
 mod tracee;
@@ -83,7 +86,7 @@ pub use self::clock::{UPTIME, WALL};
 pub use self::command::Command;
 pub use self::config::{Config, Machine, User};
 pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Outside, Survival};
-pub use self::error::Error;
+pub use self::error::{Error, LoopKind};
 pub use self::footprint::{Access, Footprint};
 pub use self::hook::{Effect, Hook};
 pub use self::launch::{

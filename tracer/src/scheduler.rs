@@ -5,16 +5,20 @@
 //! of finding bugs" (ASPLOS 2010). Priorities are a hash of the seed, the time and the thread, not
 //! draws from a stream. So a further call, such as a debug print, changes no later choice.
 
+mod computation;
+mod instruction;
+mod trace;
+
 use nix::libc;
 use nix::sys::ptrace;
 
 use crate::clock::{self, Clock, UPTIME};
 use crate::cluster::{Cluster, Recipient};
-use crate::error::Error;
-use crate::sys::{self, Resume, Status, Stop};
+use crate::error::{Error, LoopKind};
+use crate::sys::{self, Status, Stop};
 use crate::syscall;
 use crate::tracee::Tracee;
-use crate::tracee::busy_wait::{self, BusyWait, State};
+use crate::tracee::clock_reads::Source;
 use crate::tracee::thread::{Attempt, Event, Number, OnSignal, Thread, Wait, WakeReason};
 use crate::tracee::timer::SignalTimer;
 
@@ -36,19 +40,6 @@ pub(crate) enum RunState {
     Busy,
     /// Its hook has halted it.
     Halted,
-}
-
-/// The stop after a single step.
-const STEPPED: Stop = Stop::Signal(libc::SIGTRAP);
-
-/// What came of another round of a spinning thread.
-enum Repetition {
-    /// It is where it was, and still waits.
-    Same,
-    /// It is not in the loop.
-    Left,
-    /// A signal has come.
-    Stopped(Stop),
 }
 
 pub(crate) struct Scheduler<'a> {
@@ -224,7 +215,7 @@ impl Scheduler<'_> {
                 }
                 // It has a signal again and again, without any call.
                 if *self.stops >= last_stop + 10 * STOPS_MAX {
-                    return Err(Error::Loop);
+                    return Err(thread.in_loop(None, LoopKind::Signals));
                 }
             }
 
@@ -244,19 +235,10 @@ impl Scheduler<'_> {
         self.lend_time(number);
         *self.stops += 1;
 
-        let stop = match self.repeat_round(number)? {
-            Repetition::Same => return self.pause_spinning(number),
-            Repetition::Stopped(stop) => stop,
-            Repetition::Left => {
-                let signal = std::mem::take(&mut self.tracee.thread(number).signal);
-                self.tracee.resume(number, Resume::With(signal), self.cluster)?
-            }
-        };
-
+        let Some(stop) = self.compute(number)? else { return Ok(()) };
         match stop {
             Stop::Entry => {
                 let thread = self.tracee.thread(number);
-                thread.busy_wait = None;
                 thread.attempt = ptrace::getregs(thread.pid).ok().map(Attempt::new);
             }
             Stop::Exec => self.tracee.on_exec(number, self.cluster),
@@ -270,90 +252,26 @@ impl Scheduler<'_> {
             }
             Stop::Signal(signal) if sys::TERMINAL_STOPS.contains(&signal) => {}
             Stop::Signal(signal) => self.tracee.thread(number).signal = signal,
-            // It may be waiting for another thread.
-            Stop::Computing if self.tracee.has_siblings(number) => {
-                self.find_cycle(number)?;
-                self.pause_spinning(number)?;
-            }
-            Stop::Computing => return Err(Error::Loop),
-            Stop::Exit | Stop::Born | Stop::Ended(_) => {}
+            Stop::Exit | Stop::Born | Stop::Computing | Stop::Ended(_) => {}
         }
-        Ok(())
-    }
-
-    /// Finds the cycle of a thread that the watchdog has interrupted, and lets it finish a round.
-    fn find_cycle(&mut self, number: Number) -> Result<(), Error> {
-        let trace = self.trace(number, busy_wait::STEPS_WATCHED)?;
-        let round = busy_wait::find_round(&trace).ok_or(Error::Loop)?;
-        self.trace(number, round.steps_left)?;
-
-        let now = self.clock().now();
-        let thread = self.tracee.thread(number);
-        let since = thread.busy_wait.as_ref().map_or(now, |earlier| earlier.since);
-        thread.busy_wait = Some(BusyWait { since, cycle: round.states.to_vec() });
-        Ok(())
-    }
-
-    /// The states of a thread after each of its next instructions.
-    fn trace(&mut self, number: Number, steps: usize) -> Result<Vec<State>, Error> {
-        let pid = self.tracee.thread(number).pid;
-        let mut states = Vec::with_capacity(steps);
-
-        for _ in 0..steps {
-            // A thread that reaches a call was not spinning, and has computed for too long.
-            if self.tracee.resume(number, Resume::Step, self.cluster)? != STEPPED {
-                return Err(Error::Loop);
-            }
-            states.push(busy_wait::state_of(pid).ok_or(Error::Loop)?);
-        }
-        Ok(states)
-    }
-
-    /// Lets a thread that was spinning try another round, in single steps.
-    fn repeat_round(&mut self, number: Number) -> Result<Repetition, Error> {
-        let thread = self.tracee.thread(number);
-        let pid = thread.pid;
-        let Some(spinning) = thread.busy_wait.as_mut().filter(|wait| !wait.cycle.is_empty()) else {
-            return Ok(Repetition::Left);
-        };
-        let since = spinning.since;
-        let cycle = std::mem::take(&mut spinning.cycle);
-
-        for &expected in &cycle {
-            let stop = self.tracee.resume(number, Resume::Step, self.cluster)?;
-            if stop != STEPPED {
-                return Ok(Repetition::Stopped(stop));
-            }
-            if busy_wait::state_of(pid) != Some(expected) {
-                return Ok(Repetition::Left);
-            }
-        }
-
-        self.tracee.thread(number).busy_wait = Some(BusyWait { since, cycle });
-        Ok(Repetition::Same)
-    }
-
-    /// Takes the turn from a thread that spins.
-    fn pause_spinning(&mut self, number: Number) -> Result<(), Error> {
-        let now = self.clock().now();
-        let thread = self.tracee.thread(number);
-        let spinning = thread.busy_wait.as_ref().expect("it has a cycle");
-        thread.wait = Some(Wait::delay(spinning.next_turn(now).ok_or(Error::Loop)?));
         Ok(())
     }
 
     /// Gives the vDSO of a thread the present time.
     fn lend_time(&mut self, number: Number) {
-        let thread = &self.tracee.threads[&number];
+        let thread = self.tracee.threads.get_mut(&number).expect("the thread lives");
         let process = self.tracee.processes.get_mut(&thread.process).expect("the process lives");
         let clock = &mut self.cluster.machines[self.tracee.machine].time;
 
         // If time always jumped after an even number of reads, a loop that compares two reads might
         // never see it move.
-        if let Some(first) = clock.lend(process.pid)
+        let mut loan = thread.clock_reads.resume();
+        loan.reads -= thread.spin.waits % 2;
+
+        if let Some(first) = clock.lend(process.pid, loan)
             && let Some(vdso) = &mut process.vdso
         {
-            let _ = vdso.set_time(thread.pid, first + thread.spin.waits % 2, clock.wall_origin());
+            let _ = vdso.set_time(thread.pid, first, loan.stride, clock.wall_origin());
         }
     }
 
@@ -375,10 +293,10 @@ impl Scheduler<'_> {
             _ => return false,
         }
 
-        let counter = UPTIME + clock.read();
+        let counter = UPTIME + thread.clock_reads.read(clock, Source::Counter);
         registers.rax = counter & 0xffff_ffff;
         registers.rdx = counter >> 32;
-        thread.wait = thread.spin.count_query(clock.now()).map(Wait::delay);
+        thread.wait = thread.wait_after_reading(clock);
         ptrace::setregs(thread.pid, registers).is_ok()
     }
 }

@@ -3,6 +3,8 @@
 //! A thread can be killed at any time. Operations on it then have no effect, and the next `wait`
 //! reports its end. So most functions here return no error.
 
+mod inspect;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,6 +24,10 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::process::{PidfdFlags, WaitOptions, pidfd_open};
 
+pub(crate) use self::inspect::{
+    ProcessorTime, extended_registers, general_registers, interrupt, is_interrupted,
+    set_signal_mask, signal_mask,
+};
 use crate::abi::{Ptr, SignalSet};
 use crate::error::{Error, failed};
 
@@ -29,6 +35,9 @@ pub(crate) type Registers = libc::user_regs_struct;
 
 /// The number that makes the kernel skip a call.
 pub(crate) const NO_CALL: u64 = u64::MAX;
+
+/// Length of the instruction `syscall`.
+const SYSCALL_BYTES: u64 = 2;
 
 /// The signals with which a terminal stops a process. Without one, the kernel drops them, too.
 pub(crate) const TERMINAL_STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
@@ -48,7 +57,7 @@ pub(crate) enum Stop {
     Born,
     /// It is about to receive a signal.
     Signal(i32),
-    /// The watchdog has interrupted it, because it has made no call for too long. It can go on.
+    /// The watchdog has interrupted it, because it has made no call for a while. It can go on.
     Computing,
     /// It is gone.
     Ended(ExitStatus),
@@ -102,12 +111,11 @@ pub(crate) fn kill(process: Pid, signal: i32) {
     unsafe { libc::kill(process.as_raw(), signal) };
 }
 
-/// Makes a running thread stop, with a signal that it cannot block.
-#[expect(unsafe_code)]
-pub(crate) fn interrupt(thread: Pid) {
-    let thread = i64::from(thread.as_raw());
-    // SAFETY: The call takes only numbers.
-    unsafe { libc::syscall(libc::SYS_tkill, thread, i64::from(libc::SIGSTOP)) };
+/// Moves a thread back to the instruction `syscall`, at whose entry it had these registers.
+pub(crate) fn rewind(thread: Pid, mut registers: Registers) -> Result<(), Errno> {
+    registers.rip -= SYSCALL_BYTES;
+    registers.rax = std::mem::replace(&mut registers.orig_rax, NO_CALL);
+    ptrace::setregs(thread, registers)
 }
 
 /// Sends a signal to a process, or to one of its threads, with a negative `si_code` and a value.

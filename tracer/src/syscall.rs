@@ -44,9 +44,6 @@ use crate::tracee::thread::{Attempt, Event, Number, OnSignal, Wait, WakeReason};
 const ERESTARTSYS: i64 = 512;
 const ERESTARTNOHAND: i64 = 514;
 
-/// Length of the instruction `syscall`.
-const INSTRUCTION_BYTES: u64 = 2;
-
 /// The rule of each call, by its number.
 static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| {
     let numbers = 0..=Sysno::last().id() as usize;
@@ -182,30 +179,21 @@ fn block(mut call: Call, wait: Wait) -> Result<(), Failure> {
 
 /// Lets a thread that stands at the exit of its call make the call again.
 fn return_to_entry(call: &mut Call) -> Result<(), Failure> {
-    rewind(call)?;
+    sys::rewind(call.pid, call.attempt.registers)?;
     loop {
         match call.tracee.resume(call.number, Resume::With(0), call.cluster)? {
             Stop::Entry => return Ok(()),
-            Stop::Computing => return Err(Error::Loop.into()),
             Stop::Ended(_) => return Err(Failure::Gone),
             _ => {} // Only signals that it ignores are pending.
         }
     }
 }
 
-/// Moves a thread back to its instruction `syscall`.
-fn rewind(call: &Call) -> Result<(), Errno> {
-    let mut registers = call.attempt.registers;
-    registers.rip -= INSTRUCTION_BYTES;
-    registers.rax = std::mem::replace(&mut registers.orig_rax, sys::NO_CALL);
-    ptrace::setregs(call.pid, registers)
-}
-
 /// Ends a blocked call for a pending signal, as the kernel would.
 fn interrupt(mut call: Call, wait: &Wait) -> Result<(), Failure> {
     let result = match wait.on_signal {
         // The thread cannot return to the entry without running the handler.
-        OnSignal::Defer => return Ok(rewind(&call)?),
+        OnSignal::Defer => return Ok(sys::rewind(call.pid, call.attempt.registers)?),
         _ if call.attempt.progress > 0 => call.attempt.progress as i64,
         OnSignal::Restart => -ERESTARTSYS,
         OnSignal::Fail => -ERESTARTNOHAND,

@@ -1,7 +1,9 @@
 //! A tracee: the process of a program with all its descendants, from their creation to their end.
 
 pub(crate) mod aio;
+pub(crate) mod backoff;
 pub(crate) mod busy_wait;
+pub(crate) mod clock_reads;
 pub(crate) mod denial;
 pub(crate) mod descriptor;
 mod exec;
@@ -178,11 +180,18 @@ impl Tracee {
     ) -> Result<Stop, Error> {
         let Thread { pid, process, last_call, .. } = *self.thread(number);
 
-        cluster.watchdog.arm(pid);
+        cluster.watchdog.arm(self.processes[&process].pid, pid, matches!(how, Resume::With(_)));
         sys::resume(pid, how);
         let stop = self.wait_for(number, cluster);
-        if let Some(forced) = cluster.watchdog.disarm()? {
-            return Ok(forced);
+
+        // An interrupt that comes too late would disturb the call, so the thread takes it first.
+        // After any other stop it does no harm, and is the next stop.
+        if cluster.watchdog.disarm()? && matches!(stop, Ok(Stop::Entry)) {
+            let _ = ptrace::getregs(pid).and_then(|registers| sys::rewind(pid, registers));
+            return self.resume(number, Resume::With(0), cluster);
+        }
+        if matches!(stop, Ok(Stop::Signal(libc::SIGSTOP))) && sys::is_interrupted(pid) {
+            return Ok(Stop::Computing);
         }
 
         // Only `exit` ends a single thread. Any other end takes the whole process along.
@@ -193,7 +202,7 @@ impl Tracee {
     }
 
     /// Whether a thread lives, and its process has other threads.
-    pub(crate) fn has_siblings(&self, number: Number) -> bool {
+    fn has_siblings(&self, number: Number) -> bool {
         let Some(thread) = self.threads.get(&number) else { return false };
         self.threads
             .values()

@@ -10,7 +10,6 @@ use std::time::Duration;
 use nix::libc;
 use world::{Flow, Network};
 
-use crate::abi::MILLISECOND;
 use crate::capture::Capture;
 use crate::cluster::{Cluster, Notice, PassedSockets};
 use crate::command::Command;
@@ -21,15 +20,12 @@ use crate::footprint::Footprint;
 use crate::launch::{Isolation, Launcher, seen_directory};
 use crate::log::Log;
 use crate::scheduler::{RunState, Scheduler};
+use crate::tracee::backoff::Backoff;
 use crate::tracee::denial::is_own_failure;
 use crate::tracee::thread::Thread;
 use crate::tracee::{Streams, Tracee};
 use crate::watchdog::Watchdog;
 use crate::{sys, syscall};
-
-/// Number of times in a row that a program may be busy without reading input. It continues a
-/// millisecond later, and twice as late after each further time.
-const BUSY_MAX: u32 = 12;
 
 /// Names a program of a [`Tracer`]: a process with all its descendants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,8 +70,8 @@ struct Job {
     stops: u32,
     /// Number of its emulated calls in all steps.
     calls: u64,
-    /// Number of times in a row that it was busy. Meanwhile it runs only at its deadline.
-    busy: u32,
+    /// Its pauses, while it is busy. Meanwhile it runs only at its deadline.
+    busy: Option<Backoff>,
 }
 
 impl Job {
@@ -84,7 +80,7 @@ impl Job {
     }
 
     fn is_listening(&self) -> bool {
-        self.may_run() && self.busy == 0
+        self.may_run() && self.busy.is_none()
     }
 
     fn is_due(&self, cluster: &Cluster) -> bool {
@@ -94,7 +90,7 @@ impl Job {
     }
 
     fn run(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
-        let input_before = if self.busy > 0 { self.input() } else { 0 };
+        let input_before = if self.busy.is_some() { self.input() } else { 0 };
         self.has_events = false;
 
         let scheduler = Scheduler { tracee: &mut self.tracee, cluster, stops: &mut self.stops };
@@ -103,7 +99,7 @@ impl Job {
             RunState::Halted => self.has_events = true,
             RunState::Busy => return self.back_off(input_before, cluster),
         }
-        self.busy = 0;
+        self.busy = None;
         Ok(())
     }
 
@@ -115,13 +111,13 @@ impl Job {
     /// Lets time pass for a program that is busy.
     fn back_off(&mut self, input_before: u64, cluster: &Cluster) -> Result<(), Error> {
         // A program that works through its input is not in a loop.
-        self.busy = if self.input() < input_before { 1 } else { self.busy + 1 };
-        if self.busy > BUSY_MAX {
-            return Err(Error::Loop);
+        if self.input() < input_before {
+            self.busy = None;
         }
 
+        let pause = self.busy.get_or_insert_default().next_pause(&self.tracee)?;
         let now = cluster.machines[self.tracee.machine].time.now();
-        self.deadline = Some(now + (MILLISECOND << (self.busy - 1)));
+        self.deadline = Some(now + pause);
         Ok(())
     }
 }
@@ -185,7 +181,7 @@ impl Tracer {
             deadline: None,
             stops: 0,
             calls: 0,
-            busy: 0,
+            busy: None,
         };
         self.jobs.insert(TraceeId(self.spawned), job);
         Ok(TraceeId(self.spawned))
@@ -305,7 +301,7 @@ impl Tracer {
             if id != sender
                 && is_in_reach(job)
                 && !job.is_paused
-                && job.busy == 0
+                && job.busy.is_none()
                 && !job.has_events
             {
                 let watches = job.tracee.threads.values().flat_map(Thread::watches);

@@ -15,10 +15,10 @@ use std::mem::offset_of;
 use nix::errno::Errno;
 use nix::unistd::Pid;
 
-use self::code::Variables;
+use self::code::{Variables, WIDE_BIT};
 use self::image::Image;
 use crate::abi::Ptr;
-use crate::clock::WALL;
+use crate::clock::{Stride, WALL};
 use crate::sys;
 
 /// The vDSO of one process.
@@ -37,11 +37,12 @@ impl Vdso {
         Ok(Self { address, variables })
     }
 
-    /// Sets the time from which it counts, and what the wall clock shows at time zero.
+    /// Sets the time from which it counts, its stride, and what the wall clock shows at time zero.
     pub(crate) fn set_time(
         &mut self,
         thread: Pid,
         time: u64,
+        stride: Stride,
         wall_origin: u64,
     ) -> Result<(), Errno> {
         if self.variables.wall_origin != wall_origin {
@@ -49,6 +50,13 @@ impl Vdso {
             let address = self.address + offset_of!(Image, text.variables) as u64;
             sys::write_code(thread, address, bytemuck::bytes_of(&self.variables))?;
         }
-        sys::write(thread, Ptr::new(self.variables.counter), &[time])
+
+        let word = time | (u64::from(stride == Stride::Wide) << WIDE_BIT);
+        sys::write(thread, self.counter(), &[word])
+    }
+
+    /// The word that it counts up.
+    pub(crate) fn counter(self) -> Ptr<u64> {
+        Ptr::new(self.variables.counter)
     }
 }

@@ -1,8 +1,7 @@
-//! Stops a thread that has its turn and never reaches a system call of the filter.
+//! Stops a thread that has its turn and does not reach a system call of the filter.
 //!
 //! It counts processor time and its own ticks, so a busy or suspended machine raises no alarm.
 
-use std::sync::atomic::{AtomicI32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
@@ -11,24 +10,34 @@ use parking_lot::Mutex;
 use syscalls::Sysno;
 
 use crate::error::Error;
-use crate::sys::{self, Stop};
+use crate::sys::{self, ProcessorTime};
 
-const TICK: Duration = Duration::from_millis(100);
+/// A spin costs one or two ticks. Most kernels count processor time no more often.
+const TICK: Duration = Duration::from_millis(4);
 
-/// Processor time between two calls after which a thread is in a loop, in hundredths of a second.
-const COMPUTING_MAX: u64 = 300;
+/// Number of ticks between two checks whether a thread sleeps in the kernel.
+const TICKS_PER_CHECK: u32 = 25;
 
-/// Number of ticks after which a thread that sleeps in the kernel will not return.
+/// Number of such checks after which it will not return.
 const ASLEEP_MAX: u32 = 20;
 
-/// The turns of the threads of one tracer.
+/// Watches the threads of one tracer.
 #[derive(Default)]
 pub(crate) struct Watchdog {
-    /// The thread that runs, or 0.
-    thread: AtomicI32,
-    turns: AtomicU64,
-    /// Set before the thread gets the signal.
-    alarm: Mutex<Option<Alarm>>,
+    /// Signals are sent under this lock, so none comes after [`disarm`](Self::disarm).
+    running: Mutex<Option<Running>>,
+}
+
+/// A thread on its way to its next stop.
+struct Running {
+    process: Pid,
+    thread: Pid,
+    may_interrupt: bool,
+    /// The user time of its process at the first tick. No other thread adds to it.
+    user_time: Option<Duration>,
+    ticks: u32,
+    asleep: u32,
+    alarm: Option<Alarm>,
 }
 
 enum Alarm {
@@ -37,16 +46,7 @@ enum Alarm {
     Sleeps(&'static str),
 }
 
-/// What the watchdog has seen of the present turn.
-#[derive(Default)]
-struct Observation {
-    turns: u64,
-    /// The processor time of the thread at the first look.
-    computed: Option<u64>,
-    asleep: u32,
-}
-
-static WATCHDOGS: Mutex<Vec<(Weak<Watchdog>, Observation)>> = Mutex::new(Vec::new());
+static WATCHDOGS: Mutex<Vec<Weak<Watchdog>>> = Mutex::new(Vec::new());
 
 /// Starts the thread that serves all watchdogs, unless it runs.
 #[expect(clippy::disallowed_methods, reason = "it watches real time")]
@@ -54,9 +54,9 @@ pub(crate) fn start() {
     static START: Once = Once::new();
     let watch = || loop {
         std::thread::sleep(TICK);
-        WATCHDOGS.lock().retain_mut(|(watchdog, seen)| {
-            watchdog.upgrade().inspect(|watchdog| watchdog.inspect(seen)).is_some()
-        });
+        WATCHDOGS
+            .lock()
+            .retain(|weak| weak.upgrade().inspect(|watchdog| watchdog.tick()).is_some());
     };
     START.call_once(|| drop(std::thread::spawn(watch)));
 }
@@ -64,60 +64,80 @@ pub(crate) fn start() {
 impl Watchdog {
     pub(crate) fn new() -> Arc<Self> {
         let watchdog = Arc::default();
-        WATCHDOGS.lock().push((Arc::downgrade(&watchdog), Observation::default()));
+        WATCHDOGS.lock().push(Arc::downgrade(&watchdog));
         watchdog
     }
 
     /// Begins to watch a thread.
-    pub(crate) fn arm(&self, thread: Pid) {
-        self.turns.fetch_add(1, Relaxed);
-        self.thread.store(thread.as_raw(), Relaxed);
+    pub(crate) fn arm(&self, process: Pid, thread: Pid, may_interrupt: bool) {
+        *self.running.lock() = Some(Running {
+            process,
+            thread,
+            may_interrupt,
+            user_time: None,
+            ticks: 0,
+            asleep: 0,
+            alarm: None,
+        });
     }
 
-    /// Ends the watch. Returns the stop that the watchdog has forced, if any.
+    /// Ends the watch. Returns whether the thread was sent an [interrupt](sys::interrupt). It may
+    /// have come to another stop first.
     ///
     /// # Errors
     /// If the thread was killed, because it sleeps in the kernel.
-    pub(crate) fn disarm(&self) -> Result<Option<Stop>, Error> {
-        self.thread.store(0, Relaxed);
-        match self.alarm.lock().take() {
-            None => Ok(None),
-            Some(Alarm::Computes) => Ok(Some(Stop::Computing)),
+    pub(crate) fn disarm(&self) -> Result<bool, Error> {
+        match self.running.lock().take().and_then(|running| running.alarm) {
+            None => Ok(false),
+            Some(Alarm::Computes) => Ok(true),
             Some(Alarm::Sleeps(call)) => {
                 Err(Error::Unsupported(format!("waits in the system call {call}")))
             }
         }
     }
 
-    fn inspect(&self, seen: &mut Observation) {
-        let thread = self.thread.load(Relaxed);
-        let turns = self.turns.load(Relaxed);
-        if thread == 0 || turns != seen.turns {
-            *seen = Observation { turns, ..Observation::default() };
-            return;
+    fn tick(&self) {
+        if let Some(running) = &mut *self.running.lock()
+            && running.alarm.is_none()
+        {
+            running.alarm = running.interrupt_if_computing().or_else(|| running.kill_if_asleep());
+        }
+    }
+}
+
+impl Running {
+    fn interrupt_if_computing(&mut self) -> Option<Alarm> {
+        // The thread may have resumed in a call that a signal would cut short. User time shows that
+        // this call is over.
+        let user_time = self.may_interrupt.then(|| ProcessorTime::User.of(self.process))?;
+        if user_time <= *self.user_time.get_or_insert(user_time) {
+            return None;
         }
 
-        // After the name, `stat` has the state, and from the twelfth field on two processor times.
-        let read = |name| {
-            std::fs::read_to_string(format!("/proc/{thread}/task/{thread}/{name}"))
-                .unwrap_or_default()
-        };
-        let stat = read("stat");
-        let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
-        let computed: u64 =
-            fields.iter().skip(11).take(2).flat_map(|time| time.parse::<u64>()).sum();
-        seen.asleep = if fields.first() == Some(&"S") { seen.asleep + 1 } else { 0 };
+        sys::interrupt(self.process, self.thread);
+        Some(Alarm::Computes)
+    }
 
-        if computed >= *seen.computed.get_or_insert(computed) + COMPUTING_MAX {
-            *self.alarm.lock() = Some(Alarm::Computes);
-            sys::interrupt(Pid::from_raw(thread));
-            // On a busy machine the next tick may come before the tracer has seen the stop.
-            seen.computed = None;
-        } else if seen.asleep >= ASLEEP_MAX {
-            let call = read("syscall");
-            let call = call.split(' ').next().and_then(|number| Sysno::new(number.parse().ok()?));
-            *self.alarm.lock() = Some(Alarm::Sleeps(call.map_or("(unknown)", |call| call.name())));
-            sys::kill(Pid::from_raw(thread), nix::libc::SIGKILL);
+    fn kill_if_asleep(&mut self) -> Option<Alarm> {
+        self.ticks += 1;
+        if !self.ticks.is_multiple_of(TICKS_PER_CHECK) {
+            return None;
         }
+
+        let directory = format!("/proc/{}/task/{}", self.process, self.thread);
+        let read =
+            |name| std::fs::read_to_string(format!("{directory}/{name}")).unwrap_or_default();
+
+        // In `stat`, the state follows the name.
+        let sleeps = read("stat").rsplit(')').next().is_some_and(|rest| rest.starts_with(" S"));
+        self.asleep = if sleeps { self.asleep + 1 } else { 0 };
+        if self.asleep < ASLEEP_MAX {
+            return None;
+        }
+
+        let call = read("syscall");
+        let call = call.split(' ').next().and_then(|number| Sysno::new(number.parse().ok()?));
+        sys::kill(self.thread, nix::libc::SIGKILL);
+        Some(Alarm::Sleeps(call.map_or("(unknown)", |call| call.name())))
     }
 }

@@ -10,14 +10,12 @@
 //! | `write.rs`, `sync.rs` | changes of the content, and their durability |
 //! | `aio.rs` | the same through Linux AIO |
 //! | `status.rs`, `list.rs` | `stat`, `statfs` and times; the entries of directories |
-//! | `mapping.rs` | the shared mappings of a process |
 //! | `lock.rs` | locks, of which each machine has its own |
 //! | `outside.rs` | changes that no disk follows |
 
 mod aio;
 mod list;
 mod lock;
-mod mapping;
 mod name;
 mod open;
 mod outside;

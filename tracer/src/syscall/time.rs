@@ -5,6 +5,7 @@ use nix::libc::{self, clockid_t};
 use crate::abi::{MILLISECOND, Ptr, SECOND, TimeSpec, TimeVal};
 use crate::call::{Call, Handled, Outcome};
 use crate::clock::{GRID, UPTIME, is_wall};
+use crate::tracee::clock_reads::Source;
 use crate::tracee::thread::{Event, OnSignal, Wait, WakeReason};
 
 /// Minimum length of a sleep. Go's runtime would otherwise wake every 20 microseconds.
@@ -17,28 +18,43 @@ const TICK: u64 = 10 * MILLISECOND;
 pub(super) type Usage = [u64; 18];
 
 pub(super) fn clock_gettime(call: &mut Call, clock: clockid_t, time: Ptr<TimeSpec>) -> Handled {
-    let now = call.clock().origin(clock) + call.machine().time.read();
+    let now = call.clock().origin(clock) + read_clock(call);
     call.write(time, TimeSpec::from_nanos(now))?;
-    call.answer(0)
+    answer(call, 0)
 }
 
 pub(super) fn gettimeofday(call: &mut Call, time: Ptr<TimeVal>, zone: Ptr<u64>) -> Handled {
-    let now = call.clock().wall_origin() + call.machine().time.read();
+    let now = call.clock().wall_origin() + read_clock(call);
     call.write_unless_null(time, TimeVal::from_nanos(now))?;
     call.write_unless_null(zone, 0)?;
-    call.answer(0)
+    answer(call, 0)
 }
 
 pub(super) fn time(call: &mut Call, copy: Ptr<u64>) -> Handled {
-    let seconds = (call.clock().wall_origin() + call.machine().time.read()) / SECOND;
+    let seconds = (call.clock().wall_origin() + read_clock(call)) / SECOND;
     call.write_unless_null(copy, seconds)?;
-    call.answer(seconds.cast_signed())
+    answer(call, seconds.cast_signed())
 }
 
 pub(super) fn times(call: &mut Call, times: Ptr<[u64; 4]>) -> Handled {
-    let ticks = (UPTIME + call.machine().time.read()) / TICK;
+    let ticks = (UPTIME + read_clock(call)) / TICK;
     call.write_unless_null(times, [0; 4])?;
-    call.answer(ticks.cast_signed())
+    answer(call, ticks.cast_signed())
+}
+
+/// Reads the time of the caller's machine.
+fn read_clock(call: &mut Call) -> u64 {
+    let clock = &mut call.cluster.machines[call.tracee.machine].time;
+    call.tracee.thread(call.number).clock_reads.read(clock, Source::Call)
+}
+
+/// Returns the result of a call that has read the clock.
+fn answer(call: &mut Call, result: i64) -> Handled {
+    let clock = &call.cluster.machines[call.tracee.machine].time;
+    Ok(match call.tracee.thread(call.number).wait_after_reading(clock) {
+        Some(wait) => Outcome::ReturnAfter(result, wait),
+        None => Outcome::Return(result),
+    })
 }
 
 pub(super) fn getrusage(call: &mut Call, _who: i32, usage: Ptr<Usage>) -> Handled {

@@ -1,95 +1,62 @@
-//! Recognizes a thread that waits for another one by spinning, without any system call.
+//! A thread that waits by spinning, without any system call.
 //!
-//! Only one thread runs at a time, so such a thread would keep its turn for ever. The watchdog
-//! interrupts it, but at an instruction that depends on real time. Since nobody else changes its
-//! memory, its registers go through the same cycle of states again and again. Single steps reveal
-//! that cycle, and bring the thread to a place in it that is the same in every run. There it loses
-//! its turn.
-//!
-//! A loop that counts its rounds has no cycle. It cannot be told from an endless computation.
+//! Its loop would do the same for as long as the memory that it uses stays the same. So the thread
+//! does not run meanwhile, and the tracer polls that memory in its place.
 
-use nix::sys::ptrace;
+use std::collections::BTreeMap;
+
 use nix::unistd::Pid;
 
-use crate::sys::Registers;
+use crate::abi::{MILLISECOND, SECOND};
+use crate::clock::GRID;
+use crate::sys;
 
-/// Number of instructions that are watched. A cycle must fit into them twice.
-pub(crate) const STEPS_WATCHED: usize = 40_000;
+/// The longest time between two polls of the memory.
+const PAUSE_MAX: u64 = 10 * MILLISECOND;
 
-/// The shortest pause of a spinning thread, in nanoseconds.
-const PAUSE_MIN: u64 = 100_000;
+/// Time after which a thread whose memory has not changed counts as stuck.
+const SPINNING_MAX: u64 = 10 * SECOND;
 
-/// Time after which a spinning thread counts as stuck, in nanoseconds.
-const SPINNING_MAX: u64 = 10_000_000_000;
+/// Bytes of memory that an instruction uses.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Operand {
+    pub(crate) address: u64,
+    pub(crate) length: usize,
+}
 
-/// The instruction pointer and the general registers.
-pub(crate) type State = [u64; 17];
+impl Operand {
+    /// Its content, as far as that can be read.
+    pub(crate) fn read(self, thread: Pid) -> Vec<u8> {
+        let mut bytes = vec![0; self.length];
+        let readable = sys::read_bytes(thread, self.address, &mut bytes);
+        bytes.truncate(readable);
+        bytes
+    }
+}
 
-/// A thread's spinning since its last system call.
+/// The spin of a thread.
 pub(crate) struct BusyWait {
     /// When it began, on the clock of the machine.
     pub(crate) since: u64,
-    /// The states after each of its next instructions, for one round. Empty outside the loop.
-    pub(crate) cycle: Vec<State>,
+    /// The memory that its loop uses, as the thread has left it.
+    pub(crate) memory: BTreeMap<Operand, Vec<u8>>,
+    /// Whether the loop makes calls that the filter passes. Only the thread can poll their results.
+    pub(crate) asks_kernel: bool,
+    /// An address in the function that has the loop.
+    pub(crate) address: u64,
 }
 
 impl BusyWait {
-    /// When the thread gets its next turn, or `None` if it has spun for too long. The pauses grow,
-    /// because a round in single steps is expensive.
-    pub(crate) fn next_turn(&self, now: u64) -> Option<u64> {
+    pub(crate) fn has_changed(&self, thread: Pid) -> bool {
+        self.memory.iter().any(|(operand, content)| operand.read(thread) != *content)
+    }
+
+    /// The deadline of the next poll, or `None` if the thread has spun for too long.
+    pub(crate) fn next_poll(&self, now: u64) -> Option<u64> {
         let spun = now.saturating_sub(self.since);
-        (spun < SPINNING_MAX).then(|| now + PAUSE_MIN.max(spun / 2))
-    }
-}
 
-/// The state of a stopped thread, unless it was killed.
-pub(crate) fn state_of(thread: Pid) -> Option<State> {
-    let registers = ptrace::getregs(thread).ok()?;
-    let Registers { rip, rax, rbx, rcx, rdx, rsi, rdi, rbp, rsp, .. } = registers;
-    let Registers { r8, r9, r10, r11, r12, r13, r14, r15, .. } = registers;
-    Some([rip, rax, rbx, rcx, rdx, rsi, rdi, rbp, rsp, r8, r9, r10, r11, r12, r13, r14, r15])
-}
-
-/// One round of a loop.
-pub(crate) struct Round<'a> {
-    /// Its states, in the least of their rotations. That does not depend on where the trace began.
-    pub(crate) states: &'a [State],
-    /// Number of steps from the end of the trace to the end of a round.
-    pub(crate) steps_left: usize,
-}
-
-/// The round that a trace of states repeats at least twice, if there is one.
-pub(crate) fn find_round(trace: &[State]) -> Option<Round<'_>> {
-    let period = (1..=trace.len() / 2).find(|&period| trace.starts_with(&trace[period..]))?;
-    let start = (0..period).min_by_key(|&start| &trace[start..start + period])?;
-
-    let steps_done = trace.len() - start;
-    let steps_left = steps_done.next_multiple_of(period) - steps_done;
-    Some(Round { states: &trace[start..start + period], steps_left })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn thread_ends_at_the_same_place_wherever_it_was_interrupted() {
-        let states = [3, 1, 4, 1, 2].map(|number| [number; 17]);
-
-        for interrupted_at in 0..states.len() {
-            let mut thread = states.into_iter().cycle().skip(interrupted_at);
-            let trace: Vec<State> = thread.by_ref().take(13).collect();
-            let round = find_round(&trace).unwrap();
-
-            let next: Vec<State> = thread.skip(round.steps_left).take(states.len()).collect();
-            assert_eq!(next, round.states);
-            assert_eq!(next, [1, 2, 3, 1, 4].map(|number| [number; 17]));
-        }
-    }
-
-    #[test]
-    fn loop_that_counts_has_no_round() {
-        let trace: Vec<State> = (1..20).flat_map(|count| [[0; 17], [count; 17]]).collect();
-        assert!(find_round(&trace).is_none());
+        // A poll by the thread itself costs milliseconds, so those get ever rarer.
+        let pause = if self.asks_kernel { GRID + spun / 2 } else { PAUSE_MAX.min(spun / 8) };
+        (spun < SPINNING_MAX).then_some(now + pause)
     }
 }

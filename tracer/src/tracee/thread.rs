@@ -2,14 +2,19 @@
 
 use std::os::fd::OwnedFd;
 
+use nix::sys::ptrace;
 use nix::unistd::Pid;
 
 use super::busy_wait::BusyWait;
+use super::clock_reads::ClockReads;
 use super::descriptor::{PendingSignals, Watch};
 use super::spin::Spin;
 use crate::abi::{Ptr, SignalSet};
+use crate::clock::Clock;
 use crate::disk::PendingSync;
+use crate::error::{Error, LoopKind};
 use crate::hook::Effect;
+use crate::symbol::Location;
 use crate::sys::Registers;
 
 /// The position of a thread in the order in which its program has created them. Unlike a real id,
@@ -33,6 +38,7 @@ pub(crate) struct Thread {
     pub(crate) may_have_signal: bool,
     pub(crate) pending_signals: PendingSignals,
     pub(crate) spin: Spin,
+    pub(crate) clock_reads: ClockReads,
     pub(crate) busy_wait: Option<BusyWait>,
 }
 
@@ -185,6 +191,7 @@ impl Thread {
             may_have_signal: false,
             pending_signals: PendingSignals::default(),
             spin: Spin::default(),
+            clock_reads: ClockReads::default(),
             busy_wait: None,
         }
     }
@@ -204,6 +211,22 @@ impl Thread {
 
     pub(crate) fn futex(&self) -> Option<&Futex> {
         if let Some(Event::Futex(futex)) = self.awaited() { Some(futex) } else { None }
+    }
+
+    /// The wait that follows its read of the clock, if it does little else.
+    pub(crate) fn wait_after_reading(&mut self, clock: &Clock) -> Option<Wait> {
+        self.spin.count_query(clock.now()).max(self.clock_reads.pause(clock)).map(Wait::delay)
+    }
+
+    /// The error for its endless loop, which is at an address, or else where the thread stands.
+    pub(crate) fn in_loop(&self, address: Option<u64>, kind: LoopKind) -> Error {
+        let name = std::fs::read(format!("/proc/{}/comm", self.pid)).unwrap_or_default();
+        let address = address.or_else(|| Some(ptrace::getregs(self.pid).ok()?.rip));
+        Error::Loop {
+            thread: String::from_utf8_lossy(&name).trim_end().to_owned(),
+            location: Location::of(self.pid, address.unwrap_or(0)).to_string(),
+            kind,
+        }
     }
 
     /// Ends its wait.

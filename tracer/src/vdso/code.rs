@@ -9,11 +9,14 @@ use bytemuck::{Pod, Zeroable};
 use nix::libc::{self, timespec};
 
 use crate::abi::{MICROSECOND, SECOND};
-use crate::clock::{BLOCK, UPTIME};
+use crate::clock::{BLOCK, Stride, UPTIME};
 
 /// The names of the functions, in the order of [`Text::entries`].
 pub(super) const FUNCTIONS: [&str; 4] =
     ["__vdso_clock_gettime", "__vdso_gettimeofday", "__vdso_time", "__vdso_getcpu"];
+
+/// The bit of the counter that selects [`Stride::Wide`]. The others are the time.
+pub(super) const WIDE_BIT: u32 = 63;
 
 /// What the functions read, and only the tracer writes.
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -63,10 +66,14 @@ std::arch::global_asm!(
         ja .Lask_tracer
         mov r8, [rip + .Lstart + {COUNTER}]
         mov rax, [r8]
-        inc rax
+        bt rax, {WIDE_BIT}
+        lea rcx, [rax + {WIDE}]
+        lea rax, [rax + {NARROW}]
+        cmovc rax, rcx
         test al, {BLOCK} - 1
         jz .Lask_tracer
         mov [r8], rax
+        btr rax, {WIDE_BIT}
 
         mov rcx, [rip + .Lstart + {WALL_ORIGIN}]
         cmp edi, {CLOCK_REALTIME}
@@ -127,10 +134,17 @@ std::arch::global_asm!(
     .Lcopy_done:
         ret
 
-    // This only makes the call, but the crate rustix panics without it.
+    // getcpu(rdi: processor or null, rsi: node or null). Both are always 0.
     .Lgetcpu:
-        mov eax, {SYS_GETCPU}
-        syscall
+        xor eax, eax
+        test rdi, rdi
+        jz .Lprocessor_done
+        mov [rdi], eax
+    .Lprocessor_done:
+        test rsi, rsi
+        jz .Lnode_done
+        mov [rsi], eax
+    .Lnode_done:
         ret
 
     .org .Lstart + {TEXT_BYTES}
@@ -144,6 +158,9 @@ std::arch::global_asm!(
     TIMESPEC_BYTES = const size_of::<timespec>(),
     FRACTION = const offset_of!(timespec, tv_nsec),
     BLOCK = const BLOCK,
+    WIDE_BIT = const WIDE_BIT,
+    WIDE = const Stride::Wide as u64,
+    NARROW = const Stride::Narrow as u64,
     UPTIME = const UPTIME,
     SECOND = const SECOND,
     MICROSECOND = const MICROSECOND,
@@ -151,5 +168,4 @@ std::arch::global_asm!(
     CLOCK_REALTIME_COARSE = const libc::CLOCK_REALTIME_COARSE,
     CLOCK_BOOTTIME = const libc::CLOCK_BOOTTIME,
     SYS_CLOCK_GETTIME = const libc::SYS_clock_gettime,
-    SYS_GETCPU = const libc::SYS_getcpu,
 );

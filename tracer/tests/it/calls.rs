@@ -63,18 +63,6 @@ fn random_device_of_cpp_comes_from_the_seed() {
     assert_ne!(first.stdout, other.stdout);
 }
 
-#[test]
-#[ignore = "long, needs virtual time"]
-fn thread_that_spins_lets_the_others_run_and_repeats() {
-    let program = compile("cc", "spins.c", &["-pthread"]);
-    let command = Command { program, ..Command::default() };
-    let first = traced(one_machine(), &command).unwrap();
-    assert_eq!(first, traced(one_machine(), &command).unwrap());
-
-    let in_vain = Command { arguments: vec!["never".into()], ..command };
-    assert!(matches!(traced(one_machine(), &in_vain), Err(Error::Loop)));
-}
-
 /// Regression: a correct node that needed such a call was reported as a violation.
 #[test]
 #[ignore = "needs virtual time"]

@@ -8,4 +8,5 @@ mod clocks;
 mod files;
 mod harness;
 mod isolation;
+mod loops;
 mod sockets;

@@ -123,7 +123,7 @@ impl Fatal {
             #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
             Self::Traced { error } => match error {
                 tracer::Error::Exec(_) => "a node cannot start",
-                tracer::Error::Loop => "a node loops",
+                tracer::Error::Loop { .. } => "a node loops",
                 tracer::Error::TooMany(..) => "a node has too many threads",
                 tracer::Error::System { .. }
                 | tracer::Error::Unsupported(_)
@@ -142,7 +142,7 @@ fn exit_advice(status: ExitStatus) -> &'static str {
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 fn tracer_advice(error: &tracer::Error) -> &'static str {
     match error {
-        tracer::Error::Loop => {
+        tracer::Error::Loop { .. } => {
             ". If the loop waits for another thread, let it sleep or block, or use --real-time"
         }
         tracer::Error::TooMany(..) => ". Look for a loop or a recursion that starts them",

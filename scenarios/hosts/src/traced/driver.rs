@@ -282,7 +282,7 @@ impl Driver {
         let command = shortened(&words.join(" "), COMMAND_CHARS_MAX);
 
         let advice = match error {
-            Error::Loop => ". If it waits by spinning, configure it to sleep or block",
+            Error::Loop { .. } => ". If it waits by spinning, configure it to sleep or block",
             Error::TooMany(..) => ". Look for a loop that starts them, or configure fewer",
             Error::Outside(_) => ". Turn that off, or run what it needs as one of the [services]",
             Error::Storm => ". Look for a retry without a pause, or lower the load",

@@ -5,13 +5,13 @@ use std::ops::Range;
 use nix::libc;
 use rustix::fs::{OFlags, fcntl_getfl};
 
-use super::mapping::SharedMapping;
 use super::outside::is_in_memory;
 use super::target::{Target, with_disk};
 use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::disk::{PAGE, WHOLE_FILE};
 use crate::inodes::Origin;
+use crate::mapping::Mapping;
 use crate::syscall::random;
 use crate::tracee::thread::Wait;
 
@@ -192,7 +192,7 @@ pub(in crate::syscall) fn msync(
 /// new time of modification.
 fn mapped_parts(call: &mut Call, addresses: &Range<u64>) -> Vec<(Target, Range<u64>)> {
     let mut parts = Vec::new();
-    for mapping in SharedMapping::all(call.pid) {
+    for mapping in Mapping::all(call.pid).into_iter().filter(|mapping| mapping.is_shared) {
         let Some(part) = mapping.part_at(addresses) else { continue };
         if !mapping.can_be_synced(call.pid) {
             continue;

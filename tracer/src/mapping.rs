@@ -1,28 +1,29 @@
-//! The shared mappings of a process. `munmap` and `mprotect` have no stop, so `/proc` is asked.
+//! The mappings of a process. `munmap` and `mprotect` have no stop, so `/proc` is asked.
 
 use std::ops::Range;
 use std::path::PathBuf;
 
 use nix::unistd::Pid;
 
-pub(super) struct SharedMapping {
-    addresses: Range<u64>,
+pub(crate) struct Mapping {
+    pub(crate) addresses: Range<u64>,
     /// The offset in the file at which it begins.
     offset: u64,
-    pub(super) path: PathBuf,
-    pub(super) inode: u64,
-    pub(super) is_writable: bool,
+    pub(crate) path: PathBuf,
+    pub(crate) inode: u64,
+    pub(crate) is_writable: bool,
+    pub(crate) is_shared: bool,
 }
 
-impl SharedMapping {
+impl Mapping {
     /// Those of a process. One that has ended has none.
-    pub(super) fn all(process: Pid) -> Vec<Self> {
+    pub(crate) fn all(process: Pid) -> Vec<Self> {
         let maps = std::fs::read(format!("/proc/{process}/maps")).unwrap_or_default();
         String::from_utf8_lossy(&maps).lines().filter_map(Self::parse).collect()
     }
 
     /// The part of the file that is mapped at some addresses, if any.
-    pub(super) fn part_at(&self, addresses: &Range<u64>) -> Option<Range<u64>> {
+    pub(crate) fn part_at(&self, addresses: &Range<u64>) -> Option<Range<u64>> {
         let Range { start, end } = self.addresses;
         let offset = |address: u64| self.offset + (address.clamp(start, end) - start);
         Some(offset(addresses.start)..offset(addresses.end)).filter(|part| !part.is_empty())
@@ -30,7 +31,7 @@ impl SharedMapping {
 
     /// Whether `msync` has an effect. Linux treats the mapping of a read-only descriptor as
     /// private, which only its flags in `smaps` show.
-    pub(super) fn can_be_synced(&self, process: Pid) -> bool {
+    pub(crate) fn can_be_synced(&self, process: Pid) -> bool {
         if self.is_writable {
             return true;
         }
@@ -48,7 +49,7 @@ impl SharedMapping {
     fn parse(line: &str) -> Option<Self> {
         let mut fields = line.splitn(6, ' ');
         let (start, end) = fields.next()?.split_once('-')?;
-        let permissions = fields.next().filter(|permissions| permissions.ends_with('s'))?;
+        let permissions = fields.next()?;
 
         Some(Self {
             addresses: u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?,
@@ -56,6 +57,7 @@ impl SharedMapping {
             inode: fields.nth(1)?.parse().ok()?,
             path: fields.next()?.trim_start().into(),
             is_writable: permissions.contains('w'),
+            is_shared: permissions.ends_with('s'),
         })
     }
 }

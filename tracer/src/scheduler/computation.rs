@@ -1,0 +1,184 @@
+//! What a thread does between two stops: it computes, or it spins until another one has run.
+//!
+//! Only one thread runs at a time, so one that spins would keep its turn for ever. The watchdog
+//! interrupts it within milliseconds, and a *look* follows it for some single steps. The moment of
+//! a look depends on real time, so it must have no effect on the run. If the steps form a cycle,
+//! the thread is brought to a fixed place in it, and loses its turn there. Otherwise it goes on as
+//! if nothing had happened.
+//!
+//! A spin that counts its rounds has no cycle, and no place that is the same in every run.
+
+use std::time::Duration;
+
+use nix::sys::ptrace;
+
+use super::Scheduler;
+use super::instruction::Instruction;
+use super::trace::Trace;
+use crate::error::{Error, LoopKind};
+use crate::mapping::Mapping;
+use crate::sys::{self, ProcessorTime, Registers, Resume, Status, Stop};
+use crate::tracee::busy_wait::BusyWait;
+use crate::tracee::thread::{Event, Number, Wait};
+
+/// Processor time without a stop after which a loop counts as endless: any, and one with `pause`.
+const COMPUTING_MAX: Duration = Duration::from_secs(20);
+const PAUSING_MAX: Duration = Duration::from_secs(3);
+
+/// Number of steps of the first look, and of the longest. Each has twice as many as the one before.
+const STEPS_MIN: usize = 16;
+const STEPS_MAX: usize = 1 << 15;
+
+/// A look that has met a `pause` is this many times as long.
+const PAUSE_FACTOR: usize = 64;
+
+/// Processor time that a thread gets for each step of a look, before the next look. A step costs
+/// about a tenth of that.
+const TIME_PER_STEP: Duration = Duration::from_micros(200);
+
+/// The end of a look.
+enum Look {
+    Traced(Trace),
+    /// The thread has come to its next stop.
+    Stopped(Stop),
+}
+
+impl Scheduler<'_> {
+    /// Lets a thread run until its next stop. `None` if it spins, and now waits instead.
+    pub(super) fn compute(&mut self, number: Number) -> Result<Option<Stop>, Error> {
+        let mut since = self.clock().now();
+        let thread = self.tracee.thread(number);
+        let pid = thread.pid;
+
+        if let Some(spin) = thread.busy_wait.take().filter(|spin| !spin.has_changed(pid)) {
+            let has_signal = thread.may_have_signal && Status::of(pid).has_signal(None);
+            if !has_signal && !spin.asks_kernel {
+                return self.pause_spinning(number, spin).map(|()| None);
+            }
+            since = spin.since;
+        }
+
+        let signal = std::mem::take(&mut thread.signal);
+        let look = match self.tracee.resume(number, Resume::With(signal), self.cluster)? {
+            Stop::Computing => self.find_cycle(number)?,
+            stop => Look::Stopped(stop),
+        };
+        match look {
+            Look::Stopped(stop) => Ok(Some(stop)),
+            Look::Traced(cycle) => {
+                let spin = cycle.into_wait(pid, since);
+                if !self.can_be_released(number, &spin) {
+                    return Err(self
+                        .tracee
+                        .thread(number)
+                        .in_loop(Some(spin.address), LoopKind::Spins));
+                }
+                self.pause_spinning(number, spin).map(|()| None)
+            }
+        }
+    }
+
+    /// Follows a thread that the watchdog has interrupted, until it stops or rests in a cycle.
+    fn find_cycle(&mut self, number: Number) -> Result<Look, Error> {
+        let process = self.tracee.processes[&self.tracee.threads[&number].process].pid;
+        let began = ProcessorTime::Total.of(process);
+        let computed = || ProcessorTime::Total.of(process).saturating_sub(began);
+        let mut steps = STEPS_MIN;
+        let mut had_pause = false;
+
+        loop {
+            let trace = match self.look(number, steps)? {
+                Look::Traced(trace) if !trace.is_cycle => trace,
+                end => return Ok(end),
+            };
+
+            let (limit, kind) = if had_pause && trace.has_pause {
+                (PAUSING_MAX, LoopKind::Counts)
+            } else {
+                (COMPUTING_MAX, LoopKind::Computes(COMPUTING_MAX))
+            };
+            if computed() >= limit {
+                return Err(self.tracee.thread(number).in_loop(trace.address(), kind));
+            }
+
+            let next_look = limit.min(computed() + TIME_PER_STEP * trace.steps().max(steps) as u32);
+            while computed() < next_look {
+                match self.tracee.resume(number, Resume::With(0), self.cluster)? {
+                    Stop::Computing => {}
+                    stop => return Ok(Look::Stopped(stop)),
+                }
+            }
+            steps = STEPS_MAX.min(2 * steps);
+            had_pause = trace.has_pause;
+        }
+    }
+
+    /// Traces the next steps of a thread. If they form a cycle, it comes to its place of rest.
+    fn look(&mut self, number: Number, steps: usize) -> Result<Look, Error> {
+        let pid = self.tracee.thread(number).pid;
+        let mut resume = |how| self.tracee.resume(number, how, self.cluster);
+        let steps_after_pause = STEPS_MAX.min(steps * PAUSE_FACTOR);
+        let mut trace = Trace::default();
+        let mut executed = Vec::new();
+
+        while trace.steps() < if trace.has_pause { steps_after_pause } else { steps }
+            && let Ok(registers) = ptrace::getregs(pid)
+            && !is_restarting(&registers)
+            && let Some(instruction) = Instruction::next(pid, &registers)
+        {
+            trace.record(pid, &registers, &instruction);
+            if trace.is_cycle {
+                break;
+            }
+            if let Some(stop) = instruction.execute(pid, &mut resume)? {
+                return Ok(Look::Stopped(stop));
+            }
+            executed.push(instruction);
+        }
+
+        if trace.is_cycle {
+            for instruction in &executed[..trace.steps_to_rest()] {
+                if let Some(stop) = instruction.execute(pid, &mut resume)? {
+                    return Ok(Look::Stopped(stop));
+                }
+            }
+        }
+        Ok(Look::Traced(trace))
+    }
+
+    /// Whether anything could end a spin: another thread or process, a timer, or the kernel.
+    fn can_be_released(&self, number: Number, spin: &BusyWait) -> bool {
+        let thread = &self.tracee.threads[&number];
+        let timers = &self.tracee.processes[&thread.process].timers;
+
+        // A shell that waits for the end of the program is no help.
+        let mut others = self.tracee.threads.values().filter(|other| other.pid != thread.pid);
+        let is_used = |mapping: &Mapping| {
+            spin.memory.keys().any(|operand| mapping.addresses.contains(&operand.address))
+        };
+
+        spin.asks_kernel
+            || !self.tracee.aio.in_flight.is_empty()
+            || others.any(|other| !matches!(other.awaited(), Some(Event::Child)))
+            || timers.values().any(|signal| signal.timer.deadline.is_some())
+            || Mapping::all(thread.pid).iter().any(|mapping| mapping.is_shared && is_used(mapping))
+    }
+
+    /// Takes the turn from a thread that spins.
+    fn pause_spinning(&mut self, number: Number, spin: BusyWait) -> Result<(), Error> {
+        let Some(deadline) = spin.next_poll(self.clock().now()) else {
+            return Err(self.tracee.thread(number).in_loop(Some(spin.address), LoopKind::Spins));
+        };
+
+        let thread = self.tracee.thread(number);
+        thread.wait = Some(Wait::delay(deadline));
+        thread.busy_wait = Some(spin);
+        Ok(())
+    }
+}
+
+/// Whether the kernel is about to move a thread back to a call that a signal has interrupted.
+fn is_restarting(registers: &Registers) -> bool {
+    // These results are `ERESTART_RESTARTBLOCK` to `ERESTARTSYS`.
+    registers.orig_rax != sys::NO_CALL && matches!(registers.rax.cast_signed(), -516..=-512)
+}

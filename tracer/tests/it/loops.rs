@@ -1,0 +1,90 @@
+//! Threads that do not wait in a system call: spins, calibrations, long work and endless loops.
+
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use splitbrain_tracer::{Command, Error, LoopKind};
+
+use crate::harness::{Execution, compile, one_machine, traced};
+
+static SPINS: LazyLock<PathBuf> = LazyLock::new(|| compile("cc", "spins.c", &["-pthread"]));
+static LONG_WORK: LazyLock<PathBuf> = LazyLock::new(|| compile("cc", "long_work.c", &[]));
+
+fn run(program: &Path, arguments: &[&str]) -> Result<Execution, Error> {
+    let arguments = arguments.iter().map(|&argument| argument.into()).collect();
+    traced(one_machine(), &Command { program: program.into(), arguments, ..Command::default() })
+}
+
+/// Asserts that a way to spin ends the run, and that the error names the thread and the function.
+fn reported_loop(way: &str, function: &str) -> LoopKind {
+    let error = run(&SPINS, &[way]).unwrap_err();
+    let message = error.to_string();
+    assert!(message.contains("thread `spinner`") && message.contains(function), "{message}");
+
+    let Error::Loop { kind, .. } = error else { panic!("{message}") };
+    kind
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn thread_that_spins_lets_the_others_run_and_repeats() {
+    for way in ["thread", "process", "signal", "lock", "kernel"] {
+        let first = run(&SPINS, &[way]).unwrap();
+        assert!((50..80).contains(&first.time.as_millis()), "{way}: {first:?}");
+        assert_eq!(first, run(&SPINS, &[way]).unwrap(), "{way}");
+    }
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn finite_loops_take_no_time_and_do_not_notice_the_watchdog() {
+    let program = compile("cc", "finite_loops.c", &[]);
+    let first = run(&program, &[]).unwrap();
+    assert_eq!(first.time, Duration::ZERO);
+    assert_eq!(first, run(&program, &[]).unwrap());
+}
+
+/// Regression: .NET never started, because two reads of the clock were always a nanosecond apart.
+#[test]
+#[ignore = "needs virtual time"]
+fn loop_that_calibrates_itself_ends_while_its_work_is_small() {
+    let program = compile("cc", "calibrate.c", &[]);
+    let cases = [("1000", "0"), ("1000", "5000"), ("1000000", "0"), ("10000000", "0")];
+
+    for clock in ["clock_gettime", "gettimeofday", "rdtsc"] {
+        for (nanoseconds, earlier_reads) in cases {
+            let arguments = [clock, nanoseconds, earlier_reads];
+            let doublings: u32 = run(&program, &arguments).unwrap().stdout.parse().unwrap();
+            assert!(doublings < 25, "{arguments:?}: {doublings}");
+        }
+    }
+}
+
+/// Regression: the restart of RabbitMQ was taken for an endless loop.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn many_useful_calls_are_no_loop_and_take_little_time() {
+    assert!(run(&LONG_WORK, &["calls"]).unwrap().time < Duration::from_secs(1));
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn long_computation_is_no_loop() {
+    assert_eq!(run(&LONG_WORK, &["computation"]).unwrap().time, Duration::ZERO);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn spin_that_cannot_end_is_reported_with_its_thread_and_function() {
+    assert_eq!(reported_loop("alone", "`main` of spins"), LoopKind::Spins);
+    assert_eq!(reported_loop("in-vain", "`spin` of spins"), LoopKind::Spins);
+    assert_eq!(reported_loop("counted", "`count_rounds` of spins"), LoopKind::Counts);
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn endless_work_is_reported_with_its_thread_and_function() {
+    assert_eq!(reported_loop("calls", "libc"), LoopKind::Calls);
+    assert!(matches!(reported_loop("computes", "`main` of spins"), LoopKind::Computes(_)));
+}
