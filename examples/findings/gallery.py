@@ -88,7 +88,7 @@ def flags_of(name, side):
 def run(name, side, seed):
     finding = GALLERY["finding"][name]
     command = ["splitbrain", "run", expanded(finding["scenario"]), *flags_of(name, side)]
-    command += [f"--seed={seed}", f"--backend={finding.get('backend', 'virtual')}"]
+    command += [f"--seed={seed}", "--backend=virtual"]
     print("$", shlex.join(command), flush=True)
 
     ended = subprocess.run(command, text=True, stdout=subprocess.PIPE)

@@ -66,14 +66,7 @@ impl Scheduler<'_> {
         match look {
             Look::Stopped(stop) => Ok(Some(stop)),
             Look::Traced(cycle) => {
-                let spin = cycle.into_wait(pid, since);
-                if !self.can_be_released(number, &spin) {
-                    return Err(self
-                        .tracee
-                        .thread(number)
-                        .in_loop(Some(spin.address), LoopKind::Spins));
-                }
-                self.pause_spinning(number, spin).map(|()| None)
+                self.pause_spinning(number, cycle.into_wait(pid, since)).map(|()| None)
             }
         }
     }
@@ -166,7 +159,8 @@ impl Scheduler<'_> {
 
     /// Takes the turn from a thread that spins.
     fn pause_spinning(&mut self, number: Number, spin: BusyWait) -> Result<(), Error> {
-        let Some(deadline) = spin.next_poll(self.clock().now()) else {
+        let next_poll = spin.next_poll(self.clock().now());
+        let Some(deadline) = next_poll.filter(|_| self.can_be_released(number, &spin)) else {
             return Err(self.tracee.thread(number).in_loop(Some(spin.address), LoopKind::Spins));
         };
 

@@ -33,7 +33,7 @@ use crate::problem::{LineError, Problem, listed};
 use crate::workload::Check;
 
 /// Name and text of the system files that come with the program.
-pub const SHIPPED: [(&str, &str); 9] = [
+pub const SHIPPED: [(&str, &str); 10] = [
     ("etcd", include_str!("../../../systems/etcd.toml")),
     ("redis", include_str!("../../../systems/redis.toml")),
     ("redis-single", include_str!("../../../systems/redis-single.toml")),
@@ -41,6 +41,7 @@ pub const SHIPPED: [(&str, &str); 9] = [
     ("postgres", include_str!("../../../systems/postgres.toml")),
     ("postgres-standby", include_str!("../../../systems/postgres-standby.toml")),
     ("mariadb", include_str!("../../../systems/mariadb.toml")),
+    ("mysql", include_str!("../../../systems/mysql.toml")),
     ("nats", include_str!("../../../systems/nats.toml")),
     ("kv", include_str!("../../../systems/kv.toml")),
 ];
