@@ -55,7 +55,7 @@ pub(super) fn socket(call: &mut Call, domain: i32, kind: i32, protocol: i32) -> 
 
     let family = match domain {
         libc::AF_UNIX => return Ok(Outcome::Pass),
-        libc::AF_NETLINK if protocol == libc::NETLINK_ROUTE => {
+        libc::AF_NETLINK if matches!(protocol, libc::NETLINK_ROUTE | libc::NETLINK_SOCK_DIAG) => {
             let fd = call.perform()?;
             call.install(fd as Fd, Description::Netlink(VecDeque::new()));
             return Ok(Outcome::Return(fd));

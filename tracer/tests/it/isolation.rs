@@ -112,6 +112,18 @@ fn proc_shows_the_sockets_and_the_processes_of_the_machine() {
     assert_eq!(cluster.output(1, owner), "");
 }
 
+/// Regression: Galera's state transfer waits until `ss` shows its listener.
+#[test]
+#[ignore = "needs virtual time"]
+fn ss_shows_the_owner_of_a_port_without_a_warning() {
+    let list = "ss -nlpH 'sport = :4444' | cut -d '\"' -f 2";
+    let mut cluster = Cluster::start(Some(Network::new(1)));
+    cluster.output(0, CLAIM);
+
+    assert_eq!(cluster.output(0, list), "python3");
+    assert_eq!(cluster.output(1, list), "");
+}
+
 #[test]
 #[ignore = "needs virtual time"]
 fn files_of_proc_and_sys_can_be_opened_and_repeat() {

@@ -8,10 +8,12 @@ use std::net::Ipv6Addr;
 use bytemuck::{Pod, Zeroable, bytes_of};
 use nix::errno::Errno;
 use nix::libc;
+use rustix::net::netlink::SOCK_DIAG;
+use rustix::net::sockopt::socket_protocol;
 
 use super::address::leading;
 use crate::abi::Fd;
-use crate::call::Call;
+use crate::call::{Call, Failure};
 use crate::interface::Interface;
 use crate::tracee::descriptor::Description;
 
@@ -118,17 +120,20 @@ pub(super) fn receive(call: &mut Call, fd: Fd, peeks: bool) -> Result<Vec<u8>, E
 }
 
 /// Takes a request, and queues its reply.
-pub(super) fn send(call: &mut Call, fd: Fd, bytes: &[u8]) -> Result<usize, Errno> {
+pub(super) fn send(call: &mut Call, fd: Fd, bytes: &[u8]) -> Result<usize, Failure> {
     let request: Header = leading(bytes)?;
     let body = &bytes[size_of::<Header>()..];
     if replies(call, fd).len() >= REPLIES_MAX {
-        return Err(Errno::ENOBUFS);
+        return Err(Errno::ENOBUFS.into());
     }
 
     let interfaces = Interface::of(call.machine().address);
     let is_dump = i32::from(request.flags) & libc::NLM_F_ROOT != 0;
     let flags = if is_dump { libc::NLM_F_MULTI as u16 } else { 0 };
-    let records = if is_dump {
+    let records = if socket_protocol(call.copy(fd)?)? == Some(SOCK_DIAG) {
+        // As on a kernel without the modules of sock_diag(7). `ss` then reads `/proc/net`.
+        vec![error(Errno::ENOENT, request)]
+    } else if is_dump {
         dump(request.kind, body.first().copied().unwrap_or(0), &interfaces)
     } else {
         vec![look_up(request.kind, body, &interfaces).unwrap_or_else(|errno| error(errno, request))]

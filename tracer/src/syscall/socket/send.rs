@@ -225,7 +225,7 @@ fn send_bytes(
             };
             call.network().send(*socket, bytes, to).map_err(Failure::from)
         }
-        Kind::Netlink => netlink::send(call, endpoint.fd, bytes).map_err(Failure::from),
+        Kind::Netlink => netlink::send(call, endpoint.fd, bytes),
         Kind::Kernel(copy) => {
             rustix::net::send(copy, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)
                 .map_err(Failure::from)
