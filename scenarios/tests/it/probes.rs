@@ -41,8 +41,8 @@ fn finds_the_isolated_node(backend: &str) {
                       probe.settled = { http = '{ip}:7000/status' }\n"
         .to_owned();
     let mut scenario = "duration = '4s'\n\
-                        [[fault]]\nat = '0.1s'\npause = 'n3'\n\
-                        [[fault]]\nat = '0.1s'\npartition = { isolate = 'n2', from = 'clients' }\n"
+                        [[fault]]\nat = '0.1s'\npause = 'node(3)'\n\
+                        [[fault]]\nat = '0.1s'\npartition = { isolate = 'node(2)', from = 'clients' }\n"
         .to_owned();
 
     let by_name = r"{ http = '{first_ip}:7000/status', expect = 'primary=(\w+)' }";
@@ -128,7 +128,6 @@ fn quiet_period_ends_early_only_after_drawn_faults_and_a_recovery() {
     let ends_early = |fault: &str| {
         let scenario =
             format!("duration = '30s'\nops_per_second = 3.0\n[[fault]]\nat = '1s'\n{fault}");
-        let site = site("nodes = 1", &scenario);
 
         // After the action, the client refuses every write.
         let client = r#"while read -r line; do case $line in
@@ -136,10 +135,7 @@ fn quiet_period_ends_early_only_after_drawn_faults_and_a_recovery() {
             *read*) echo '{"type":"read_ok","value":null}';;
             *) [ -e marks ] && echo '{"type":"error","code":11}' || echo '{"type":"write_ok"}';;
             esac; done"#;
-        site.write(
-            "x.toml",
-            &format!("{SYSTEM}nodes = 1\n[variant.v]\nclient.run = '''{client}'''"),
-        );
+        let site = site(&format!("nodes = 1\n[variant.v]\nclient.run = '''{client}'''"), &scenario);
 
         site.line("run s.toml --system x.toml --seed 1 --keep-all");
         let events = fs::read_to_string(site.path("runs/s/x-v/1/events.jsonl")).unwrap();
@@ -148,8 +144,8 @@ fn quiet_period_ends_early_only_after_drawn_faults_and_a_recovery() {
         healed["time"].as_u64().unwrap() < 30_000_000_000
     };
 
-    assert!(ends_early("start_by = '2s'\npause = 'n1'\nfor = '1s'"));
-    assert!(!ends_early("pause = 'n1'\nfor = '1s'"));
-    assert!(!ends_early("start_by = '2s'\npause = 'n1'\nfor = '28s'"));
-    assert!(!ends_early("start_by = '2s'\nmark = 'n1'"));
+    assert!(ends_early("start_by = '2s'\npause = 'node(1)'\nfor = '1s'"));
+    assert!(!ends_early("pause = 'node(1)'\nfor = '1s'"));
+    assert!(!ends_early("start_by = '2s'\npause = 'node(1)'\nfor = '28s'"));
+    assert!(!ends_early("start_by = '2s'\nmark = 'node(1)'"));
 }

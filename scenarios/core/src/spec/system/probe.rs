@@ -86,7 +86,7 @@ impl Probe {
         matches!(self, Self::Command(_))
     }
 
-    /// Whether it is about each node, and not about the cluster. `placeholders` are those of a node.
+    /// Whether it is about each node, and not about the cluster. `placeholders` are a node's.
     #[must_use]
     pub fn is_of_nodes(&self, placeholders: &[String]) -> bool {
         let names_node = |text: &Template| placeholders.iter().any(|name| text.uses(name));
