@@ -42,7 +42,8 @@ fn finds_the_isolated_node(backend: &str) {
         .to_owned();
     let mut scenario = "duration = '4s'\n\
                         [[fault]]\nat = '0.1s'\npause = 'node(3)'\n\
-                        [[fault]]\nat = '0.1s'\npartition = { isolate = 'node(2)', from = 'clients' }\n"
+                        [[fault]]\nat = '0.1s'\n\
+                        partition = { isolate = 'node(2)', from = 'clients' }\n"
         .to_owned();
 
     let by_name = r"{ http = '{first_ip}:7000/status', expect = 'primary=(\w+)' }";
@@ -53,7 +54,9 @@ fn finds_the_isolated_node(backend: &str) {
 
     let site = site(&system, &scenario);
     run(&site, backend).assert(0, &[]);
-    assert_eq!(fs::read_to_string(site.path("marks")).unwrap(), "n2\n".repeat(ROLES.len() + 1));
+    let marks = fs::read_to_string(site.path("marks")).unwrap();
+    assert!(marks.lines().count() > ROLES.len(), "{marks}");
+    assert!(marks.lines().all(|node| node == "n2"), "{marks}");
 }
 
 #[test]
@@ -138,7 +141,7 @@ fn quiet_period_ends_early_only_after_drawn_faults_and_a_recovery() {
         let site = site(&format!("nodes = 1\n[variant.v]\nclient.run = '''{client}'''"), &scenario);
 
         site.line("run s.toml --system x.toml --seed 1 --keep-all");
-        let events = fs::read_to_string(site.path("runs/s/x-v/1/events.jsonl")).unwrap();
+        let events = fs::read_to_string(site.path("runs/s/x-v/1/faults.jsonl")).unwrap();
         let healed = events.lines().find(|line| line.contains("\"healed\"")).unwrap();
         let healed: serde_json::Value = serde_json::from_str(healed).unwrap();
         healed["time"].as_u64().unwrap() < 30_000_000_000

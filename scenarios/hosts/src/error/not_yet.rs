@@ -35,7 +35,7 @@ pub enum NotYet {
         lacks_program: bool,
     },
     #[error(
-        "several nodes{} claim to be the leader: {}; the probe of `leader` must succeed on only one",
+        "several nodes{} claim to be the leader: {}; the `leader` probe must succeed on only one",
         of_group(*.group),
         listed(.leaders)
     )]
