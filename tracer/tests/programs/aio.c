@@ -38,7 +38,9 @@ static void show(const char *what, long result) {
     printf("%s: %ld %s\n", what, result, result < 0 ? strerror(errno) : "");
 }
 
-static int create(const char *name, int flags) { return open(name, O_RDWR | O_CREAT | flags, 0600); }
+static int create(const char *name, int flags) {
+    return open(name, O_RDWR | O_CREAT | flags, 0600);
+}
 
 static long submit(struct iocb *request) { return syscall(SYS_io_submit, context, 1L, &request); }
 
@@ -124,6 +126,11 @@ static void ring_and_eventfd(void) {
     ring->head = ring->tail;
     SHOW(take(1, 1, &no_time));
 
+    // With libaio, a program that polls for events makes no call while the ring is empty.
+    submit(REQUEST(FSYNC, file));
+    while (ring->head == ring->tail) {}
+    assert(take(1, 1, &no_time) == 1);
+
     // A full ring takes no request, and loses no event when it wraps around.
     long submitted = 0;
     while (submit(REQUEST(PREAD, file, .aio_data = submitted)) == 1) submitted++;
@@ -208,7 +215,10 @@ int main(int count, char **arguments) {
     } else if (!strcmp(name, "list")) {
         int a = create("a", 0), b = create("b", 0);
         struct iocb *list[] = {
-            REQUEST(PWRITE, a, BYTES(page, 3)), REQUEST(PWRITE, b, BYTES(page, 3)), REQUEST(FSYNC, a)};
+            REQUEST(PWRITE, a, BYTES(page, 3)),
+            REQUEST(PWRITE, b, BYTES(page, 3)),
+            REQUEST(FSYNC, a),
+        };
         assert(syscall(SYS_io_submit, context, 3L, list) == 3 && take(3, 3, NULL) == 3);
     }
 }
