@@ -135,14 +135,14 @@ fn quiet_period_ends_early_only_after_drawn_faults_and_a_recovery() {
         // After the action, the client refuses every write.
         let client = r#"while read -r line; do case $line in
             *init*) echo '{"type":"init_ok"}';;
-            *read*) echo '{"type":"read_ok","value":null}';;
+            *'"read"'*) echo '{"type":"read_ok","value":null}';;
             *) [ -e marks ] && echo '{"type":"error","code":11}' || echo '{"type":"write_ok"}';;
             esac; done"#;
         let site = site(&format!("nodes = 1\n[variant.v]\nclient.run = '''{client}'''"), &scenario);
 
-        site.line("run s.toml --system x.toml --seed 1 --keep-all");
-        let events = fs::read_to_string(site.path("runs/s/x-v/1/faults.jsonl")).unwrap();
-        let healed = events.lines().find(|line| line.contains("\"healed\"")).unwrap();
+        let ended = site.line("run s.toml --system x.toml --seed 1 --keep-all");
+        let events = fs::read_to_string(site.path("runs/s/x-v/1/events.jsonl")).unwrap();
+        let healed = events.lines().find(|line| line.contains("\"healed\"")).expect(&ended.text);
         let healed: serde_json::Value = serde_json::from_str(healed).unwrap();
         healed["time"].as_u64().unwrap() < 30_000_000_000
     };
