@@ -210,6 +210,7 @@ impl Call<'_> {
             if let Some(length) = bytes[..readable].iter().position(|byte| *byte == 0) {
                 bytes.truncate(length);
                 self.cluster.log.path(&bytes);
+                self.thread().spin.note_path(&bytes);
                 return Ok(OsString::from_vec(bytes).into());
             }
             if readable < limit {
@@ -392,13 +393,15 @@ impl Call<'_> {
             return None;
         }
 
+        let is_of_files = matches!(event, Event::Files(_));
         if timeout == Some(0) {
             let now = self.clock().now();
-            let deadline = self.thread().spin.count_poll(now)?;
+            let deadline = self.thread().spin.count_poll(now, is_of_files)?;
             return Some(Wait::uninterruptible(event, Some(deadline)));
         }
 
         self.made_progress();
+        self.thread().spin.is_event_loop |= is_of_files;
         Some(Wait::new(event, self.deadline(timeout)))
     }
 

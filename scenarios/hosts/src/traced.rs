@@ -67,7 +67,7 @@ use std::time::Duration;
 
 use testbed::interrupt;
 use testbed::run::backend::Backend;
-use testbed::run::result::RunResult;
+use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::on_new_thread;
 use testbed::spec::scenario::{Capability, Scenario};
 
@@ -106,6 +106,10 @@ impl Virtual {
         seed: u64,
         new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C + Send,
     ) -> RunResult {
+        if interrupt::is_requested() {
+            return RunResult::failed(Failure::Interrupted);
+        }
+
         Progress::show(scenario, seed, |progress| {
             on_tracing_thread(|| {
                 run::run(self, scenario, seed, progress, new_cluster)
