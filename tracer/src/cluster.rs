@@ -12,6 +12,7 @@ use world::Network;
 
 pub(crate) use self::passed::PassedSockets;
 use crate::config::Machine;
+use crate::error::Error;
 use crate::files::Files;
 use crate::footprint::Footprint;
 use crate::inodes::FileId;
@@ -43,6 +44,7 @@ pub(crate) struct Cluster {
     pub(crate) notices: BTreeSet<Notice>,
     pub(crate) log: Log,
     pub(crate) watchdog: Arc<Watchdog>,
+    pub(crate) is_interrupted: Option<fn() -> bool>,
 }
 
 /// An action of one program that may end a wait in another.
@@ -69,6 +71,13 @@ pub(crate) enum Recipient {
 }
 
 impl Cluster {
+    pub(crate) fn check_interrupt(&self) -> Result<(), Error> {
+        if self.is_interrupted.is_some_and(|is_interrupted| is_interrupted()) {
+            return Err(Error::Interrupted);
+        }
+        Ok(())
+    }
+
     /// Records an absolute path as an input of the run, unless the run has made that file.
     pub(crate) fn note_opened(&mut self, path: PathBuf) {
         if self.opened.len() < OPENED_MAX && !path.starts_with(&self.seen_directory) {

@@ -36,6 +36,8 @@ pub struct Config {
     pub call_log: Option<Box<dyn Write + Send>>,
     /// Whether every call with a path stops, for [`footprint`](crate::Tracer::footprint).
     pub records_footprint: bool,
+    /// Says whether the run should end at once. A single step can take minutes.
+    pub is_interrupted: Option<fn() -> bool>,
 }
 
 /// The ids of a user.

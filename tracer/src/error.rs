@@ -51,6 +51,9 @@ pub enum Error {
         world::network::MESSAGES_PER_SECOND_MAX
     )]
     Storm,
+    /// [`Config::is_interrupted`](crate::Config::is_interrupted) has ended the step.
+    #[error("was interrupted")]
+    Interrupted,
     /// The program has too many processes or threads.
     #[error("has started more than {0} {1}")]
     TooMany(usize, &'static str),

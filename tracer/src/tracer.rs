@@ -152,6 +152,7 @@ impl Tracer {
             notices: BTreeSet::new(),
             log: Log::new(config.call_log),
             watchdog: Watchdog::new(),
+            is_interrupted: config.is_interrupted,
         };
         Ok(Self {
             jobs: BTreeMap::new(),

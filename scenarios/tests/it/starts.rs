@@ -77,6 +77,12 @@ fn failed_setup_shows_both_streams_and_the_denied_calls() {
 }
 
 #[test]
+#[ignore = "needs virtual time"]
+fn wrong_address_of_the_client_is_a_mistake() {
+    is_explained(&site("sleep 99", "client.address = '192.0.2.1:80'"), RUN, &["192.0.2.1:80"]);
+}
+
+#[test]
 #[ignore = "long, needs servers"]
 fn restart_that_never_serves_is_explained() {
     let run =
@@ -94,7 +100,7 @@ fn restart_that_never_serves_is_explained() {
 #[ignore = "needs virtual time"]
 fn soak_whose_first_run_never_ends_stops_in_time_and_is_inconclusive() {
     let endless = "while sleep 0.001; do :; done";
-    for setup in ["true", endless] {
+    for setup in ["true", endless, "while :; do n=$((n + 1)); done"] {
         site(endless, &format!("start_timeout = '1h'\nsetup = '{setup}'"))
             .line("soak --system x.toml --for 1s")
             .assert(3, &["no run has ended"]);

@@ -46,6 +46,8 @@ enum Look {
 impl Scheduler<'_> {
     /// Lets a thread run until its next stop. `None` if it spins, and now waits instead.
     pub(super) fn compute(&mut self, number: Number) -> Result<Option<Stop>, Error> {
+        self.cluster.check_interrupt()?;
+
         let mut since = self.clock().now();
         let thread = self.tracee.thread(number);
         let pid = thread.pid;
@@ -97,7 +99,7 @@ impl Scheduler<'_> {
             let next_look = limit.min(computed() + TIME_PER_STEP * trace.steps().max(steps) as u32);
             while computed() < next_look {
                 match self.tracee.resume(number, Resume::With(0), self.cluster)? {
-                    Stop::Computing => {}
+                    Stop::Computing => self.cluster.check_interrupt()?,
                     stop => return Ok(Look::Stopped(stop)),
                 }
             }

@@ -68,6 +68,17 @@ fn many_useful_calls_are_no_loop_and_take_little_time() {
     assert!(run(&LONG_WORK, &["calls"]).unwrap().time < Duration::from_secs(1));
 }
 
+/// Regression: each round took 10 ms, and RabbitMQ needed half a minute to start.
+#[test]
+#[ignore = "needs virtual time"]
+fn work_between_yields_or_polls_is_not_slowed_down_like_a_spin() {
+    let program = compile("cc", "interleaved.c", &[]);
+    let time = |way| run(&program, &[way]).unwrap().time;
+
+    assert!(100 * time("files") < time("flag"));
+    assert!(5 * time("polls") < time("flag"));
+}
+
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn long_computation_is_no_loop() {

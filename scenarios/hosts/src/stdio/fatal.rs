@@ -128,6 +128,7 @@ impl Fatal {
                 tracer::Error::System { .. }
                 | tracer::Error::Unsupported(_)
                 | tracer::Error::Denied { .. }
+                | tracer::Error::Interrupted
                 | tracer::Error::Outside(_)
                 | tracer::Error::Storm => return None,
             },

@@ -284,6 +284,7 @@ impl Driver {
         let advice = match error {
             Error::Loop { .. } => ". If it waits by spinning, configure it to sleep or block",
             Error::TooMany(..) => ". Look for a loop that starts them, or configure fewer",
+            Error::Outside(_) if !job.is_server() => ". The address of a node is {ip}",
             Error::Outside(_) => ". Turn that off, or run what it needs as one of the [services]",
             Error::Storm => ". Look for a retry without a pause, or lower the load",
             _ => "",
@@ -294,7 +295,14 @@ impl Driver {
             what += &format!("\n{}", traffic::busiest(&self.tracer.flows()));
         }
         what += &last_lines_of("log", &job.logged.tail());
-        Failure::NeedsRealTime { what: what + &self.remarks(program) }
+        what += &self.remarks(program);
+
+        // Nothing outside answers on `local` either. A server may do without, but for a client, a
+        // probe or `setup`, the address is a mistake.
+        if matches!(error, Error::Outside(_)) && !job.is_server() && self.origin.is_none() {
+            return Failure::NotReady { why: what };
+        }
+        Failure::NeedsRealTime { what }
     }
 
     /// Further lines for a message about a program that does not work.

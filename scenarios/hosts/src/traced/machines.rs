@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
 use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
+use testbed::interrupt;
 use testbed::run::assertions::VARIABLE;
 use testbed::run::result::Failure;
 use testbed::seed::stream;
@@ -91,6 +92,7 @@ impl Machines {
         progress: &Arc<Progress>,
     ) -> Result<Arc<Self>, Failure> {
         let mut config = view.config(layout, recording);
+        config.is_interrupted = Some(interrupt::is_requested);
         config.network =
             view.is_connected.then(|| Network::new(stream(seed, "network", 0).random()));
 
