@@ -51,6 +51,10 @@ def environment_of(entry):
     return {**environment, "PATH": f"{prefix}/bin:{path}", "CONDA_PREFIX": str(prefix)}
 
 
+def is_runtime(entry):
+    return "--bin" in entry["flags"]
+
+
 def processor_time():
     times = os.times()
     return times.children_user + times.children_system
@@ -71,11 +75,12 @@ def measure(entry, directory):
     """Tries a program, and returns the cells of its row."""
     options = {"cwd": directory, "env": environment_of(entry)}
     shell(entry.get("build", "true"), **options)
+    scenario = "kill-node.toml" if is_runtime(entry) else "kill.toml"
 
     # This comes first, since it also fills the cache of `setup`.
-    shell(f"splitbrain repeats kill.toml --seeds 1..1 {entry['flags']}", **options)
+    shell(f"splitbrain repeats {scenario} --seeds 1..1 {entry['flags']}", **options)
     before = processor_time()
-    shell(f"splitbrain run kill.toml --seed 1 --virtual-time {entry['flags']}", **options)
+    shell(f"splitbrain run {scenario} --seed 1 --virtual-time {entry['flags']}", **options)
     cost = f"{processor_time() - before:.1f} s"
 
     source = "conda-forge" if "conda" in entry else "Debian" if "apt" in entry else "none"
@@ -104,7 +109,7 @@ def write_row(row):
 
     # Servers come before runtimes.
     entries = sorted(TRIED.values(), key=lambda entry: entry["title"].lower())
-    entries.sort(key=lambda entry: "--bin" in entry["flags"])
+    entries.sort(key=is_runtime)
     titles = [title for title in map(title_of, entries) if title in rows]
     table = HEADER + "".join(f"| {' | '.join(rows[title])} |\n" for title in titles)
     PAGE.write_text(TABLE.sub(lambda _: table, PAGE.read_text(), count=1))
