@@ -49,8 +49,8 @@ pub(crate) fn due(deadline: u64) -> u64 {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Stride {
     Narrow = 1,
-    /// More than a microsecond, also for a clock that shows only whole ones.
-    Wide = 32 * BLOCK as isize + 1,
+    /// Just over four microseconds, the longest measurement of .NET.
+    Wide = 64 * BLOCK as isize + 1,
 }
 
 /// Reads of the clock that the vDSO answers without a stop. They are fewer than [`BLOCK`].

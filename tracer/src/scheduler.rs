@@ -278,8 +278,12 @@ impl Scheduler<'_> {
     /// Performs the instruction that has caused a `SIGSEGV`, if it reads the processor's counter.
     fn emulate_rdtsc(&mut self, number: Number) -> bool {
         let clock = &mut self.cluster.machines[self.tracee.machine].time;
-        let thread = self.tracee.thread(number);
+        let thread = self.tracee.threads.get_mut(&number).expect("the thread lives");
+        let process = self.tracee.processes.get_mut(&thread.process).expect("the process lives");
         let Ok(mut registers) = ptrace::getregs(thread.pid) else { return false };
+        if process.vdso.as_mut().is_some_and(|vdso| vdso.replace_rdtsc(thread.pid, registers.rip)) {
+            return true;
+        }
 
         let mut code = [0; 3];
         sys::read_bytes(thread.pid, registers.rip, &mut code);
@@ -293,7 +297,7 @@ impl Scheduler<'_> {
             _ => return false,
         }
 
-        let counter = UPTIME + thread.clock_reads.read(clock, Source::Counter);
+        let counter = UPTIME + thread.clock_reads.read(clock, Source::Counter, registers.rsp);
         registers.rax = counter & 0xffff_ffff;
         registers.rdx = counter >> 32;
         thread.wait = thread.wait_after_reading(clock);

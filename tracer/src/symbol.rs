@@ -19,17 +19,14 @@ type Elf = ElfStream<LittleEndian, File>;
 pub(crate) enum Location {
     Function {
         name: String,
+        /// Bytes from the start of the function.
+        offset: u64,
         file: String,
     },
     /// No symbol covers it. The address is that of the file, as `addr2line` takes it.
-    Stripped {
-        address: u64,
-        file: String,
-    },
+    Stripped { address: u64, file: String },
     /// It is in no ELF file, like the output of a just-in-time compiler.
-    Generated {
-        address: u64,
-    },
+    Generated { address: u64 },
 }
 
 impl Location {
@@ -47,10 +44,10 @@ impl Location {
 
         let offset = mapping.part_at(&(address..address + 1))?.start;
         let address = linked_address(&elf, offset)?;
-        let name = function_at(elf.symbol_table().ok()?, address)
+        let function = function_at(elf.symbol_table().ok()?, address)
             .or_else(|| function_at(elf.dynamic_symbol_table().ok()?, address));
-        Some(match name {
-            Some(name) => Self::Function { name, file },
+        Some(match function {
+            Some((name, offset)) => Self::Function { name, offset, file },
             None => Self::Stripped { address, file },
         })
     }
@@ -59,7 +56,7 @@ impl Location {
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Function { name, file } => write!(f, "in the function `{name}` of {file}"),
+            Self::Function { name, file, .. } => write!(f, "in the function `{name}` of {file}"),
             Self::Stripped { address, file } => write!(f, "at {file}+{address:#x}"),
             Self::Generated { address } => write!(f, "in generated code at {address:#x}"),
         }
@@ -75,16 +72,18 @@ fn linked_address(elf: &Elf, offset: u64) -> Option<u64> {
     })
 }
 
+/// The name of the function at an address, and the offset in it.
 fn function_at(
     table: Option<(SymbolTable<'_, LittleEndian>, StringTable<'_>)>,
     address: u64,
-) -> Option<String> {
+) -> Option<(String, u64)> {
     let (symbols, names) = table?;
     let function = symbols.iter().find(|symbol| {
         symbol.st_symtype() == abi::STT_FUNC
             && address.checked_sub(symbol.st_value).is_some_and(|within| within < symbol.st_size)
     })?;
-    names.get(function.st_name as usize).ok().map(demangle)
+    let name = names.get(function.st_name as usize).ok()?;
+    Some((demangle(name), address - function.st_value))
 }
 
 /// The name of a function in its source, without a hash or parameters.

@@ -309,7 +309,9 @@ impl Tracee {
         if is_vfork {
             self.thread(parent).wait = Some(Wait::uninterruptible(Event::Exec(number), None));
         }
-        self.threads.insert(number, Thread::new(pid, status.inner_id(), process));
+        let mut thread = Thread::new(pid, status.inner_id(), process);
+        thread.clock_reads = self.thread(parent).clock_reads.inherited();
+        self.threads.insert(number, thread);
         self.wait_for(number, cluster)?;
 
         if self.processes.len() > PROCESSES_MAX {

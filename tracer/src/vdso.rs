@@ -15,11 +15,25 @@ use std::mem::offset_of;
 use nix::errno::Errno;
 use nix::unistd::Pid;
 
-use self::code::{Variables, WIDE_BIT};
+use self::code::{TEXT, Variables, WIDE_BIT};
 use self::image::Image;
 use crate::abi::Ptr;
 use crate::clock::{Stride, WALL};
+use crate::symbol::Location;
 use crate::sys;
+
+/// What compilers make of a function that returns the processor's counter, with its padding.
+const CYCLES_FUNCTION: [u8; 16] = [
+    0x0f, 0x31, // rdtsc
+    0x48, 0xc1, 0xe2, 0x20, // shl rdx, 32
+    0x48, 0x09, 0xd0, // or rax, rdx
+    0xc3, // ret
+    0x66, 0x0f, 0x1f, 0x44, 0x00, 0x00, // nop
+];
+
+/// `mov rax` before its 64 bits, and `jmp rax`.
+const MOVE_TO_RAX: &[u8] = &[0x48, 0xb8];
+const JUMP_TO_RAX: &[u8] = &[0xff, 0xe0];
 
 /// The vDSO of one process.
 #[derive(Clone, Copy)]
@@ -27,6 +41,8 @@ pub(crate) struct Vdso {
     address: u64,
     /// The values that it has in the memory of the process.
     variables: Variables,
+    /// Whether a symbol was missing. Looking for it again at each `rdtsc` would be slow.
+    lacks_symbols: bool,
 }
 
 impl Vdso {
@@ -34,7 +50,7 @@ impl Vdso {
     pub(crate) fn install(thread: Pid, address: u64, counter: Ptr<u64>) -> Result<Self, Errno> {
         let variables = Variables { counter: counter.address, wall_origin: WALL };
         sys::write_code(thread, address, bytemuck::bytes_of(&Image::new(variables)))?;
-        Ok(Self { address, variables })
+        Ok(Self { address, variables, lacks_symbols: false })
     }
 
     /// Sets the time from which it counts, its stride, and what the wall clock shows at time zero.
@@ -53,6 +69,24 @@ impl Vdso {
 
         let word = time | (u64::from(stride == Stride::Wide) << WIDE_BIT);
         sys::write(thread, self.counter(), &[word])
+    }
+
+    /// Takes over the function at an address, if all that it does is `rdtsc`. Its further calls
+    /// need no stop. MySQL draws its random numbers from such a function.
+    pub(crate) fn replace_rdtsc(&mut self, thread: Pid, address: u64) -> bool {
+        if self.lacks_symbols || sys::read(thread, Ptr::new(address)) != Ok(CYCLES_FUNCTION) {
+            return false;
+        }
+
+        // If these bytes are only the end of a function, a jump may lead into their middle.
+        if !matches!(Location::of(thread, address), Location::Function { offset: 0, .. }) {
+            self.lacks_symbols = true;
+            return false;
+        }
+
+        let target = self.address + offset_of!(Image, text) as u64 + TEXT.cycles;
+        let jump = [MOVE_TO_RAX, &target.to_le_bytes()[..], JUMP_TO_RAX].concat();
+        sys::write_code(thread, address, &jump).is_ok()
     }
 
     /// The word that it counts up.

@@ -50,6 +50,13 @@ pub(super) fn read(call: &mut Call, buffers: &[IoVec]) -> Handled {
 /// is replaced in the memory of the process.
 pub(super) fn map_code(call: &mut Call, fd: Fd, mapped: Range<u64>) -> Handled {
     let link = format!("/proc/{}/fd/{fd}", call.pid);
+    let path = std::fs::read_link(&link).unwrap_or_default();
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    call.thread().clock_reads.on_library(&name);
+    if !name.starts_with("libstdc++") {
+        return Ok(Outcome::Pass);
+    }
+
     let Some(offset) = offset_of_random_device(&link).filter(|offset| mapped.contains(offset))
     else {
         return Ok(Outcome::Pass);
@@ -61,12 +68,8 @@ pub(super) fn map_code(call: &mut Call, fd: Fd, mapped: Range<u64>) -> Handled {
     Ok(Outcome::Return(address))
 }
 
-/// The position of [`RANDOM_DEVICE`] in a file, if that is libstdc++.
+/// The position of [`RANDOM_DEVICE`] in the file of libstdc++.
 fn offset_of_random_device(link: &str) -> Option<u64> {
-    if !std::fs::read_link(link).ok()?.file_name()?.to_str()?.starts_with("libstdc++") {
-        return None;
-    }
-
     let mut library = ElfStream::<LittleEndian, _>::open_stream(File::open(link).ok()?).ok()?;
     let (symbols, names) = library.dynamic_symbol_table().ok()??;
     let function = symbols.iter().find(|symbol| {

@@ -45,7 +45,8 @@ pub(super) fn times(call: &mut Call, times: Ptr<[u64; 4]>) -> Handled {
 /// Reads the time of the caller's machine.
 fn read_clock(call: &mut Call) -> u64 {
     let clock = &mut call.cluster.machines[call.tracee.machine].time;
-    call.tracee.thread(call.number).clock_reads.read(clock, Source::Call)
+    let stack = call.attempt.registers.rsp;
+    call.tracee.thread(call.number).clock_reads.read(clock, Source::Call, stack)
 }
 
 /// Returns the result of a call that has read the clock.

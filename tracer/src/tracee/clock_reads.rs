@@ -7,6 +7,11 @@
 //!
 //! The tracer sees only the read that follows each [`Loan`] to the vDSO. Short loans show a streak
 //! sooner, and cost more stops. Programs calibrate at their start, so a young thread gets those.
+//!
+//! No streak is early enough for a loop that extrapolates from its first nanosecond. .NET has one,
+//! so its reads are always far apart.
+
+use std::collections::BTreeSet;
 
 use crate::abi::MILLISECOND;
 use crate::clock::{BLOCK, Clock, Loan, Stride};
@@ -44,27 +49,45 @@ pub(crate) struct ClockReads {
     /// The reads of its present streak, and of all of them. A call stands for a short loan, too.
     streak: u64,
     total: u64,
+    /// The stack pointers at the stops of that streak, while the thread is young.
+    stacks: BTreeSet<u64>,
     /// The read that was its last stop, if that was one.
     last: Option<Source>,
     /// Whether a short loan follows its last read, to see if a streak begins.
-    is_probing: bool,
+    pub(super) is_probing: bool,
+    is_always_wide: bool,
 }
 
 impl ClockReads {
-    /// Reads the time of the machine for the thread.
-    pub(crate) fn read(&mut self, clock: &mut Clock, source: Source) -> u64 {
+    /// Those of a thread that this one creates.
+    pub(crate) fn inherited(&self) -> Self {
+        Self { is_always_wide: self.is_always_wide, ..Self::default() }
+    }
+
+    /// Notes that the thread loads the library with this file name.
+    pub(crate) fn on_library(&mut self, name: &str) {
+        self.is_always_wide |= name == "libcoreclr.so";
+    }
+
+    /// Reads the time of the machine for the thread, which has this stack pointer.
+    pub(crate) fn read(&mut self, clock: &mut Clock, source: Source, stack: u64) -> u64 {
         let reads = if source == Source::Call { LOAN_SHORT + 1 } else { 1 };
         self.is_probing = self.streak == 0 && !self.is_probing;
         self.streak += reads;
         self.total += reads;
         self.last = Some(source);
-        clock.read(self.stride())
+        if self.is_young() {
+            self.stacks.insert(stack);
+        }
+        clock.read(self.stride(self.streak))
     }
 
     /// The deadline until which the thread pauses after that read, if any.
     pub(crate) fn pause(&self, clock: &Clock) -> Option<u64> {
+        // A measurement reads at its start and at its end. Other work reads in many places.
+        let may_calibrate = self.is_young() && self.stacks.len() <= 2;
         match PAUSES.iter().find(|(streak, _)| *streak == self.streak) {
-            Some(&(_, pause)) if self.is_young() => clock.after(pause),
+            Some(&(_, pause)) if may_calibrate => clock.after(pause),
             // The reads must not run far ahead of the timers, and of other machines.
             _ => clock.after(0).filter(|seen| *seen > clock.now() + MILLISECOND),
         }
@@ -75,28 +98,26 @@ impl ClockReads {
         let last = self.last.take();
         if last.is_none() {
             self.streak = 0;
+            self.stacks.clear();
         }
 
-        let usual = if self.is_young() { LOAN_YOUNG } else { LOAN_USUAL };
-        if last != Some(Source::Call) {
-            return Loan { reads: usual, stride: Stride::Narrow };
-        }
-
-        let stride = self.stride();
-        let reads = match stride {
-            Stride::Narrow if self.is_probing => LOAN_SHORT,
-            Stride::Narrow => usual,
-            Stride::Wide if self.is_young() => LOAN_SHORT,
-            Stride::Wide => LOAN_LONG,
+        // A thread that uses `rdtsc` would waste the time of a wide loan at each read.
+        let streak = if last == Some(Source::Call) { self.streak } else { 0 };
+        let reads = match streak {
+            WIDE_FROM.. if self.is_young() => LOAN_SHORT,
+            WIDE_FROM.. => LOAN_LONG,
+            1.. if self.is_probing => LOAN_SHORT,
+            _ if self.is_young() => LOAN_YOUNG,
+            _ => LOAN_USUAL,
         };
-        Loan { reads, stride }
+        Loan { reads, stride: self.stride(streak) }
     }
 
     fn is_young(&self) -> bool {
         self.total < YOUNG_MAX
     }
 
-    fn stride(&self) -> Stride {
-        if self.streak < WIDE_FROM { Stride::Narrow } else { Stride::Wide }
+    fn stride(&self, streak: u64) -> Stride {
+        if self.is_always_wide || streak >= WIDE_FROM { Stride::Wide } else { Stride::Narrow }
     }
 }

@@ -215,6 +215,10 @@ impl Thread {
 
     /// The wait that follows its read of the clock, if it does little else.
     pub(crate) fn wait_after_reading(&mut self, clock: &Clock) -> Option<Wait> {
+        // The further stop of a probe must not make useful work look like a spin.
+        if self.clock_reads.is_probing {
+            return None;
+        }
         self.spin.count_query(clock.now()).max(self.clock_reads.pause(clock)).map(Wait::delay)
     }
 

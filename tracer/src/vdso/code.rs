@@ -35,8 +35,10 @@ pub(super) struct Text {
     pub(super) variables: Variables,
     /// The offset of each function in this struct.
     pub(super) entries: [u64; FUNCTIONS.len()],
+    /// The offset of the function that replaces `rdtsc`. It has no name.
+    pub(super) cycles: u64,
     /// The assembler fails if they need more room.
-    instructions: [u8; 256],
+    instructions: [[u8; 32]; 10],
 }
 
 // SAFETY: The assembly below defines it as constant data with the size and the alignment of a
@@ -59,6 +61,8 @@ std::arch::global_asm!(
         .quad .Lgettimeofday - .Lstart
         .quad .Ltime - .Lstart
         .quad .Lgetcpu - .Lstart
+    .org .Lstart + {CYCLES}
+        .quad .Lcycles - .Lstart
 
     // clock_gettime(edi: clock, rsi: timespec). It preserves rsi.
     .Lclock_gettime:
@@ -134,6 +138,28 @@ std::arch::global_asm!(
     .Lcopy_done:
         ret
 
+    // cycles() returns the monotonic clock in nanoseconds. A compiler may rely on the registers
+    // that the replaced function has left alone, so this one preserves them.
+    .Lcycles:
+        push rcx
+        push rsi
+        push rdi
+        push r8
+        push r11
+        sub rsp, {TIMESPEC_BYTES}
+        mov rsi, rsp
+        mov edi, {CLOCK_MONOTONIC}
+        call .Lclock_gettime
+        imul rax, qword ptr [rsp], {SECOND}
+        add rax, [rsp + {FRACTION}]
+        add rsp, {TIMESPEC_BYTES}
+        pop r11
+        pop r8
+        pop rdi
+        pop rsi
+        pop rcx
+        ret
+
     // getcpu(rdi: processor or null, rsi: node or null). Both are always 0.
     .Lgetcpu:
         xor eax, eax
@@ -153,6 +179,7 @@ std::arch::global_asm!(
     ALIGNMENT = const align_of::<Text>(),
     TEXT_BYTES = const size_of::<Text>(),
     ENTRIES = const offset_of!(Text, entries),
+    CYCLES = const offset_of!(Text, cycles),
     COUNTER = const offset_of!(Text, variables.counter),
     WALL_ORIGIN = const offset_of!(Text, variables.wall_origin),
     TIMESPEC_BYTES = const size_of::<timespec>(),
@@ -166,6 +193,7 @@ std::arch::global_asm!(
     MICROSECOND = const MICROSECOND,
     CLOCK_REALTIME = const libc::CLOCK_REALTIME,
     CLOCK_REALTIME_COARSE = const libc::CLOCK_REALTIME_COARSE,
+    CLOCK_MONOTONIC = const libc::CLOCK_MONOTONIC,
     CLOCK_BOOTTIME = const libc::CLOCK_BOOTTIME,
     SYS_CLOCK_GETTIME = const libc::SYS_clock_gettime,
 );

@@ -9,6 +9,7 @@ use splitbrain_tracer::{Command, Error, LoopKind};
 use crate::harness::{Execution, compile, one_machine, traced};
 
 static SPINS: LazyLock<PathBuf> = LazyLock::new(|| compile("cc", "spins.c", &["-pthread"]));
+static CALIBRATE: LazyLock<PathBuf> = LazyLock::new(|| compile("cc", "calibrate.c", &[]));
 static LONG_WORK: LazyLock<PathBuf> = LazyLock::new(|| compile("cc", "long_work.c", &[]));
 
 fn run(program: &Path, arguments: &[&str]) -> Result<Execution, Error> {
@@ -49,16 +50,23 @@ fn finite_loops_take_no_time_and_do_not_notice_the_watchdog() {
 #[test]
 #[ignore = "needs virtual time"]
 fn loop_that_calibrates_itself_ends_while_its_work_is_small() {
-    let program = compile("cc", "calibrate.c", &[]);
     let cases = [("1000", "0"), ("1000", "5000"), ("1000000", "0"), ("10000000", "0")];
 
-    for clock in ["clock_gettime", "gettimeofday", "rdtsc"] {
+    for clock in ["clock_gettime", "gettimeofday", "rdtsc", "cycles"] {
         for (nanoseconds, earlier_reads) in cases {
             let arguments = [clock, nanoseconds, earlier_reads];
-            let doublings: u32 = run(&program, &arguments).unwrap().stdout.parse().unwrap();
+            let doublings: u32 = run(&CALIBRATE, &arguments).unwrap().stdout.parse().unwrap();
             assert!(doublings < 25, "{arguments:?}: {doublings}");
         }
     }
+}
+
+/// Regression: the setup of MySQL timed out, since it had to wait after every few `rdtsc`.
+#[test]
+#[ignore = "needs virtual time"]
+fn function_that_only_reads_the_counter_is_as_cheap_as_the_clock() {
+    let time = |clock| run(&CALIBRATE, &[clock, "0", "20000"]).unwrap().time;
+    assert!(time("cycles") < 2 * time("clock_gettime"));
 }
 
 /// Regression: the restart of RabbitMQ was taken for an endless loop.

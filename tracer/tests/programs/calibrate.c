@@ -7,7 +7,13 @@
 #include <time.h>
 #include <unistd.h>
 
+// The function of MySQL, which the vDSO takes over.
+long cycles(void);
+__asm__(".text; .p2align 4; .type cycles, @function;"
+        "cycles: rdtsc; shl $32, %rdx; or %rdx, %rax; ret; .size cycles, . - cycles; .p2align 4");
+
 static long now(const char *clock) {
+    if (!strcmp(clock, "cycles")) return cycles();
     if (!strcmp(clock, "rdtsc")) return __builtin_ia32_rdtsc();
     if (!strcmp(clock, "gettimeofday")) {
         struct timeval time;
