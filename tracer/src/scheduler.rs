@@ -265,7 +265,7 @@ impl Scheduler<'_> {
 
         // If time always jumped after an even number of reads, a loop that compares two reads might
         // never see it move.
-        let mut loan = thread.clock_reads.resume();
+        let mut loan = thread.clock_reads.resume(thread.spin.waits > 0);
         loan.reads -= thread.spin.waits % 2;
 
         if let Some(first) = clock.lend(process.pid, loan)

@@ -94,7 +94,7 @@ impl ClockReads {
     }
 
     /// Notes that the thread resumes. Returns the loan for its vDSO, should that need a new one.
-    pub(crate) fn resume(&mut self) -> Loan {
+    pub(crate) fn resume(&mut self, is_spinning: bool) -> Loan {
         let last = self.last.take();
         if last.is_none() {
             self.streak = 0;
@@ -110,7 +110,9 @@ impl ClockReads {
             _ if self.is_young() => LOAN_YOUNG,
             _ => LOAN_USUAL,
         };
-        Loan { reads, stride: self.stride(streak) }
+
+        // The waits of a spin move the time. Reads that run ahead would only end it early.
+        Loan { reads, stride: self.stride(if is_spinning { 0 } else { streak }) }
     }
 
     fn is_young(&self) -> bool {
