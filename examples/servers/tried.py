@@ -61,11 +61,11 @@ def processor_time():
 
 
 def version_of(entry, options):
-    """Its first two numbers. Security updates change the rest."""
+    """At most its first two numbers. Security updates change the rest."""
     if "version" not in entry:
         return "current"
 
-    version = re.search(r"\d+\.\d+", shell(entry["version"], **options))
+    version = re.search(r"\d+\.\d+|^\d+$", shell(entry["version"], **options))
     if not version:
         raise Untrue(f"`{entry['version']}` prints no version")
     return version[0]
