@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytemuck::Pod;
 use nix::errno::Errno;
@@ -15,12 +16,12 @@ use nix::libc;
 use nix::sys::ptrace;
 use nix::unistd::Pid;
 use rustix::event::PollFlags;
-use rustix::fs::{FileType, OFlags, Stat, fcntl_getfl, fstat};
+use rustix::fs::{OFlags, fcntl_getfl, fstat};
 use syscalls::Sysno;
 
 use crate::abi::{Fd, IoVec, Ptr, Time};
 use crate::clock::Clock;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, FileCopy};
 use crate::config::Machine;
 use crate::error::{Error, failed};
 use crate::sys::{self, Registers, Resume, Stop};
@@ -95,21 +96,6 @@ pub(crate) struct Call<'a> {
     pub(crate) attempt: Attempt,
     /// Whether the thread has moved on to the exit of the call.
     pub(crate) is_performed: bool,
-    /// The file that was examined for the hook, so that the handler need not examine it again.
-    pub(crate) examined: Option<FileCopy>,
-}
-
-/// A copy of a descriptor of the caller, with the status of its file.
-pub(crate) struct FileCopy {
-    fd: Fd,
-    pub(crate) copy: OwnedFd,
-    pub(crate) status: Stat,
-}
-
-impl FileCopy {
-    pub(crate) fn file_type(&self) -> FileType {
-        FileType::from_raw_mode(self.status.st_mode)
-    }
 }
 
 /// The caller.
@@ -312,15 +298,17 @@ impl Call<'_> {
         })
     }
 
-    /// Copies a descriptor, and gets the status of its file.
-    pub(crate) fn examine(&mut self, fd: Fd) -> Result<FileCopy, Failure> {
-        if let Some(file) = self.examined.take_if(|file| file.fd == fd) {
+    /// A copy of a descriptor with the type of its file. This is cheap from the second time on.
+    pub(crate) fn examine(&mut self, fd: Fd) -> Result<Arc<FileCopy>, Failure> {
+        let process = self.process().pid;
+        if let Some(file) = self.cluster.copies.get(process, fd) {
             return Ok(file);
         }
 
         let copy = self.copy(fd)?;
-        let status = fstat(&copy)?;
-        Ok(FileCopy { fd, copy, status })
+        let file = Arc::new(FileCopy { status: fstat(&copy)?, copy });
+        self.cluster.copies.keep(process, fd, file.clone());
+        Ok(file)
     }
 
     pub(crate) fn description_id(&self, fd: Fd) -> Option<DescriptionId> {
@@ -340,6 +328,8 @@ impl Call<'_> {
 
     /// Changes an entry of the table, and releases what it held.
     pub(crate) fn set_descriptor(&mut self, fd: Fd, description: Option<DescriptionId>) {
+        self.cluster.copies.close(self.process().pid, fd);
+
         let table = &mut self.process_mut().descriptors;
         let replaced = match description {
             Some(description) => table.insert(fd, description),
@@ -350,8 +340,8 @@ impl Call<'_> {
         }
     }
 
-    pub(crate) fn is_blocking(&self, fd: Fd) -> Result<bool, Failure> {
-        Ok(!fcntl_getfl(self.copy(fd)?)?.contains(OFlags::NONBLOCK))
+    pub(crate) fn is_blocking(&mut self, fd: Fd) -> Result<bool, Failure> {
+        Ok(!fcntl_getfl(&self.examine(fd)?.copy)?.contains(OFlags::NONBLOCK))
     }
 
     pub(crate) fn watch(&self, fd: Fd, events: PollFlags) -> Result<Watch, Failure> {

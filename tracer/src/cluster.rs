@@ -1,5 +1,6 @@
 //! What all programs of a tracer share.
 
+mod copies;
 mod passed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +11,7 @@ use std::time::Duration;
 use syscalls::Sysno;
 use world::Network;
 
+pub(crate) use self::copies::{Copies, FileCopy};
 pub(crate) use self::passed::PassedSockets;
 use crate::config::Machine;
 use crate::error::Error;
@@ -31,6 +33,7 @@ pub(crate) struct Cluster {
     /// belongs to its machine.
     pub(crate) unix_sockets: BTreeMap<FileId, Option<usize>>,
     pub(crate) passed_sockets: PassedSockets,
+    pub(crate) copies: Copies,
     pub(crate) files: Files,
     /// The directory of the run, as programs see it.
     pub(crate) seen_directory: PathBuf,
@@ -42,6 +45,8 @@ pub(crate) struct Cluster {
     pub(crate) footprint: Option<Footprint>,
     /// What the running program has done that may concern the others.
     pub(crate) notices: BTreeSet<Notice>,
+    /// Whether it may have made one of the kernel's files ready, such as a pipe.
+    pub(crate) has_used_kernel: bool,
     pub(crate) log: Log,
     pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) is_interrupted: Option<fn() -> bool>,

@@ -61,6 +61,8 @@ pub struct Machine {
     pub address: Ipv4Addr,
     /// Its time, as a function of the time of the run.
     pub clock: world::Clock,
+    /// Number of processors that its programs see, 1 to 32. They still run one thread at a time.
+    pub cpus: u8,
     /// Its disk. Without one, all writes are durable at once.
     pub disk: Option<Disk>,
     /// The subdirectories of [`Config::directory`] that it sees, by name. `None` is all of that
@@ -76,12 +78,13 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine with an exact clock, and without a disk.
+    /// A machine with an exact clock and two processors, and without a disk.
     pub fn new(name: impl Into<String>, address: Ipv4Addr) -> Self {
         Self {
             name: name.into(),
             address,
             clock: world::Clock::default(),
+            cpus: 2,
             disk: None,
             directories: None,
             time: Clock::default(),
@@ -89,6 +92,16 @@ impl Machine {
             power_losses: 0,
             last_pid: RESERVED_PIDS,
         }
+    }
+
+    /// Its processors, with one bit for each.
+    pub(crate) fn cpu_mask(&self) -> u64 {
+        (1 << self.cpus) - 1
+    }
+
+    /// Its processors in the list format of `cpuset(7)`.
+    pub(crate) fn cpu_list(&self) -> String {
+        if self.cpus == 1 { "0".to_owned() } else { format!("0-{}", self.cpus - 1) }
     }
 
     /// The real device of its private directories, if it has any.

@@ -63,12 +63,17 @@ impl Scheduler<'_> {
             match self.next() {
                 Some(number) => self.give_turn(number)?,
                 None if self.tracee.stdio.feed() => {}
-                None => return Ok(RunState::Idle(self.next_deadline())),
+                None => {
+                    self.tracee.schedule_monitors(self.clock().now());
+                    return Ok(RunState::Idle(self.next_deadline()));
+                }
             }
             if self.tracee.is_halted() {
                 return Ok(RunState::Halted);
             }
         }
+
+        self.tracee.schedule_monitors(self.clock().now());
         Ok(RunState::Busy)
     }
 

@@ -30,7 +30,7 @@ use seccompiler::BpfProgram;
 use syscalls::Sysno;
 
 use self::rule::Rule;
-use crate::abi::SignalSet;
+use crate::abi::{Fd, SignalSet};
 use crate::call::{Call, Failure, Handled, Outcome, unsupported};
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -70,15 +70,7 @@ pub(crate) fn handle(
     let thread = tracee.thread(number);
     thread.last_call = id.cast_signed();
 
-    let mut call = Call {
-        pid: thread.pid,
-        tracee,
-        cluster,
-        number,
-        attempt,
-        is_performed: false,
-        examined: None,
-    };
+    let mut call = Call { pid: thread.pid, tracee, cluster, number, attempt, is_performed: false };
     let hook = call.tracee.hook.clone();
     if let Some(hook) = &hook
         && !effect::before(&mut call, &**hook)
@@ -89,6 +81,7 @@ pub(crate) fn handle(
     }
 
     paths::record(&mut call, id);
+    call.cluster.has_used_kernel |= may_use_kernel(&call);
     let mut handled = match rule {
         Rule::Emulate(emulation) => emulation.run(&mut call),
         Rule::Pass => Ok(Outcome::Pass),
@@ -127,6 +120,20 @@ fn follow_denial(call: &mut Call, rule: &Rule, handled: &Handled) {
                 .take_if(|denial| denial.is_overcome(id, attempt.arguments(), cluster.now));
             cluster.dispensable.extend(overcome.map(|denial| (tracee.name.clone(), denial.call)));
         }
+    }
+}
+
+/// Whether a call can make one of the kernel's files ready. The most frequent ones cannot.
+fn may_use_kernel(call: &Call) -> bool {
+    use Sysno::*;
+
+    let [fd, ..] = call.attempt.arguments();
+    match Sysno::new(call.attempt.registers.orig_rax as usize) {
+        Some(futex | nanosleep | clock_nanosleep | clock_gettime | fsync | fdatasync) => false,
+        Some(epoll_wait | epoll_pwait | epoll_ctl | read | recvfrom | write | writev | sendto) => {
+            call.description_id(fd as Fd).is_none()
+        }
+        _ => true,
     }
 }
 

@@ -7,12 +7,14 @@ pub(crate) mod clock_reads;
 pub(crate) mod denial;
 pub(crate) mod descriptor;
 mod exec;
+mod go;
 mod spin;
 pub(crate) mod stdio;
 pub(crate) mod thread;
 pub(crate) mod timer;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::hash::{Hash, Hasher as _};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -30,6 +32,7 @@ use siphasher::sip::SipHasher13;
 use self::aio::Aio;
 use self::denial::Denial;
 use self::descriptor::{DescriptionId, Descriptions, Poller};
+use self::go::Runtime;
 use self::stdio::Stdio;
 pub use self::stdio::Streams;
 use self::thread::{Event, Number, Thread, Wait, WakeReason};
@@ -90,6 +93,11 @@ pub(crate) struct Process {
     pub(crate) descriptors: BTreeMap<Fd, DescriptionId>,
     pub(crate) timers: BTreeMap<TimerId, SignalTimer>,
     pub(crate) vdso: Option<Vdso>,
+    pub(crate) runtime: Runtime,
+    /// Whether it has ever forked. Only then can it have children, adopted ones included.
+    pub(crate) may_have_children: bool,
+    /// Its real `/proc/self/stat`, once it has read that.
+    pub(crate) stat: Option<File>,
     pidfd: OwnedFd,
 }
 
@@ -101,6 +109,9 @@ impl Process {
             descriptors: BTreeMap::new(),
             timers: BTreeMap::new(),
             vdso: None,
+            runtime: Runtime::Unknown,
+            may_have_children: false,
+            stat: None,
             pidfd: sys::pidfd(pid)?,
         })
     }
@@ -250,6 +261,7 @@ impl Tracee {
         }
 
         let process = self.processes.remove(&number).expect("the process lives");
+        cluster.copies.close_all(pid);
         for description in process.descriptors.into_values() {
             self.descriptions.release(description, cluster.network.as_mut());
         }
@@ -293,7 +305,8 @@ impl Tracee {
 
         let mut process = self.thread(parent).process;
         if status.is_main_thread() {
-            let original = &self.processes[&process];
+            let original = self.processes.get_mut(&process).expect("the process lives");
+            original.may_have_children = true;
             let copy = Process {
                 descriptors: original.descriptors.clone(),
                 vdso: original.vdso,
@@ -334,6 +347,7 @@ impl Tracee {
         self.threads.insert(number, Thread::new(process.pid, process.inner_id, owner));
 
         // The kernel knows which descriptors had `FD_CLOEXEC`.
+        cluster.copies.close_all(process.pid);
         for (fd, description) in std::mem::take(&mut process.descriptors) {
             if process.copy(fd).is_ok() {
                 process.descriptors.insert(fd, description);
@@ -345,6 +359,7 @@ impl Tracee {
         // An `exec` deletes POSIX timers, and keeps the alarm.
         process.timers.retain(|id, _| *id == TimerId::Alarm);
         self.aio.forget(process.pid);
+        process.runtime = Runtime::Unknown;
 
         let mut random = [0; 16];
         self.random.fill_bytes(&mut random);

@@ -11,7 +11,7 @@ use nix::libc;
 use world::{Flow, Network};
 
 use crate::capture::Capture;
-use crate::cluster::{Cluster, Notice, PassedSockets};
+use crate::cluster::{Cluster, Copies, Notice, PassedSockets};
 use crate::command::Command;
 use crate::config::{Config, Machine};
 use crate::error::Error;
@@ -146,10 +146,12 @@ impl Tracer {
             network: config.network,
             unix_sockets: BTreeMap::new(),
             passed_sockets: PassedSockets::default(),
+            copies: Copies::default(),
             opened: BTreeSet::new(),
             dispensable: BTreeSet::new(),
             footprint: config.records_footprint.then(Footprint::default),
             notices: BTreeSet::new(),
+            has_used_kernel: false,
             log: Log::new(config.call_log),
             watchdog: Watchdog::new(),
             is_interrupted: config.is_interrupted,
@@ -222,7 +224,9 @@ impl Tracer {
             let calls_before = self.cluster.log.calls;
             job.run(&mut self.cluster).map_err(|error| TraceeError { tracee, machine, error })?;
             job.calls += self.cluster.log.calls - calls_before;
-            self.poll_other_programs(tracee, machine);
+            if std::mem::take(&mut self.cluster.has_used_kernel) {
+                self.poll_other_programs(tracee, machine);
+            }
         }
     }
 

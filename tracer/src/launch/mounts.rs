@@ -141,7 +141,7 @@ impl Steps {
         for directory in sysfs::EMPTY_DIRECTORIES {
             self.directory(&Path::new(SYS).join(directory))?;
         }
-        for (path, line) in sysfs::files(machine.address) {
+        for (path, line) in sysfs::files(machine) {
             self.file(&Path::new(SYS).join(path), line + "\n")?;
         }
         self.changes.push(Step::ReadOnly(c_string(SYS)?));

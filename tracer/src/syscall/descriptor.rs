@@ -25,6 +25,7 @@ pub(super) fn close(call: &mut Call, fd: Fd) -> Handled {
 }
 
 pub(super) fn close_range(call: &mut Call, first: u32, last: u32, flags: u32) -> Handled {
+    call.cluster.copies.close_all(call.process().pid);
     call.perform()?;
 
     if flags & libc::CLOSE_RANGE_CLOEXEC == 0 {
@@ -41,6 +42,7 @@ pub(super) fn close_range(call: &mut Call, first: u32, last: u32, flags: u32) ->
 pub(super) fn dup(call: &mut Call, old: Fd) -> Handled {
     // Without emulated files there is no table to update, which saves a stop.
     if call.process().descriptors.is_empty() {
+        call.cluster.copies.close_all(call.process().pid);
         return Ok(Outcome::Pass);
     }
 

@@ -125,18 +125,14 @@ fn of_output(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Option<CallEffect> {
     }
 
     let file = call.examine(fd).ok()?;
-    let announced = match call.tracee.stdio.output_of(&file.status) {
+    match call.tracee.stdio.output_of(&file.status) {
         Some(Output::Stdout) => Some(of_bytes(call, Effect::Send, buffers)),
         Some(Output::Stderr) => Some(of_bytes(call, Effect::Log, buffers)),
         None if file.file_type() == FileType::RegularFile => {
             of_path(call, Effect::Write, &seen_path(&file.copy))
         }
         None => None,
-    };
-
-    // The handler needs the same file, and no thread runs before it.
-    call.examined = Some(file);
-    announced
+    }
 }
 
 /// Opening a file has an effect if it discards the content.
@@ -151,8 +147,9 @@ fn of_open(call: &mut Call, directory: Fd, path: u64, flags: i32) -> Option<Call
     (size > 0).then_some(effect)
 }
 
-fn of_file(call: &Call, effect: Effect, fd: Fd) -> Option<CallEffect> {
-    of_path(call, effect, &seen_path(&call.copy(fd).ok()?))
+fn of_file(call: &mut Call, effect: Effect, fd: Fd) -> Option<CallEffect> {
+    let file = call.examine(fd).ok()?;
+    of_path(call, effect, &seen_path(&file.copy))
 }
 
 fn of_name(call: &mut Call, effect: Effect, directory: Fd, path: u64) -> Option<CallEffect> {

@@ -59,7 +59,8 @@ pub(super) fn epoll_ctl(
         _ => {}
     }
 
-    let interest = Interest { fd, description, events, data, reported: None };
+    let interest =
+        Interest { fd, description, events, data, reported: None, quiet_at: None.into() };
     let interests = &mut instance(call, epoll)?.interests;
     let known = interests.iter().position(|old| old.fd == fd && old.description == description);
     match (operation, known) {
@@ -91,6 +92,7 @@ pub(super) fn epoll_pwait(
     timeout: i32,
     mask: Ptr<SignalSet>,
 ) -> Handled {
+    let timeout = call.process().runtime.poll_timeout(&call.attempt, timeout);
     wait(call, epoll, events, most, poll::from_milliseconds(timeout), mask)
 }
 

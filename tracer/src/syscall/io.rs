@@ -73,7 +73,7 @@ fn write_from(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
         return write_output(call, output, buffers);
     }
     match target.file_type() {
-        FileType::RegularFile => file::write(call, target.copy, buffers),
+        FileType::RegularFile => file::write(call, call.copy(fd)?, buffers),
         FileType::Socket => socket::write(call, fd, buffers),
         FileType::Fifo if call.is_blocking(fd)? => write_in_parts(call, fd, &target.copy, buffers),
         _ => Ok(Outcome::Pass),

@@ -21,9 +21,6 @@ use crate::call::{Call, Failure, Handled, Outcome};
 use crate::clock::UPTIME;
 use crate::sys;
 
-/// The processors, as a mask. There are two, so that runtimes use threads.
-const PROCESSORS: u64 = 0b11;
-
 /// Bytes of memory. Half of it is free.
 const MEMORY: u64 = 4 << 30;
 
@@ -80,7 +77,8 @@ pub(super) fn sched_getaffinity(call: &mut Call, _pid: i32, size: u32, mask: Ptr
     if (size as usize) < size_of::<u64>() {
         return Err(Errno::EINVAL.into());
     }
-    call.write(mask, PROCESSORS)?;
+    let processors = call.machine().cpu_mask();
+    call.write(mask, processors)?;
     Ok(Outcome::Return(size_of::<u64>() as i64))
 }
 
@@ -171,6 +169,7 @@ fn uuid(bits: u128) -> String {
 
 /// The fixed content of a file in `/proc`. One that is unknown here is empty.
 fn of_machine(call: &Call, path: &[&str]) -> Option<String> {
+    let cpus = call.cluster.machines[call.tracee.machine].cpus;
     Some(match *path.first()? {
         "meminfo" => format!(
             "MemTotal: {} kB\nMemFree: {free} kB\nMemAvailable: {free} kB\nBuffers: 0 kB\n\
@@ -178,17 +177,18 @@ fn of_machine(call: &Call, path: &[&str]) -> Option<String> {
             MEMORY / 1024,
             free = MEMORY / 2048
         ),
-        "stat" => format!(
-            "cpu  {idle}\ncpu0 {idle}\ncpu1 {idle}\nbtime {}\n",
-            call.clock().wall_origin().saturating_sub(UPTIME) / SECOND,
-            idle = "0 0 0 0 0 0 0 0 0 0"
-        ),
+        "stat" => {
+            let idle = " 0".repeat(10);
+            let each: Vec<String> = (0..cpus).map(|cpu| format!("cpu{cpu}{idle}")).collect();
+            let booted = call.clock().wall_origin().saturating_sub(UPTIME) / SECOND;
+            format!("cpu {idle}\n{}\nbtime {booted}\n", each.join("\n"))
+        }
         "cpuinfo" => {
             let real = std::fs::read_to_string("/proc/cpuinfo").ok()?;
             let first = real.lines().take_while(|line| !line.is_empty());
             let describe =
-                |cpu| first.clone().chain([""]).map(move |line| fixed_cpuinfo(line, cpu));
-            (0..PROCESSORS.count_ones()).flat_map(describe).collect()
+                |cpu| first.clone().chain([""]).map(move |line| fixed_cpuinfo(line, cpu, cpus));
+            (0..cpus).flat_map(describe).collect()
         }
         "loadavg" => "0.00 0.00 0.00 1/1 1\n".to_owned(),
         "uptime" => format!("{:.2} 0.00\n", (UPTIME + call.clock().now()) as f64 / 1e9),
@@ -205,11 +205,11 @@ fn of_machine(call: &Call, path: &[&str]) -> Option<String> {
 }
 
 /// A line of the real `/proc/cpuinfo`, for a processor of the machine.
-fn fixed_cpuinfo(line: &str, cpu: u32) -> String {
+fn fixed_cpuinfo(line: &str, cpu: u8, cpus: u8) -> String {
     let name = line.split(':').next().unwrap_or_default();
     match name.trim_end() {
         "processor" | "core id" | "apicid" | "initial apicid" => format!("{name}: {cpu}\n"),
-        "siblings" | "cpu cores" => format!("{name}: {}\n", PROCESSORS.count_ones()),
+        "siblings" | "cpu cores" => format!("{name}: {cpus}\n"),
         "cpu MHz" => format!("{name}: 1000.000\n"),
         _ => format!("{line}\n"),
     }

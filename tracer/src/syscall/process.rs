@@ -1,6 +1,7 @@
 //! New programs, the end of threads, and waits for children.
 
 use bytemuck::{Pod, Zeroable};
+use nix::errno::Errno;
 use nix::libc;
 use syscalls::Sysno;
 
@@ -46,6 +47,11 @@ pub(super) fn wait4(
     options: i32,
     usage: Ptr<Usage>,
 ) -> Handled {
+    // Servers ask at every tick of their timer, and the kernel's answer costs a second stop.
+    if !call.process().may_have_children {
+        return Err(Errno::ECHILD.into());
+    }
+
     let at_once = (options | libc::WNOHANG) as u64;
     let child = call.perform_as(Sysno::wait4, &[pid as u64, status.address, at_once])?;
     if child == 0 {

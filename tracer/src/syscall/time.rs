@@ -89,7 +89,13 @@ pub(super) fn clock_nanosleep(
 
     call.made_progress();
     let earliest = call.clock().now() + SLEEP_MIN - GRID;
-    let wait = Wait::new(Event::None, deadline.map(|deadline| deadline.max(earliest)));
+    let deadline = deadline.map(|deadline| deadline.max(earliest));
+    if let Some(deadline) = deadline {
+        let Call { number, pid, .. } = *call;
+        call.process_mut().runtime.on_sleep(number, pid, length, deadline);
+    }
+
+    let wait = Wait::new(Event::None, deadline);
     let follows_wall_clock = is_absolute && is_wall(clock);
     Ok(Outcome::Block(Wait { on_signal: OnSignal::Fail, follows_wall_clock, ..wait }))
 }

@@ -52,6 +52,9 @@ pub(crate) struct Interest {
     pub(crate) data: u64,
     /// [`Readiness::wakeups`] at the last report since the interest was set.
     pub(crate) reported: Option<u64>,
+    /// The [`Network::version`] at which its socket last had nothing to report. Each wait for an
+    /// instance asks all its files several times.
+    pub(crate) quiet_at: Cell<Option<u64>>,
 }
 
 /// An open file of a program.
@@ -207,12 +210,25 @@ impl Poller<'_> {
 
     /// What an epoll instance would report of one of its files, if anything.
     pub(crate) fn report(&self, interest: &Interest) -> Option<Readiness> {
+        let version = self.network.map(Network::version);
+        if version.is_some() && interest.quiet_at.get() == version {
+            return None;
+        }
+
+        let description = self.descriptions.get(interest.description)?;
+        let report = self.report_of(description, interest);
+        if report.is_none() && matches!(description, Description::Socket(_)) {
+            interest.quiet_at.set(version);
+        }
+        report
+    }
+
+    fn report_of(&self, description: &Description, interest: &Interest) -> Option<Readiness> {
         let has_flag = |flag: i32| interest.events & flag.cast_unsigned() != 0;
         if has_flag(libc::EPOLLONESHOT) && interest.reported.is_some() {
             return None;
         }
 
-        let description = self.descriptions.get(interest.description)?;
         let mut readiness = self.readiness(description);
         if let Description::Epoll(nested) = description {
             // The kernel does not show its edges, so a nested instance is level-triggered.

@@ -83,3 +83,37 @@ fn denied_call_explains_only_the_failure_of_a_program_that_needs_it() {
         assert_eq!(tracer.fatal_denial(tracee).is_some(), is_cause, "{steps}");
     }
 }
+
+#[test]
+#[ignore = "needs virtual time"]
+fn no_copy_of_a_descriptor_keeps_its_file_open() {
+    let command = Command::shell("/usr/bin/python3 tests/programs/copies.py");
+    assert_eq!(traced(one_machine(), &command).unwrap().stdout, native(&command));
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn all_sources_agree_on_the_number_of_processors() {
+    let script = "nproc; getconf _NPROCESSORS_ONLN; grep -c ^processor /proc/cpuinfo; \
+                  grep -c '^cpu[0-9]' /proc/stat";
+    for cpus in [1, 2, 12] {
+        let mut config = one_machine();
+        config.machines[0].cpus = cpus;
+        let ran = traced(config, &Command::shell(script)).unwrap();
+        assert_eq!(ran.stdout, format!("{cpus}\n").repeat(4));
+    }
+}
+
+#[test]
+#[ignore = "long, needs Go and Node.js and Java"]
+fn monitor_of_go_does_not_oversleep_while_a_goroutine_blocks() {
+    let program = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("monitor");
+    let mut build = std::process::Command::new("go");
+    build.args(["build", "-o"]).arg(&program).arg("tests/programs/monitor.go");
+    assert!(build.status().unwrap().success());
+
+    let mut config = one_machine();
+    config.machines[0].cpus = 1;
+    let ran = traced(config, &Command { program, ..Command::default() }).unwrap();
+    assert!(ran.stdout.parse::<u32>().unwrap() < 10, "a goroutine has waited {} ms", ran.stdout);
+}

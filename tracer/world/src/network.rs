@@ -70,6 +70,7 @@ pub struct Network {
     hosts: BTreeMap<Ipv4Addr, Host>,
     routes: BTreeMap<(Ipv4Addr, Ipv4Addr), Route>,
     sockets: BTreeMap<SocketId, Box<Socket>>,
+    version: u64,
     sockets_created: u64,
     connections_created: u64,
     events: Queue<Event>,
@@ -103,6 +104,7 @@ impl Network {
         self.is_reacting = true;
         while let Some((time, event)) = self.events.pop_until(now) {
             self.now = self.now.max(time);
+            self.version += 1;
             match event {
                 Event::Arrival(packet) => self.deliver(packet),
                 Event::Timer(id) => {
@@ -119,6 +121,12 @@ impl Network {
     #[must_use]
     pub fn next_event(&self) -> Option<Duration> {
         self.events.first().map(|(ticket, _)| ticket.time)
+    }
+
+    /// A number that grows whenever a socket may have become ready.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.version
     }
 
     /// The hosts on which a socket has woken its waiters since the last call.
@@ -165,6 +173,7 @@ impl Network {
         id: SocketId,
         step: impl FnOnce(&mut Connection, &mut Context) -> T,
     ) -> Option<T> {
+        self.version += 1;
         let socket = self.sockets.get_mut(&id)?;
         let State::Connected(connection) = &mut socket.state else { return None };
         let host = self.hosts.get_mut(&socket.host).expect("a socket has a host");
@@ -295,6 +304,7 @@ impl Network {
     }
 
     fn socket_mut(&mut self, id: SocketId) -> &mut Socket {
+        self.version += 1;
         self.sockets.get_mut(&id).expect("the socket is open")
     }
 }

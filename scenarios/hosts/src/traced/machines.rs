@@ -68,6 +68,19 @@ struct Host {
 /// numbers with the time. With equal clocks, two members of etcd split every vote for ever.
 const CLOCK_SKEW: Duration = Duration::from_millis(1);
 
+/// The number of processors of the machine with this index.
+///
+/// With two, a runtime spreads its tasks over threads, so more orders of them occur. But those
+/// threads keep waking each other, which adds half to the stops of a server in Go.
+fn cpus_of(layout: &Layout, seed: u64, machine: usize) -> u8 {
+    match &layout.system().cpus {
+        Some(cpus) => *cpus.get_ref() as u8,
+        None if layout.node_command().is_some() => 2,
+        None if stream(seed, "cpus", machine as u64).random_ratio(1, 4) => 2,
+        None => 1,
+    }
+}
+
 /// The directories of a node. Its logs, its assertions and its events are exempt from faults.
 fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     let root = layout.dir(node);
@@ -102,6 +115,7 @@ impl Machines {
         let mut hosts = BTreeMap::new();
         for host in layout.hosts().chain([Endpoint::Clients]) {
             let mut machine = Machine::new(host.to_string(), layout.ip(host));
+            machine.cpus = cpus_of(layout, seed, config.machines.len());
             machine.disk = (host != Endpoint::Clients).then(|| disks.of(host).clone());
 
             // Clients and actions may use the directory of any node.

@@ -149,7 +149,8 @@ fn key(layout: &Layout, view: &View, wanted: &[Endpoint]) -> Option<String> {
         }
         texts.push((host.to_string(), of_host));
     }
-    Some(hash((view, texts, layout.system().start_timeout())))
+    let cpus = layout.system().cpus.as_ref().map(|cpus| *cpus.get_ref());
+    Some(hash((view, texts, cpus, layout.system().start_timeout())))
 }
 
 /// Removes what a setup has made in the directories of the hosts.

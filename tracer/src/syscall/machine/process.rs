@@ -8,6 +8,7 @@ use nix::libc;
 use super::net;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome};
+use crate::config::Machine;
 use crate::inodes::FileId;
 use crate::launch::PRIVATE_DIRECTORIES;
 
@@ -40,6 +41,12 @@ fn directory_of(call: &Call, id: i32) -> PathBuf {
 
 /// The fixed content of a file in `/proc/PID`.
 pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<String> {
+    if let ("self", ["stat"]) = (name, path)
+        && let Some(real) = own_stat(call)
+    {
+        return fixed_stat(&real);
+    }
+
     let id = id_of(call, name)?;
     let real_path = directory_of(call, id).join(path.join("/"));
 
@@ -81,26 +88,42 @@ pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<Stri
         "io" => "rchar: 0\nwchar: 0\nsyscr: 0\nsyscw: 0\nread_bytes: 0\nwrite_bytes: 0\n\
                  cancelled_write_bytes: 0\n"
             .to_owned(),
-        "stat" => {
-            let real = real().unwrap_or_else(|| format!("{id} (program) S 1 1 1"));
-            let (name, fields) = real.rsplit_once(") ")?;
-
-            // After the state come the ids of the parent, the group and the session.
-            let family: Vec<&str> = fields.split(' ').skip(1).take(3).collect();
-            format!(
-                "{name}) S {} 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 0 {} {RESIDENT_PAGES}{}\n",
-                family.join(" "),
-                MAPPED_PAGES * 4096,
-                " 0".repeat(28)
-            )
-        }
+        "stat" => fixed_stat(&real().unwrap_or_else(|| format!("{id} (program) S 1 1 1")))?,
         "status" => {
             let real =
                 real().or_else(|| Some(with_id(&fs::read_to_string(real_path).ok()?, id)))?;
-            real.lines().map(|line| fixed_status(line) + "\n").collect()
+            let machine = &call.cluster.machines[call.tracee.machine];
+            real.lines().map(|line| fixed_status(line, machine) + "\n").collect()
         }
         _ => return None,
     })
+}
+
+/// The beginning of the caller's real `stat`. The file stays open, since some servers look up their
+/// memory in it ten times a second.
+fn own_stat(call: &mut Call) -> Option<String> {
+    if call.process().stat.is_none() && has_own_ids(call) {
+        let path = format!("/proc/{}/root/proc/{}/stat", call.pid, call.process().inner_id);
+        call.process_mut().stat = fs::File::open(path).ok();
+    }
+
+    let mut bytes = [0; 128];
+    let length = rustix::io::pread(call.process().stat.as_ref()?, &mut bytes, 0).ok()?;
+    Some(String::from_utf8_lossy(&bytes[..length]).into_owned())
+}
+
+/// `/proc/PID/stat` without figures that depend on the real machine.
+fn fixed_stat(real: &str) -> Option<String> {
+    let (name, fields) = real.rsplit_once(") ")?;
+
+    // After the state come the ids of the parent, the group and the session.
+    let family: Vec<&str> = fields.split(' ').skip(1).take(3).collect();
+    Some(format!(
+        "{name}) S {} 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 0 {} {RESIDENT_PAGES}{}\n",
+        family.join(" "),
+        MAPPED_PAGES * 4096,
+        " 0".repeat(28)
+    ))
 }
 
 /// Whether the caller's `/proc` has the ids that programs see. A container may forbid a new one.
@@ -122,7 +145,7 @@ fn with_id(status: &str, id: i32) -> String {
 }
 
 /// A line of `/proc/PID/status` without figures that depend on the real machine.
-fn fixed_status(line: &str) -> String {
+fn fixed_status(line: &str, machine: &Machine) -> String {
     let (name, real) = line.split_once(":\t").unwrap_or((line, ""));
     let value = match name {
         "VmRSS" | "VmHWM" | "RssAnon" => &format!("{} kB", RESIDENT_PAGES * 4),
@@ -131,8 +154,8 @@ fn fixed_status(line: &str) -> String {
         "State" => "S (sleeping)",
         "SigQ" => "0/0",
         "FDSize" => "1024",
-        "Cpus_allowed" => "3",
-        "Cpus_allowed_list" => "0-1",
+        "Cpus_allowed" => &format!("{:x}", machine.cpu_mask()),
+        "Cpus_allowed_list" => &machine.cpu_list(),
         "TracerPid" | "Ngid" | "voluntary_ctxt_switches" | "nonvoluntary_ctxt_switches" => "0",
         _ => real,
     };

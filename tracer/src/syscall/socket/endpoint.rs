@@ -50,11 +50,10 @@ impl Endpoint {
             Some(Description::Socket(socket)) => Kind::Inet(*socket),
             Some(Description::Netlink(_)) => Kind::Netlink,
             _ => {
-                let file = call.examine(fd)?;
-                if file.file_type() != FileType::Socket {
+                if call.examine(fd)?.file_type() != FileType::Socket {
                     return Err(Errno::ENOTSOCK.into());
                 }
-                Kind::Kernel(file.copy)
+                Kind::Kernel(call.copy(fd)?)
             }
         };
         Ok(Self { fd, kind })

@@ -19,6 +19,8 @@ pub struct Description {
     /// The numbers of nodes from which `random` draws. Default: only `nodes`.
     #[serde(default)]
     pub sizes: Vec<Spanned<u16>>,
+    /// The number of processors of each machine in virtual time. Default: the seed draws 1 or 2.
+    pub cpus: Option<Spanned<u16>>,
     /// The workload of the scenarios that name none. Default: the first that the client can run.
     pub workload: Option<Spanned<String>>,
     /// The shipped scenarios that are written for this system, besides the common ones.

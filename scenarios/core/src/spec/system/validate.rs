@@ -253,6 +253,12 @@ fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
         return Err(out_of_range(can_lose, "can_lose", format!("0 to {}", members - 1)));
     }
 
+    if let Some(cpus) = &system.cpus
+        && !(1..=32).contains(cpus.get_ref())
+    {
+        return Err(out_of_range(cpus, "cpus", "1 to 32"));
+    }
+
     for size in &system.sizes {
         let nodes = *size.get_ref();
         if !(1..=100).contains(&nodes) || !nodes.is_multiple_of(system.group_count()) {
