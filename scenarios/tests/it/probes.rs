@@ -127,10 +127,11 @@ fn summary_names_only_costly_commands() {
 
 #[test]
 #[ignore = "needs virtual time"]
-fn quiet_period_ends_early_only_after_drawn_faults_and_a_recovery() {
-    let ends_early = |fault: &str| {
-        let scenario =
-            format!("duration = '30s'\nops_per_second = 3.0\n[[fault]]\nat = '1s'\n{fault}");
+fn quiet_period_ends_early_only_on_request_and_after_a_recovery() {
+    let ends_early = |setting: &str, fault: &str| {
+        let scenario = format!(
+            "duration = '30s'\nops_per_second = 3.0\n{setting}\n[[fault]]\nat = '1s'\n{fault}"
+        );
 
         // After the action, the client refuses every write.
         let client = r#"while read -r line; do case $line in
@@ -147,8 +148,8 @@ fn quiet_period_ends_early_only_after_drawn_faults_and_a_recovery() {
         healed["time"].as_u64().unwrap() < 30_000_000_000
     };
 
-    assert!(ends_early("start_by = '2s'\npause = 'node(1)'\nfor = '1s'"));
-    assert!(!ends_early("pause = 'node(1)'\nfor = '1s'"));
-    assert!(!ends_early("start_by = '2s'\npause = 'node(1)'\nfor = '28s'"));
-    assert!(!ends_early("start_by = '2s'\nmark = 'node(1)'"));
+    assert!(ends_early("min_duration = '24s'", "pause = 'node(1)'\nfor = '1s'"));
+    assert!(!ends_early("", "pause = 'node(1)'\nfor = '1s'"));
+    assert!(!ends_early("min_duration = '24s'", "pause = 'node(1)'\nfor = '28s'"));
+    assert!(!ends_early("min_duration = '24s'", "mark = 'node(1)'"));
 }

@@ -1,11 +1,8 @@
-//! Ends the quiet period of drawn faults early, once the system has recovered.
+//! Ends the quiet period after the faults early, once the system has recovered.
 //!
 //! That period lets a system recover under load, and lets enough operations succeed. When both have
 //! happened, more of it only costs time. At any sign of trouble the workload takes its full
 //! duration, so the checks of liveness see all that they would have seen.
-//!
-//! A saved scenario does not say that its faults were drawn, and must still repeat its run. So the
-//! decision depends only on what the file has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,14 +18,8 @@ use crate::nemesis::FaultResult;
 use crate::spec::scenario::Scenario;
 use crate::units::nanoseconds;
 use crate::workload::Function;
-use crate::workload::limits::Limits;
+use crate::workload::settings::CALM_PERIOD;
 
-/// Time for which the system must have served without a fault and without an error.
-const CALM: Duration = Duration::from_secs(2);
-/// Most time that is left out: what remains of the quiet period of `random`.
-const SAVED_MAX: Duration = Duration::from_secs(6);
-/// No workload gets shorter than those of a soak, which has cut their quiet period already.
-const DURATION_MIN: Duration = Duration::from_secs(24);
 /// An operation that is open for longer may be stuck.
 const OPEN_MAX: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,8 +31,11 @@ pub(super) async fn end_when_recovered(
     record: &RunRecorder,
     faults: &[JoinHandle<FaultResult>],
 ) {
-    let Some(earliest) = earliest_end(scenario) else { return };
-    sleep((earliest - CALM).saturating_sub(record.now())).await;
+    let Some(earliest) = scenario.workload.min_duration else { return };
+    if earliest >= scenario.workload.duration || !scenario.workload.script.is_empty() {
+        return;
+    }
+    sleep(earliest.saturating_sub(CALM_PERIOD + record.now())).await;
 
     // The task of a loss lasts as long as the workload.
     let is_over = |index: usize| {
@@ -61,25 +55,9 @@ pub(super) async fn end_when_recovered(
     }
 }
 
-/// The time before which the workload does not end. `None` if it must take its full duration.
-fn earliest_end(scenario: &Scenario) -> Option<Duration> {
-    let workload = &scenario.workload;
-    let earliest = workload.duration.saturating_sub(SAVED_MAX).max(DURATION_MIN);
-
-    let has_servers = scenario.profile().has_system_file && !scenario.profile().is_built_in;
-    let is_drawn =
-        !scenario.faults.is_empty() && scenario.faults.iter().all(|fault| fault.start_by.is_some());
-    // A shrunk scenario needs all of its time, and limits apply to the whole workload.
-    let knows_enough = workload.stated_min_ok.is_some_and(|min_ok| min_ok > 0)
-        && workload.script.is_empty()
-        && scenario.limits == Limits::default();
-
-    (has_servers && is_drawn && knows_enough && earliest < workload.duration).then_some(earliest)
-}
-
 fn has_recovered(scenario: &Scenario, record: &RunRecorder, healed_at: Duration) -> bool {
     let now = record.now();
-    if now < healed_at + CALM || record.counts().operations() < scenario.workload.min_ok() {
+    if now < healed_at + CALM_PERIOD || record.counts().operations() < scenario.workload.min_ok() {
         return false;
     }
 
@@ -112,7 +90,7 @@ fn is_calm(events: &[&Event], now: Duration) -> bool {
         EventKind::Info => true,
     };
     let has_error =
-        events.iter().any(|event| event.time >= nanoseconds(now - CALM) && is_error(event));
+        events.iter().any(|event| event.time >= nanoseconds(now - CALM_PERIOD) && is_error(event));
 
     let last_events: BTreeMap<_, _> = events.iter().map(|event| (event.process, event)).collect();
     let hangs = last_events

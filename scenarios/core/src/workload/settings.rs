@@ -8,6 +8,9 @@ use super::WorkloadKind;
 use super::operation::Function;
 use super::script::Step;
 
+/// Time for which a system must serve without a fault and without an error to count as recovered.
+pub(crate) const CALM_PERIOD: Duration = Duration::from_secs(2);
+
 /// Operations of the clients: random operations in closed loops, or a script.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WorkloadSettings {
@@ -44,6 +47,8 @@ pub struct WorkloadSettings {
     /// Time before which the clients leave out their random operations. The later ones stay the
     /// same.
     pub skip: Duration,
+    /// Time from which the workload ends as soon as the system has recovered from all faults.
+    pub min_duration: Option<Duration>,
     /// Maximum rate of each client.
     pub ops_per_second: f64,
     /// Time for which a client waits for a reply.

@@ -102,6 +102,8 @@ pub(super) struct Workload {
     pub(super) levels: Option<Spanned<Levels>>,
     /// Time for which the clients send requests; default 30 s.
     pub(super) duration: Option<Spanned<HumanDuration>>,
+    /// Time from which the workload ends as soon as the system has recovered; default never.
+    pub(super) min_duration: Option<Spanned<HumanDuration>>,
     /// Time before which the clients leave out their random operations; default 0 s.
     pub(super) skip: Option<Spanned<HumanDuration>>,
     /// Maximum rate of each client, which pauses between its operations; default 2.

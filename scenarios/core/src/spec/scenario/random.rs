@@ -38,6 +38,8 @@ use crate::problem::{Problem, listed};
 use crate::seed::stream;
 use crate::spec::system::{ArgumentKind, NEW_LEADER};
 use crate::units::{HumanDuration, millis};
+use crate::workload::limits::Limits;
+use crate::workload::settings::CALM_PERIOD;
 
 /// What each seed draws.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -134,7 +136,16 @@ impl Scenario {
 
         let Some(limits) = &self.random else { return self.clone() };
         let plain = Self { random: None, ..Self::clone(self) };
-        Arc::new(self.sut.hooks.draw(plain, limits, seed))
+        let mut drawn = self.sut.hooks.draw(plain, limits, seed);
+
+        // Real servers are expensive. But limits apply to the whole workload.
+        let has_servers = self.profile().has_system_file && !self.profile().is_built_in;
+        let spare = limits.quiet_period.saturating_sub(CALM_PERIOD);
+        if has_servers && self.limits == Limits::default() && !spare.is_zero() {
+            let shortest = drawn.workload.duration.saturating_sub(spare).max(CALM_PERIOD);
+            drawn.workload.min_duration.get_or_insert(shortest);
+        }
+        Arc::new(drawn)
     }
 
     /// The services that drawn faults may hit.

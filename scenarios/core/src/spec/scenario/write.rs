@@ -117,6 +117,9 @@ fn workload(
     writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
     writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
 
+    if let Some(shortest) = workload.min_duration.filter(|time| *time < workload.duration) {
+        writeln!(text, "min_duration = \"{}\"", HumanDuration(shortest))?;
+    }
     if let Some(min_ok) = workload.stated_min_ok {
         writeln!(text, "min_ok = {min_ok}")?;
     }

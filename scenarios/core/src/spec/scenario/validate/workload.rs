@@ -268,6 +268,7 @@ fn settings(
 
         duration: time_in(&written.duration, "duration", SECOND..=HOUR)?
             .unwrap_or(default.duration),
+        min_duration: time_in(&written.min_duration, "min_duration", SECOND..=HOUR)?,
         skip: time_in(&written.skip, "skip", Duration::ZERO..=HOUR)?.unwrap_or(default.skip),
         ops_per_second: number_in(&written.ops_per_second, "ops_per_second", 0.01..=10_000.0)?
             .unwrap_or(default.ops_per_second),
@@ -402,6 +403,7 @@ impl WorkloadSettings {
             mix: Mix { get: 50, set: 40, delete, cas, scan: 0 },
             levels: client.levels.unwrap_or_default(),
             duration: Duration::from_secs(30),
+            min_duration: None,
             skip: Duration::ZERO,
             ops_per_second: 2.0,
             deadline: Duration::from_secs(2),
