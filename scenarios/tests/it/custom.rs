@@ -131,7 +131,8 @@ fn misspelt_expectation_is_answered_with_the_own_checks() {
     write_workload(&site, GENERATOR, CHECK);
     site.write("x.toml", "name = 'x'\nworkload.kind = 'mine.toml'\nexpect.modset = 'holds'");
 
-    site.line(&format!("run x.toml -w mine.toml {NODE} --real-time")).assert(2, &["are modest, "]);
+    site.line(&format!("run x.toml -w mine.toml {NODE} --real-time"))
+        .assert(2, &["did you mean \"modest\""]);
 }
 
 #[test]

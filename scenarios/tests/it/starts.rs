@@ -120,3 +120,10 @@ fn messages_that_go_back_and_forth_are_named_while_the_run_goes_on() {
     soak.wait().unwrap();
     assert!(line.unwrap().contains("from n1 to n2"));
 }
+
+/// Regression: if its probe succeeded at once, this mistake counted as a crash, with exit code 1.
+#[test]
+#[ignore = "needs virtual time"]
+fn server_in_the_background_is_a_failed_start() {
+    is_explained(&site("sleep 100 &", "probe.ready = 'sleep 1'"), RUN, &["in the foreground"]);
+}

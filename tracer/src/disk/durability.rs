@@ -106,12 +106,15 @@ impl Cache {
         self.in_drive.insert(file, self.sequence);
     }
 
-    fn flush_drive(&mut self) {
-        for (file, last) in std::mem::take(&mut self.in_drive) {
-            if let Some(log) = self.logs.get_mut(&file) {
-                self.memory -= log.commit(last);
+    /// Makes the changes in the drive durable, up to a sequence number. A flush does not cover what
+    /// arrives while it is under way.
+    fn flush_drive(&mut self, last: u64) {
+        self.in_drive.retain(|file, sent| {
+            if let Some(log) = self.logs.get_mut(file) {
+                self.memory -= log.commit(last.min(*sent));
             }
-        }
+            *sent > last
+        });
     }
 
     /// A name cannot become durable alone. The journal has the earlier changes of sizes, too, and
@@ -119,7 +122,7 @@ impl Cache {
     pub(super) fn commit_journal(&mut self) {
         if !self.is_armed(DiskFailure::IgnoredSyncs) {
             self.journal = self.sequence;
-            self.flush_drive();
+            self.flush_drive(self.sequence);
         }
     }
 
@@ -233,7 +236,7 @@ impl Cache {
             return Err(Errno::EIO);
         }
 
-        self.flush_drive();
+        self.flush_drive(last);
         Ok(())
     }
 }

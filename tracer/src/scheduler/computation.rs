@@ -68,6 +68,7 @@ impl Scheduler<'_> {
         match look {
             Look::Stopped(stop) => Ok(Some(stop)),
             Look::Traced(cycle) => {
+                self.tracee.thread(number).cycle_steps = cycle.steps();
                 self.pause_spinning(number, cycle.into_wait(pid, since)).map(|()| None)
             }
         }
@@ -78,7 +79,10 @@ impl Scheduler<'_> {
         let process = self.tracee.processes[&self.tracee.threads[&number].process].pid;
         let began = ProcessorTime::Total.of(process);
         let computed = || ProcessorTime::Total.of(process).saturating_sub(began);
-        let mut steps = STEPS_MIN;
+
+        // A thread that has spun is likely to be in the same loop again.
+        let last_cycle = std::mem::take(&mut self.tracee.thread(number).cycle_steps);
+        let mut steps = (last_cycle + 1).clamp(STEPS_MIN, STEPS_MAX);
         let mut had_pause = false;
 
         loop {

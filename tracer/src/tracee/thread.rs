@@ -40,6 +40,8 @@ pub(crate) struct Thread {
     pub(crate) spin: Spin,
     pub(crate) clock_reads: ClockReads,
     pub(crate) busy_wait: Option<BusyWait>,
+    /// Number of instructions in a round of its last spin. This affects only the cost of a run.
+    pub(crate) cycle_steps: usize,
 }
 
 /// A system call, and what its handler remembers while the thread waits.
@@ -193,6 +195,7 @@ impl Thread {
             spin: Spin::default(),
             clock_reads: ClockReads::default(),
             busy_wait: None,
+            cycle_steps: 0,
         }
     }
 

@@ -100,11 +100,11 @@ def times():
     file = create("timed")
     changes = {"timed": lambda: os.write(file, b"a"), ".": lambda: create("new")}
     for name, change in changes.items():
-        before = os.stat(name).st_mtime
+        before = os.stat(name).st_mtime_ns
         time.sleep(0.03)
-        yield os.stat(name).st_mtime == before
+        yield os.stat(name).st_mtime_ns == before
         change()
-        yield before < os.stat(name).st_mtime <= time.time()
+        yield before < os.stat(name).st_mtime_ns <= time.time_ns()
 
     os.utime("timed", ns=(5, 7_000_000_001))
     yield os.fstat(file).st_atime_ns, os.fstat(file).st_mtime_ns

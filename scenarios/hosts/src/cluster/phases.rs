@@ -173,7 +173,9 @@ impl ServerCluster {
             let probe = if let Role::Probe(probe) = role { Some(probe) } else { None };
             prober.wait(probe, || self.all_groups_have_leaders()).await?;
         }
-        Ok(())
+
+        // A server that has gone to the background answers its probes, but is not supervised.
+        prober.check_running()
     }
 
     fn spawn_observer(

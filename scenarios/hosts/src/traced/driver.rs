@@ -16,7 +16,7 @@ use testbed::interrupt;
 use testbed::problem::listed;
 use testbed::run::result::Failure;
 use testbed::units::nanoseconds;
-use tracer::{Command, Error, Streams, TraceeError, TraceeId, Tracer};
+use tracer::{Command, Error, LoopKind, Streams, TraceeError, TraceeId, Tracer};
 
 use super::job::Job;
 use super::waiters::SocketWaiters;
@@ -282,6 +282,10 @@ impl Driver {
         let command = shortened(&words.join(" "), COMMAND_CHARS_MAX);
 
         let advice = match error {
+            Error::Loop { kind: LoopKind::Computes(_), .. } => {
+                ". Computing takes no virtual time. If it spins, configure it to sleep or block; \
+                 if it measures its own speed, turn that off"
+            }
             Error::Loop { .. } => ". If it waits by spinning, configure it to sleep or block",
             Error::TooMany(..) => ". Look for a loop that starts them, or configure fewer",
             Error::Outside(_) if !job.is_server() => ". The address of a node is {ip}",

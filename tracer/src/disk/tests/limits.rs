@@ -243,3 +243,21 @@ fn durable_name_needs_the_directory_above_it() {
     fixture.sync("db").unwrap();
     assert_eq!(fixture.lose_power(), [""; 0]);
 }
+
+/// Regression: a store that submitted its sync before its direct write survived every power loss.
+#[test]
+fn direct_write_during_a_sync_needs_the_next_one() {
+    for (syncs_again, expected) in [(false, ""), (true, "a")] {
+        let fixture = Fixture::with_log(1, b"");
+        let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE);
+        fixture.write("log", 0, b"a");
+        fixture.with("log", |cache, file| cache.send_to_drive(file.serial));
+        fixture.with("log", |cache, file| cache.end_sync(sync, Some(file))).unwrap();
+        if syncs_again {
+            fixture.sync("").unwrap();
+        }
+
+        fixture.lose_power();
+        assert_eq!(fixture.read("log"), expected.as_bytes());
+    }
+}
