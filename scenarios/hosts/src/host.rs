@@ -184,21 +184,24 @@ pub(crate) struct State {
     pub(crate) is_alive: bool,
     /// How the first of them has ended, if one has, with the end of its log.
     pub(crate) ended: Option<String>,
+    /// Whether it has ended with success, as a server does that goes to the background.
+    pub(crate) has_detached: bool,
 }
 
 impl State {
     /// The state of a host with these programs, which come from [`Launch::start_servers`].
     pub(crate) fn of(layout: &Layout, host: Endpoint, programs: &mut [impl Process]) -> Self {
         let mut servers = layout.servers(host).into_iter();
+        let mut has_detached = false;
         let ended = programs.iter_mut().find_map(|program| {
             let name = servers.next().and_then(|server| server.name);
-            let hint =
-                if program.ended()?.success() { "it must stay in the foreground; " } else { "" };
+            has_detached = program.ended()?.success();
+            let hint = if has_detached { "it must stay in the foreground; " } else { "" };
             let name = name.map_or(String::new(), |name| format!("{name}: "));
             Some(format!("{name}{hint}{}", program.exit_summary()?))
         });
 
-        Self { ended, is_alive: programs.iter_mut().any(Process::is_alive) }
+        Self { ended, has_detached, is_alive: programs.iter_mut().any(Process::is_alive) }
     }
 }
 

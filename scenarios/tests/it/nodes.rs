@@ -220,15 +220,21 @@ fn tutorial_finds_and_fixes_both_bugs() {
     let mut tests = page.lines().filter(|line| line.starts_with("splitbrain test"));
     let mut next = |node: &str, code, parts: &[&str]| {
         site.script("mine.py", node);
-        let ended = site.line(&tests.next().unwrap().replace("1..100", "1..40"));
-        ended.assert(code, parts);
-        ended
+        site.line(tests.next().unwrap()).assert(code, parts);
     };
 
     next(first, 0, &[]);
     next(first, 1, &["lost in a partition"]);
     next(racy, 0, &[]);
-    let replay = next(racy, 1, &["never returned"]).after("replay: ").to_owned();
+
+    // The hundred seeds run in batches, until one fails.
+    let search = tests.next().unwrap();
+    let batch = |first| site.line(&search.replace("1..100", &format!("{first}..{}", first + 9)));
+    let found =
+        (1..100).step_by(10).map(batch).find(|ended| ended.text.contains("NOT AS EXPECTED"));
+    let found = found.expect("one of the seeds shows the race");
+    found.assert(1, &["never returned"]);
+    let replay = found.after("replay: ").to_owned();
     site.line(&replay).assert(1, &["has the same operations and messages"]);
 
     let fix = "unsent[peer].difference_update(batch)";

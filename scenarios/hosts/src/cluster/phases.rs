@@ -174,8 +174,13 @@ impl ServerCluster {
             prober.wait(probe, || self.all_groups_have_leaders()).await?;
         }
 
-        // A server that has gone to the background answers its probes, but is not supervised.
-        prober.check_running()
+        // A server in the background answers its probes, and would then count as crashed.
+        for (host, state) in self.hosts.states() {
+            if let Some(how) = state.ended.filter(|_| state.has_detached) {
+                return Err(Error::Exited { host, how });
+            }
+        }
+        Ok(())
     }
 
     fn spawn_observer(

@@ -212,21 +212,15 @@ impl Prober<'_> {
         }
     }
 
-    /// Returns an error if a server has exited.
-    pub(super) fn check_running(self) -> Result<(), Error> {
+    /// Returns an error if no further attempt should follow one that has failed for this reason.
+    fn give_up_if_due(self, reason: NotYet, deadline: Instant) -> Result<(), Error> {
+        // This comes first: the exit of a server is the likely cause of the failed attempt.
         for (host, state) in self.hosts.states() {
             if let Some(how) = state.ended {
                 let how = how + &diagnosis::of_exited(&**self.hosts, host);
                 return Err(Error::Exited { host, how });
             }
         }
-        Ok(())
-    }
-
-    /// Returns an error if no further attempt should follow one that has failed for this reason.
-    fn give_up_if_due(self, reason: NotYet, deadline: Instant) -> Result<(), Error> {
-        // This comes first: the exit of a server is the likely cause of the failed attempt.
-        self.check_running()?;
 
         if reason.is_hopeless() {
             return Err(Error::NeverReady(reason));

@@ -174,7 +174,7 @@ impl Hosts for Containers {
                 let log = self.docker.log(&container);
                 format!("its container exited{}", last_lines(&String::from_utf8_lossy(&log)))
             });
-            states.insert(host, State { is_alive: !has_exited, ended });
+            states.insert(host, State { is_alive: !has_exited, ended, ..State::default() });
         }
         states
     }
