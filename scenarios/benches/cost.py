@@ -50,8 +50,11 @@ def saved_scenarios(flags, system):
 
 
 def replay(program, system, seed, file, *more):
+    """The cost of a run, or None if the crash of a server has cut it short."""
     command = [program, "replay", file, "--system", system, f"--seed={seed}", *more]
     output, seconds = execute(command, file.parent)
+    if "stopped by itself" in output:
+        return None
 
     faults = set(re.findall(r"#### FAULT (\d+):", output))
     operations = re.findall(r"s +client \d+ +ok:", output)
@@ -70,7 +73,13 @@ def compare(flags, system):
     pairs = []
     for _ in range(flags.rounds):
         for seed, file in files.items():
-            pairs.append([replay(program, system, seed, file) for program in programs])
+            pair = [replay(program, system, seed, file) for program in programs]
+            if all(pair):
+                pairs.append(pair)
+            else:
+                print(f"{file.name} is left out: a server has crashed", file=sys.stderr)
+    if not pairs:
+        sys.exit(f"no scenario of {system} is left; use more --seeds")
 
     old, new = (Cost(*map(statistics.mean, zip(*costs))) for costs in zip(*pairs))
     cells = [

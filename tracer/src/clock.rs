@@ -66,6 +66,8 @@ pub(crate) struct Clock {
     now: u64,
     /// The latest time that a program may have read.
     seen: u64,
+    /// The same for reads with a wide stride.
+    seen_wide: u64,
     /// The process whose vDSO has the loan that ends there.
     borrower: Option<Pid>,
     /// The sum of the steps of the wall clock.
@@ -103,7 +105,7 @@ impl Clock {
     /// Returns a time for a program, which is later than all that it has seen.
     pub(crate) fn read(&mut self, stride: Stride) -> u64 {
         self.borrower = None;
-        self.seen += stride as u64;
+        self.show(self.seen + stride as u64, stride);
         self.seen
     }
 
@@ -114,8 +116,20 @@ impl Clock {
         }
 
         let first = self.seen.next_multiple_of(BLOCK) + (BLOCK - 1 - loan.reads);
-        self.seen = first + loan.reads * loan.stride as u64;
+        self.show(first + loan.reads * loan.stride as u64, loan.stride);
         Some(first)
+    }
+
+    fn show(&mut self, time: u64, stride: Stride) {
+        self.seen = time;
+        if stride == Stride::Wide {
+            self.seen_wide = time;
+        }
+    }
+
+    /// The time that programs may have read, if wide strides have taken it ahead of the machine.
+    pub(crate) fn ahead(&self) -> Option<u64> {
+        (self.seen_wide > self.now).then_some(self.seen)
     }
 
     /// Forgets who has the last loan, so that its vDSO is set again.

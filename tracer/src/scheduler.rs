@@ -245,6 +245,7 @@ impl Scheduler<'_> {
             Stop::Entry => {
                 let thread = self.tracee.thread(number);
                 thread.attempt = ptrace::getregs(thread.pid).ok().map(Attempt::new);
+                self.hold_early_send(number);
             }
             Stop::Exec => self.tracee.on_exec(number, self.cluster),
             Stop::Clone { is_vfork } => {
@@ -260,6 +261,26 @@ impl Scheduler<'_> {
             Stop::Exit | Stop::Born | Stop::Computing | Stop::Ended(_) => {}
         }
         Ok(())
+    }
+
+    /// Delays a send until the time has come that its thread may have read. Otherwise the message
+    /// would arrive before its own timestamp, and the events of two machines would be out of order.
+    fn hold_early_send(&mut self, number: Number) {
+        use libc::{SYS_sendfile, SYS_sendmmsg, SYS_sendmsg, SYS_sendto, SYS_write, SYS_writev};
+        const SENDS: [i64; 6] =
+            [SYS_write, SYS_writev, SYS_sendto, SYS_sendmsg, SYS_sendmmsg, SYS_sendfile];
+
+        let Some(seen) = self.clock().ahead() else { return };
+        let thread = self.tracee.threads.get_mut(&number).expect("the thread lives");
+        let Some(call) = &thread.attempt else { return };
+
+        let [fd, ..] = call.arguments();
+        let emulated = &self.tracee.processes[&thread.process].descriptors;
+        if SENDS.contains(&call.registers.orig_rax.cast_signed())
+            && emulated.contains_key(&(fd as i32))
+        {
+            thread.wait = Some(Wait::uninterruptible(Event::CatchUp, Some(seen)));
+        }
     }
 
     /// Gives the vDSO of a thread the present time.

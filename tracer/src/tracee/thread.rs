@@ -105,6 +105,8 @@ pub(crate) enum Event {
     None,
     /// The end of the turns of all other threads.
     Yield,
+    /// The time that it has read from the clock. The handler of its call has not run yet.
+    CatchUp,
     Futex(Futex),
     Files(Vec<Watch>),
     /// One of these signals, even if it is blocked.
@@ -238,7 +240,9 @@ impl Thread {
 
     /// Ends its wait.
     pub(crate) fn wake(&mut self, why: WakeReason) {
-        if let (Some(wait), Some(attempt)) = (self.wait.take(), &mut self.attempt) {
+        if let (Some(wait), Some(attempt)) = (self.wait.take(), &mut self.attempt)
+            && !matches!(wait.event, Event::CatchUp)
+        {
             attempt.woken = Some(why);
             attempt.deadline = wait.deadline;
         }
