@@ -1,6 +1,7 @@
 //! Which runs come next: seeds until one fails, and then ever smaller scenarios that fail alike.
 
 pub mod batch;
+pub mod rate;
 mod second_run;
 pub mod shrink;
 pub mod soak;

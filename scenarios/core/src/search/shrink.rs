@@ -27,8 +27,9 @@ use checker::EventKind;
 use checker::maelstrom::Promise;
 
 pub use self::ddmin::minimise;
-pub use self::shrunk::{ShrinkResult, Size};
+pub use self::shrunk::{Lasting, ShrinkResult, Size};
 pub use self::symptom::Symptom;
+use super::rate::Rate;
 use super::second_run;
 use crate::error::Error;
 use crate::output::run_dir::command;
@@ -314,6 +315,8 @@ impl Shrinker<'_> {
             seed: self.seed,
             symptom: self.symptom,
             why,
+            rate: Rate::default(),
+            lasting: None,
             before,
             after,
             runs: self.runs,

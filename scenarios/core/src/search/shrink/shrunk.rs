@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Symptom;
 use crate::output::run_dir::command;
+use crate::search::rate::Rate;
 use crate::spec::scenario::Scenario;
 
 /// Size of a scenario.
@@ -21,6 +22,15 @@ pub struct Size {
     pub nodes: u16,
 }
 
+/// A scenario that shows a failure in many seeds, and so outlasts changes of the program.
+#[derive(Clone, Debug)]
+pub struct Lasting {
+    /// The scenario, without a seed.
+    pub scenario: Scenario,
+    /// How often its seeds show the symptom.
+    pub rate: Rate,
+}
+
 /// Small scenario that reproduces a failure.
 #[derive(Clone, Debug)]
 pub struct ShrinkResult {
@@ -32,6 +42,10 @@ pub struct ShrinkResult {
     pub symptom: Symptom,
     /// Reason for the symptom, in one sentence.
     pub why: String,
+    /// How often other seeds of the scenario show the symptom.
+    pub rate: Rate,
+    /// The scenario for a regression test, if there is a better one than the smallest.
+    pub lasting: Option<Lasting>,
     /// Size of the original run.
     pub before: Size,
     /// Size of the shrunk scenario.
