@@ -13,7 +13,7 @@ pub mod assertions;
 pub mod backend;
 mod cause;
 pub mod cost;
-mod effect;
+pub(crate) mod effect;
 mod ending;
 pub mod fit;
 mod progress;

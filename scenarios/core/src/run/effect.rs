@@ -3,6 +3,7 @@
 //! Every scripted fault must fire, and a lasting one must meet an operation. A fault that a seed
 //! has drawn may be skipped, as long as one of them fires.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checker::{Event, EventKind, NodeEvent};
@@ -10,7 +11,7 @@ use checker::{Event, EventKind, NodeEvent};
 use super::result::Failure;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::nemesis::{FaultResult, Nemesis};
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{FaultKind, Scenario, ScheduledFault};
 
 /// The failures that follow from the results of all faults.
 pub(super) fn failures(
@@ -45,6 +46,23 @@ pub(super) fn failures(
         });
     }
     failures
+}
+
+/// The faults that have taken effect. That of a disk does so only when it hits.
+pub(crate) fn fired<'a>(scenario: &'a Scenario, events: &[NodeEvent]) -> Vec<&'a ScheduledFault> {
+    let mut indexes = BTreeSet::new();
+    for event in events.iter().filter_map(FaultEvent::of) {
+        let Some(scheduled) = scenario.faults.get(event.index) else { continue };
+        let is_of_disk = scheduled.fault.kind() == FaultKind::Disk;
+        let effective = if is_of_disk { Phase::Hit } else { Phase::Begin };
+        if event.phase == effective {
+            indexes.insert(event.index);
+        } else if event.phase == Phase::Missed {
+            indexes.remove(&event.index);
+        }
+    }
+
+    indexes.into_iter().map(|index| &scenario.faults[index]).collect()
 }
 
 /// Finds the scripted, lasting faults during which no operation was open.

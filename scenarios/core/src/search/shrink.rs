@@ -317,6 +317,8 @@ impl Shrinker<'_> {
             why,
             rate: Rate::default(),
             lasting: None,
+            report: self.report,
+            result: self.result,
             before,
             after,
             runs: self.runs,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Symptom;
 use crate::output::run_dir::command;
+use crate::run::result::{RunResult, SeedReport};
 use crate::search::rate::Rate;
 use crate::spec::scenario::Scenario;
 
@@ -46,6 +47,10 @@ pub struct ShrinkResult {
     pub rate: Rate,
     /// The scenario for a regression test, if there is a better one than the smallest.
     pub lasting: Option<Lasting>,
+    /// The verdicts of its run.
+    pub report: SeedReport,
+    /// What that run has recorded.
+    pub result: RunResult,
     /// Size of the original run.
     pub before: Size,
     /// Size of the shrunk scenario.
@@ -63,18 +68,22 @@ impl ShrinkResult {
     /// to the file as `source`.
     #[must_use]
     pub fn file(&self, source: &str) -> String {
+        let scenario = self.scenario.saved_as(source);
+        let run = command("run", &scenario, self.seed);
+        let replay = command("replay", &scenario, self.seed);
+        self.file_with(&format!("{run}\n{replay}"))
+    }
+
+    /// Formats the file with these commands.
+    pub(crate) fn file_with(&self, commands: &str) -> String {
         let Self { origin, before, after, symptom, .. } = self;
         let why = self.why.replace('\n', " ");
         let why = why.trim_end_matches('.');
 
-        let scenario = self.scenario.saved_as(source);
-        let run = command("run", &scenario, self.seed);
-        let replay = command("replay", &scenario, self.seed);
-
         let head = format!(
             "Shrunk from {origin}: from {before}\n\
              to {after}. It still {symptom}:\n\
-             {why}.\n\n{run}\n{replay}"
+             {why}.\n\n{commands}"
         );
 
         // A path or a value of `--set` may have several lines, and none may end the comment.

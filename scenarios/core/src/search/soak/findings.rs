@@ -14,12 +14,13 @@ use clap::ValueEnum;
 use parking_lot::Mutex;
 
 use super::dir::{self, Finding};
-use super::tally::{FailureGroup, Tally, fired};
+use super::tally::{FailureGroup, Tally};
 use super::{Control, Plan, Trial};
 use crate::error::Error;
 use crate::output::run_dir::{self, Reproduction, command, replay_command};
 use crate::problem::listed;
 use crate::run::backend::Backend;
+use crate::run::effect::fired;
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::run_seed;
 use crate::search::second_run;

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use rand::Rng as _;
 
 use super::findings::{Keep, Outcome, Triage};
-use super::tally::{StricterFailure, fired};
+use super::tally::StricterFailure;
 use super::{Trial, dir};
 use crate::error::Error;
+use crate::run::effect::fired;
 use crate::run::result::{RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, run_seed};
 use crate::search::shrink::Symptom;

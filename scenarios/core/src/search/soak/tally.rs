@@ -14,8 +14,9 @@ use crate::fault_event::{FaultEvent, Phase};
 use crate::output::summary::Outcome;
 use crate::run::assertions::Assertions;
 use crate::run::cost::CallCounts;
+use crate::run::effect::fired;
 use crate::run::result::RunResult;
-use crate::spec::scenario::{Call, FaultKind, Scenario, ScheduledFault};
+use crate::spec::scenario::{Call, Scenario};
 use crate::spec::system::DiskModel;
 
 /// A soak passes only if at most one in this many runs is inconclusive.
@@ -223,23 +224,6 @@ impl Tally {
         let (name, _) = unfired.find(|(name, _)| has_none || ESSENTIAL.contains(&name.as_str()))?;
         Some(format!("the fault {name} has never fired"))
     }
-}
-
-/// The faults that have taken effect. That of a disk does so only when it hits.
-pub(super) fn fired<'a>(scenario: &'a Scenario, events: &[NodeEvent]) -> Vec<&'a ScheduledFault> {
-    let mut indexes = BTreeSet::new();
-    for event in events.iter().filter_map(FaultEvent::of) {
-        let Some(scheduled) = scenario.faults.get(event.index) else { continue };
-        let is_of_disk = scheduled.fault.kind() == FaultKind::Disk;
-        let effective = if is_of_disk { Phase::Hit } else { Phase::Begin };
-        if event.phase == effective {
-            indexes.insert(event.index);
-        } else if event.phase == Phase::Missed {
-            indexes.remove(&event.index);
-        }
-    }
-
-    indexes.into_iter().map(|index| &scenario.faults[index]).collect()
 }
 
 /// A node that was seen to lead.
