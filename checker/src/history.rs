@@ -34,7 +34,7 @@ pub use self::{
 use crate::{
     error::{Error, Invalid},
     map::Set,
-    text::shortened,
+    text::{key_name, shortened},
     value::Value,
 };
 
@@ -333,7 +333,12 @@ impl History {
         (0..self.keys.len() as u32).map(KeyId)
     }
 
-    /// Name of a key for messages.
+    /// Whether a key is this string.
+    pub(crate) fn is_key(&self, key: KeyId, text: &str) -> bool {
+        self.keys[key.0 as usize].value.as_str() == Some(text)
+    }
+
+    /// Name of a key for messages: "key 1".
     pub(crate) fn key_name(&self, key: KeyId) -> &str {
         &self.keys[key.0 as usize].name
     }
@@ -341,12 +346,7 @@ impl History {
     /// " on KEY" for messages; empty if the history has no keys.
     pub(crate) fn on(&self, key: KeyId) -> String {
         let Key { value, name } = &self.keys[key.0 as usize];
-        match value {
-            Value::Null => String::new(),
-            // The name of a number already begins with "key".
-            Value::Int(_) => format!(" on {name}"),
-            _ => format!(" on key {name}"),
-        }
+        if value.is_null() { String::new() } else { format!(" on {name}") }
     }
 
     /// The operation that was invoked at a position, and its index in [`Self::operations`].
@@ -407,8 +407,7 @@ impl History {
 fn names(table: KeyTable) -> Arc<[Key]> {
     let name = |key: &Value| match key {
         Value::Null => "the register".to_owned(),
-        Value::Int(number) => format!("key {number}"),
-        _ => shortened(&key.name(), KEY_MAX),
+        _ => key_name(&shortened(&key.name(), KEY_MAX)),
     };
     table.keys.into_iter().map(|value| Key { name: name(&value), value }).collect()
 }

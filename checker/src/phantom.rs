@@ -74,13 +74,7 @@ fn first_of<'h>(writes: &[&'h Operation], read: &Operation) -> Option<&'h Operat
 }
 
 fn violated(history: &History, phantom: &Operation, read: &Operation) -> Verdict {
-    let key = history.key_name(read.key);
-    let saw = read.value_text();
-    let what = match phantom.access {
-        Access::Delete => format!("every earlier delete of {key} had failed"),
-        _ => format!("every earlier write of {saw} had failed"),
-    };
-
-    let why = format!("{}, but {what}", history.observation(read));
+    let seen = history.observation(read);
+    let why = format!("{seen}, but every earlier {} had failed", phantom.source_text());
     history.violation(why, [], [phantom, read])
 }

@@ -60,7 +60,7 @@ impl<'a, 'e> Claim<'a, 'e> {
 
     /// The beginning of an explanation.
     fn text(&self) -> String {
-        let write = self.history.text(self.write);
-        format!("the write {write} was acknowledged as entry {}, but", self.version)
+        let write = self.history.write_text(self.write);
+        format!("{write} was acknowledged as entry {}, but", self.version)
     }
 }

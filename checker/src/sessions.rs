@@ -20,7 +20,7 @@ pub mod read_your_writes;
 pub mod write_order;
 
 use crate::{
-    history::{Level, Operation, Position, ValueId},
+    history::{Access, History, Level, Operation, Position, ValueId},
     verdict::Verdict,
 };
 
@@ -81,13 +81,26 @@ fn why_older(earlier: &Operation, read: &Operation) -> String {
 
     if read.value == ValueId::INITIAL {
         let cause = if read.register_value().is_null() { "delete" } else { "write" };
-        return format!("no {cause} since then can explain it");
+        return format!("no {cause} since then can explain that");
     }
 
-    let old = read.value_text();
-    let new = earlier.value_text();
-    let write = if earlier.is_write() { "the write" } else { "a write" };
-    format!("every write of {old} so far had completed before {write} of {new} began")
+    let old = read.source_text();
+    let new = earlier.source_text();
+    let article = if earlier.is_write() { "the" } else { "a" };
+    format!("every {old} so far had completed before {article} {new} began")
+}
+
+/// Two operations of a session on a key: "client 1 wrote 2 to key a, and then read 1 from it".
+fn in_sequence(history: &History, first: &Operation, second: &Operation) -> String {
+    let past = |operation: &Operation, key: &str| match operation.register_value() {
+        _ if operation.access == Access::Delete => format!("deleted {key}"),
+        value if operation.is_write() => format!("wrote {} to {key}", value.brief()),
+        value if value.is_null() => format!("found no value for {key}"),
+        value => format!("read {} from {key}", value.brief()),
+    };
+
+    let key = history.key_name(first.key);
+    format!("{} {}, and then {}", second.session(), past(first, key), past(second, "it"))
 }
 
 /// Verdict if versions contradict each other, and the values do not decide.

@@ -47,6 +47,20 @@ pub fn listed(items: impl IntoIterator<Item = String>) -> String {
     if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
 }
 
+/// Names a key in a sentence: "key 1". A key that is not one word is in quotes.
+pub fn key_name(key: &str) -> String {
+    if key.is_empty() || key.contains(' ') {
+        format!("key \"{key}\"")
+    } else {
+        format!("key {key}")
+    }
+}
+
+/// Names nodes in a sentence: "n1, n2 and n3".
+pub(crate) fn node_names<'a>(ids: impl IntoIterator<Item = &'a u64>) -> String {
+    listed(ids.into_iter().map(|id| format!("n{id}")))
+}
+
 /// Quotes a word for a POSIX shell, if necessary.
 pub fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "-_./=:,+".contains(c)) {

@@ -93,8 +93,8 @@ fn duplicate_versions(history: &History) -> Option<Verdict> {
     let why = format!(
         "two acknowledged writes have the same version {}: {} and {}",
         pair[0].version()?,
-        history.text(pair[0]),
-        history.text(pair[1]),
+        history.write_text(pair[0]),
+        history.write_text(pair[1]),
     );
     Some(history.violation(why, [], pair.iter().copied()))
 }
@@ -151,7 +151,7 @@ fn two_meanings(history: &History, versioned: &[&Operation]) -> Option<String> {
         let other = writes.next().or_else(|| run.iter().find(|read| read.value != first.value))?;
 
         Some(format!(
-            "version {} of {} is claimed for {} and for {}",
+            "version {} of {} appears with {} and with {}",
             first.version()?,
             history.key_name(first.key),
             first.value_text(),
@@ -181,7 +181,7 @@ fn wrong_order(history: &History, versioned: &mut Vec<&Operation>) -> Option<Str
             continue;
         };
         return Some(format!(
-            "a write of {} with version {} had ended before the one with version {} began",
+            "a write to {} with version {} had ended before the one with version {} began",
             history.key_name(write.key),
             before.version()?,
             write.version()?,

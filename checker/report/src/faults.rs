@@ -130,35 +130,10 @@ fn undoes(action: &str, fault: &str) -> bool {
     }
 }
 
-/// Description of a fault. It names nodes instead of roles.
+/// Description of a fault.
 fn text(fields: &Map<String, Value>) -> String {
     let what = fields.get("what").or_else(|| fields.get("description"));
-    let mut rest = what.and_then(Value::as_str).unwrap_or("fault");
-    let roles = fields.get("roles").and_then(Value::as_object);
-
-    // One pass: the names of nodes are not searched for roles, which could double the text each
-    // time.
-    let mut text = String::new();
-    while text.len() <= 4 * TEXT_MAX
-        && let Some(next) = rest.chars().next()
-    {
-        let here = roles
-            .into_iter()
-            .flatten()
-            .filter(|(role, _)| !role.is_empty() && rest.starts_with(*role));
-        match here.max_by_key(|(role, _)| role.len()) {
-            Some((role, nodes)) => {
-                let nodes = nodes.as_array().into_iter().flatten().map(text::host_name);
-                text += &nodes.collect::<Vec<_>>().join(", ");
-                rest = &rest[role.len()..];
-            }
-            None => {
-                text.push(next);
-                rest = &rest[next.len_utf8()..];
-            }
-        }
-    }
-    text::shortened(&text, TEXT_MAX)
+    text::shortened(what.and_then(Value::as_str).unwrap_or("fault"), TEXT_MAX)
 }
 
 /// Times in which nodes are down or links are cut.

@@ -192,7 +192,7 @@ fn lost_write(run: &Run, evidence: &Evidence) -> Option<String> {
         .find(|(_, operation)| operation.outcome() == EventKind::Ok)?;
     let node = write.last().node.map_or(String::new(), |node| format!(" by n{node}"));
     Some(format!(
-        "{} was acknowledged to {}{node} at {}, but is missing in the final log",
+        "{} was acknowledged to {}{node} at {}, but is missing from the final log",
         assignment(write),
         write.client(),
         run.clock.text(write.end),
@@ -346,13 +346,13 @@ fn replaced_writer(run: &Run, lanes: &[NodeLane], operation: &RecordedOperation)
         return None;
     }
     let since = run.clock.text(span.from);
-    Some(format!("n{node} had been replaced: n{writer} was the writer since {since}"))
+    Some(format!("n{node} had been replaced: n{writer} had been the writer since {since}"))
 }
 
 /// An operation in the past tense, with its outcome.
 fn past(run: &Run, index: u32) -> String {
     let operation = &run.operations[index as usize];
-    let what = assignment(operation);
+    let value = operation.value();
     let key = key_name(operation);
     let call = || run.history.describe(&run.history.operations()[index as usize]);
 
@@ -363,8 +363,8 @@ fn past(run: &Run, index: u32) -> String {
         (Access::Read, _) if operation.last().value.is_null() => {
             format!("found no value for {key}")
         }
-        (Access::Read, _) => format!("read {what}"),
-        (Access::Write, _) => format!("wrote {what}"),
+        (Access::Read, _) => format!("read {value} from {key}"),
+        (Access::Write, _) => format!("wrote {value} to {key}"),
         (Access::Delete, _) => format!("deleted {key}"),
         _ => call(),
     }
@@ -372,16 +372,15 @@ fn past(run: &Run, index: u32) -> String {
 
 fn key_name(operation: &RecordedOperation) -> String {
     let key = operation.key();
-    if key.is_empty() { "the register".to_owned() } else { key }
+    if key.is_empty() { "the register".to_owned() } else { checker::text::key_name(&key) }
 }
 
-/// The key and the value of an operation, for a sentence: "x = 1".
+/// A write or a delete, for a sentence: "the write of 1 to key x".
 fn assignment(operation: &RecordedOperation) -> String {
-    match (operation.access, &*operation.key(), &*operation.value()) {
-        (Access::Delete, ..) => format!("the delete of {}", key_name(operation)),
-        (_, "", value) => format!("the value {value}"),
-        (_, key, value) if key.parse::<i64>().is_ok() => format!("key {key} = {value}"),
-        (_, key, value) => format!("{key} = {value}"),
+    let key = key_name(operation);
+    match operation.access {
+        Access::Delete => format!("the delete of {key}"),
+        _ => format!("the write of {} to {key}", operation.value()),
     }
 }
 

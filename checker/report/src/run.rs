@@ -394,7 +394,7 @@ impl RecordedOperation {
     pub(crate) fn value(&self) -> String {
         let text = |value: &Value| match value {
             Value::Null => "nothing".to_owned(),
-            Value::String(text) => shortened(text),
+            Value::String(text) if !text.is_empty() => shortened(text),
             value => shortened(&value.to_string()),
         };
 

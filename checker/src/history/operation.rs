@@ -299,9 +299,16 @@ impl Operation {
     /// The written or returned value of a register, as text for messages.
     pub(crate) fn value_text(&self) -> String {
         match self.register_value() {
-            _ if self.access == Access::Delete => "nothing (a delete)".to_owned(),
-            Value::Null => "nothing".to_owned(),
+            Value::Null => "no value".to_owned(),
             value => value.brief(),
+        }
+    }
+
+    /// What leaves a key with that value, without an article: "write of 1", or "delete".
+    pub(crate) fn source_text(&self) -> String {
+        match self.register_value() {
+            Value::Null if self.access == Access::Delete || !self.is_write() => "delete".to_owned(),
+            value => format!("write of {}", value.brief()),
         }
     }
 }

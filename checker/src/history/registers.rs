@@ -318,9 +318,10 @@ impl History {
         self.operations.iter().filter(|operation| operation.is_write() && operation.is_ok())
     }
 
-    /// The key and its value, as text for messages.
-    pub(crate) fn text(&self, operation: &Operation) -> String {
-        format!("{} = {}", self.key_name(operation.key), operation.value_text())
+    /// A write or a delete, for messages: "the write of 1 to key a".
+    pub(crate) fn write_text(&self, write: &Operation) -> String {
+        let to = if write.access == Access::Delete { "of" } else { "to" };
+        format!("the {} {to} {}", write.source_text(), self.key_name(write.key))
     }
 
     /// What a read or a compare-and-set observed, as the beginning of a sentence.
@@ -329,9 +330,9 @@ impl History {
         let value = read.value_text();
 
         match read.f() {
-            "cas" => format!("a cas of {key} found {value}"),
+            "cas" => format!("a compare-and-set of {key} found {value}"),
             SCAN if read.output.is_null() => format!("a scan did not return {key}"),
-            SCAN => format!("a scan returned {key} = {value}"),
+            SCAN => format!("a scan returned {value} for {key}"),
             _ => format!("a read of {key} returned {value}"),
         }
     }

@@ -122,19 +122,17 @@ impl Bank {
             if let Some(account) =
                 snapshot.account_missing_in(first).or(first.account_missing_in(snapshot))
             {
-                let why = format!(
-                    "one read{on} has the account {}, and another lacks it",
-                    account.brief()
-                );
+                let why =
+                    format!("one read{on} has account {}, and another lacks it", account.brief());
                 tally.add("wrong-accounts", || (why, both()));
             } else if let Some((account, _)) = snapshot.find(|balance| balance.is_none()) {
-                let why = format!("a read{on} has no balance for the account {}", account.brief());
+                let why = format!("a read{on} has no balance for account {}", account.brief());
                 tally.add("nil-balance", || (why, vec![snapshot.read]));
             } else if snapshot.total != total {
                 let sum = format!("the balances of a read{on} add up to {}", snapshot.total);
                 tally.add("wrong-total", || match self.total {
                     Some(_) => (format!("{sum}, not {total}"), vec![snapshot.read]),
-                    None => (format!("{sum}, and those of the first read to {total}"), both()),
+                    None => (format!("{sum}, but those of the first read to {total}"), both()),
                 });
             }
 
@@ -142,7 +140,7 @@ impl Bank {
                 snapshot.find(|balance| balance.is_some_and(i64::is_negative))
                 && !self.allows_negative
             {
-                let why = format!("a read{on} shows {balance} in the account {}", account.brief());
+                let why = format!("a read{on} shows {balance} in account {}", account.brief());
                 tally.add("negative-balance", || (why, vec![snapshot.read]));
             }
         }

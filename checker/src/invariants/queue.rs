@@ -178,7 +178,7 @@ impl<'h> Contents<'h> {
         for enqueue in lost {
             tally.add("lost", || {
                 let mut why = format!(
-                    "an acknowledged enqueue of {}{on} never came out, although a later {} left \
+                    "the element {} was enqueued{on} and never came out, although a later {} left \
                      the queue empty",
                     enqueue.input().brief(),
                     drain.f(),
@@ -233,7 +233,7 @@ impl<'h> Element<'h> {
             if sources.next().is_none_or(|enqueue| removal.precedes(enqueue)) {
                 tally.add("duplicated", || {
                     let why = format!(
-                        "{} came out {} times{on}, after only {}",
+                        "the element {} came out {} times{on}, after only {}",
                         value.brief(),
                         earlier + 1,
                         counted(earlier, "enqueue"),

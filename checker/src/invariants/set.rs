@@ -99,16 +99,16 @@ fn check_key<'h>(
         // The read with a number, if it began after the element was known, and so must have it.
         let later_read =
             |number: usize| reads.get(number.checked_sub(1)?).filter(|read| known.precedes(read));
-        let was = || format!("{} was {how}{on}", value.brief());
+        let was = || format!("the element {} was {how}{on}", value.brief());
 
         if element.last_present < reads.len()
             && let Some(last) = later_read(reads.len())
         {
-            let why = || format!("{} before the last read began, which lacks it", was());
+            let why = || format!("{} before the last read began, but that read lacks it", was());
             tally.add("lost", || (why(), vec![known, last]));
         } else if let Some(read) = later_read(element.last_absent) {
             let why =
-                || format!("{} before a read began that lacks it; a later read has it", was());
+                || format!("{}, but a later read lacks it; it appears only after that", was());
             tally.add("stale", || (why(), vec![known, read, reads[element.last_absent]]));
         }
 

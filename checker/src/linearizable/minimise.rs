@@ -49,7 +49,7 @@ pub(super) fn evidence<M: Model>(
         .max_by_key(|entry| entry.deadline)
         .and_then(operation)
         .expect("no operations have a linearization");
-    let last = format!("`{}` of {}", shortened(&history.describe(last), CALL_MAX), last.session());
+    let last = format!("`{}` by {}", shortened(&history.describe(last), CALL_MAX), last.session());
 
     let on = history.on(problem.key);
     let count = core.len() + support.len();

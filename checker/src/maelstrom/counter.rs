@@ -64,7 +64,7 @@ pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
         format!("{} ends with {count}, but the acknowledged adds sum to {sum}: {off}", node(read));
     if !open.is_empty() {
         let open = counted(open.len(), "add");
-        why += &format!(", which the {open} with an unknown outcome cannot explain");
+        why += &format!(", which {open} with an unknown outcome cannot explain");
     }
     let other = reads.iter().find(|(_, other_count)| *other_count != count);
     match other {

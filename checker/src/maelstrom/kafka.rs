@@ -149,7 +149,7 @@ impl<'h> Log<'h> {
         // As in Jepsen, a new consumer may begin anywhere.
         let mut last = (from > 0).then(|| from - 1);
         for &(offset, message) in &poll.messages {
-            let with = |what| format!("{} with {}, {what}", asked(), message.brief());
+            let with = |what| format!("{} with message {}, {what}", asked(), message.brief());
             match self.sends.get(message).map(|sent| sent.operation) {
                 None => tally.add("invented", || (with("which no client sent"), vec![operation])),
                 Some(send) if send.is_failed() => {
@@ -173,7 +173,8 @@ impl<'h> Log<'h> {
                     if let Some((skipped, (_, by))) = self.at.range(last + 1..offset).next() =>
                 {
                     tally.add("poll-skips", || {
-                        let why = format!("{} with {offset}, but not {skipped}", asked());
+                        let why =
+                            format!("{} with offset {offset}, but skipped {skipped}", asked());
                         (format!("{why}, which {}", shown(by)), vec![by, operation])
                     });
                 }

@@ -34,7 +34,7 @@ pub(super) fn echo(history: &History) -> Verdict {
         None => "did not echo it".to_owned(),
     };
     let more = in_all(wrong.count() + 1, "such requests");
-    let why = format!("{} was sent {sent}, and {did} at {}{more}", node(first), time(first));
+    let why = format!("{} received {sent}, but {did} at {}{more}", node(first), time(first));
     Verdict::Violated(history.evidence(why, [first]))
 }
 

@@ -42,10 +42,7 @@ impl Index<'_> {
         let value = value.brief();
         let what = match had {
             Some(had) => {
-                format!(
-                    "{reader} has lost the value {value}, which it had returned at {}",
-                    time(had)
-                )
+                format!("since its read at {}, {reader} has lost the value {value}", time(had))
             }
             None if Replier::of(known) == Replier::of(read) => {
                 format!("{reader} has lost the value {value}")

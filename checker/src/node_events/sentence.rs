@@ -63,7 +63,7 @@ fn node_event(kind: &NodeEventKind, recorded: &ShardEvent, is_evidence: bool) ->
             format!("REMOVES COMMITTED ENTRIES above offset {after}")
         }
         Transition::RefusedStale { epoch, from } => {
-            format!("refuses a message of n{from}, which is still in epoch {epoch}")
+            format!("refuses a message from n{from}, which is still in epoch {epoch}")
         }
         _ => kind.to_string(),
     })
@@ -116,27 +116,16 @@ fn nodes(ids: impl Iterator<Item = u64>) -> String {
 }
 
 fn fault(fields: &Map<String, Value>) -> String {
-    let roles = fields.get("roles").and_then(Value::as_object);
-    let role = |(role, ids): (&String, &Value)| {
-        let names: Vec<_> = ids.as_array().into_iter().flatten().map(host_name).collect();
-        format!("{role} is {}", names.join(", "))
-    };
-    let roles: Vec<String> = roles.into_iter().flatten().map(role).collect();
-    let roles = match roles.as_slice() {
-        [] => String::new(),
-        roles => format!(" [{}]", roles.join("; ")),
-    };
-
     let target = fields.get("target").map(host_name).unwrap_or_default();
     let phase = match text(fields, "phase").unwrap_or_default() {
         "begin" => String::new(),
         "hit" => format!(" HITS {target}"),
         "refusal" => format!(" LEAVES {target} DOWN"),
-        "stays" => " STAYS".to_owned(),
+        "stays" => " NEVER ENDS".to_owned(),
         "missed" => " WAS NOT POSSIBLE".to_owned(),
         _ => " IS OVER".to_owned(),
     };
 
     let what = text(fields, "what").unwrap_or("?");
-    format!("#### FAULT {}{phase}: {what}{roles}", number(fields, "fault"))
+    format!("#### FAULT {}{phase}: {what}", number(fields, "fault"))
 }

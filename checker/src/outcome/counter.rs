@@ -167,7 +167,7 @@ fn violation(
     );
     if !first.open.is_empty() {
         let open = counted(first.open.len(), "add");
-        why += &format!(", which the {open} with an unknown outcome cannot explain");
+        why += &format!(", which {open} with an unknown outcome cannot explain");
     }
 
     let shown = shown_adds(history.on_key(key), first.read, &mut why);

@@ -58,7 +58,7 @@ pub(crate) fn check_key<'h>(
                 && read.version().is_some_and(|version| write.version() > Some(version));
             (*read, if is_older || has_older_version { Finding::Missing } else { Finding::Kept })
         });
-        losses.record(write, findings, || history.text(write));
+        losses.record(write, findings, || history.write_text(write));
     }
 
     // A value of unknown origin shows neither that a write was kept nor that it was lost.

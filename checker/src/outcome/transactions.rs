@@ -115,7 +115,9 @@ impl<'h> Register<'h> {
                 let is_missing = value.is_null() || newer.contains(written);
                 (*read, if is_missing { Finding::Missing } else { Finding::Kept })
             });
-            losses.record(write, findings, || format!("key {} = {}", key.brief(), written.brief()));
+            losses.record(write, findings, || {
+                format!("the write of {} to key {}", written.brief(), key.brief())
+            });
         }
     }
 }

@@ -39,6 +39,7 @@ use self::health::{Health, LossyLinks, Span, VOTERS_MAX};
 use super::records::{Availability, Configuration, NodeEventIndex};
 use crate::{
     history::{History, KeyId, Operation, Position},
+    text::node_names,
     verdict::{Milliseconds, Verdict},
 };
 
@@ -76,7 +77,7 @@ enum Need {
 enum NoGap {
     #[error("shard {shard} has more than {VOTERS_MAX} voters")]
     TooManyVoters { shard: u32 },
-    #[error("the event links is missing, or lacks without_coordination or without_clients")]
+    #[error("the `links` event is missing, or lacks without_coordination or without_clients")]
     LinksIncomplete,
     #[error("no client wrote to shard {shard} while enough of its members were healthy")]
     NoWrites { shard: u32 },
@@ -86,7 +87,7 @@ enum NoGap {
 pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict {
     let Some(bound) = records.availability else {
         return Verdict::unknown(
-            "the event availability is missing; it sets how long clients may wait for a write",
+            "the `availability` event is missing; it sets how long clients may wait for a write",
         );
     };
     let writes = Writes::new(history, records);
@@ -118,7 +119,7 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     }
 
     if gaps.is_empty() {
-        return Verdict::unknown("the event shard_record is missing");
+        return Verdict::unknown("the `shard_record` event is missing");
     }
     if let Some(reason) = gaps.into_iter().find_map(Result::err) {
         return Verdict::unknown(reason.to_string());
@@ -148,8 +149,8 @@ struct Writes<'a, 'e> {
 impl<'a, 'e> Writes<'a, 'e> {
     fn new(history: &'a History, records: &'a NodeEventIndex<'e>) -> Self {
         let probed = |key: KeyId| {
-            let name = history.key_name(key);
-            records.probes.iter().find(|(_, probe)| probe.key == name).map(|(shard, _)| *shard)
+            let probe = records.probes.iter().find(|(_, probe)| history.is_key(key, &probe.key));
+            probe.map(|(shard, _)| *shard)
         };
         let has_moves = records.configured().any(|shard| {
             records.configurations(shard).windows(2).any(|pair| pair[0].slots != pair[1].slots)
@@ -296,9 +297,10 @@ impl<'a, 'e> Writes<'a, 'e> {
             Need::NoElection { steady_ns, .. } => ("the limit with a healthy writer", steady_ns),
         };
         let Gap { shard, from_ns, to_ns, waited_ns, healthy } = gap;
+        let healthy = node_names(healthy);
         let why = format!(
-            "no write to shard {shard} succeeded from {} to {} ms, although its members \
-             {healthy:?} were healthy; clients waited {} ms, and {limit} is {} ms",
+            "no write to shard {shard} succeeded from {} to {} ms, although {healthy} \
+             stayed healthy; clients waited {} ms, and {limit} is {} ms",
             Milliseconds(*from_ns),
             Milliseconds(*to_ns),
             Milliseconds(*waited_ns),

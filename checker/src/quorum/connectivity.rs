@@ -30,6 +30,7 @@
 use super::records::{Configuration, Links, NodeEventIndex};
 use crate::{
     history::{History, Mark, Operation},
+    text::node_names,
     verdict::{Milliseconds, Verdict},
 };
 
@@ -37,7 +38,7 @@ use crate::{
 pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict {
     if records.links.is_empty() {
         return Verdict::unknown(
-            "the event links is missing; it records which nodes are connected",
+            "the `links` event is missing; it records which nodes are connected",
         );
     }
 
@@ -56,7 +57,7 @@ fn check_write(history: &History, records: &NodeEventIndex<'_>, write: &Operatio
     let begun = write.invocation;
     let Some(ended) = write.completion else { return Verdict::Holds };
     if begun.index < Some(records.links[0].event.index) {
-        return unknown(" before the first event links");
+        return unknown(" before the first `links` event");
     }
 
     let configurations = configurations(records.configurations(shard), write, ended);
@@ -71,9 +72,9 @@ fn check_write(history: &History, records: &NodeEventIndex<'_>, write: &Operatio
 
     let why_not = missing_quorum(states, newest, write.node());
     let why = format!(
-        "the write {} in shard {shard} succeeded between {} and {} ms, although throughout that \
+        "{} in shard {shard} succeeded between {} and {} ms, although throughout that \
          time {why_not}",
-        history.text(write),
+        history.write_text(write),
         Milliseconds(begun.time),
         Milliseconds(ended.time),
     );
@@ -92,15 +93,18 @@ fn missing_quorum(
     let voters = &configuration.voters;
     let needed = configuration.write_quorum;
     match by.filter(|node| voters.contains(node)) {
-        Some(node) if !is_up(states, node) => format!("node {node} was down"),
+        Some(node) if !is_up(states, node) => format!("n{node} was down"),
         Some(node) => {
             let reached: Vec<u64> = reached(states, voters, node).collect();
-            format!(
-                "node {node} was connected only to the voters {reached:?}, and the write quorum is \
-                 {needed}"
-            )
+            let others = match &reached[..] {
+                [] => "no other voter".to_owned(),
+                _ => format!("only {}", node_names(&reached)),
+            };
+            format!("n{node} could reach {others}, and the write quorum is {needed}")
         }
-        None => format!("no write quorum of {needed} among the voters {voters:?} was connected"),
+        None => {
+            format!("no write quorum of {needed} among {} was connected", node_names(voters.iter()))
+        }
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     let mut shards: BTreeSet<u32> = records.finished().collect();
     if shards.is_empty() {
         return Verdict::unknown(
-            "the event final_state is missing; it records each member's data at the end",
+            "the `final_state` event is missing; it records each member's data at the end",
         );
     }
 
@@ -47,7 +47,7 @@ fn check_shard(history: &History, records: &NodeEventIndex<'_>, shard: u32) -> V
     let is_missing = |voter: &&u64| !states.iter().any(|state| state.node == **voter);
     if let Some(missing) = voters.iter().find(is_missing) {
         return Verdict::unknown(format!(
-            "the event final_state is missing for node {missing}, a voter of shard {shard}"
+            "the `final_state` event is missing for n{missing}, a voter of shard {shard}"
         ));
     }
 
@@ -59,8 +59,7 @@ fn check_shard(history: &History, records: &NodeEventIndex<'_>, shard: u32) -> V
     if live.is_empty() || (live.len() == 1 && voters.len() != 1) {
         return Verdict::unknown(format!(
             "{} of shard {shard} is live at the end, and two are needed to compare them",
-            live.first()
-                .map_or("no member".to_owned(), |state| format!("only node {}", state.node))
+            live.first().map_or("no member".to_owned(), |state| format!("only n{}", state.node))
         ));
     }
 
@@ -122,7 +121,7 @@ fn violated(
         format!("have applied the entries up to {} and {}", one.end, other.end)
     };
     let why = format!(
-        "nodes {} and {} of shard {shard} {what}, after {} ms without writes",
+        "n{} and n{} of shard {shard} {what}, after {} ms without writes",
         one.node,
         other.node,
         Milliseconds(one.quiet_ns)

@@ -106,7 +106,7 @@ impl<'e> Claim<'_, 'e> {
         // A missing acknowledgement proves nothing if all events around it are missing, too.
         let version = self.version;
         if let Some(node) = self.write.node().filter(|node| !self.records.is_present(*node)) {
-            let reason = format!("node {node}, which acknowledged {version}, recorded no events");
+            let reason = format!("n{node}, which acknowledged {version}, recorded no events");
             return Err(Verdict::unknown(reason));
         }
         let configurations = self.records.configurations(self.shard);
@@ -119,7 +119,7 @@ impl<'e> Claim<'_, 'e> {
         }
 
         let missing = match self.write.node() {
-            Some(node) => format!("node {node} recorded no acknowledgement"),
+            Some(node) => format!("n{node} recorded no acknowledgement"),
             None => "no node recorded an acknowledgement".to_owned(),
         };
         let why = format!("{} {missing} of it in that time", self.text());
@@ -168,9 +168,9 @@ impl<'e> Claim<'_, 'e> {
         let events = [configuration.event, acknowledged.event];
         if counted.len() < needed {
             let why = format!(
-                "{} the writer counted {} voters of epoch {epoch}, and {needed} are needed",
+                "{} the writer counted {} of epoch {epoch}, and the write quorum is {needed}",
                 self.text(),
-                counted.len(),
+                crate::text::counted(counted.len(), "voter"),
             );
             return self.violated(why, events);
         }
@@ -181,7 +181,7 @@ impl<'e> Claim<'_, 'e> {
         }
         if have + silent.len() >= needed {
             return Verdict::unknown(format!(
-                "node {} was counted for entry {} of shard {}, but recorded no events",
+                "n{} was counted for entry {} of shard {}, but recorded no events",
                 silent[0], self.version, self.shard
             ));
         }
@@ -193,7 +193,7 @@ impl<'e> Claim<'_, 'e> {
         });
         let why = format!(
             "{} only {have} of {needed} required voters had synced and committed it: \
-             the writer counted node {member}, which {reason}",
+             the writer counted n{member}, which {reason}",
             self.text(),
         );
         self.violated(why, events.into_iter().chain(event))

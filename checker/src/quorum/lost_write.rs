@@ -113,7 +113,7 @@ impl Claim<'_, '_> {
         let below_now = before(holder, log.event.index);
         if self.version.offset > 1 && (below_then.is_none() || below_then != below_now) {
             let reason = format!(
-                "nodes {writer} and {holder} committed different logs up to {} of shard {}, and \
+                "n{writer} and n{holder} committed different logs up to {} of shard {}, and \
                  their events do not show the first difference",
                 self.version, self.shard
             );

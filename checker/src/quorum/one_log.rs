@@ -29,7 +29,7 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
         let mut voters = records.configurations(shard).iter().flat_map(|known| &known.voters);
         if let Some(silent) = voters.find(|voter| !records.is_present(**voter)) {
             return Verdict::unknown(format!(
-                "node {silent}, a voter of shard {shard}, recorded no events"
+                "n{silent}, a voter of shard {shard}, recorded no events"
             ));
         }
     }
@@ -57,8 +57,8 @@ fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> 
             pair.reverse();
         }
         let committers = match pair.map(|event| event.node.unwrap_or_default()) {
-            [one, other] if one == other => format!("node {one} committed two"),
-            [one, other] => format!("nodes {one} and {other} committed"),
+            [one, other] if one == other => format!("n{one} committed two"),
+            [one, other] => format!("n{one} and n{other} committed"),
         };
         let offset = one.version.offset;
         let why = format!("at offset {offset} of shard {shard}, {committers} different entries");
@@ -71,7 +71,7 @@ fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> 
 fn two_writers(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> {
     let process = |promoted: &Promotion<'_>| (promoted.event.node, promoted.event.incarnation);
     let name = |promoted: &Promotion<'_>| {
-        let node = promoted.event.node.map_or("a node".to_owned(), |node| format!("node {node}"));
+        let node = promoted.event.node.map_or("a node".to_owned(), |node| format!("n{node}"));
         format!("{node} in its incarnation {}", promoted.event.incarnation)
     };
 

@@ -502,7 +502,7 @@ impl<'e> MemberLog<'e> {
         let cut = committed.last().and_then(|found| last_cut(found.event));
         match (committed.last(), cut) {
             (Some(_), Some((_, cut))) => Proof::Lacking {
-                why: "had removed it from its log, and did not sync and commit it again before",
+                why: "had removed it from its log, and did not sync and commit it again in time",
                 event: Some(cut),
             },
             (Some(found), None) => Proof::Lacking {

@@ -25,10 +25,12 @@ use crate::{
 /// Checks recovery.
 pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict {
     let Some(healed) = records.healed else {
-        return Verdict::unknown("the event healed is missing; it marks the end of the last fault");
+        return Verdict::unknown(
+            "the `healed` event is missing; it marks the end of the last fault",
+        );
     };
     if records.probes.is_empty() {
-        return Verdict::unknown("the event probe is missing; it sets the recovery timeout");
+        return Verdict::unknown("the `probe` event is missing; it sets the recovery timeout");
     }
 
     let probed = records
@@ -39,7 +41,7 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
         .configured()
         .filter(|shard| !records.probes.contains_key(shard))
         .filter(|shard| !records.is_without_slots(*shard))
-        .map(|shard| Verdict::unknown(format!("the event probe of shard {shard} is missing")));
+        .map(|shard| Verdict::unknown(format!("the `probe` event of shard {shard} is missing")));
     Verdict::of_all(probed.chain(unprobed))
 }
 
@@ -88,7 +90,7 @@ impl Attempts<'_, '_> {
         let tried = attempts.iter().any(|attempt| attempt.invocation.time <= deadline);
         if !tried {
             return Verdict::unknown(format!(
-                "client {session} did not try to write {key} of shard {} in time, so its recovery \
+                "client {session} did not try to write key {key} of shard {} in time, so its recovery \
                  is unknown",
                 self.shard
             ));
@@ -107,7 +109,7 @@ impl Attempts<'_, '_> {
         let (Session::Named(session) | Session::Process(session)) = operation.session();
         operation.is_write()
             && session == self.probe.session
-            && self.history.key_name(operation.key) == self.probe.key
+            && self.history.is_key(operation.key, &self.probe.key)
             && operation.shard().is_none_or(|shard| shard == self.shard)
             && operation.invocation.index > Some(self.healed.index)
     }
@@ -138,10 +140,11 @@ impl Attempts<'_, '_> {
                 let late = Milliseconds(ended.time.saturating_sub(self.healed.time));
                 format!("the first write succeeded after {late} ms")
             }
+            None if attempts.len() == 1 => "the only write did not succeed".to_owned(),
             None => format!("none of {} writes succeeded", attempts.len()),
         };
         let why = format!(
-            "shard {} must accept a write of {} within {} ms after the last fault has healed, but \
+            "shard {} must accept a write to key {} within {} ms after the last fault, but \
              {end}",
             self.shard,
             self.probe.key,

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Highest, in_scope, is_older_than, sources, undecided, why_older};
+use super::{Highest, in_scope, in_sequence, is_older_than, sources, undecided, why_older};
 use crate::{
     history::{History, KeyId, Operation, Position, Session, ValueId, sort_by_completion},
     verdict::Verdict,
@@ -147,12 +147,8 @@ impl<'h> OnKey<'_, 'h> {
     }
 
     fn violated(&self, before: &'h Operation, read: &'h Operation) -> Verdict {
-        let key = self.history.key_name(read.key);
-        let first = before.value_text();
-        let then = read.value_text();
         let because = why_older(before, read);
-        let why =
-            format!("{} read {key} = {first}, and then {key} = {then}: {because}", read.session());
+        let why = format!("{}: {because}", in_sequence(self.history, before, read));
 
         let source = |of: &'h Operation| sources(self.writers, of.value, of).next();
         let proof = [source(before), source(read), Some(before), Some(read)];

@@ -26,7 +26,7 @@
 
 use std::{cell::OnceCell, collections::BTreeMap};
 
-use super::{Highest, in_scope, is_older_than, sources, undecided, why_older};
+use super::{Highest, in_scope, in_sequence, is_older_than, sources, undecided, why_older};
 use crate::{
     history::{History, Level, Operation, Session},
     node_events::{NodeEvent, Transition},
@@ -235,12 +235,7 @@ fn violated(
     own: &Operation,
     read: &Operation,
 ) -> Verdict {
-    let key = history.key_name(read.key);
-    let wrote = own.value_text();
-    let saw = read.value_text();
-    let session = read.session();
-    let because = why_older(own, read);
-    let why = format!("{session} wrote {key} = {wrote}, and then read {key} = {saw}: {because}");
+    let why = format!("{}: {}", in_sequence(history, own, read), why_older(own, read));
 
     let source = sources(writers, read.value, read).find(|source| source.invoked != own.invoked);
     history.violation(why, [], [own, read].into_iter().chain(source))

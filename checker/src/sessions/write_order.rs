@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Highest, in_scope, sources};
+use super::{Highest, in_scope, in_sequence, sources};
 use crate::{
     history::{Access, History, KeyId, Operation, Session, ValueId, sort_by_completion},
     verdict::Verdict,
@@ -115,7 +115,7 @@ fn comparable(history: &History, bound: &Bound<'_>, write: &Operation) -> Verdic
     };
 
     Verdict::unknown(format!(
-        "event {} is a {} of {}, and its ok has no version, which is needed to order the writes",
+        "event {} is a {} of {}, and its reply has no version, which is needed to order the writes",
         without.invoked + 1,
         without.f,
         history.key_name(without.key)
@@ -128,18 +128,13 @@ fn violated(
     before: &Operation,
     write: &Operation,
 ) -> Verdict {
-    let key = history.key_name(write.key);
-    let did = if before.is_write() { "wrote" } else { "read" };
-    let first = before.value_text();
-    let then = write.value_text();
     let because = match (before.version(), write.version()) {
-        (Some(before), Some(write)) => format!("its version {write} does not come after {before}"),
-        _ => "its version does not come after the other".to_owned(),
+        (Some(before), Some(write)) => {
+            format!("the new version {write} does not come after {before}")
+        }
+        _ => "the new version does not come after the old one".to_owned(),
     };
-    let why = format!(
-        "{} {did} {key} = {first}, and then wrote {key} = {then}: {because}",
-        write.session()
-    );
+    let why = format!("{}: {because}", in_sequence(history, before, write));
 
     // After a read, the evidence also shows the write that was read.
     let source = sources(versions.writers(write.key), before.value, before).find(|source| {

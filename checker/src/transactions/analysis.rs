@@ -97,16 +97,16 @@ impl<'h> Analysis<'h> {
     /// Notes that a transaction read a value.
     pub(super) fn observe(&mut self, reader: TransactionId, key: u32, value: &Value) {
         let read = |analysis: &Self| {
-            format!("a transaction read {} in {}", value.brief(), analysis.key_name(key))
+            format!("a transaction read {} from {}", value.brief(), analysis.key_name(key))
         };
 
         match self.writes[key as usize].get(value).copied() {
             None => self.report(Kind::GarbageRead, &[reader], |analysis| {
-                format!("{}, which no transaction wrote", read(analysis))
+                format!("{}, but no transaction wrote that", read(analysis))
             }),
             Some(Write { by, .. }) if self.operation(by).is_failed() => {
                 self.report(Kind::G1a, &[by, reader], |analysis| {
-                    format!("{}, which a failed transaction wrote", read(analysis))
+                    format!("{}, but the transaction that wrote it failed", read(analysis))
                 });
             }
             // This settles the outcome of a writer whose client got no reply.
@@ -125,10 +125,10 @@ impl<'h> Analysis<'h> {
         if !write.is_final {
             self.report(Kind::G1b, &[write.by, reader], |analysis| {
                 format!(
-                    "a transaction read {} up to {}, which was not the last write of its \
-                     transaction there",
-                    analysis.key_name(key),
-                    value.brief()
+                    "a transaction read {} from {}, but the transaction that wrote it went on to \
+                     write that key again",
+                    value.brief(),
+                    analysis.key_name(key)
                 )
             });
         }
@@ -159,7 +159,9 @@ impl<'h> Analysis<'h> {
                     self.report(Kind::LostUpdate, &[other, id], |analysis| {
                         let key = analysis.key_name(key);
                         let value = first.value.brief();
-                        format!("two transactions read {key} = {value}, and both then wrote it")
+                        format!(
+                            "two transactions read {value} from {key}, and both then wrote to it"
+                        )
                     });
                 }
             }
@@ -194,7 +196,7 @@ impl<'h> Analysis<'h> {
             let seen = step.seen(self.datatype);
             let result = |analysis: &Self| {
                 format!(
-                    "a transaction read {} = {}",
+                    "a transaction's read of {} returned {}",
                     analysis.key_name(step.key),
                     step.value.brief()
                 )

@@ -313,7 +313,7 @@ impl<'h> Facts<'_, 'h> {
         let key = self.analysis.key_name(edge.key);
         let wrote = self.verb();
         let order = order_suffix(edge.order);
-        format!("{first} read {result} in {key}, and {second} {wrote} {after} after that{order}")
+        format!("{first} read {result} from {key}, and {second} {wrote} {after} after that{order}")
     }
 
     fn verb(&self) -> &'static str {

@@ -47,8 +47,8 @@ fn page_explains_a_stale_read_at_a_replaced_writer() {
     for expected in [
         "n2 replaced n1 as the writer of shard 0 at 5.000 s. But n1 continued as the writer of epoch 1: until 10.000 s it \
          acknowledged 0 writes and answered 1 read.",
-        "client 1 read a = 1 at 10.000 s, after a = 2 had been acknowledged to client 2 at 7.000 s",
-        "n1 had been replaced: n2 was the writer since 5.000 s",
+        "client 1 read 1 from key a at 10.000 s, after the write of 2 to key a had been acknowledged to client 2 at 7.000 s",
+        "n1 had been replaced: n2 had been the writer since 5.000 s",
         "n1 is paused",
         "class=\"misfit\"",
     ] {
@@ -154,14 +154,13 @@ fn nemesis_lines_become_faults_that_last_until_they_are_undone() {
     assert_eq!(data(&page)["faults"], serde_json::json!(expected));
 }
 
-/// Regression test: each role was replaced in the result of the one before.
+/// Regression test: the role `all` was replaced within other words.
 #[test]
-fn roles_that_name_each_other_do_not_blow_up_a_fault() {
-    let roles = (0..200).map(|role| (format!("n{role}"), serde_json::json!(vec![role + 1; 3])));
-    let roles: serde_json::Map<String, Value> = roles.collect();
-    let event = serde_json::json!({"index": 0, "node": null, "event": "fault", "what": "n0", "roles": roles});
+fn fault_is_shown_in_its_own_words() {
+    let what = "the wall clock of n1 jumps";
+    let event = serde_json::json!({"index": 0, "node": null, "event": "fault", "what": what, "roles": {"all": [1]}});
     let page = page(&run_of(WRITE, Some(&event.to_string())));
-    assert_eq!(data(&page)["faults"][0]["text"], "n1, n1, n1");
+    assert_eq!(data(&page)["faults"][0]["text"], what);
 }
 
 #[test]

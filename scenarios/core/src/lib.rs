@@ -8,7 +8,8 @@
 //!
 //! let etcd = SystemUnderTest::new(System::find("etcd")?);
 //! let scenario = etcd.find("leader-isolated")?.under("serializable");
-//! assert_eq!(scenario.faults[0].fault.to_string(), "leader is cut off from the other nodes");
+//! let fault = scenario.wording().fault(&scenario.faults[0].fault);
+//! assert_eq!(fault, "the leader is cut off from the other nodes");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!

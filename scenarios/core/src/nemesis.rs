@@ -49,8 +49,7 @@ use self::targets::ResolvedTargets;
 use crate::cluster::record::RunRecorder;
 use crate::cluster::{Cluster, Endpoint, ResolvedFault};
 use crate::fault_event::Phase;
-use crate::problem::listed;
-use crate::spec::scenario::{Action, End, Group, Point, Scenario, ScheduledFault, Start, Target};
+use crate::spec::scenario::{Action, End, Point, Scenario, ScheduledFault, Start, Target};
 use crate::units::nanoseconds;
 
 /// Poll interval for events that a fault waits for.
@@ -105,9 +104,9 @@ pub enum FaultResult {
 }
 
 /// The targets of a fault, and the nodes that its point watches.
-fn groups(scheduled: &ScheduledFault) -> impl Iterator<Item = Group> {
+fn wanted(scheduled: &ScheduledFault) -> Vec<Target> {
     let watched = scheduled.point.iter().map(|point| point.node.clone());
-    scheduled.fault.targets().into_iter().chain(watched)
+    scheduled.fault.targets().into_iter().chain(watched).flat_map(|group| group.0).collect()
 }
 
 impl Nemesis {
@@ -156,7 +155,7 @@ impl Nemesis {
         let waiting = async {
             self.wait_for_start(&scheduled.start).await;
 
-            miss = FaultResult::Vacant(listed(groups(scheduled)));
+            miss = FaultResult::Vacant(self.scenario.wording().roles(&wanted(scheduled)));
             let mut targets = self.targets(index).await;
 
             if let Some(point) = &scheduled.point {
@@ -276,7 +275,7 @@ impl Nemesis {
         match self.cluster.reach(point, targets.endpoints(&point.node)).await {
             Ok(host) => host,
             Err(error) => {
-                self.findings.refuse(format!("{point}: {error}"));
+                self.findings.refuse(format!("a fault at a `{}` call: {error}", point.call));
                 std::future::pending().await // The start timeout of the fault ends the wait.
             }
         }
@@ -284,8 +283,7 @@ impl Nemesis {
 
     /// Resolves the targets of a fault. Waits while a role is vacant.
     async fn targets(&self, index: usize) -> ResolvedTargets {
-        let wanted: Vec<Target> =
-            groups(&self.scenario.faults[index]).flat_map(|group| group.0).collect();
+        let wanted = wanted(&self.scenario.faults[index]);
         let has_role = wanted.iter().any(|target| matches!(target, Target::Role(..)));
         let poll_interval = if has_role { ROLE_POLL_INTERVAL } else { POLL_INTERVAL };
         let due = self.record.now();
@@ -295,11 +293,11 @@ impl Nemesis {
             let roles = self.cluster.roles(&wanted).await;
             let found = ResolvedTargets::find(&wanted, &self.scenario, &roles, self.seed, index);
             if let Some(targets) = found {
-                let wanted = listed(&wanted);
+                let wanted = self.scenario.wording().roles(&wanted);
                 let why = if was_vacant {
-                    format!("no node was the {wanted}")
+                    format!("no node was {wanted}")
                 } else {
-                    format!("it took that long to find the {wanted}")
+                    format!("it took that long to find {wanted}")
                 };
                 self.note_if_late(index, due, &why);
                 return targets;
@@ -323,8 +321,7 @@ impl Nemesis {
 
     /// Describes the scenario's fault of that index.
     pub(crate) fn describe(&self, index: usize) -> String {
-        let scheduled = &self.scenario.faults[index];
-        scheduled.with_point(scheduled.fault.describe(&self.scenario))
+        self.scenario.wording().scheduled(&self.scenario.faults[index])
     }
 
     /// Records that a fault has reached a phase.
@@ -341,13 +338,19 @@ fn fault_event(
     targets: &ResolvedTargets,
 ) -> NodeEventKind {
     let scheduled = &scenario.faults[index];
+    let wording = targets.wording(scenario);
+    let what = match phase {
+        Phase::End | Phase::Stays => wording.condition(&scheduled.fault),
+        _ => wording.scheduled(scheduled),
+    };
+
     let roles: Map<String, Value> =
         targets.roles().map(|(target, hosts)| (target, json!(hosts))).collect();
     let fields = [
         ("phase", json!(phase)),
         ("fault", json!(index + 1)),
         ("kind", json!(scheduled.fault.kind().name())),
-        ("what", json!(scheduled.with_point(scheduled.fault.describe(scenario)))),
+        ("what", json!(what)),
         ("roles", Value::Object(roles)),
     ];
     NodeEventKind::other("fault", fields)

@@ -32,7 +32,7 @@ fn finds(scenario: &str, flaw: &str, parts: &[&str]) {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn finds_a_flaw_of_the_first_start() {
-    finds("x.toml", "start-up", &["in start-up"]);
+    finds("x.toml", "start-up", &["during start-up"]);
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn impossible_setting_is_blamed_on_the_flag() {
 fn few_seeds_lose_a_leader_and_draw_an_action() {
     for few in drawn(WITH_ACTIONS, 100).windows(7) {
         let mut losses = faults(few).filter(|scheduled| scheduled.is_loss());
-        assert!(losses.any(|loss| loss.fault.to_string().starts_with("leader")));
+        assert!(losses.any(|loss| loss.fault.targets()[0].to_string().starts_with("leader")));
         assert!(few.iter().any(|scenario| scenario.actions().next().is_some()));
     }
 

@@ -34,6 +34,7 @@ mod systems;
 mod tickets;
 mod traced;
 mod tried;
+mod wording;
 mod workloads;
 
 use testbed::spec::scenario::SystemUnderTest;

@@ -35,7 +35,7 @@ const PARTITIONS: &str = "--nemesis partition";
 
 /// Workload, bug, further flags, and parts of the explanation.
 const BUGS: [(&str, &str, &str, &[&str]); 12] = [
-    ("echo", "cuts", "", &["echo is violated", "was sent \"Please echo 1", "and echoed"]),
+    ("echo", "cuts", "", &["echo is violated", "received \"Please echo 1", "but echoed"]),
     ("unique-ids", "small-random", "", &["unique_ids is violated", "returned it again"]),
     ("broadcast", "sends-once", PARTITIONS, &["never returned", "once, at", "lost in a partition"]),
     ("g-set", "sends-once", "--nemesis loss", &["no_lost_element is violated", "on a lossy link"]),

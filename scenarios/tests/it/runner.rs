@@ -146,7 +146,8 @@ fn a_run_that_shows_nothing_fails() {
 fn a_fault_that_never_fires_fails_the_run() {
     let (report, _) =
         run(Flaw::Nothing, "[[fault]]\nwhen = \"writer(0) released\"\npause = \"writer(0)\"\n");
-    let never = Failure::NeverFired { fault: 1, what: "writer(0) is paused".to_owned() };
+    let never =
+        Failure::NeverFired { fault: 1, what: "the writer of shard 0 is paused".to_owned() };
     assert_eq!(report.failures, [never]);
     assert!(report.is_worth_keeping());
 }

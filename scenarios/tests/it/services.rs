@@ -141,7 +141,13 @@ fn drawn_for_service(tolerates: &str, faults: &str) -> String {
     for drawn in (0..90).map(|seed| scenario.drawn(seed)) {
         assert_eq!(sut.parse("x", "x", &drawn.to_toml()).unwrap().faults, drawn.faults);
         let faults = drawn.faults.iter().map(|scheduled| &scheduled.fault);
-        names.extend(faults.filter(|fault| fault.to_string().contains("db")).map(Fault::name));
+        names.extend(
+            faults
+                .filter(|fault| {
+                    fault.targets().iter().any(|group| group.to_string().contains("db"))
+                })
+                .map(Fault::name),
+        );
     }
     Vec::from_iter(names).join(" ")
 }

@@ -44,6 +44,8 @@ impl OnKey<'_> {
         } else if let Some(write) = self.attempts(read.value).next() {
             let why = format!("{seen} before the write of that value began");
             self.history.evidence(why, [read, write])
+        } else if read.register_value().is_null() {
+            self.history.evidence(format!("{seen}, but no client deleted it"), [read])
         } else {
             self.history.evidence(format!("{seen}, which no client wrote"), [read])
         }
@@ -55,8 +57,8 @@ impl OnKey<'_> {
         let read = self.operation(read);
 
         let seen = self.history.observation(read);
-        let written = self.history.text(over);
-        let why = format!("{seen}, although {written} had been written before it began");
+        let write = over.source_text();
+        let why = format!("{seen}, although it began after the {write} had taken effect");
         self.history.evidence(why, source.into_iter().chain([over, read]))
     }
 
@@ -85,9 +87,10 @@ impl OnKey<'_> {
         }
 
         let why = format!(
-            "{} came both before and after {}, and nothing can have written it a second time",
-            self.history.text(after),
-            self.history.text(begun),
+            "{} had {} both before and after it had {}, but no operation can have changed it back",
+            self.history.key_name(self.key),
+            after.value_text(),
+            begun.value_text(),
         );
         self.history.evidence(why, proof)
     }

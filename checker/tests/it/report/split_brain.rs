@@ -54,7 +54,7 @@ pub(crate) fn files() -> Files {
     ];
 
     let record = |writer: u64, epoch: u64| json!({"shard": 0, "epoch": epoch, "voters": [1, 2, 3], "write_quorum": 2, "writer": writer});
-    let fault = |phase: &str| json!({"phase": phase, "fault": 1, "what": "writer(0) is paused", "roles": {"writer(0)": [1]}});
+    let fault = |phase: &str| json!({"phase": phase, "fault": 1, "what": "n1 is paused", "roles": {"writer(0)": [1]}});
     let events = [
         event(0, 5, Some(1), "shard_record", record(1, 1)),
         event(0, 6, Some(1), "promoted", json!({"shard": 0, "epoch": 1})),

@@ -25,7 +25,7 @@ use super::active::{ActiveFaults, Disk};
 use super::{FaultResult, Nemesis, POLL_INTERVAL};
 use crate::cluster::{Endpoint, ResolvedFault, Unsupported};
 use crate::fault_event::Phase;
-use crate::spec::scenario::{BitFlipTarget, DiskFault, End, ScheduledFault};
+use crate::spec::scenario::{BitFlipTarget, DiskFault, End, Fault, ScheduledFault};
 
 /// Time within which a node must stop after its disk has failed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -135,7 +135,7 @@ impl Nemesis {
 
         let failed = timeout(wait_max, self.failure_of(disk)).await;
         if let Ok(Err(error)) = failed {
-            self.findings.refuse(format!("{}: {error}", fault.describe(&host)));
+            self.findings.refuse(format!("{}: {error}", Fault::Disk { node: host, fault }));
         }
         let Ok(Ok(what)) = failed else {
             // Repair the disk at once, or its next operation would still fail.

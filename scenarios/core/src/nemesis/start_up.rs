@@ -10,7 +10,7 @@ use futures::future::join_all;
 
 use super::resolve::{Plan, resolve};
 use super::targets::ResolvedTargets;
-use super::{FaultResult, Nemesis, fault_event, groups};
+use super::{FaultResult, Nemesis, fault_event, wanted};
 use crate::cluster::{Cluster, Roles};
 use crate::fault_event::Phase;
 use crate::spec::scenario::{Scenario, Start};
@@ -39,7 +39,7 @@ async fn crash(
 ) -> Option<()> {
     let scheduled = &scenario.faults[index];
     let point = scheduled.point.as_ref()?;
-    let wanted: Vec<_> = groups(scheduled).flat_map(|group| group.0).collect();
+    let wanted = wanted(scheduled);
     let mut targets = ResolvedTargets::find(&wanted, scenario, &Roles::default(), seed, index)?;
 
     let caller = cluster.reach(point, targets.endpoints(&point.node)).await.ok()?;

@@ -8,12 +8,14 @@ use rand::seq::SliceRandom as _;
 
 use crate::cluster::{Endpoint, Roles, Shard};
 use crate::seed::stream;
-use crate::spec::scenario::{Fault, Group, Scenario, Target};
+use crate::spec::scenario::{Fault, Group, Scenario, Target, Wording};
 
 /// Endpoints that the targets of one fault stand for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ResolvedTargets {
     endpoints: BTreeMap<Target, BTreeSet<Endpoint>>,
+    /// The targets that only the point of the fault names, once it has been reached.
+    watched: BTreeMap<Target, BTreeSet<Endpoint>>,
     /// Members of every shard, in an order drawn from the seed.
     pub(super) members: BTreeMap<u16, Vec<Endpoint>>,
     /// All nodes, in an order drawn from the seed.
@@ -108,12 +110,19 @@ impl ResolvedTargets {
         })
     }
 
-    /// Notes which host has reached the point of a fault, and forgets the hosts that were only
+    /// Notes which host has reached the point of a fault, and sets aside the hosts that were only
     /// watched.
     pub(super) fn set_caller(&mut self, host: Endpoint, fault: &Fault) {
         self.endpoints.insert(Target::Caller, [host].into());
         let groups = fault.targets();
-        self.endpoints.retain(|target, _| groups.iter().any(|group| group.0.contains(target)));
+        (self.endpoints, self.watched) = std::mem::take(&mut self.endpoints)
+            .into_iter()
+            .partition(|(target, _)| groups.iter().any(|group| group.0.contains(target)));
+    }
+
+    /// The words for the fault, with the names of its hosts.
+    pub(super) fn wording<'a>(&self, scenario: &'a Scenario) -> Wording<'a> {
+        scenario.wording().with(self.endpoints.clone()).with(self.watched.clone())
     }
 
     /// Endpoints of a group.

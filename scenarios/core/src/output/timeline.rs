@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use checker::node_events::Transition;
-use checker::text::shortened;
+use checker::text::{counted, shortened};
 use checker::{Guarantee, Verdict, Witness};
 
 pub use self::around::Focus;
@@ -202,15 +202,14 @@ impl TimelineWriter {
         let cluster = scenario.sut.hooks.describe(scenario);
         let WorkloadSettings { ref kind, clients, keys, duration, .. } = scenario.workload;
         let duration = HumanDuration(duration);
+        let clients = counted(clients as usize, "client");
+        let keys = counted(keys as usize, "key");
 
         if scenario.variant().events.is_none() {
-            write!(text, "seed {seed}. {cluster}. {kind}, {clients} clients, {duration}. ")?;
+            write!(text, "seed {seed}. {cluster}. {kind}, {clients}, {duration}. ")?;
         } else {
             let variant = format!("{} {}", scenario.system().variant_field(), scenario.variant);
-            writeln!(
-                text,
-                "seed {seed}, {variant}. {cluster}. {clients} clients, {keys} keys, {duration}."
-            )?;
+            writeln!(text, "seed {seed}, {variant}. {cluster}. {clients}, {keys}, {duration}.")?;
             write!(text, "Entries of a shard's log are named EPOCH.OFFSET. ")?;
         }
         writeln!(text, "Lines marked >> prove a violation.\n")
@@ -264,8 +263,9 @@ impl TimelineWriter {
 
     fn verdict(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
         let text = &mut self.text;
-        let SeedReport { ok_reads, ok_writes, .. } = report;
-        writeln!(text, "\n{ok_reads} reads and {ok_writes} writes of the workload succeeded.")?;
+        let reads = counted(report.ok_reads as usize, "read");
+        let writes = counted(report.ok_writes as usize, "write");
+        writeln!(text, "\n{reads} and {writes} of the workload succeeded.")?;
 
         if scenario.profile().cost != Cost::Low {
             for note in &report.notes {

@@ -113,7 +113,7 @@ impl Assertions {
 
         let outcome = matching.map_or(Outcome::Met, |line| {
             let line = shortened(&printable(&line), DETAILS_MAX);
-            Outcome::Failed(format!("{program} has logged a line that matches {pattern}: {line}"))
+            Outcome::Failed(format!("{program} has logged a line that matches `{pattern}`: {line}"))
         });
 
         self.add(format!("no log has {pattern}"), outcome);

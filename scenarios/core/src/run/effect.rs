@@ -99,7 +99,7 @@ pub(super) fn without_traffic(
                 Duration::from_nanos(begin).as_secs_f64(),
                 Duration::from_nanos(end).as_secs_f64(),
             );
-            let what = scheduled.fault.describe(scenario);
+            let what = scenario.wording().scheduled(scheduled);
             failures.push(Failure::NoEffect { fault, what, why });
         }
     }

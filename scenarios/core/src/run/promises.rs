@@ -79,7 +79,8 @@ fn check_during(
 
     let has_shards = scenario.variant().sharding.is_some();
     let of_shard = if has_shards { format!(" of shard {shard}") } else { String::new() };
-    let what = format!("no {kind}{of_shard} was ok while {fault}");
+    let during = scenario.wording().condition(fault);
+    let what = format!("no {kind}{of_shard} succeeded during {during}");
     Some(Failure::BrokenPromise { what })
 }
 
@@ -112,7 +113,8 @@ pub(super) fn check_outages(
             return None;
         }
 
-        let causes: Vec<String> = causes.iter().map(ToString::to_string).collect();
+        let causes: Vec<String> =
+            causes.iter().map(|fault| scenario.wording().fault(fault)).collect();
         let causes = if causes.is_empty() { "none".to_owned() } else { causes.join("; ") };
         let what = format!(
             "from {:.3} s on, clients waited {} ms for a write to shard {}, and the limit is {} ms \

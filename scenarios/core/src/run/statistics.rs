@@ -122,7 +122,7 @@ impl Statistics {
             LATENCY => {
                 let latencies = reply_latencies(&operations);
                 let Some(max) = latencies.last() else {
-                    return Verdict::unknown("no operation was ok");
+                    return Verdict::unknown("no operation succeeded");
                 };
                 too_slow("latency", limits, latencies[latencies.len() / 2], *max)
             }
@@ -155,7 +155,7 @@ impl Statistics {
 
         let first = operations.iter().copied().find(|operation| !operation.is_ok());
         let why = format!(
-            "{} of {} operations were ok ({}), and {} must be; the first error is: {}",
+            "{} of {} operations succeeded ({}), but {} are required; the first error is: {}",
             self.ok,
             self.operations,
             percent(self.availability),

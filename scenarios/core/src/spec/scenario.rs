@@ -25,10 +25,12 @@ mod profile;
 mod random;
 mod redundancy;
 mod schedule;
+mod subject;
 pub mod suite;
 mod sut;
 mod target;
 mod validate;
+mod wording;
 mod write;
 
 use std::collections::BTreeMap;
@@ -53,6 +55,7 @@ pub use self::random::{Dimension, GeneratedFaults, Generator, Random, Rhythm, Su
 pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, GroupTarget, ShortTarget, Target};
+pub use self::wording::Wording;
 use crate::name::Name;
 use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;

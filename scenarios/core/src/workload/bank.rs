@@ -169,7 +169,7 @@ fn keeps_transfers(history: &History) -> Verdict {
                 (least, most) => format!("{least} to {most}"),
             };
             let why = format!(
-                "in the end, {} has {balance} in the account {account}, but the transfers leave \
+                "in the end, {} has {balance} in account {account}, but the transfers leave \
                  {expected} there",
                 node_of(read)
             );
@@ -180,7 +180,7 @@ fn keeps_transfers(history: &History) -> Verdict {
     if last_reads.is_empty() {
         Verdict::unknown("no final read has returned the balances")
     } else if !history.operations().iter().any(is_done) {
-        Verdict::unknown("no transfer was done")
+        Verdict::unknown("no transfer succeeded")
     } else {
         Verdict::Holds
     }

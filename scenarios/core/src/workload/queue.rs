@@ -256,7 +256,8 @@ fn no_redelivery(history: &History) -> Verdict {
             && (!has_acks || removal.precedes(operation))
         {
             let node = node_of(operation);
-            let why = format!("{node} delivered {output} again, after its {}", removal.f());
+            let why =
+                format!("{node} delivered the element {output} again, after its {}", removal.f());
             return Verdict::Violated(history.evidence(why, [removal, operation]));
         }
         if !has_acks {
@@ -297,7 +298,7 @@ fn exclusive_delivery(&RunRecord { history, events, .. }: &RunRecord<'_>) -> Ver
         }
 
         let why = format!(
-            "{} delivered {element} to {}, although it was lent to {}",
+            "{} delivered the element {element} to {}, although it was lent to {}",
             node_of(second),
             second.client(),
             first.client()

@@ -123,7 +123,7 @@ fn reads_written_values(history: &History) -> Verdict {
         if let Some((key, value)) = rows_read(history, read).into_iter().find(is_invented) {
             let node = node_of(read);
             let why = format!(
-                "{node} returned {} for the key {}, which no client had written there",
+                "{node} returned {} for key {}, but no client had written that value there",
                 value.brief(),
                 key.brief()
             );

@@ -5,17 +5,20 @@ use std::time::Duration;
 
 use checker::NodeEventKind;
 use checker::node_events::{Configuration, Transition};
+use checker::text::shortened;
 use testbed::cluster::{Cluster as _, Endpoint, Roles, Shard};
 use testbed::spec::scenario::Target;
 use testbed::spec::system::{Probe, Role};
 use tokio::time::sleep;
 
 use super::ServerCluster;
-use crate::cluster::probe::RETRY_AFTER;
+use crate::cluster::probe::{Output, RETRY_AFTER};
 use crate::error::NotYet;
 
 /// Time within which the probe of a role must end. A node that does not answer has no role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum length of what a message shows of a probe's answer.
+const ANSWER_CHARS_MAX: usize = 300;
 /// In virtual time, the longest pause between two runs of the probe of a vacant role.
 const VACANCY_PAUSE_MAX: Duration = Duration::from_millis(800);
 
@@ -208,9 +211,8 @@ impl ServerCluster {
             return Err(NotYet::RoleCommand {
                 role: name.to_owned(),
                 group,
-                host,
                 lacks_program: output.lacks_program(),
-                how: output.how,
+                how: why_no_holder(host, &output),
             });
         }
         Ok(holders)
@@ -238,5 +240,22 @@ impl ServerCluster {
         let id = node.node().unwrap_or(0);
         let names = [node.to_string(), id.to_string(), self.layout.ip(node).to_string()];
         text.split_whitespace().any(|word| names.iter().any(|name| name == word))
+    }
+}
+
+/// Completes "the probe for that role …" for a probe that has shown no node in the role.
+fn why_no_holder(host: Endpoint, output: &Output) -> String {
+    if output.is_ok() {
+        let printed = String::from_utf8_lossy(output.stdout.trim_ascii());
+        let answer = match &*printed {
+            "" => "is empty".to_owned(),
+            text => format!("is `{}`", shortened(text, ANSWER_CHARS_MAX)),
+        };
+        return format!("must answer with a node's name, id or address, but its answer {answer}");
+    }
+
+    match host {
+        Endpoint::Clients => format!("fails: {}", output.how),
+        _ => format!("succeeds on no node, and fails on {host}: {}", output.how),
     }
 }

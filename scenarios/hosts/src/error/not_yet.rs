@@ -23,17 +23,10 @@ pub enum NotYet {
     #[error("no node{} has the role {role}", of_group(*.group))]
     Vacant { role: String, group: Option<u16> },
     #[error(
-        "no node{} has the role {role}; its probe{} gives: {how}",
-        of_group(*.group),
-        of_host(*.host)
+        "no node{} has the role {role}; the probe for that role {how}",
+        of_group(*.group)
     )]
-    RoleCommand {
-        role: String,
-        group: Option<u16>,
-        host: Endpoint,
-        how: String,
-        lacks_program: bool,
-    },
+    RoleCommand { role: String, group: Option<u16>, how: String, lacks_program: bool },
     #[error(
         "several nodes{} claim to be the leader: {}; the `leader` probe must succeed on only one",
         of_group(*.group),

@@ -179,9 +179,9 @@ impl Disks {
         }
 
         Ok(match fault {
-            DiskFault::FailedFsync => format!("a sync of {host} fails"),
+            DiskFault::FailedFsync => format!("a sync on {host} fails"),
             DiskFault::Full => format!("the disk of {host} is full, and a write found no space"),
-            DiskFault::LostWrites => format!("a sync of {host} makes nothing durable"),
+            DiskFault::LostWrites => format!("a sync on {host} makes nothing durable"),
             DiskFault::TornTail => {
                 cluster.inject(&ResolvedFault::PowerLoss(host)).await?;
                 format!("{host} loses power during a write")

@@ -19,7 +19,7 @@ const KILL_LEADER: &str = "[[fault]]\nat = '2s'\nkill = 'leader'\nfor = '1s'\n";
 fn late_fault_is_reported() {
     assert!(run(Flaw::Nothing, KILL_LEADER).0.notes.is_empty());
 
-    let note = "fault 1 was due at 2.0 s and began at 7.0 s: no node was the leader";
+    let note = "fault 1 was due at 2.0 s and began at 7.0 s: no node was the writer of shard 0";
     let (report, _) = run(Flaw::NoRolesUntil(7), KILL_LEADER);
     assert_eq!(report.failures, []);
     assert_eq!(report.notes, [note]);

@@ -220,7 +220,7 @@ fn every_kind_of_failure_is_kept_and_tallied() {
 fn soak_of_runs_that_show_too_little_is_inconclusive() {
     for (flaw, workload, what) in [
         (Flaw::RecordsNothing, "", "quorum_durability unknown"),
-        (Flaw::Nothing, "[workload]\nmin_ok = 900", "too few ok"),
+        (Flaw::Nothing, "[workload]\nmin_ok = 900", "too few operations succeeded"),
     ] {
         let out = tempfile::tempdir().unwrap();
         let tally = soaked(flaw, &plan(workload, out.path(), Keep::Unexpected, 2));

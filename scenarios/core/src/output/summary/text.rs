@@ -88,7 +88,8 @@ impl BatchSummary {
         }
 
         if self.failed.len() > FAILED_SHOWN_MAX {
-            writeln!(text, "    and {} more seeds failed", self.failed.len() - FAILED_SHOWN_MAX)?;
+            let more = counted(self.failed.len() - FAILED_SHOWN_MAX, "more seed");
+            writeln!(text, "    and {more} failed")?;
         }
         Ok(())
     }

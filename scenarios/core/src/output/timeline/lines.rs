@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::node_events::{Configuration, Transition};
-use checker::text::shortened;
+use checker::text::{key_name, shortened};
 use checker::{Event, EventKind, NodeEvent, NodeEventKind};
 
 use super::CLOSE_NS;
@@ -200,7 +200,15 @@ fn operation(event: &Event) -> String {
     let value = if event.value.is_null() { String::new() } else { format!(" {}", event.value) };
     let level = event.level.map_or(String::new(), |level| format!(" ({})", level_name(level)));
 
-    match (&*event.f, &event.key) {
+    // Without the word "key", a number would look like a value.
+    let key = event.key.as_deref().map(|key| {
+        if key.starts_with(char::is_alphabetic) { key.to_owned() } else { key_name(key) }
+    });
+
+    match (&*event.f, key) {
+        ("cas", Some(key)) if let Some((from, to)) = event.value.as_pair() => {
+            format!("cas {key} from {from} to {to}")
+        }
         ("read", Some(key)) => format!("get {key}{level}"),
         ("read", None) => format!("read{level}"),
         ("write", Some(key)) => format!("set {key} = {}", event.value),

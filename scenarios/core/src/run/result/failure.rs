@@ -251,9 +251,9 @@ impl Failure {
             Self::Interrupted => "interrupted",
             Self::NotReady { .. } => "never ready",
             Self::StartInterrupted { .. } => "a crash interrupted the setup",
-            Self::TooFewOk { .. } => "too few ok",
-            Self::NoOkRead => "no ok read",
-            Self::NoOkWrite => "no ok write",
+            Self::TooFewOk { .. } => "too few operations succeeded",
+            Self::NoOkRead => "no read succeeded",
+            Self::NoOkWrite => "no write succeeded",
             Self::Stalled { .. } => "stalled without a fault",
             Self::NeverFired { .. } | Self::NoTarget { .. } => "a fault never fired",
             Self::NoEffect { .. } => "a fault had no effect",
@@ -297,7 +297,8 @@ impl Failure {
                  and the client can start over: {why}"
             ),
             Self::TooFewOk { ok, min_ok } => {
-                format!("{ok} operations were acknowledged, but min_ok requires at least {min_ok}")
+                let verb = if *ok == 1 { "operation was" } else { "operations were" };
+                format!("{ok} {verb} acknowledged, but min_ok requires at least {min_ok}")
             }
             Self::NoOkRead => "no read succeeded".to_owned(),
             Self::NoOkWrite => "no write was acknowledged".to_owned(),

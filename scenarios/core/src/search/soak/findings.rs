@@ -25,8 +25,7 @@ use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::run_seed;
 use crate::search::second_run;
 use crate::search::shrink::{self, Budget, ShrinkResult, Symptom, shrink};
-use crate::spec::scenario::{Expectation, Scenario, Start};
-use crate::units::HumanDuration;
+use crate::spec::scenario::{Expectation, Scenario};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
 
@@ -408,11 +407,7 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
 
     let mut lines = vec![shrunk.why.clone(), size];
     for scheduled in faults.iter().take(LISTED_MAX) {
-        let start = match scheduled.start {
-            Start::At(at) => format!("from {}: ", HumanDuration(at)),
-            Start::When(_) | Start::After(_) | Start::StartUp => String::new(),
-        };
-        lines.push(format!("  {start}{}", scheduled.with_point(scheduled.fault.to_string())));
+        lines.push(format!("  {}", shrunk.scenario.wording().timed(scheduled)));
     }
     if faults.len() > LISTED_MAX {
         lines.push("  …".to_owned());

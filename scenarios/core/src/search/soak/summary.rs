@@ -203,7 +203,7 @@ mod tests {
     fn single_run_is_named_in_the_singular() {
         let mut tally = Tally { runs: 1, seeds: Some((7, 7)), ..Tally::default() };
         tally.faults.insert("kill".to_owned(), 1);
-        tally.inconclusive.entry("too few ok".to_owned()).or_default().count = 1;
+        tally.inconclusive.entry("too few operations succeeded".to_owned()).or_default().count = 1;
 
         assert!(tally.progress().starts_with("1 run, 1 fault, 0 behaviours"));
         let summary = tally.summary(Path::new("out"), false);

@@ -1,4 +1,4 @@
-//! Faults: their type and their text. `fault/table.rs` has the facts about each kind.
+//! Faults. `fault/table.rs` has the facts about each kind, and `fault/sentence.rs` its words.
 //!
 //! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the
 //! nemesis resolves it to [`ResolvedFault`](crate::cluster::ResolvedFault)s for the backend.
@@ -9,6 +9,7 @@ pub(super) mod lookup;
 pub(super) mod machine;
 pub(super) mod read;
 mod row;
+pub(super) mod sentence;
 pub(super) mod table;
 
 use std::fmt;
@@ -21,8 +22,8 @@ use self::table::FaultKind;
 use super::Scenario;
 use super::target::{Group, Target};
 use crate::name::Name;
-use crate::spec::system::{ActionRule, System, text};
-use crate::units::{Bandwidth, HumanDuration};
+use crate::spec::system::{ActionRule, System};
+use crate::units::Bandwidth;
 
 /// Fault to inject. `T` is its target: roles in a scenario, a single endpoint in a running cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -125,16 +126,6 @@ impl<T: PartialEq> PartialEq for Action<T> {
 impl<T: fmt::Debug> fmt::Debug for Action<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple(&self.name).field(&self.target).field(&self.argument).finish()
-    }
-}
-
-impl<T: fmt::Display> fmt::Display for Action<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = self.target.as_ref().map(T::to_string).or(self.argument.as_ref().map(text));
-        match &self.rule.title {
-            Some(title) => f.write_str(&title.render(|_| value.clone())),
-            None => write!(f, "{}: {}", self.name, value.unwrap_or_default()),
-        }
     }
 }
 
@@ -266,85 +257,5 @@ impl Fault {
         let [Target::Service(name)] = group.0[..] else { return false };
 
         scenario.variant().services.get(&name).is_some_and(|service| service.optional)
-    }
-
-    /// Describes the fault, and names the services that a partition affects by default.
-    #[must_use]
-    pub fn describe(&self, scenario: &Scenario) -> String {
-        let services = scenario.variant().services.names();
-        let others: Vec<&str> = [OTHERS].into_iter().chain(services).collect();
-        self.to_string().replace(OTHERS, &others.join(" and "))
-    }
-}
-
-/// The other side of a partition, unless it is named.
-const OTHERS: &str = "the other nodes";
-
-impl<T: fmt::Display> fmt::Display for Fault<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let or = |target: &Option<T>, default: &str| match target {
-            Some(target) => target.to_string(),
-            None => default.to_owned(),
-        };
-
-        match self {
-            Self::Isolate { group, from } => {
-                write!(f, "{group} is cut off from {}", or(from, OTHERS))
-            }
-            Self::Split(groups) => {
-                let groups: Vec<String> = groups.iter().map(|group| format!("[{group}]")).collect();
-                write!(f, "the network splits into {}", groups.join(" and "))
-            }
-            Self::OneWay { from, to } => {
-                write!(f, "messages from {from} to {} are lost", or(to, OTHERS))
-            }
-            Self::Bridge(group) => {
-                write!(f, "the network splits into two halves, and only {group} reaches both")
-            }
-            Self::Ring(group) => {
-                write!(f, "{group} form a ring, and each reaches only its two neighbours")
-            }
-            Self::Network { conditions, from, to } => {
-                write!(f, "messages from {} to {}: {conditions}", or(from, "all"), or(to, "all"))
-            }
-
-            Self::PowerLoss(target) => write!(f, "{target} loses power"),
-            Self::Kill(target) => write!(f, "{target} is killed"),
-            Self::Restart(target) => write!(f, "{target} is killed and starts again"),
-            Self::Stop(target) => write!(f, "{target} is asked to stop"),
-            Self::Pause(target) => write!(f, "{target} is paused"),
-            Self::Machine(target, fault) => f.write_str(&fault.describe(target)),
-            Self::Action(action) => action.fmt(f),
-            Self::Disk { node, fault } => f.write_str(&fault.describe(node)),
-        }
-    }
-}
-
-impl fmt::Display for LinkConditions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut parts = Vec::new();
-        for (name, rate) in
-            [("lost", self.loss), ("duplicated", self.duplicate), ("reordered", self.reorder)]
-        {
-            if rate > 0.0 {
-                // Without rounding, 0.07 would be 7.000000000000001%.
-                let percent = (rate * 1e8).round() / 1e6;
-                parts.push(format!("{percent}% {name}"));
-            }
-        }
-
-        if let Some(most) = self.reorder_delay {
-            parts.push(format!("by up to {}", HumanDuration(most)));
-        }
-        if !self.delay.is_zero() {
-            parts.push(format!("delayed by up to {}", HumanDuration(self.delay)));
-        }
-        if let Some(bandwidth) = self.bandwidth {
-            parts.push(format!("limited to {bandwidth}/s"));
-        }
-        if let Some(queue) = self.queue {
-            parts.push(format!("with a queue of {}", HumanDuration(queue)));
-        }
-        f.write_str(&parts.join(", "))
     }
 }

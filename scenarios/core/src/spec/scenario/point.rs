@@ -112,19 +112,6 @@ fn first_word(message: &str) -> Option<String> {
     is_word(word.trim_start_matches(['+', '-'])).then(|| format!("^{}", regex_lite::escape(word)))
 }
 
-impl fmt::Display for Point {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { side, call, matching, nth, node } = self;
-        let line = if *call == Call::Log { " line" } else { "" };
-        write!(f, "{side} {call}{line} {nth} of {node}")?;
-
-        if let Some(pattern) = matching {
-            write!(f, " that matches {pattern}")?;
-        }
-        Ok(())
-    }
-}
-
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)

@@ -43,18 +43,6 @@ impl ScheduledFault {
         self.end == End::Never
     }
 
-    /// Completes a description of the fault with its point, and says if it never ends.
-    pub(crate) fn with_point(&self, mut what: String) -> String {
-        if self.is_loss() {
-            what += " for good";
-        }
-        match &self.point {
-            Some(point) if self.start == Start::StartUp => format!("{what}, {point} in start-up"),
-            Some(point) => format!("{what}, {point}"),
-            None => what,
-        }
-    }
-
     /// A drawn fault, which has the time from `at` to `until`. If it finds its targets late, it
     /// still ends on time, so that it does not overlap the next one. If it finds none, it is
     /// skipped.

@@ -130,7 +130,7 @@ pub(super) fn truthful_refusals(history: &History) -> Verdict {
             && least >= amount
         {
             let why = format!(
-                "{} refused to take {amount} from the account {from}, which had at least {least}",
+                "{} refused to take {amount} from account {from}, which had at least {least}",
                 node_of(refused)
             );
             return Verdict::Violated(history.evidence(why, [refused]));

@@ -68,5 +68,5 @@ pub(crate) const OUTAGE: Entry = Entry {
         `max_outage` of the scenario's [limits].",
     source: "Specific to Splitbrain.",
     needs: "At least one operation.",
-    evidence: "The begin and the end of the longest such period.",
+    evidence: "The start and the end of the longest such period.",
 };

@@ -93,7 +93,12 @@ impl fmt::Display for Delivery<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Change { revision, key, value } = self.change;
         let node = node_of(self.watch);
-        write!(f, "{node} sent {} = {} as revision {revision}", key.brief(), value.brief())
+        write!(
+            f,
+            "{node} reported a write of {} to key {} as revision {revision}",
+            value.brief(),
+            key.brief()
+        )
     }
 }
 
@@ -167,7 +172,7 @@ fn judge(
             Some(Violation { why, proof }) => {
                 Verdict::Violated(recorded.history.evidence(why, proof))
             }
-            None if seen.log.is_empty() => Verdict::unknown("no watcher has got a change"),
+            None if seen.log.is_empty() => Verdict::unknown("no watcher received a change"),
             None => Verdict::Holds,
         })
     })
@@ -244,7 +249,7 @@ fn stall<'h>(
         }
 
         let why = format!(
-            "{} kept revision {next} from a watcher for {}",
+            "{} withheld revision {next} from a watcher for {}",
             node_of(watch),
             seconds(waited)
         );
@@ -392,7 +397,7 @@ fn no_lost_write(history: &History) -> Verdict {
         if let Some(write) = history.operations().iter().find(is_lost) {
             let last = watches[watches.len() - 1];
             let why = format!(
-                "the write {} was acknowledged, but in the end it is not among the changes of {}",
+                "the write of {} was acknowledged, but in the end it is not among the changes of {}",
                 write.input().brief(),
                 node_of(last)
             );

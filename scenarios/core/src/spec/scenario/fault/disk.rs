@@ -31,6 +31,7 @@ use arrayvec::ArrayString;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::problem::listed;
+use crate::spec::scenario::subject::Subject;
 use crate::units::HumanDuration;
 
 /// Default age of an `old-copy`.
@@ -189,35 +190,42 @@ impl DiskFault {
         matches!(self, Self::Replaced | Self::OldCopy(_))
     }
 
-    /// Describes the fault of some nodes: `the next sync of writer(0) fails`.
-    pub(crate) fn describe(self, nodes: &dyn fmt::Display) -> String {
+    /// What happens when the fault begins.
+    pub(super) fn describe(self, hosts: &Subject) -> String {
+        let is = hosts.agree("is", "are");
+        let disk_is = format!("the {} of {hosts} {is}", hosts.agree("disk", "disks"));
+        let loses_power = format!("{hosts} {} power", hosts.agree("loses", "lose"));
+
         match self {
-            Self::FailedFsync => format!("the next sync of {nodes} fails"),
-            Self::Full => format!("the disk of {nodes} is full"),
-            Self::LowSpace => format!("the disk of {nodes} is nearly full"),
+            Self::FailedFsync => format!("the next sync on {} fails", hosts.one_by_one("each")),
+            Self::Full => format!("{disk_is} full"),
+            Self::LowSpace => format!("{disk_is} nearly full"),
             Self::LostWrites => {
-                format!("syncs of {nodes} make nothing durable, until it loses power")
+                format!("syncs on {hosts} make nothing durable, and later the power fails")
             }
-            Self::TornTail => format!("{nodes} loses power during a write to the log"),
-            Self::PowerLossInCheckpoint => format!("{nodes} loses power during a checkpoint"),
-            Self::PowerLossInSnapshot => {
-                format!("{nodes} loses power while it receives a snapshot")
-            }
+            Self::TornTail => format!("{loses_power} during a write to the log"),
+            Self::PowerLossInCheckpoint => format!("{loses_power} during a checkpoint"),
+            Self::PowerLossInSnapshot => format!("{loses_power} while receiving a snapshot"),
             Self::BitFlip(target) => {
                 let part = match target {
                     BitFlipTarget::Sealed => "in an older file of the log",
                     BitFlipTarget::Tail => "at the end of the log",
                     BitFlipTarget::Engine => "in the engine's files",
                 };
-                format!("{nodes} loses power, and a bit flips {part}")
+                format!("{loses_power}, and a bit flips {part}")
             }
             Self::BitFlipIn(files) => {
-                format!("{nodes} is killed, and a bit flips in a file that matches {files}")
+                format!("{hosts} {is} killed, and a bit flips in a file matching `{files}`")
             }
-            Self::Replaced => format!("the disk of {nodes} is replaced by an empty one"),
+            Self::Replaced => {
+                format!("{disk_is} replaced by {}", hosts.agree("an empty one", "empty ones"))
+            }
             Self::OldCopy(age) => {
                 let age = HumanDuration(age);
-                format!("the disk of {nodes} is replaced by a copy that is {age} old")
+                format!(
+                    "{disk_is} replaced by {} that {is} {age} old",
+                    hosts.agree("a copy", "copies")
+                )
             }
         }
     }

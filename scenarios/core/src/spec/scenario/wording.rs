@@ -1,0 +1,276 @@
+//! Faults in English.
+//!
+//! Before a fault fires, its sentence names roles: "the leader is paused". Afterwards it names the
+//! hosts, too: "n1 (the leader) is paused". `scenarios/tests/files/faults.txt` shows all kinds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Scenario;
+use super::endpoint::Endpoint;
+use super::fault::Fault;
+use super::fault::sentence::{self, OTHER_NODES};
+use super::point::{Call, Point};
+use super::schedule::{End, ScheduledFault, Start};
+use super::subject::{ALL_NODES, Subject};
+use super::target::{Group, Target};
+use crate::units::HumanDuration;
+
+/// Chooses the words for the faults of a scenario.
+#[derive(Clone, Debug)]
+pub struct Wording<'a> {
+    scenario: &'a Scenario,
+    /// What the targets stand for, as far as that is known.
+    hosts: BTreeMap<Target, BTreeSet<Endpoint>>,
+}
+
+impl Scenario {
+    /// The words for faults that have not fired yet.
+    #[must_use]
+    pub fn wording(&self) -> Wording<'_> {
+        let mut hosts = BTreeMap::new();
+        if self.cluster.nodes == 1 {
+            for target in [Target::All, Target::Any] {
+                hosts.insert(target, self.nodes().map(Endpoint::Node).collect());
+            }
+        }
+        Wording { scenario: self, hosts }
+    }
+}
+
+impl Wording<'_> {
+    /// Adds the hosts that some targets have turned out to be.
+    #[must_use]
+    pub fn with(mut self, hosts: impl IntoIterator<Item = (Target, BTreeSet<Endpoint>)>) -> Self {
+        self.hosts.extend(hosts.into_iter().filter(|(_, hosts)| !hosts.is_empty()));
+        self
+    }
+
+    /// What a fault does: "the leader is paused".
+    #[must_use]
+    pub fn fault(&self, fault: &Fault) -> String {
+        sentence::beginning(&self.with_subjects(fault))
+    }
+
+    /// What is over when a fault ends: "the pause of the leader".
+    #[must_use]
+    pub fn condition(&self, fault: &Fault) -> String {
+        sentence::condition(&self.with_subjects(fault))
+    }
+
+    /// What a fault does, at which point, and whether it is for good.
+    #[must_use]
+    pub fn scheduled(&self, scheduled: &ScheduledFault) -> String {
+        let for_good = if scheduled.is_loss() { " for good" } else { "" };
+        let Some(point) = &scheduled.point else { return self.fault(&scheduled.fault) + for_good };
+
+        // If the point watches a single host, that host is the caller.
+        let watched = self.only_host(&point.node);
+        let fault = scheduled.fault.clone().map(|Group(targets)| {
+            let named = |target| watched.filter(|_| target == Target::Caller).unwrap_or(target);
+            Group(targets.into_iter().map(named).collect())
+        });
+        let is_own = watched.is_some() && fault.targets() == std::slice::from_ref(&point.node);
+
+        let since = match &scheduled.start {
+            Start::At(at) if at.is_zero() => String::new(),
+            Start::At(at) => format!(", counting from {}", HumanDuration(*at)),
+            Start::When(trigger) => format!(", counting from the event `{trigger}`"),
+            Start::After(count) => format!(", counting after {count}"),
+            Start::StartUp => " during start-up".to_owned(),
+        };
+        format!("{}{for_good}, {}{since}", self.fault(&fault), self.point(point, is_own))
+    }
+
+    /// The same with its times: "at 1s, for 2s: the leader is paused".
+    #[must_use]
+    pub fn timed(&self, scheduled: &ScheduledFault) -> String {
+        let start = match &scheduled.start {
+            _ if scheduled.point.is_some() => None, // The point says when it begins.
+            Start::At(at) => Some(format!("at {}", HumanDuration(*at))),
+            Start::When(trigger) => Some(format!("at the event `{trigger}`")),
+            Start::After(count) => Some(format!("after {count}")),
+            Start::StartUp => None,
+        };
+        let end = match scheduled.end {
+            End::Until(end) => Some(format!("until {}", HumanDuration(end))),
+            End::For(length) => Some(format!("for {}", HumanDuration(length))),
+            End::WithTheWorkload | End::Never => None,
+        };
+
+        let what = self.scheduled(scheduled);
+        match (start, end) {
+            (Some(start), Some(end)) => format!("{start}, {end}: {what}"),
+            (Some(start), None) => format!("{start}: {what}"),
+            (None, Some(end)) => format!("{what}; this lasts {end}"),
+            (None, None) => what,
+        }
+    }
+
+    /// The roles among these targets that can be vacant: "the leader or a follower".
+    pub(crate) fn roles(&self, targets: &[Target]) -> String {
+        let is_always_there = |target: &Target| {
+            !target.is_node()
+                || matches!(target, Target::All | Target::Any | Target::Caller | Target::Node(_))
+        };
+        let mut roles: BTreeSet<Target> = targets.iter().copied().collect();
+        if !roles.iter().all(is_always_there) {
+            roles.retain(|target| !is_always_there(target));
+        }
+        Vec::from_iter(roles.into_iter().map(|role| self.role(role).to_string())).join(" or ")
+    }
+
+    /// The target of a group that consists of one host.
+    fn only_host(&self, group: &Group) -> Option<Target> {
+        let [target] = group.0[..] else { return None };
+        let is_single = match self.hosts.get(&target) {
+            Some(hosts) => hosts.len() == 1,
+            None => target.is_single(),
+        };
+        is_single.then_some(target)
+    }
+
+    /// "just before the 3rd sync by n1". `is_own` says that the sentence is about that host anyway.
+    fn point(&self, Point { side, call, matching, nth, node }: &Point, is_own: bool) -> String {
+        let (noun, by) = match call {
+            Call::Send => ("message", "from"),
+            Call::Log => ("log line", "from"),
+            Call::Write => ("write to a file", "by"),
+            Call::Sync if matching.is_none() => ("sync", "by"),
+            Call::Sync => ("sync of a path", "by"),
+            Call::Rename => ("rename of a file", "by"),
+            Call::Unlink => ("removal of a file", "by"),
+        };
+        let matching = matching.as_ref().map(|pattern| format!(" matching `{pattern}`"));
+        let call = format!("{} {noun}{}", ordinal(*nth), matching.unwrap_or_default());
+
+        if is_own {
+            return format!("just {side} its {call}");
+        }
+        if self.only_host(node).is_some() {
+            return format!("just {side} the {call} {by} {}", self.group(node));
+        }
+
+        let any: Vec<_> =
+            node.0.iter().map(|target| self.role(*target).one_by_one("any")).collect();
+        let caller = self.hosts.get(&Target::Caller).and_then(BTreeSet::first);
+        let here = caller.map(|host| format!(" (here {host})")).unwrap_or_default();
+        format!("just {side} the {call} {by} {}{here}", any.join(" or "))
+    }
+
+    /// Replaces the targets by their words. No host is named on both sides of a cut.
+    fn with_subjects(&self, fault: &Fault) -> Fault<Subject> {
+        match fault {
+            Fault::Isolate { group, from } => {
+                let from = Some(self.other_side(from.as_ref(), group));
+                Fault::Isolate { group: self.group(group), from }
+            }
+            Fault::OneWay { from, to: Some(to) } if self.includes(from, to) => {
+                Fault::OneWay { from: self.other_side(Some(from), to), to: Some(self.group(to)) }
+            }
+            Fault::OneWay { from, to } => {
+                let to = Some(self.other_side(to.as_ref(), from));
+                Fault::OneWay { from: self.group(from), to }
+            }
+            _ => fault.clone().map(|group| self.group(&group)),
+        }
+    }
+
+    /// Whether all of `part` is known to be in `whole`.
+    fn includes(&self, whole: &Group, part: &Group) -> bool {
+        let known = self.known_hosts(whole);
+        part.0.iter().all(|target| {
+            (target.is_node() && whole.0.contains(&Target::All))
+                || self.hosts.get(target).is_some_and(|hosts| hosts.is_subset(&known))
+        })
+    }
+
+    fn known_hosts(&self, group: &Group) -> BTreeSet<Endpoint> {
+        group.0.iter().filter_map(|target| self.hosts.get(target)).flatten().copied().collect()
+    }
+
+    /// The side of a cut that is opposite `this`. By default it has all other nodes and services.
+    fn other_side(&self, named: Option<&Group>, this: &Group) -> Subject {
+        let all = [Target::All].into_iter().chain(self.scenario.services().map(Target::from));
+        let mut targets = named.map_or_else(|| all.collect(), |group| group.0.clone());
+        targets.retain(|target| !this.0.contains(target));
+
+        let has_node = this.0.iter().any(|target| target.is_node());
+        let mut taken = self.known_hosts(this);
+        Subject::all_of(targets.into_iter().flat_map(|target| match target {
+            Target::All if has_node && self.scenario.cluster.nodes == 1 => Vec::new(),
+            Target::All if has_node => vec![Subject::plural(OTHER_NODES)],
+            _ => self.target(target, &mut taken),
+        }))
+    }
+
+    fn group(&self, group: &Group) -> Subject {
+        let mut taken = BTreeSet::new();
+        Subject::all_of(group.0.iter().flat_map(|target| self.target(*target, &mut taken)))
+    }
+
+    /// The items that a target adds to a list, which already has the hosts in `taken`.
+    fn target(&self, target: Target, taken: &mut BTreeSet<Endpoint>) -> Vec<Subject> {
+        let Some(hosts) = self.hosts.get(&target) else { return vec![self.role(target)] };
+        let names: Vec<Subject> =
+            hosts.iter().copied().filter(|host| taken.insert(*host)).map(Subject::from).collect();
+
+        // Any other target says no more than the names do.
+        let is_role = target.needs_leader() || matches!(target, Target::Role(..));
+        if is_role && names.len() == 1 {
+            return vec![Subject::all_of(names).in_role(&self.role(target))];
+        }
+        names
+    }
+
+    /// The words for a target whose hosts are not known.
+    fn role(&self, target: Target) -> Subject {
+        let system = self.scenario.variant();
+        let has_shards = system.sharding.is_some();
+        let (leader, follower) =
+            if has_shards { ("writer", "replica") } else { ("leader", "follower") };
+        let of = |number: u16| match system.groups {
+            _ if has_shards => format!(" of shard {number}"),
+            Some(_) => format!(" of group {number}"),
+            None => String::new(),
+        };
+
+        match target.in_full() {
+            Target::Short(_) | Target::InGroup(..) => unreachable!("it stands for another target"),
+            Target::Writer(shard) => Subject::singular(format!("the {leader}{}", of(shard))),
+            Target::Replica(shard, 0) => Subject::singular(format!("a {follower}{}", of(shard))),
+            Target::Replica(shard, index) => {
+                let nth = ordinal(u32::from(index) + 1);
+                Subject::singular(format!("the {nth} {follower}{}", of(shard)))
+            }
+            Target::Role(name, shard) => {
+                Subject::singular(format!("the {name}{}", shard.map(of).unwrap_or_default()))
+            }
+            Target::Shard(shard) => Subject::plural(format!("{ALL_NODES}{}", of(shard))),
+            Target::Majority(shard) => {
+                Subject::plural(format!("a majority of the nodes{}", of(shard)))
+            }
+            Target::Minority(shard) => {
+                Subject::plural(format!("a minority of the nodes{}", of(shard)))
+            }
+            Target::AnyOf(shard) => Subject::singular(format!("a random node{}", of(shard))),
+            Target::Any => Subject::singular("a random node"),
+            Target::Caller => Subject::singular("the node that makes the call"),
+            Target::Idle(1) => Subject::singular("an idle node"),
+            Target::Idle(count) => Subject::plural(format!("{count} idle nodes")),
+            Target::All => Subject::plural(ALL_NODES),
+            Target::Node(id) => Endpoint::Node(id.into()).into(),
+            Target::Service(name) => Endpoint::Service(name).into(),
+            Target::Clients => Endpoint::Clients.into(),
+        }
+    }
+}
+
+fn ordinal(number: u32) -> String {
+    match (number % 100, number % 10) {
+        _ if number == 1 => "first".to_owned(),
+        (11..=13, _) | (_, 0 | 4..) => format!("{number}th"),
+        (_, 1) => format!("{number}st"),
+        (_, 2) => format!("{number}nd"),
+        (_, 3) => format!("{number}rd"),
+    }
+}

@@ -1,0 +1,72 @@
+//! The sentences of all faults, targets and points, for a reviewer to read in `files/faults.txt`.
+//!
+//! A line without indentation is a system and a fault, in which `T` is first one node and then
+//! several. `BLESS=1` rewrites the sentences below each.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use testbed::spec::scenario::{DiskFault, Endpoint, FaultKind, Scenario, ShortTarget, Target};
+
+use crate::sut;
+
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/files/faults.txt");
+
+fn scenario(system: &str, fault: &str) -> Scenario {
+    let cluster = if system == "etcd" { "cluster.nodes = 5" } else { "" };
+    let text = format!("name = 'x'\n{cluster}\nfault = [{{ {fault} }}]");
+    sut(system).parse("x", "x.toml", &text).unwrap_or_else(|error| panic!("{fault}: {error}"))
+}
+
+/// The sentences of the first fault: in a summary, at its start, and at its end.
+fn sentences(scenario: &Scenario) -> String {
+    let hosts = [
+        (Target::All, scenario.nodes()),
+        (Target::Caller, 1..=1),
+        (Target::Any, 2..=2),
+        (Target::Writer(0), 1..=1),
+        (Target::Shard(0), 1..=3),
+        (Target::Short(ShortTarget::Leader), 1..=1),
+        (Target::Short(ShortTarget::Follower), 2..=2),
+        (Target::Short(ShortTarget::Majority), 1..=3),
+        (Target::Short(ShortTarget::Minority), 4..=5),
+    ];
+    let hosts = hosts.map(|(target, ids)| (target, ids.map(Endpoint::Node).collect()));
+    let fired = scenario.wording().with(hosts);
+
+    let scheduled = &scenario.faults[0];
+    format!(
+        "    {}\n    begins: {}\n    is over: {}\n",
+        scenario.wording().timed(scheduled),
+        fired.scheduled(scheduled),
+        fired.condition(&scheduled.fault)
+    )
+}
+
+#[test]
+fn every_kind_of_fault_has_its_reviewed_sentences() {
+    let reviewed = fs::read_to_string(FILE).unwrap();
+    let kinds = FaultKind::COMMON.iter().filter(|kind| **kind != FaultKind::Disk);
+    let of_disks = DiskFault::all().map(|fault| format!("disk-{}", fault.name()));
+    let mut missing: BTreeSet<String> = kinds.map(FaultKind::to_string).chain(of_disks).collect();
+
+    let mut text = String::new();
+    for case in reviewed.lines().filter(|line| !line.starts_with(' ')) {
+        let (system, fault) = case.split_once(": ").unwrap();
+        let faults = ["'leader'", "'majority'"].map(|target| fault.replace('T', target));
+
+        text += &format!("{case}\n");
+        for fault in BTreeSet::from(faults) {
+            let scenario = scenario(system, &fault);
+            missing.remove(&scenario.faults[0].fault.name());
+            text += &sentences(&scenario);
+        }
+    }
+    assert!(missing.is_empty(), "add a line for each of {missing:?} to {FILE}");
+
+    if std::env::var_os("BLESS").is_some() {
+        fs::write(FILE, &text).unwrap();
+    } else {
+        assert!(reviewed == text, "run this test with BLESS=1, and read the diff of {FILE}");
+    }
+}
