@@ -45,7 +45,7 @@ fn printed_commands_replay_and_shrink_the_same_run() {
     assert!(!replayed.text.contains("inputs differ"), "{replayed:?}");
 
     let shrunk = site.line(&format!("shrink short.toml {flags} --seed 1"));
-    shrunk.assert(0, &["still violates no_lost_write", "After:  faults 0, operations 1,"]);
+    shrunk.assert(0, &["still violates no_lost_write", "After:  0 faults, 1 operation,"]);
     // The file fails for as long as the promise is broken.
     site.line(&format!("run{}", shrunk.after("# splitbrain run"))).assert(1, &["no_lost_write"]);
 }
@@ -164,7 +164,7 @@ fn lost_write_of_sentinel_shrinks_to_one_fault_and_few_operations() {
     let shrunk = Site::new().line("shrink leader-isolated --system redis --seed 3");
     shrunk.assert(0, &["still violates no_lost_write"]);
 
-    let operations = shrunk.after("After:  faults 1, operations ").split(',').next().unwrap();
+    let operations = shrunk.after("After:  1 fault, ").split(' ').next().unwrap();
     assert!(operations.parse::<u32>().unwrap() < 10, "{shrunk:?}");
 }
 

@@ -2,18 +2,27 @@
 //! the same way.
 //!
 //! ```text
-//! failing run ─► fewer faults ─► operations as a script ─► delta debugging ─► round times ─► file
+//! failing run ─► fewer faults, at roles and points ─┬─► fewer operations ─► the smallest scenario
+//!                                                   └─► many new seeds ───► one that lasts
 //! ```
 //!
 //! Every smaller scenario is written, read back and run, so each result can be reproduced from its
 //! file alone. Removing an element changes the timing of everything after it. Therefore a few
 //! neighbouring seeds are tried as well, and the one that failed is written to the file. Times are
 //! rounded before a scenario is tried, never after, so that the written file is the one that
-//! failed. `shrink/passes.rs` lists the reductions, `shrink/candidates.rs` proposes their
-//! scenarios, and this file runs the attempts within a budget.
+//! failed. This file runs the attempts within a budget.
+//!
+//! | file | content |
+//! |---|---|
+//! | `passes.rs`, `aim.rs` | the reductions |
+//! | `candidates.rs`, `fresh.rs` | their scenarios: for the same seed, and for any |
+//! | `lasting.rs` | the search for a scenario that fails in many seeds |
 
+mod aim;
 mod candidates;
 mod ddmin;
+mod fresh;
+mod lasting;
 mod passes;
 mod shrunk;
 mod symptom;
@@ -25,6 +34,7 @@ use std::sync::Arc;
 
 use checker::EventKind;
 use checker::maelstrom::Promise;
+use rand::Rng as _;
 
 pub use self::ddmin::minimise;
 pub use self::shrunk::{Lasting, ShrinkResult, Size};
@@ -37,6 +47,7 @@ use crate::run::backend::Backend;
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, check_started, run_seed};
 use crate::run::survey;
+use crate::seed::stream;
 use crate::spec::scenario::{Cost, Expectation, Scenario};
 use crate::workload::Check;
 use crate::workload::settings::Setting;
@@ -52,17 +63,44 @@ pub(super) struct Budget {
     fresh_seeds: u64,
     /// Maximum number of faults that are minimised before the run is made shorter.
     early_faults: usize,
+    /// Number of seeds from which the rate of the smallest scenario is taken.
+    rate_seeds: u64,
+    /// Maximum number of times that a lasting scenario repeats its faults.
+    rounds: usize,
 }
 
 impl Budget {
     pub(super) fn of(scenario: &Scenario) -> Self {
+        let medium = Self {
+            runs_in_soak: 200,
+            seeds: 1,
+            fresh_seeds: 2,
+            early_faults: 3,
+            rate_seeds: 4,
+            rounds: 8,
+        };
         match scenario.profile().cost {
-            Cost::Low => Self { runs_in_soak: 1000, seeds: 4, fresh_seeds: 4, early_faults: 100 },
-            Cost::Medium => Self { runs_in_soak: 200, seeds: 1, fresh_seeds: 4, early_faults: 3 },
-            Cost::High => Self { runs_in_soak: 100, seeds: 1, fresh_seeds: 1, early_faults: 3 },
+            Cost::Low => Self {
+                runs_in_soak: 1000,
+                seeds: 4,
+                fresh_seeds: 4,
+                early_faults: 100,
+                rate_seeds: 20,
+                ..medium
+            },
+            Cost::Medium => medium,
+            Cost::High => Self { runs_in_soak: 150, fresh_seeds: 1, rounds: 4, ..medium },
         }
     }
 }
+
+/// A pass gives up after this many runs in a row without a gain, or after this part of all runs
+/// that are allowed, if that is more.
+const MISSES_MIN: u64 = 8;
+const MISSES_PART: u64 = 25;
+
+/// New seeds are below this, so that they are easy to type.
+const SEED_LIMIT: u64 = 1_000_000_000;
 
 /// Options for shrinking.
 #[derive(Clone, Debug)]
@@ -114,16 +152,26 @@ pub fn shrink(
     }
     best.workload.stated_min_ok = Some(0); // Fewer operations are the goal.
 
+    // The last runs are kept for the rate.
+    let budget = Budget::of(scenario);
+    let rate_seeds = budget.rate_seeds.min(options.runs_max / 10);
+    let misses_max = match scenario.profile().cost {
+        Cost::Low => u64::MAX,
+        Cost::Medium | Cost::High => MISSES_MIN.max(options.runs_max / MISSES_PART),
+    };
+
     let mut shrinker = Shrinker {
         backend,
         symptom,
-        runs_max: options.runs_max,
+        runs_max: options.runs_max - rate_seeds,
         progress,
         known: report.failures.iter().map(Failure::name).collect(),
         best,
         seed,
         runs: 1,
-        budget: Budget::of(scenario),
+        budget,
+        misses: 0,
+        misses_max,
         tried: BTreeSet::new(),
         report,
         result,
@@ -131,7 +179,16 @@ pub fn shrink(
         error: None,
     };
     let before = shrinker.size();
+    let original = shrinker.best.clone();
+
+    // If time runs out, a regression test is worth more than the last few operations.
+    shrinker.reduce_faults();
+    let reduced = shrinker.best.clone();
+    let lasting = shrinker.find_lasting(&original, &reduced);
     shrinker.reduce();
+
+    shrinker.runs_max = options.runs_max;
+    let rate = shrinker.measure(rate_seeds);
 
     if let Some(error) = shrinker.error {
         return Err(error);
@@ -139,7 +196,7 @@ pub fn shrink(
     if !shrinker.is_stopped {
         confirm(backend, &shrinker.best, shrinker.seed, &shrinker.result)?;
     }
-    Ok(shrinker.finish(scenario, seed, before))
+    Ok(ShrinkResult { rate, lasting, ..shrinker.finish(scenario, seed, before) })
 }
 
 /// The error for a run without the symptom. It says how to find a better seed.
@@ -172,6 +229,14 @@ fn confirm(
     }
 }
 
+/// Writes a proposal as a file, and reads it. That refuses an invalid one, and gives what the user
+/// will get.
+fn read_back(proposal: &Scenario) -> Option<Scenario> {
+    let Scenario { sut, id, source, .. } = proposal;
+    let read = sut.parse(id, source, &proposal.to_toml()).ok()?;
+    Some(Scenario { id: id.clone(), ..read })
+}
+
 /// The search for a smaller scenario with the same symptom.
 struct Shrinker<'a> {
     backend: &'a dyn Backend,
@@ -188,6 +253,9 @@ struct Shrinker<'a> {
     /// Number of runs so far.
     runs: u64,
     budget: Budget,
+    /// Number of attempts of the current pass since its last gain, and its limit.
+    misses: u64,
+    misses_max: u64,
     /// The hash of the file and the seed of each attempt. Later rounds propose many of them again.
     tried: BTreeSet<(u64, u64)>,
     is_stopped: bool,
@@ -203,13 +271,7 @@ impl Shrinker<'_> {
 
     /// Like [`attempt`](Self::attempt), with this number of seeds.
     fn attempt_with(&mut self, candidate: &Scenario, seeds: u64) -> bool {
-        // Reading the file back refuses an invalid proposal, and runs what the user will get.
-        let Scenario { id, source, .. } = candidate;
-        let text = candidate.to_toml();
-        let Ok(candidate) = candidate.sut.parse(id, source, &text) else {
-            return false;
-        };
-        let candidate = Scenario { id: id.clone(), ..candidate };
+        let Some(candidate) = read_back(candidate) else { return false };
 
         // Without any step, the clients would draw their operations again.
         let loses_script =
@@ -218,31 +280,40 @@ impl Shrinker<'_> {
             return false;
         }
 
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(candidate.to_toml());
         let candidate = Arc::new(candidate);
-        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(text);
         for neighbour in 0..seeds {
-            if self.runs >= self.runs_max || self.is_stopped {
+            if self.misses >= self.misses_max {
                 return false;
             }
 
+            // An attempt that was made before counts, too, or each round would go on where the
+            // last one gave up.
+            self.misses += 1;
             let seed = self.seed.wrapping_add(neighbour);
             if self.tried.insert((hash, seed)) && self.try_seed(&candidate, seed) {
+                self.misses = 0;
                 return true;
             }
         }
         false
     }
 
-    /// Runs a candidate once, and reports the progress. Returns whether it is the new best.
-    fn try_seed(&mut self, candidate: &Arc<Scenario>, seed: u64) -> bool {
-        let (report, result) = run_seed(self.backend, candidate, seed);
-        self.runs += 1;
+    /// Like [`attempt`](Self::attempt), for a scenario that owes nothing to the seed.
+    fn attempt_afresh(&mut self, candidate: &Scenario) -> bool {
+        self.attempt_with(candidate, self.budget.fresh_seeds)
+    }
 
-        if report.failures.iter().any(|failure| matches!(failure, Failure::BadWorkload { .. })) {
-            self.error = check_not_aborted(&report).err();
-        }
-        let is_interrupted =
-            self.error.is_some() || report.failures.contains(&Failure::Interrupted);
+    /// Whether the symptom is a bug in scenarios with other faults, too. The simulator's faults
+    /// belong together, and enough faults make any system miss a limit.
+    fn may_start_afresh(&self) -> bool {
+        let is_limit = matches!(self.symptom, Symptom::Violated(check) if check.is_limit());
+        !self.best.profile().is_built_in && !is_limit
+    }
+
+    /// Runs a candidate once. Returns whether it is the new best.
+    fn try_seed(&mut self, candidate: &Arc<Scenario>, seed: u64) -> bool {
+        let Some((report, result)) = self.run(candidate, seed) else { return false };
 
         let still_fails = self.still_fails(&report);
         if still_fails {
@@ -251,10 +322,32 @@ impl Shrinker<'_> {
             self.report = report;
             self.result = result;
         }
+        still_fails
+    }
+
+    /// Runs a seed, and reports the progress. Returns `None` if shrinking has to end instead.
+    fn run(&mut self, scenario: &Arc<Scenario>, seed: u64) -> Option<(SeedReport, RunResult)> {
+        if self.runs >= self.runs_max || self.is_stopped {
+            return None;
+        }
+
+        let (report, result) = run_seed(self.backend, scenario, seed);
+        self.runs += 1;
+
+        if report.failures.iter().any(|failure| matches!(failure, Failure::BadWorkload { .. })) {
+            self.error = check_not_aborted(&report).err();
+        }
+        let is_interrupted =
+            self.error.is_some() || report.failures.contains(&Failure::Interrupted);
 
         let progress = Progress { runs: self.runs, size: self.size() };
         self.is_stopped |= is_interrupted || (self.progress)(progress).is_break();
-        still_fails
+        (!is_interrupted).then_some((report, result))
+    }
+
+    /// A seed for the next run that no earlier one has had, except by chance.
+    fn new_seed(&self) -> u64 {
+        stream(self.seed, "shrink", self.runs).random_range(0..SEED_LIMIT)
     }
 
     /// Whether the run shows the symptom, and has no failure that the first run did not have.

@@ -10,7 +10,7 @@ use checker::{Event, EventKind, Verdict, Witness};
 
 use crate::fault_event::FaultEvent;
 use crate::run::result::{RunResult, SeedReport};
-use crate::spec::scenario::{End, FaultKind, Scenario, ScheduledFault, Start, Target};
+use crate::spec::scenario::{End, FaultKind, Group, Scenario, ScheduledFault, Start, Target};
 use crate::workload::Function;
 use crate::workload::script::Step;
 use crate::workload::settings::{WorkloadSettings, key_number};
@@ -19,7 +19,7 @@ use crate::workload::settings::{WorkloadSettings, key_number};
 const MARGIN: Duration = Duration::from_millis(500);
 
 /// Rounds a time to the nearest multiple of a unit.
-fn nearest(time: Duration, unit: Duration) -> Duration {
+pub(super) fn nearest(time: Duration, unit: Duration) -> Duration {
     let unit = unit.as_nanos().max(1);
     let units = (time.as_nanos() + unit / 2) / unit;
     Duration::from_nanos(u64::try_from(units * unit).unwrap_or(u64::MAX))
@@ -86,8 +86,8 @@ fn waits_for_disk(scheduled: &ScheduledFault) -> bool {
     scheduled.fault.kind() == FaultKind::Disk && scheduled.start_by.is_some()
 }
 
-/// Lets every fault name the nodes that it has hit in a run. It then keeps them if others are
-/// removed.
+/// Lets every fault whose nodes are drawn name those that it has hit in a run. It then keeps them
+/// if others are removed.
 pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
     let mut smaller = pinned(scenario, result, Duration::from_millis(1));
     let mut fired = BTreeSet::new();
@@ -100,8 +100,8 @@ pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
         });
     }
 
-    // A drawn fault may be skipped, but one in a file would fail the run.
-    let is_kept = |index: usize| fired.contains(&index) || !scenario.generated.contains(index);
+    let is_kept =
+        |index: usize| fired.contains(&index) || scenario.faults[index].start_by.is_none();
     smaller.faults = smaller
         .faults
         .into_iter()
@@ -111,14 +111,30 @@ pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
     smaller
 }
 
-/// The nodes that a target has stood for when its fault began. `all` and `caller` stay as they are.
+/// The nodes that were drawn for a target when its fault began. A role stays as it is.
 fn resolved(target: Target, event: FaultEvent<'_>) -> Vec<Target> {
+    use Target::{Any, AnyOf, Idle, Majority, Minority};
+
+    let is_drawn = matches!(target.in_full(), Any | AnyOf(_) | Idle(_) | Majority(_) | Minority(_));
     match event.nodes_of(&target.to_string()) {
-        Some(nodes) if !matches!(target, Target::All | Target::Caller) => {
+        Some(nodes) if is_drawn => {
             nodes.into_iter().flat_map(u16::try_from).map(Target::Node).collect()
         }
         _ => vec![target],
     }
+}
+
+/// Changes the targets of a fault, and the hosts that its point watches.
+pub(super) fn retargeted(
+    scheduled: &ScheduledFault,
+    change: impl Fn(Group) -> Group,
+) -> ScheduledFault {
+    let mut changed = scheduled.clone();
+    changed.fault = changed.fault.map(&change);
+    if let Some(point) = &mut changed.point {
+        point.node = change(point.node.clone());
+    }
+    changed
 }
 
 /// The times of the first and the last operation in the evidence of each violation.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use checker::Event;
 
 use super::candidates::{self, Renumber};
-use super::{Shrinker, Symptom, minimise};
+use super::{Shrinker, Symptom, fresh, minimise};
 use crate::spec::scenario::{Scenario, ScheduledFault, Start};
 use crate::workload::WorkloadKind;
 
@@ -35,25 +35,43 @@ impl Shrinker<'_> {
         Self::shorten,
     ];
 
+    /// Finds the faults that matter, and leaves the operations as they are.
+    pub(super) fn reduce_faults(&mut self) {
+        self.apply(&[Self::aim_faults, Self::drop_faults_early]);
+        if self.may_start_afresh() && !self.crash_all() {
+            self.apply(&[
+                Self::cut_end,
+                Self::drop_last_faults,
+                Self::start_afresh,
+                Self::drop_faults,
+                Self::prefer_point,
+                Self::prefer_roles,
+            ]);
+        }
+    }
+
     /// Repeats the passes until they change nothing, or the budget is spent.
     pub(super) fn reduce(&mut self) {
-        self.aim_faults();
-
         for _ in 0..ROUNDS_MAX {
             let before = self.best.clone();
-            for pass in Self::PASSES {
-                pass(self);
-            }
+            self.apply(&Self::PASSES);
             if self.best == before {
                 break;
             }
         }
 
-        self.round_times();
+        self.apply(&[Self::round_times]);
+    }
+
+    fn apply(&mut self, passes: &[fn(&mut Self)]) {
+        for pass in passes {
+            self.misses = 0;
+            pass(self);
+        }
     }
 
     /// Keeps the first of some alternatives with which the run still fails.
-    fn first_of<T>(
+    pub(super) fn first_of<T>(
         &mut self,
         alternatives: impl IntoIterator<Item = T>,
         propose: impl Fn(&Self, T) -> Scenario,
@@ -72,9 +90,9 @@ impl Shrinker<'_> {
         {}
     }
 
-    /// Replaces roles by nodes, so that removing one fault does not redirect the others.
+    /// Replaces drawn targets by nodes, so that removing one fault does not redirect the others.
     fn aim_faults(&mut self) {
-        // Another seed elects another leader. And for a single fault, a role says more than a name.
+        // Another seed gives the nodes other parts.
         if self.budget.seeds == 1 && self.best.faults.len() > 1 {
             self.attempt(&candidates::aimed(&self.best, &self.result));
         }
@@ -85,6 +103,37 @@ impl Shrinker<'_> {
     fn drop_faults_early(&mut self) {
         if (2..=self.budget.early_faults).contains(&self.best.faults.len()) {
             self.drop_faults();
+        }
+    }
+
+    /// Tries one crash of all nodes in place of several faults.
+    fn crash_all(&mut self) -> bool {
+        self.best.faults.len() > 1
+            && fresh::crash_of_all(&self.best).is_some_and(|small| self.attempt_afresh(&small))
+    }
+
+    /// Bisects for the last fault that is needed. The run stays the same up to there, so this works
+    /// even if any other change loses the failure.
+    fn drop_last_faults(&mut self) {
+        let mut needed = 1;
+        while needed < self.best.faults.len() {
+            let mut candidate = self.best.clone();
+            candidate.faults.truncate(needed.midpoint(candidate.faults.len()));
+            if !self.attempt(&candidate) {
+                needed = candidate.faults.len() + 1;
+            }
+        }
+    }
+
+    /// Tries short scenarios with only the last few faults.
+    fn start_afresh(&mut self) {
+        for count in 1..=3 {
+            if let Some(small) = fresh::rounds(&fresh::busier(&self.best, 1.0), count, 1)
+                && small.faults.len() < self.best.faults.len()
+                && self.attempt_afresh(&small)
+            {
+                return;
+            }
         }
     }
 

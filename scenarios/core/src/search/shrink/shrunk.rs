@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use checker::text::counted;
+
 use super::Symptom;
 use crate::output::run_dir::command;
 use crate::run::result::{RunResult, SeedReport};
@@ -101,11 +103,13 @@ impl ShrinkResult {
 
 impl std::fmt::Display for Size {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { faults, operations, clients, keys, nodes } = self;
-        write!(f, "faults {faults}, operations {operations}, clients {clients}, ")?;
-        if let Some(keys) = keys {
-            write!(f, "keys {keys}, ")?;
-        }
-        write!(f, "nodes {nodes}")
+        let counts = [
+            Some(counted(self.faults, "fault")),
+            Some(counted(self.operations, "operation")),
+            Some(counted(self.clients as usize, "client")),
+            self.keys.map(|keys| counted(keys as usize, "key")),
+            Some(counted(self.nodes.into(), "node")),
+        ];
+        f.write_str(&Vec::from_iter(counts.into_iter().flatten()).join(", "))
     }
 }

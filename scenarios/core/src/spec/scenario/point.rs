@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::target::Group;
+use super::target::{Group, Target};
 use crate::spec::pattern::Pattern;
 
 /// A moment in the execution of a node.
@@ -79,6 +79,13 @@ impl CallKind {
             }
         };
         Self { call, pattern }
+    }
+
+    /// A point at such a call of any node.
+    pub(crate) fn point(&self, side: Side, nth: u32) -> Point {
+        let Self { call, pattern } = self;
+        let matching = if pattern.is_empty() { None } else { pattern.clone().try_into().ok() };
+        Point { side, call: *call, matching, nth, node: Target::All.into() }
     }
 }
 

@@ -286,12 +286,12 @@ impl Composer<'_> {
         if let Some(kind) = self.survey.acknowledgements.choose(rng)
             && rng.random_bool(share_of_acknowledgements)
         {
-            return point(kind, Side::After, rng.random_range(1..=3));
+            return kind.point(Side::After, rng.random_range(1..=3));
         }
 
         let calls = self.survey.calls.chunk_by(|one, other| one.call == other.call);
         let kind = calls.choose(rng).and_then(|kinds| kinds.choose(rng)).expect("there are calls");
-        point(kind, if rng.random_bool(0.5) { Side::Before } else { Side::After }, 1)
+        kind.point(if rng.random_bool(0.5) { Side::Before } else { Side::After }, 1)
     }
 
     /// A kill at a call, and the crash a few such calls later. That is during the recovery, or
@@ -373,7 +373,7 @@ impl Composer<'_> {
     fn at_calls(&mut self, fault: &Fault, rhythm: Rhythm, kind: &CallKind, side: Side) -> Part {
         let mut faults = self.generator.burst(fault, rhythm);
         for fault in &mut faults {
-            fault.point = Some(point(kind, side, 1));
+            fault.point = Some(kind.point(side, 1));
         }
         faults
     }
@@ -440,10 +440,4 @@ impl Composer<'_> {
             Vec::new()
         }
     }
-}
-
-/// A point at a call of any node.
-fn point(CallKind { call, pattern }: &CallKind, side: Side, nth: u32) -> Point {
-    let matching = if pattern.is_empty() { None } else { pattern.clone().try_into().ok() };
-    Point { side, call: *call, matching, nth, node: Target::All.into() }
 }

@@ -1,0 +1,133 @@
+//! Says what a fault has hit in terms that fit other runs, too: a role in place of a node, and a
+//! kind of system call in place of a time or of the number of a call.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Shrinker, candidates, fresh};
+use crate::cluster::Endpoint;
+use crate::cluster::calls::CallRecord;
+use crate::fault_event::FaultEvent;
+use crate::spec::scenario::{
+    Call, End, Group, Point, ScheduledFault, ShortTarget, Side, Start, Target,
+};
+
+/// Number of calls on each side of a crash that may stand for its moment.
+const NEIGHBOURS: usize = 2;
+
+/// A call that is further from a crash has nothing to do with it.
+const NEAR: Duration = Duration::from_millis(50);
+
+impl Shrinker<'_> {
+    /// Replaces the names of nodes by the roles that they had.
+    pub(super) fn prefer_roles(&mut self) {
+        if self.best.cluster.nodes == 1 {
+            return;
+        }
+
+        let mut roles = [ShortTarget::Leader, ShortTarget::Follower].map(Target::Short).to_vec();
+        roles.extend(self.best.drawn_roles().into_iter().map(|role| Target::Role(role, None)));
+
+        for index in 0..self.best.faults.len() {
+            for named in self.best.faults[index].fault.targets() {
+                let [Target::Node(_)] = named.0[..] else { continue };
+                self.first_of(&roles, |shrinker, role| {
+                    let replace = |group| if group == named { Group::from(*role) } else { group };
+                    let mut candidate = shrinker.best.clone();
+                    let scheduled = &mut candidate.faults[index];
+                    *scheduled = candidates::retargeted(scheduled, replace);
+                    candidate
+                });
+            }
+        }
+    }
+
+    /// Lets the last crash wait for a kind of call that is close to its moment.
+    pub(super) fn prefer_point(&mut self) {
+        let beginnings = self.result.events.iter().filter_map(FaultEvent::beginning);
+        let mut crashes =
+            beginnings.filter(|event| fresh::is_crash(&self.best.faults[event.index].fault));
+        let Some(event) = crashes.next_back() else { return };
+        let (index, time) = (event.index, Duration::from_nanos(event.time));
+
+        let crash = self.best.faults[index].clone();
+        let has_kind = crash.point.as_ref().is_some_and(|point| point.matching.is_some());
+        if has_kind || crash.is_loss() || !matches!(crash.start, Start::At(_)) {
+            return;
+        }
+
+        let calls = &self.result.calls.made;
+        let done = calls.partition_point(|made| made.time <= time);
+        let is_victim = |host: Endpoint| match host {
+            Endpoint::Node(id) => event.nodes().contains(&id),
+            _ => crash.fault.targets().contains(&Target::from(host).into()),
+        };
+        let last = calls[..done].iter().rfind(|made| is_victim(made.host));
+        let Some(host) = last.filter(|made| time - made.time < NEAR).map(|made| made.host) else {
+            return;
+        };
+
+        // Only a run without the crash shows the calls that it has prevented.
+        let mut spared = self.best.clone();
+        spared.faults.remove(index);
+        let Some((_, result)) = self.run(&Arc::new(spared), self.seed) else { return };
+        let calls = &result.calls.made;
+
+        self.first_of(landmarks(calls, done, host, time), |shrinker, (position, side)| {
+            let mut candidate = shrinker.best.clone();
+            candidate.faults[index] = at_call(&crash, &calls[..=position], side);
+            candidate
+        });
+    }
+}
+
+/// The positions of the calls of a host around a crash, each with the side that faces the crash.
+/// The first `done` calls precede it. Rare kinds come first, since they mark the moment best.
+fn landmarks(
+    calls: &[CallRecord],
+    done: usize,
+    host: Endpoint,
+    time: Duration,
+) -> Vec<(usize, Side)> {
+    // The wording of a log changes more often than a protocol does.
+    let is_fit = |position: &usize| {
+        calls.get(*position).is_some_and(|made| {
+            made.host == host && made.kind.call != Call::Log && made.time.abs_diff(time) < NEAR
+        })
+    };
+    let earlier = (0..done).rev().filter(is_fit).take(NEIGHBOURS).map(|at| (at, Side::After));
+    let later = (done..calls.len()).filter(is_fit).take(NEIGHBOURS).map(|at| (at, Side::Before));
+
+    let mut landmarks: Vec<_> = earlier.chain(later).collect();
+    landmarks.sort_by_cached_key(|(position, _)| {
+        calls.iter().filter(|made| made.kind == calls[*position].kind).count()
+    });
+    landmarks
+}
+
+/// The crash at the last of these calls. It waits from the previous call of that kind on.
+fn at_call(crash: &ScheduledFault, calls: &[CallRecord], side: Side) -> ScheduledFault {
+    let (call, earlier) = calls.split_last().expect("there is a call");
+
+    // Faults begin at whole milliseconds, so the calls within one have to be counted.
+    let millisecond = |made: &CallRecord| made.time.as_millis() as u64;
+    let peers = call.host.with_peers();
+    let alike =
+        || earlier.iter().filter(|made| made.kind == call.kind && made.host.with_peers() == peers);
+    let previous = alike().map(millisecond).rfind(|time| *time < millisecond(call));
+    let at = previous.map_or(0, |time| time + 1);
+    let nth = 1 + alike().filter(|made| millisecond(made) >= at).count() as u32;
+
+    let host = Group::from(Target::from(call.host));
+    let to_caller = |group| if group == host { Target::Caller.into() } else { group };
+    ScheduledFault {
+        start: Start::At(Duration::from_millis(at)),
+        point: Some(Point { node: peers.into(), ..call.kind.point(side, nth) }),
+        start_by: None,
+        fault: crash.fault.clone().map(to_caller),
+        end: match crash.end {
+            End::Until(end) => End::For(end.saturating_sub(crash.due())),
+            end => end,
+        },
+    }
+}
