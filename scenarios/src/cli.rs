@@ -5,6 +5,7 @@
 //! must hold could not be checked.
 
 mod backend;
+mod finding;
 mod help;
 mod history;
 mod junit;
@@ -104,11 +105,15 @@ enum Command {
     /// A scenario names the workload and the faults. This command starts a cluster, injects the
     /// faults, records what the clients see, and checks that history.
     ///
+    /// A finding of `soak` or `shrink` runs as a regression test: with its recorded flags, and with
+    /// as many seeds as its failure needs to show.
+    ///
     /// Example: splitbrain run leader-isolated --system etcd,redis
     #[command(after_help = EXIT_CODES)]
     Run {
-        /// Built-in scenario names or scenario files [default: the whole suite]
-        #[arg(value_name = "NAME|FILE")]
+        /// Built-in scenario names, scenario files, or directories with findings [default: the
+        /// whole suite]
+        #[arg(value_name = "NAME|FILE|DIR")]
         scenarios: Vec<String>,
         #[command(flatten)]
         flags: run::Flags,
@@ -141,15 +146,16 @@ enum Command {
     #[command(
         after_help = "Exit codes: 0 every guarantee holds or the run was stopped on request, 1 a \
                       guarantee is violated or the run failed, 2 usage error, unreadable input \
-                      or a system that does not start, 3 a guarantee could not be checked."
+                      or a system that does not start, 3 a guarantee could not be checked, or \
+                      nothing failed in a replay that has diverged from its record."
     )]
     Replay(replay::ReplayFlags),
-    /// Reduce a failing run to a small scenario with the same violation
+    /// Reduce a failing run to a small scenario, and save it as a finding
     ///
     /// Example: splitbrain shrink leader-isolated --system redis --seed 3
     #[command(
-        after_help = "Exit codes: 0 the file was written, 2 usage error, unreadable input, or no \
-                      violation to shrink."
+        after_help = "Exit codes: 0 the result was written, 2 usage error, unreadable input, or \
+                      no violation to shrink."
     )]
     Shrink(shrink::ShrinkFlags),
     /// Search for failures until stopped, and shrink each one

@@ -130,7 +130,7 @@ pub fn document(title: &str, body: &Markup, script: &str) -> String {
 
 /// The name of the scenario, or else of the history's file.
 fn title(run: &Run) -> String {
-    let file = Path::new(run.history.file()).file_name().unwrap_or_default().to_string_lossy();
+    let file = Path::new(&run.path).file_name().unwrap_or_default().to_string_lossy();
     printable(run.about.scenario.as_deref().unwrap_or(&file)).into_owned()
 }
 
@@ -514,7 +514,7 @@ fn order_section(run: &Run, order: &Order) -> Markup {
 }
 
 fn commands(run: &Run, is_wrong: bool) -> Markup {
-    let path = printable(&format!("{}{}", quoted(run.history.file()), run.flags)).into_owned();
+    let path = printable(&format!("{}{}", quoted(&run.path), run.flags)).into_owned();
 
     let mut commands = Vec::new();
     if run.about.is_repeatable()

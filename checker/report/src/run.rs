@@ -39,6 +39,8 @@ pub struct Run {
     pub(crate) has_unknown_protocol: bool,
     /// The scenario file.
     pub(crate) scenario: Option<String>,
+    /// The path of the history, as the report shows it.
+    pub(crate) path: String,
     /// The flags with which the history was checked, each after a space.
     pub(crate) flags: String,
     /// Reasons why the run cannot be checked.
@@ -166,7 +168,10 @@ impl Run {
         }
         run.printed =
             valid_lines(&fs::read(path.with_file_name("stderr.jsonl")).unwrap_or_default());
-        run.scenario = fs::read_to_string(path.with_file_name("scenario.toml")).ok();
+
+        // A finding has both files, and records the run of the smaller one.
+        let text = |name| fs::read_to_string(path.with_file_name(name)).ok();
+        run.scenario = text("shrunk.toml").or_else(|| text("scenario.toml"));
         Ok(run)
     }
 
@@ -262,6 +267,7 @@ impl Run {
             about: Metadata::default(),
             has_unknown_protocol: false,
             scenario: None,
+            path: file.to_owned(),
             flags: String::new(),
             errors: errors.iter().map(Error::to_string).collect(),
         })
@@ -272,6 +278,12 @@ impl Run {
     #[must_use]
     pub fn with_flags(self, flags: &[String]) -> Self {
         Self { flags: flags.iter().map(|flag| format!(" {}", quoted(flag))).collect(), ..self }
+    }
+
+    /// Sets the path by which the report refers to the history.
+    #[must_use]
+    pub fn with_path(self, path: &Path) -> Self {
+        Self { path: path.display().to_string(), ..self }
     }
 
     /// Reasons why the run cannot be checked, each as one line.

@@ -52,6 +52,14 @@ pub enum Error {
     /// The directory does not belong to a soak, or was written by another version.
     #[error(transparent)]
     Soak(#[from] SoakDirError),
+    /// A finding cannot be used.
+    #[error("{}: {problem}", dir.display())]
+    Finding {
+        /// Its directory.
+        dir: PathBuf,
+        /// What is wrong, and what to do.
+        problem: FindingError,
+    },
     /// Signal handlers for Ctrl-C and SIGTERM cannot be installed.
     #[error("cannot handle Ctrl-C and SIGTERM: {0}; run it where signal handlers are allowed")]
     NoSignals(#[source] io::Error),
@@ -160,4 +168,64 @@ pub enum SoakDirError {
         /// The directory.
         dir: PathBuf,
     },
+}
+
+/// Reason why a finding cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum FindingError {
+    /// The directory has nothing of a finding.
+    #[error("there is no finding in this directory; name one that `soak` or `shrink` has written")]
+    Absent,
+    /// The command that was writing it has not ended.
+    #[error(
+        "this finding is incomplete, since its command was killed or still runs; remove it, and \
+         repeat that command"
+    )]
+    Unfinished,
+    /// It has the files of a run, but no manifest.
+    #[error(
+        "this is no complete finding, since finding.json is missing; restore that file, or make a \
+         finding of a saved run with `shrink`"
+    )]
+    NoManifest,
+    /// This file is missing.
+    #[error(
+        "this finding is incomplete, since {0} is missing; copy the whole directory again, and \
+         commit it with `git add --force`"
+    )]
+    Missing(String),
+    /// A file is not as it was written.
+    #[error("this finding is damaged, since {file} {how}; restore that file, and edit only copies")]
+    Damaged {
+        /// The file.
+        file: String,
+        /// The rest of the sentence.
+        how: String,
+    },
+    /// It has an older format.
+    #[error(
+        "this finding is from an older version of splitbrain; to make a new one, copy its \
+         scenario.toml elsewhere, and `shrink` that with the program that has the bug"
+    )]
+    Older,
+    /// It has this newer format.
+    #[error("this finding is from a newer version of splitbrain (format {0}); upgrade to use it")]
+    Newer(u64),
+    /// Its flags need the value of this variable.
+    #[error("this finding needs the variable {0}, whose value it does not record; export {0}")]
+    Variable(String),
+    /// This file of the system under test does not exist.
+    #[error(
+        "this finding tests your current {0}, which is not here; build it, change to the \
+         directory of your project, or pass its path as in the command that made the finding"
+    )]
+    NoSubject(String),
+}
+
+impl FindingError {
+    /// The error for the finding in a directory.
+    #[must_use]
+    pub fn of(self, dir: &std::path::Path) -> Error {
+        Error::Finding { dir: dir.to_owned(), problem: self }
+    }
 }

@@ -19,6 +19,7 @@ pub mod fit;
 mod progress;
 mod promises;
 mod quiet;
+pub mod redaction;
 pub mod repeat;
 pub mod result;
 pub mod runner;

@@ -13,11 +13,11 @@ pub(super) struct ProgramFlags {
     #[arg(long, value_name = "PROGRAM")]
     pub(super) bin: Option<String>,
     /// Set an environment variable for the nodes; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable, requires = "bin")]
-    env: Vec<(String, String)>,
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    pub(super) env: Vec<(String, String)>,
     /// Declare files outside the data directory that hold no data, such as '*.pid'; may be repeated
-    #[arg(long, value_name = "PATTERN", requires = "bin")]
-    scratch: Vec<Scratch>,
+    #[arg(long, value_name = "PATTERN")]
+    pub(super) scratch: Vec<Scratch>,
     /// Run in real time; a seed then no longer reproduces the run
     #[arg(long, help_heading = None)]
     pub(super) real_time: bool,
@@ -42,7 +42,14 @@ fn variable(text: &str) -> Result<(String, String), &'static str> {
 impl ProgramFlags {
     /// The system of `--bin`, if that is given.
     pub(super) fn system(&self, arguments: &[String]) -> Result<Option<System>, Error> {
-        let Some(name) = &self.bin else { return Ok(None) };
+        let Some(name) = &self.bin else {
+            // The parser cannot check this, since a finding may supply the program.
+            if arguments.is_empty() && self.env.is_empty() && self.scratch.is_empty() {
+                return Ok(None);
+            }
+            let why = "--env, --scratch and arguments after -- need a program; name it with --bin";
+            return Err(Error::Usage(why.to_owned()));
+        };
         let program = NodeCommand {
             path: NodeCommand::locate(name)?,
             arguments: arguments.to_vec(),
@@ -63,6 +70,11 @@ impl ProgramFlags {
         Ok(Stdio { is_virtual: true, log: self.log, ..Stdio::default() })
     }
 
+    /// The backend in real time.
+    pub(super) fn real_time(&self) -> Stdio {
+        Stdio { is_virtual: false, log: self.log, ..Stdio::default() }
+    }
+
     /// Does some work in virtual time if that is wanted and possible, and otherwise in real time.
     pub(super) fn with_backend<T>(
         &self,
@@ -79,6 +91,6 @@ impl ProgramFlags {
                 done => return done,
             }
         }
-        work(Stdio { is_virtual: false, log: self.log, ..Stdio::default() })
+        work(self.real_time())
     }
 }

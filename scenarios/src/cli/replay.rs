@@ -1,5 +1,7 @@
 //! `replay`: runs one seed, and prints its timeline.
 
+mod record;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,21 +14,22 @@ use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::summary::Outcome;
 use testbed::output::timeline::{self, Focus};
 use testbed::run::fit::fit;
-use testbed::run::repeat;
 use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_seed};
 use testbed::run::survey;
 use testbed::spec::scenario::{Expectation, Scenario};
 
+use self::record::Record;
 use super::backend::{Inspection, repeatable};
+use super::finding::Source;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::{EXIT_USAGE, Host, exit_code, print, program, runs_dir};
 
 /// Flags of `replay`.
 #[derive(Debug, Args)]
 pub(super) struct ReplayFlags {
-    /// Built-in scenario name or scenario file
-    #[arg(value_name = "NAME|FILE")]
+    /// Built-in scenario name, scenario file, or directory of a finding or of a saved run
+    #[arg(value_name = "NAME|FILE|DIR")]
     scenario: String,
     /// Run this seed [default: the one in the file]
     #[arg(long)]
@@ -55,11 +58,12 @@ pub(super) struct ReplayFlags {
 pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     let inspection = &flags.inspection;
     let keeps_data = flags.keep_data || inspection.until.is_some();
-    let selected =
-        flags.selection.system(host, &OutputFlags { out: flags.out.clone(), keeps_data })?;
-    let backend = &*repeatable(host, &flags.selection, inspection)?;
+    let source = Source::open(host, &flags.scenario, &flags.selection)?;
+    let selection = &source.selection;
+    let selected = selection.system(host, &OutputFlags { out: flags.out.clone(), keeps_data })?;
+    let backend = &*repeatable(host, selection, inspection)?;
 
-    let scenario = selected.find_one(&flags.scenario)?;
+    let scenario = selected.under_one(source.scenario(&selected.sut)?)?;
     let Some(seed) = flags.seed.or(scenario.seed) else {
         // The simulator needs no flags, and lets the file choose the variant.
         let command = if host.is_some() {
@@ -86,8 +90,12 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
 
     let (report, result) = run_seed(backend, &scenario, seed);
     let replayed = ReplayResult { flags, scenario: &scenario, report: &report, result: &result };
+
+    // Another run must not replace the recorded one.
+    let record = Record::compare(source.finding.as_ref(), &out, &scenario, &report, &result);
+    let out = if record.has_diverged() { out.join("diverged") } else { out };
     replayed
-        .print(&out)
+        .print(&record)
         .and_then(|()| replayed.save(&out))
         .inspect_err(|_| result.discard_data())?;
 
@@ -95,7 +103,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     if check_started(&scenario, &report).is_err() {
         return Ok(ExitCode::from(EXIT_USAGE));
     }
-    Ok(exit_code(outcome(&scenario, &report)))
+    Ok(exit_code(record.outcome(outcome(&scenario, &report))))
 }
 
 /// A replay that has ended.
@@ -108,7 +116,7 @@ struct ReplayResult<'a> {
 
 impl ReplayResult<'_> {
     /// Prints the timeline, and how it compares with the recorded run.
-    fn print(&self, out: &Path) -> Result<(), Error> {
+    fn print(&self, record: &Record) -> Result<(), Error> {
         let Self { flags, scenario, report, result } = *self;
         check_not_aborted(report)?;
 
@@ -119,20 +127,7 @@ impl ReplayResult<'_> {
         };
         print(&timeline::colourize(timeline));
 
-        if result.inputs.is_none() || result.stopped_at.is_some() {
-            return Ok(());
-        }
-
-        // The scenario may be the file of a kept run.
-        let seed = Some(report.seed);
-        let beside = Path::new(&flags.scenario).parent().filter(|_| scenario.seed == seed);
-        let usual = run_dir::path(out, scenario, report.seed);
-        let as_saved = Scenario { seed, ..scenario.clone() };
-        let mut dirs = beside.into_iter().chain([&*usual]);
-        match dirs.find_map(|dir| repeat::compare(dir, &as_saved, result)) {
-            Some(comparison) => print(&comparison),
-            None => print("No run of this seed is recorded, so the replay is not compared.\n"),
-        }
+        print(&record.text(outcome(scenario, report)));
         Ok(())
     }
 

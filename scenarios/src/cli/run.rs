@@ -2,6 +2,7 @@
 
 #[cfg(not(madsim))]
 pub(super) mod fallback;
+mod findings;
 pub(super) mod plan;
 
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ use testbed::run::backend::Backend;
 use testbed::run::result::SeedReport;
 use testbed::run::runner::Batch;
 use testbed::search::batch::{RunnerConfig, cores, run_all};
+use testbed::search::finding;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{Cost, Expectation};
 
@@ -91,6 +93,9 @@ impl Flags {
 /// Runs the command `run`.
 pub(super) fn command(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
     flags.run.junit.begin()?;
+    if named.iter().any(|argument| finding::dir_of(argument).is_some()) {
+        return findings::run(host, named, flags);
+    }
     run(host, named, flags)
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Selection {
     /// Test this built-in system or system file; NAME:VARIANT selects a variant, and `run` takes
     /// several
     #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',', hide = cfg!(madsim))]
-    system: Vec<String>,
+    pub(super) system: Vec<String>,
     /// Run servers on this backend: virtual (a seed repeats the run), or in real time local
     /// (network namespaces), plain (no network faults) or docker [default: virtual; `run` falls
     /// back to local]
@@ -34,18 +34,18 @@ pub(super) struct Selection {
     pub(super) variant: Vec<String>,
     /// Set a parameter of the system, or `nodes`; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
-    set: Vec<(String, String)>,
+    pub(super) set: Vec<(String, String)>,
     /// Run this workload, or that of a file *.toml, instead of the scenario's
     #[arg(short, long, value_name = "KIND")]
-    workload: Option<WorkloadKind>,
+    pub(super) workload: Option<WorkloadKind>,
     /// Multiply the clients' request rate by this factor, 0.1 to 100 [default: 1; 8 for servers in
     /// real time, unless the scenario is that of a saved run]
     #[arg(long, value_name = "FACTOR", value_parser = rate_factor)]
     rate_factor: Option<f64>,
     /// Pass these arguments to the program of --bin
     #[cfg(not(madsim))]
-    #[arg(last = true, value_name = "ARGUMENTS", requires = "bin")]
-    arguments: Vec<String>,
+    #[arg(last = true, value_name = "ARGUMENTS")]
+    pub(super) arguments: Vec<String>,
     #[cfg(not(madsim))]
     #[command(flatten)]
     pub(super) program: ProgramFlags,
@@ -291,7 +291,11 @@ impl SelectedSystem {
 
     /// Reads a scenario for a command that takes one variant.
     pub(super) fn find_one(&self, name_or_file: &str) -> Result<Scenario, Error> {
-        let scenario = self.sut.find(name_or_file)?;
+        self.under_one(self.sut.find(name_or_file)?)
+    }
+
+    /// Applies the variant of such a command.
+    pub(super) fn under_one(&self, scenario: Scenario) -> Result<Scenario, Error> {
         match self.variants[..] {
             [] => Ok(scenario),
             [variant] => Ok(scenario.under(&variant)),

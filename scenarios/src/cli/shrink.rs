@@ -1,23 +1,29 @@
-//! `shrink`: reduces a failing run to a small scenario file.
+//! `shrink`: reduces a failing run to a small scenario, and saves it as a finding.
 
+use std::fs;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use testbed::error::Error;
+use testbed::interrupt;
 use testbed::output::run_dir::write_file;
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::runner::{check_not_aborted, run_seed};
-use testbed::search::shrink::{Options, Symptom, shrink};
+use testbed::run::survey;
+use testbed::search::finding::{self, Draft, Evidence, Finding, ORIGINAL, SHRUNK};
+use testbed::search::shrink::{Options, ShrinkResult, Symptom, shrink};
 use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use testbed::workload::Check;
 
 use super::backend::{Inspection, repeatable};
+use super::finding::Source;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
+use super::soak::tested_commit;
 use super::{Host, print, runs_dir};
 
 /// Number of runs of servers between two lines of progress.
@@ -26,8 +32,8 @@ const RUNS_PER_LINE: u64 = 5;
 /// Flags of `shrink`.
 #[derive(Debug, Args)]
 pub(super) struct ShrinkFlags {
-    /// Built-in scenario name or scenario file
-    #[arg(value_name = "NAME|FILE")]
+    /// Built-in scenario name, scenario file, or directory of a finding or of a saved run
+    #[arg(value_name = "NAME|FILE|DIR")]
     scenario: String,
     /// Shrink the run of this seed [default: the one in the file, or the first of 1..100 that
     /// fails]
@@ -40,8 +46,9 @@ pub(super) struct ShrinkFlags {
     /// the run. If there is none either, a guarantee that could not be checked.
     #[arg(long, value_name = "GUARANTEE")]
     guarantee: Option<String>,
-    /// Write this file [default: `runs/shrunk/NAME-VARIANT-SEED-GUARANTEE.toml`]
-    #[arg(long, value_name = "FILE")]
+    /// Write the finding to this directory, or only the scenario to a file *.toml [default: the
+    /// finding that is shrunk, or `runs/shrunk/NAME-VARIANT-SEED-GUARANTEE`]
+    #[arg(long, value_name = "DIR|FILE")]
     out: Option<PathBuf>,
     /// Stop after N runs
     #[arg(
@@ -57,19 +64,34 @@ pub(super) struct ShrinkFlags {
     selection: Selection,
 }
 
-/// Shrinks a run, writes the file, and prints it.
+/// Shrinks a run, writes the result, and prints its scenario.
 pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
-    let selected = flags.selection.system(host, &OutputFlags::default())?;
-    let backend = &*repeatable(host, &flags.selection, &Inspection::default())?;
-    let scenario = selected.sut.find(&flags.scenario)?;
-    let guarantee = flags.guarantee.as_ref().map(|name| scenario.workload.kind.check(name));
-    let guarantee = guarantee.transpose().map_err(|error| Error::Usage(error.to_string()))?;
+    let source = Source::open(host, &flags.scenario, &flags.selection)?;
+    let selected = source.selection.system(host, &OutputFlags::default())?;
+    let backend = &*repeatable(host, &source.selection, &Inspection::default())?;
+    let scenario = source.scenario(&selected.sut)?;
+    let earlier = source.finding.as_ref();
+
+    let check = |name: &str| scenario.workload.kind.check(name);
+    let guarantee = match &flags.guarantee {
+        Some(name) => Some(check(name).map_err(|error| Error::Usage(error.to_string()))?),
+        None => earlier.and_then(|saved| check(&saved.manifest.finding.what).ok()),
+    };
+    if let Some(dir) = flags.out.as_ref().filter(|path| !is_scenario_file(path)) {
+        finding::check_replaceable(dir)?;
+    }
 
     let mut variants = Vec::new();
     for variant in selected.variants_of(&scenario) {
         variants.push(Arc::new(fit(backend, scenario.under(&variant), flags.limit.bytes)?));
     }
-    let (scenario, seed) = failing_run(backend, &variants, flags.seed, guarantee);
+
+    // The program may have changed since a finding was made, so that another seed fails now.
+    let mut seeds = Vec::from_iter(flags.seed.or(scenario.seed));
+    if seeds.is_empty() || (earlier.is_some() && flags.seed.is_none()) {
+        seeds.extend(1..=SEEDS_TO_SHOW_VIOLATION as u64);
+    }
+    let (scenario, seed) = failing_run(backend, &variants, &seeds, guarantee);
 
     let bar = ProgressBar::new_spinner(); // On stderr, and only if it is a terminal.
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
@@ -91,20 +113,50 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     bar.finish_and_clear();
     let shrunk = shrunk?;
 
-    let path = match &flags.out {
-        Some(path) => path.clone(),
-        None => default_path(&scenario, seed, &shrunk.symptom),
+    // Ctrl-C must not replace a finding by one without a rate.
+    let path = match (&flags.out, earlier) {
+        (Some(path), _) => path.clone(),
+        (None, Some(_)) if interrupt::is_requested() => return Err(Error::Interrupted),
+        (None, Some(saved)) => saved.dir.clone(),
+        (None, None) => default_path(&scenario, seed, &shrunk.symptom),
     };
-    let text = shrunk.file(&path.display().to_string());
-    write_file(&path, &text)?;
+    if is_scenario_file(&path) {
+        let text = shrunk.file(&path.display().to_string());
+        write_file(&path, &text)?;
+        print_result(&text, &shrunk, &path);
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let (finding, original) = if let Some(saved) = earlier {
+        (saved.manifest.finding.clone(), Arc::new(saved.scenario(&selected.sut, ORIGINAL)?))
+    } else {
+        let commit = tested_commit(host, &selected.sut.system);
+        let finding = Finding::new(&scenario, seed, &commit, &shrunk.symptom, &shrunk.report);
+        (finding, survey::drawn(backend, &scenario, seed))
+    };
+    let evidence = Evidence::Shrunk(&shrunk);
+    let draft = Draft { backend, finding, original: &original, evidence, doubt: None };
+    draft.write(&path)?;
+
+    print_result(&fs::read_to_string(path.join(SHRUNK)).unwrap_or_default(), &shrunk, &path);
+    for line in draft.next_steps(&path) {
+        print(&format!("    {line}\n"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn is_scenario_file(path: &Path) -> bool {
+    path.extension().is_some_and(|end| end == "toml")
+}
+
+fn print_result(file: &str, shrunk: &ShrinkResult, path: &Path) {
     print(&format!(
-        "{text}\nShrunk in {} runs.\nBefore: {}\nAfter:  {}\nWritten to {}\n",
+        "{file}\nShrunk in {} runs.\nBefore: {}\nAfter:  {}\nWritten to {}\n",
         shrunk.runs,
         shrunk.before,
         shrunk.after,
         path.display()
     ));
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Chooses the variant and the seed that the flags and the file leave open: those of the first run
@@ -112,18 +164,14 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
 fn failing_run(
     backend: &dyn Backend,
     variants: &[Arc<Scenario>],
-    seed: Option<u64>,
+    seeds: &[u64],
     guarantee: Option<Check>,
 ) -> (Arc<Scenario>, u64) {
-    let seeds: Vec<u64> = match seed.or(variants[0].seed) {
-        Some(seed) => vec![seed],
-        None => (1..=SEEDS_TO_SHOW_VIOLATION as u64).collect(),
-    };
-    if let ([only], [seed]) = (variants, &seeds[..]) {
+    if let ([only], [seed]) = (variants, seeds) {
         return (only.clone(), *seed);
     }
 
-    for &seed in &seeds {
+    for &seed in seeds {
         for scenario in variants {
             if fails(backend, scenario, seed, guarantee) {
                 return (scenario.clone(), seed);
@@ -162,6 +210,6 @@ fn default_path(scenario: &Scenario, seed: u64, symptom: &Symptom) -> PathBuf {
         Symptom::Unknown(guarantee) => format!("{guarantee}-unknown"),
         Symptom::Asserted(_) | Symptom::Failed(_) => "failed".to_owned(),
     };
-    let name = format!("{}-{}-{seed}-{what}.toml", scenario.id, scenario.label().replace(':', "-"));
+    let name = format!("{}-{}-{seed}-{what}", scenario.id, scenario.label().replace(':', "-"));
     runs_dir().join("shrunk").join(name)
 }

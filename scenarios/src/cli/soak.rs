@@ -13,9 +13,9 @@ use serde_json::json;
 use testbed::error::Error;
 use testbed::output::summary::Outcome;
 use testbed::run::backend::Backend;
-use testbed::run::repeat::hash;
+use testbed::run::repeat::{hash, hint};
 use testbed::search::soak::{self, Keep, Plan, Tally};
-use testbed::spec::system::{System, path_words, text};
+use testbed::spec::system::System;
 use testbed::units::HumanDuration;
 
 use self::terminal::Terminal;
@@ -159,7 +159,7 @@ fn run_on(
     }
 
     let jobs = if backend.is_real_time() { 1 } else { testbed::search::batch::cores() };
-    let tested = host.is_none().then(|| hash_of(&selected.sut.system));
+    let tested = || tested_commit(host, &selected.sut.system);
     let plan = Plan {
         scenarios: chosen.scenarios,
         crash_points: chosen.crash_points,
@@ -168,7 +168,7 @@ fn run_on(
         jobs: flags.jobs.map_or(jobs, usize::from),
         keep: flags.keep,
         out: flags.out.clone().unwrap_or_else(|| runs_dir().join("soak")),
-        commit: flags.commit.clone().or(tested).unwrap_or_else(commit),
+        commit: flags.commit.clone().unwrap_or_else(tested),
     };
     soak::open(&plan.out)?; // Before any output: a directory of another version is a usage error.
 
@@ -196,35 +196,21 @@ fn run_on(
     Ok(exit_code(tally.outcome()))
 }
 
+/// The default of `--commit`.
+pub(super) fn tested_commit(host: Host, system: &System) -> String {
+    if host.is_some() { commit() } else { hash_of(system) }
+}
+
 /// A hash that tells the versions of a user's program or system file apart.
 fn hash_of(system: &System) -> String {
+    let files: Vec<_> = system.named_files().iter().flat_map(std::fs::read).collect();
     match &system.node_command {
         Some(program) => {
-            // The program may be an interpreter, and an argument its script. A path may also be
-            // only a part of an argument, as in `--conf=x`.
-            let arguments = program.arguments.iter().flat_map(|argument| possible_paths(argument));
-            let paths = std::iter::once(program.path.clone()).chain(arguments);
-            hash((read_files(paths), &program.arguments, &program.environment))
+            let environment: Vec<_> = program.environment.iter().map(hint).collect();
+            hash((files, &program.arguments, environment))
         }
-        None => {
-            // Any word of a command or of a setting may be a script or a program.
-            let texts: Vec<_> =
-                system.settings.values().map(text).chain(system.text.clone()).collect();
-            let words = texts.iter().flat_map(|text| possible_paths(text));
-            let paths = words.filter_map(|word| Some(system.dir.as_ref()?.join(word)));
-            hash((read_files(paths), &system.text, json!(system.settings).to_string()))
-        }
+        None => hash((files, &system.text, json!(system.settings).to_string())),
     }
-}
-
-/// The words of a text, and the text as a whole, which may be a path with spaces.
-fn possible_paths(text: &str) -> impl Iterator<Item = PathBuf> {
-    path_words(text.as_bytes()).filter(move |word| *word != text).chain([text]).map(PathBuf::from)
-}
-
-/// The contents of those paths that are readable files.
-fn read_files(paths: impl Iterator<Item = PathBuf>) -> Vec<Vec<u8>> {
-    paths.filter(|path| path.is_file()).flat_map(std::fs::read).collect()
 }
 
 /// Commit of the repository in which this program was built, or else the version of the program.

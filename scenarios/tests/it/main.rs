@@ -12,6 +12,7 @@ mod custom;
 mod databases;
 mod disks;
 mod engines;
+mod findings;
 mod flaws;
 mod histories;
 mod losses;

@@ -241,5 +241,5 @@ fn tutorial_finds_and_fixes_both_bugs() {
     assert!(page.contains(fix));
     site.script("mine.py", &racy.replace("unsent[peer].clear()", fix));
     site.line(&format!("{replay} --around verdict"))
-        .assert(0, &["inputs differ", "mine.py", "diverges at"]);
+        .assert(3, &["inputs differ", "mine.py", "diverges at"]);
 }

@@ -54,7 +54,7 @@ fn finds(site: &Site, flags: &str, parts: &[&str]) {
     let found = site.line(&format!("soak --start 1 --runs 300 --jobs 1 --fail-fast {flags}"));
     found.assert(1, parts);
 
-    let replay = found.text.lines().rfind(|line| line.contains("shrunk.toml")).expect(&found.text);
+    let replay = found.text.lines().rfind(|line| line.contains("replay: ")).expect(&found.text);
     site.line(replay.trim().trim_start_matches("replay: ")).assert(1, &[]);
 }
 
@@ -158,7 +158,7 @@ fn log_failures_count_in_virtual_time_and_recur_in_real_time() {
 
     let real = site.line(&format!("soak x.toml {SERVER} --backend plain --runs 1"));
     real.assert(1, &["recurs in 4 of 4", "page: "]);
-    site.line(real.after("try again: ")).assert(1, &["FATAL 7"]);
+    site.line(real.after("test a fix: ")).assert(1, &["FATAL 7"]);
 }
 
 /// Regression: both passed.

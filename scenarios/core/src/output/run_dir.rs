@@ -16,6 +16,7 @@ use serde::Serialize;
 use crate::cluster::messages;
 use crate::error::Error;
 use crate::name::Name;
+use crate::run::redaction::Redaction;
 use crate::run::repeat;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::{Scenario, Transport};
@@ -120,9 +121,19 @@ pub fn write(
 /// If the history cannot be read, or the page cannot be written.
 pub fn write_page(out: &Path, scenario: &Scenario, seed: u64) -> Result<PathBuf, Error> {
     let dir = path(out, scenario, seed);
+    write_page_in(&dir, &dir, scenario)
+}
+
+/// Like [`write_page`], for any directory. The commands on the page refer to it as `shown`.
+pub(crate) fn write_page_in(
+    dir: &Path,
+    shown: &Path,
+    scenario: &Scenario,
+) -> Result<PathBuf, Error> {
     let history = dir.join("history.jsonl");
     let run = ::report::Run::read(&history, None, &Default::default(), &checker_options(scenario))
         .map_err(|error| Error::NoPage { error })?
+        .with_path(&shown.join("history.jsonl"))
         .with_flags(&checker_flags(scenario));
 
     let page = dir.join(PAGE);
@@ -177,7 +188,7 @@ fn replace(unfinished: &Path, dir: &Path, again: &Reproduction) -> io::Result<()
 }
 
 /// Creates `dir` with all files of a run.
-fn fill(
+pub(crate) fn fill(
     dir: &Path,
     scenario: &Scenario,
     report: &SeedReport,
@@ -216,7 +227,8 @@ fn write_records(dir: &Path, scenario: &Scenario, result: &RunResult) -> io::Res
     write_lines(&dir.join("events.jsonl"), &result.events)?;
 
     if let Some(inputs) = &result.inputs {
-        let fingerprint = serde_json::to_string_pretty(&repeat::Fingerprint::of(inputs))?;
+        let fingerprint = repeat::Fingerprint::of(inputs, &Redaction::of(scenario));
+        let fingerprint = serde_json::to_string_pretty(&fingerprint)?;
         fs::write(dir.join(repeat::FILE), fingerprint + "\n")?;
     }
     if !result.printed.is_empty() {

@@ -2,6 +2,7 @@
 //! two runs event by event.
 
 pub mod calls;
+pub mod recorded;
 pub mod suspects;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,14 +13,13 @@ use std::path::{Path, PathBuf};
 
 use checker::Event;
 use checker::text::{seconds, shortened};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use crate::cluster::messages::Message;
+use crate::run::redaction::{Redaction, placeholder};
 pub use crate::run::result::Inputs;
 use crate::run::result::RunResult;
-use crate::spec::scenario::{Scenario, Transport};
 
 /// Name of the file with the fingerprint, in the directory of a run.
 pub(crate) const FILE: &str = "inputs.json";
@@ -27,10 +27,7 @@ pub(crate) const FILE: &str = "inputs.json";
 /// Size in bytes above which a file is known by its size and its time, not by its content.
 const HASHED_MAX: u64 = 64 << 20;
 
-/// Maximum number of changed inputs that are named.
-const NAMED_MAX: usize = 5;
-
-/// Hashes of the inputs. The values of variables are not kept, since they may be secrets.
+/// Hashes of the inputs. Variables may be secrets, and so have only a [`hint`].
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Fingerprint {
     version: String,
@@ -47,7 +44,13 @@ pub fn hash(value: impl Hash) -> String {
     format!("{:016x}", hasher.finish())
 }
 
-fn hash_of_file(path: &Path) -> Option<String> {
+/// Eight bits of the hash of a value: enough to notice nearly every change, but too few to confirm
+/// a guess of a password.
+pub fn hint(value: impl Hash) -> String {
+    hash(value)[..2].to_owned()
+}
+
+pub(crate) fn hash_of_file(path: &Path) -> Option<String> {
     let metadata = path.metadata().ok().filter(fs::Metadata::is_file)?;
 
     // Packages change the files of the system, and with them their times.
@@ -62,21 +65,22 @@ fn hash_of_file(path: &Path) -> Option<String> {
 
 impl Fingerprint {
     /// Hashes the inputs of a run, with its files as they are now.
-    pub(crate) fn of(inputs: &Inputs) -> Self {
+    pub(crate) fn of(inputs: &Inputs, redaction: &Redaction) -> Self {
         let mut environment = BTreeMap::new();
         for (name, value) in &inputs.environment {
-            environment.insert(name.clone(), hash(value));
+            environment.insert(name.clone(), hint(value));
         }
 
         let mut files = BTreeMap::new();
         for path in inputs.files.iter().filter(|path| !suspects::is_of_kernel(path)) {
             if let Some(hash) = hash_of_file(path) {
-                files.insert(normalized(path), hash);
+                files.insert(redaction.text(&normalized(path)), hash);
             }
         }
 
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        Self { version, command: inputs.command.clone(), environment, files }
+        let command = inputs.command.iter().map(|word| redaction.text(word)).collect();
+        Self { version, command, environment, files }
     }
 
     /// The inputs that differ from those of a later run.
@@ -90,8 +94,10 @@ impl Fingerprint {
         }
 
         // The later run may not have opened all of these files, so they are hashed again.
+        let home = std::env::var("HOME").unwrap_or_default();
         for (path, recorded) in &self.files {
-            if hash_of_file(Path::new(path)).as_ref() != Some(recorded) {
+            let again = || hash_of_file(path.replace(&placeholder("HOME"), &home).as_ref());
+            if later.files.get(path).cloned().or_else(again).as_ref() != Some(recorded) {
                 changes.push(path.clone());
             }
         }
@@ -107,7 +113,7 @@ impl Fingerprint {
 }
 
 /// A path as text, without repeated slashes and inner `.` components.
-fn normalized(path: &Path) -> String {
+pub(crate) fn normalized(path: &Path) -> String {
     path.components().collect::<PathBuf>().display().to_string()
 }
 
@@ -140,9 +146,17 @@ fn observations(history: &[Event], messages: &[Message]) -> Vec<Observation> {
     all
 }
 
-/// The first difference between two runs, in words.
-fn difference(first: &[Observation], second: &[Observation]) -> Option<String> {
-    let equal = first.iter().zip(second).take_while(|(before, now)| before == now).count();
+/// The first difference between two runs, in words. The first run may have been redacted.
+fn difference(
+    first: &[Observation],
+    second: &[Observation],
+    redaction: &Redaction,
+) -> Option<String> {
+    let is_same = |(before, now): &(&Observation, &Observation)| {
+        before == now
+            || before.time == now.time && redaction.text(&before.what) == redaction.text(&now.what)
+    };
+    let equal = first.iter().zip(second).take_while(is_same).count();
     let before = first.get(equal);
     let now = second.get(equal);
     let time = before.into_iter().chain(now).map(|observation| observation.time).min()?;
@@ -167,7 +181,7 @@ pub fn divergence(first: &RunResult, second: &RunResult) -> Option<String> {
     let before = observations(&first.history, &first.messages);
     let now = observations(&second.history, &second.messages);
 
-    if let Some(difference) = difference(&before, &now) {
+    if let Some(difference) = difference(&before, &now, &Redaction::default()) {
         Some(difference)
     } else if first.failures != second.failures {
         Some("ends differently".to_owned())
@@ -176,60 +190,4 @@ pub fn divergence(first: &RunResult, second: &RunResult) -> Option<String> {
     } else {
         None
     }
-}
-
-/// Compares a replay with the run that is recorded in a directory. `None` if there is none.
-pub fn compare(dir: &Path, scenario: &Scenario, replay: &RunResult) -> Option<String> {
-    let changes = changed_inputs(dir, scenario, replay.inputs.as_ref()?)?;
-
-    // Of messages that the nodes record themselves, the directory has only a selection.
-    let is_routed = scenario.profile().transport == Transport::Routed;
-    let (compared, before, now) = if is_routed {
-        ("operations and messages", lines(&dir.join("messages.jsonl")), &replay.messages[..])
-    } else {
-        ("operations", Vec::new(), &[][..])
-    };
-    let first = observations(&lines(&dir.join("history.jsonl")), &before);
-    let difference = difference(&first, &observations(&replay.history, now));
-
-    let dir = dir.display();
-    let mut text = String::new();
-    if !changes.is_empty() {
-        text += &format!(
-            "The replay's inputs differ from those of the recorded run: {}\n",
-            changes.join(", ")
-        );
-    }
-    Some(match difference {
-        None => text + &format!("The replay has the same {compared} as the run in {dir}.\n"),
-        Some(difference) => {
-            text + &format!("Compared with the run in {dir}, the replay {difference}\n")
-        }
-    })
-}
-
-/// Names the inputs that differ from those of a recorded run. `None` if the directory has none.
-fn changed_inputs(dir: &Path, scenario: &Scenario, inputs: &Inputs) -> Option<Vec<String>> {
-    let recorded: Fingerprint = serde_json::from_slice(&fs::read(dir.join(FILE)).ok()?).ok()?;
-
-    let mut changes = Vec::new();
-    if fs::read_to_string(dir.join("scenario.toml")).ok() != Some(scenario.to_toml()) {
-        changes.push("the scenario or its flags".to_owned());
-    }
-    if fs::read_to_string(dir.join("system.toml")).ok() != scenario.system().text {
-        changes.push("the system file".to_owned());
-    }
-    changes.extend(recorded.changes(&Fingerprint::of(inputs)));
-
-    if changes.len() > NAMED_MAX {
-        let more = changes.split_off(NAMED_MAX).len();
-        changes.push(format!("and {more} more"));
-    }
-    Some(changes)
-}
-
-/// Reads a file of JSON lines, up to the first invalid one. A missing file has none.
-fn lines<T: DeserializeOwned>(path: &Path) -> Vec<T> {
-    let bytes = fs::read(path).unwrap_or_default();
-    serde_json::Deserializer::from_slice(&bytes).into_iter().map_while(Result::ok).collect()
 }

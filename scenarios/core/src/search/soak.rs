@@ -33,12 +33,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-pub use self::dir::{Finding, open, resume, tallies};
+pub use self::dir::{open, resume, tallies};
 pub use self::findings::Keep;
-use self::findings::{Outcome, Triage};
+pub(super) use self::findings::Outcome;
+use self::findings::Triage;
 pub use self::merge::{Kind, merge, stricter_failures, table, write_joined};
 pub use self::tally::{FailureGroup, StricterFailure, Tally};
 use self::trials::Trials;
+pub use super::finding::Finding;
 use crate::error::Error;
 use crate::run::backend::Backend;
 use crate::run::result::{Failure, SeedReport};

@@ -230,6 +230,13 @@ impl Scenario {
         Self { sut, source: source.to_owned(), ..self.clone() }
     }
 
+    /// Whether it looks like the result of shrinking a failure of programs, and `seed` is the one
+    /// that has failed. Such a file has a seed, and requires no operation to succeed.
+    #[must_use]
+    pub fn is_shrunk_for(&self, seed: u64) -> bool {
+        self.seed == Some(seed) && self.workload.min_ok() == 0 && !self.profile().is_built_in
+    }
+
     /// A number in `systems/stdio.toml`, if the nodes are programs.
     pub fn stdio_parameter(&self, parameter: &str) -> Option<i64> {
         if self.profile().has_system_file {

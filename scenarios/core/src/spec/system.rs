@@ -245,6 +245,28 @@ impl System {
         self.base().variant_parameter.as_deref().unwrap_or("variant")
     }
 
+    /// The existing files that the command of the nodes, the system file or `--set` may refer to.
+    #[must_use]
+    pub fn named_files(&self) -> Vec<PathBuf> {
+        let mut paths = Vec::new();
+        if let Some(program) = &self.node_command {
+            // The program may be an interpreter, and an argument its script. A path may also be
+            // only a part of an argument, as in `--conf=x`.
+            paths.push(program.path.clone());
+            paths.extend(program.arguments.iter().flat_map(|argument| possible_paths(argument)));
+        } else {
+            // Any word of a command or of a setting may be a script or a program.
+            let dir = self.dir.clone().unwrap_or_default();
+            let own_text = self.text.clone().filter(|_| self.dir.is_some());
+            for text in self.settings.values().map(text).chain(own_text) {
+                paths.extend(possible_paths(&text).map(|word| dir.join(word)));
+            }
+        }
+
+        paths.retain(|path| path.is_file());
+        paths
+    }
+
     /// The text of a file to which a shipped system refers.
     #[must_use]
     pub fn shipped_file(&self, name: &str) -> Option<&'static str> {
@@ -357,4 +379,9 @@ pub fn path_words(text: &[u8]) -> impl Iterator<Item = &str> {
     text.split(is_separator)
         .filter_map(|word| str::from_utf8(word).ok())
         .filter(|word| !word.is_empty())
+}
+
+/// The words of a text, and the text as a whole, which may be a path with spaces.
+fn possible_paths(text: &str) -> impl Iterator<Item = PathBuf> {
+    path_words(text.as_bytes()).filter(move |word| *word != text).chain([text]).map(PathBuf::from)
 }

@@ -88,7 +88,7 @@ pub(in crate::cli) fn in_real_time(
     }
 }
 
-fn real_by_name(name: &str) -> Result<RealBackend, Error> {
+pub(in crate::cli) fn real_by_name(name: &str) -> Result<RealBackend, Error> {
     clap::ValueEnum::from_str(name, false).map_err(|_| {
         Error::Usage(match name {
             "stdio" => "the backend stdio needs a node; name it with --bin".to_owned(),

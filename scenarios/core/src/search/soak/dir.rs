@@ -3,17 +3,14 @@
 //! ```text
 //! version.json                         version of the program that wrote the directory
 //! tally-HASH.json                      what a soak has done; the hash stands for its arguments
-//! found/NAME-VARIANT-SEED-COMMIT/
-//!     finding.json                     the failure
-//!     scenario.toml                    the scenario with its seed
-//!     shrunk.toml                      a small scenario with the same failure, if that was new
+//! found/NAME-VARIANT-SEED-COMMIT/      a finding for each distinct failure
+//! repeats.jsonl                        a line for each further run with one of these failures
 //! inconclusive/                        one scenario for each reason
 //! stricter/                            one for each failure that needs a stricter disk model
-//! runs/                                in real time, all that the runs of new failures recorded
 //! ```
 
 use std::fs;
-use std::io;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -22,12 +19,12 @@ use super::{Plan, Tally};
 use crate::error::{Error, SoakDirError};
 use crate::output::run_dir::write_file;
 use crate::run::repeat::hash;
-use crate::spec::system::DiskModel;
+use crate::search::finding::{Finding, MANIFEST, is_unfinished};
 
 /// Version of the directory's layout. It changes with every change of a file in it.
-const FORMAT: u32 = 6;
-/// Number of letters of the commit in the name of a finding's directory.
-const COMMIT_LETTERS: usize = 12;
+const FORMAT: u32 = 7;
+
+const REPEATS: &str = "repeats.jsonl";
 
 /// The subdirectory for failures under stricter disk models.
 pub(super) const STRICTER: &str = "stricter";
@@ -46,43 +43,6 @@ impl Version {
 
     fn name(&self) -> String {
         format!("{} (format {})", self.program, self.format)
-    }
-}
-
-/// `finding.json`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
-    /// The scenario.
-    pub scenario: String,
-    /// The variant of the system. That of servers includes their name, as in `redis:plain`.
-    pub variant: String,
-    /// The seed.
-    pub seed: u64,
-    /// The number of the crash point, if the run is one.
-    pub crash_point: Option<u64>,
-    /// The disk model, if the scenario or a flag has chosen one.
-    pub disk_model: Option<DiskModel>,
-    /// The commit of the program.
-    pub commit: String,
-    /// Violated guarantee, or type of failure.
-    pub what: String,
-    /// Reason of the failure.
-    pub why: String,
-    /// The kinds of faults that the failure needs. Missing if no shrinking has shown that.
-    pub form: Option<String>,
-}
-
-impl Finding {
-    /// Name of the finding's directory. It is unique for each run.
-    #[must_use]
-    pub fn dir_name(&self) -> String {
-        let Self { scenario, variant, seed, commit, .. } = self;
-        let commit: String = commit.chars().take(COMMIT_LETTERS).collect();
-        let point = self.crash_point.map_or(String::new(), |number| format!(".{number}"));
-        let model = self.disk_model.map_or(String::new(), |model| format!("-{model}"));
-
-        // A finding may come from another machine, and its name must not lead out of the directory.
-        format!("{scenario}-{variant}{model}-{seed}{point}-{commit}").replace(['/', '\\', ':'], "_")
     }
 }
 
@@ -179,12 +139,12 @@ pub(super) fn findings(dir: &Path) -> Result<Vec<(Finding, PathBuf)>, SoakDirErr
     };
     let mut paths: Vec<PathBuf> = entries
         .filter_map(|entry| Some(entry.ok()?.path()))
-        .filter(|path| path.extension().is_none_or(|end| end != "unfinished"))
+        .filter(|path| !is_unfinished(path))
         .collect();
     paths.sort();
 
     let finding = |path: PathBuf| {
-        let file = path.join("finding.json");
+        let file = path.join(MANIFEST);
         let text = fs::read_to_string(&file).map_err(|error| SoakDirError::Damaged {
             file: file.clone(),
             why: error.to_string(),
@@ -199,28 +159,32 @@ fn read<T: for<'a> Deserialize<'a>>(file: &Path, text: &str) -> Result<T, SoakDi
         .map_err(|error| SoakDirError::Damaged { file: file.to_owned(), why: error.to_string() })
 }
 
-/// The temporary name under which this process writes a directory.
-pub(super) fn unfinished(dir: &Path) -> PathBuf {
-    let mut unfinished = dir.to_owned().into_os_string();
-    unfinished.push(format!(".{}.unfinished", std::process::id()));
-    unfinished.into()
+/// A run with a known failure. Both runs are given by [`Finding::dir_name`].
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Repeat {
+    pub(super) run: String,
+    pub(super) finding: String,
 }
 
-/// Writes a directory under a temporary name and renames it when it is complete.
-pub(super) fn write(dir: &Path, files: &[(&str, String)]) -> io::Result<()> {
-    let unfinished = unfinished(dir);
-    fs::create_dir_all(&unfinished)?;
-    for (name, text) in files {
-        fs::write(unfinished.join(name), text)?;
+impl Repeat {
+    /// Adds it to the list of a soak.
+    pub(super) fn append(&self, dir: &Path) -> Result<(), Error> {
+        let path = dir.join(REPEATS);
+        let line = format!("{}\n", serde_json::json!(self));
+        let file = fs::File::options().create(true).append(true).open(&path);
+        file.and_then(|mut file| file.write_all(line.as_bytes()))
+            .map_err(|source| Error::Unwritable { path, source })
+    }
+}
+
+/// The repeats of several soaks, each run once. They are only counted, so a torn line is left out.
+pub(super) fn repeats(dirs: &[PathBuf]) -> Vec<Repeat> {
+    let mut all = Vec::new();
+    for text in dirs.iter().flat_map(|dir| fs::read_to_string(dir.join(REPEATS))) {
+        all.extend(text.lines().flat_map(serde_json::from_str::<Repeat>));
     }
 
-    if !dir.exists() {
-        return fs::rename(&unfinished, dir);
-    }
-
-    // An earlier version of the finding is replaced file by file, so that it is never missing.
-    for (name, _) in files {
-        fs::rename(unfinished.join(name), dir.join(name))?;
-    }
-    fs::remove_dir(&unfinished)
+    all.sort();
+    all.dedup_by(|later, first| later.run == first.run);
+    all
 }

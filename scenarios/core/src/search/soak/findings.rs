@@ -1,7 +1,7 @@
 //! Decides which runs have failed, tells new failures from known ones, and keeps them.
 //!
 //! A failure is known if an earlier one has the same symptom, and needs no kind of fault that this
-//! run lacks. Only a new one is run again and shrunk.
+//! run lacks. Only a new one is run again and shrunk, and becomes a finding.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -9,34 +9,32 @@ use std::path::{Path, PathBuf};
 
 use checker::Verdict;
 use checker::maelstrom::Promise;
-use checker::text::{counted, quoted};
+use checker::text::counted;
 use clap::ValueEnum;
 use parking_lot::Mutex;
 
-use super::dir::{self, Finding};
+use super::dir::{self, Repeat};
 use super::tally::{FailureGroup, Tally};
 use super::{Control, Plan, Trial};
 use crate::error::Error;
-use crate::output::run_dir::{self, Reproduction, command, replay_command};
-use crate::problem::listed;
+use crate::output::run_dir::{self, command, replay_command};
 use crate::run::backend::Backend;
 use crate::run::effect::fired;
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::run_seed;
+use crate::search::finding::{Draft, Evidence, Finding};
+use crate::search::rate::Rate;
 use crate::search::second_run;
 use crate::search::shrink::{self, Budget, ShrinkResult, Symptom, shrink};
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
 
-/// In real time, a new failure is tried this many times more.
-const RETRIES: usize = 4;
+/// A new failure that cannot be replayed is tried with this many more seeds.
+const RETRIES: u64 = 4;
 
 /// Maximum number of faults that the summary lists for a failure.
 const LISTED_MAX: usize = 6;
-
-/// Remark in the file of a finding that no second run has confirmed.
-const UNCONFIRMED: &str = "This seed has run only once.";
 
 /// Which runs to keep. A run that fails regardless of the guarantees is always kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -48,7 +46,7 @@ pub enum Keep {
 }
 
 /// What a run means for the soak.
-pub(super) enum Outcome {
+pub(in crate::search) enum Outcome {
     Passed,
     /// It has shown too little.
     Inconclusive(Symptom),
@@ -57,7 +55,7 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    pub(super) fn of(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Self {
+    pub(in crate::search) fn of(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Self {
         let must_hold = |check: &Check| scenario.expected(*check) == Expectation::Holds;
         let with = |is_wanted: fn(&Verdict) -> bool| {
             report
@@ -174,11 +172,13 @@ impl Triage<'_> {
     ) -> Result<Vec<String>, Error> {
         let finding = self.finding(symptom, report);
         let path = self.plan.out.join(subdirectory).join(finding.dir_name() + ".toml");
-        run_dir::write_file(&path, &self.scenario_file(""))?;
+        let with_seed =
+            Scenario { seed: Some(self.trial.seed), ..Scenario::clone(&self.trial.scenario) };
+        run_dir::write_file(&path, &with_seed.to_toml())?;
         Ok(vec![finding.why, self.again(&self.trial.scenario, self.trial.seed, &path)])
     }
 
-    /// Counts a failing run, and writes its directory.
+    /// Counts a failing run, and writes a finding if its failure is new.
     pub(super) fn keep(
         &self,
         symptoms: &[Symptom],
@@ -191,7 +191,12 @@ impl Triage<'_> {
             .collect();
 
         let mut tally = self.tally.lock();
-        tally.found += 1;
+
+        // A soak that was killed while it examined this run has counted it already.
+        let name = self.finding(&symptoms[0], report).dir_name();
+        let begun = tally.distinct.iter().position(|known| known.dir == name);
+        tally.found += u64::from(begun.is_none());
+
         let known = |symptom: &Symptom| {
             tally.distinct.iter().position(|known| {
                 known.what == symptom.name()
@@ -201,29 +206,41 @@ impl Triage<'_> {
 
         // A frequent failure must not hide a rare one of the same run.
         let symptom =
-            symptoms.iter().find(|symptom| known(symptom).is_none()).unwrap_or(&symptoms[0]);
-        let mut finding = self.finding(symptom, report);
-        if let Some(index) = known(symptom) {
-            tally.distinct[index].count += 1;
-            finding.form = tally.distinct[index].needs.as_ref().map(form);
-            drop(tally);
-            return self.write(&finding, UNCONFIRMED, None);
+            symptoms.iter().find(|symptom| known(symptom) == begun).unwrap_or(&symptoms[0]);
+        if let (Some(index), None) = (known(symptom), begun) {
+            let known = &mut tally.distinct[index];
+            known.count += 1;
+            return Repeat { run: name, finding: known.dir.clone() }.append(&self.plan.out);
         }
 
         // Until it is shrunk, it stands for all runs with its symptom.
-        let index = tally.distinct.len();
-        let lines = vec![finding.why.clone(), format!("in {}", self.dir(&finding).display())];
-        tally.distinct.push(FailureGroup { what: symptom.name(), needs: None, count: 1, lines });
+        let finding = self.finding(symptom, report);
+        let dir = self.dir(&finding);
+        let index = begun.unwrap_or(tally.distinct.len());
+        if begun.is_none() {
+            let what = symptom.name();
+            let lines = vec![finding.why.clone(), format!("in {}", dir.display())];
+            tally.distinct.push(FailureGroup { what, dir: name, needs: None, count: 1, lines });
+        }
         drop(tally); // The other workers go on meanwhile.
 
         // Shrinking takes long, and the soak may be killed before its end.
-        self.write(&finding, UNCONFIRMED, None)?;
-        self.control.found(&finding);
+        let evidence = |rate| Evidence::Original { report, result, rate };
+        let draft = Draft {
+            backend: self.backend,
+            finding,
+            original: &self.trial.scenario,
+            evidence: evidence(Rate::default()),
+            doubt: None,
+        };
+        draft.write(&dir)?;
+        self.control.found(&draft.finding);
 
         let Diagnosis { needs, lines } = if self.backend.is_real_time() {
-            Diagnosis { needs: None, lines: self.retry(&finding, symptom, report, result)? }
+            let lines = vec![draft.finding.why.clone()];
+            self.conclude(&Draft { evidence: evidence(self.retry(symptom)), ..draft }, lines)?
         } else {
-            self.confirm_and_shrink(finding, symptom, result)?
+            self.confirm_and_shrink(draft, symptom, result)?
         };
         self.control.examined();
 
@@ -236,43 +253,40 @@ impl Triage<'_> {
     /// Runs a new failure again, shrinks it if it repeats, and updates its directory.
     fn confirm_and_shrink(
         &self,
-        mut finding: Finding,
+        mut draft: Draft<'_>,
         symptom: &Symptom,
         result: &RunResult,
     ) -> Result<Diagnosis, Error> {
         let Trial { scenario, seed, .. } = self.trial;
-        let dir = self.dir(&finding);
+        let why = draft.finding.why.clone();
 
-        let doubt = match second_run::divergence(self.backend, scenario, *seed, result) {
+        draft.doubt = match second_run::divergence(self.backend, scenario, *seed, result) {
             Ok(divergence) => divergence.map(|how| format!("No replay: a second run {how}")),
             Err(error) => Some(format!("The seed has run only once: {error}")),
         };
-        if let Some(doubt) = doubt {
-            self.write(&finding, &doubt, None)?;
-            let lines = vec![finding.why, doubt, format!("in {}", dir.display())];
-            return Ok(Diagnosis { needs: None, lines });
+        if let Some(doubt) = draft.doubt.clone() {
+            if let Evidence::Original { rate, .. } = &mut draft.evidence {
+                *rate = self.retry(symptom);
+            }
+            return self.conclude(&draft, vec![why, doubt]);
         }
 
-        let (shrunk, obstacle) = match self.shrink(symptom) {
-            Ok(shrunk) => (shrunk, None),
-            Err(error) => (None, Some(format!("not shrunk: {error}"))),
+        let shrunk = match self.shrink(symptom) {
+            Ok(Some(shrunk)) => shrunk,
+            Ok(None) => return self.conclude(&draft, vec![why]),
+            Err(error) => return self.conclude(&draft, vec![why, format!("not shrunk: {error}")]),
         };
-        let needs =
-            shrunk.as_ref().filter(|shrunk| shrunk.is_finished).map(ShrinkResult::fault_names);
-        finding.form = needs.as_ref().map(form);
-        let replay = replay_command(&scenario.saved_as("scenario.toml"), *seed);
-        self.write(&finding, &replay, shrunk.as_ref())?;
+        let draft = Draft { evidence: Evidence::Shrunk(&shrunk), ..draft };
+        let needs = shrunk.is_finished.then(|| shrunk.fault_names());
+        Ok(Diagnosis { needs, ..self.conclude(&draft, describe(&shrunk))? })
+    }
 
-        let Some(shrunk) = shrunk else {
-            let mut lines = vec![finding.why];
-            lines.extend(obstacle);
-            lines.push(self.again(scenario, *seed, &dir.join("scenario.toml")));
-            return Ok(Diagnosis { needs: None, lines });
-        };
-
-        let mut lines = describe(&shrunk);
-        lines.push(self.again(&shrunk.scenario, shrunk.seed, &dir.join("shrunk.toml")));
-        Ok(Diagnosis { needs, lines })
+    /// Writes a finding in its final form. `lines` describe it.
+    fn conclude(&self, draft: &Draft<'_>, mut lines: Vec<String>) -> Result<Diagnosis, Error> {
+        let dir = self.dir(&draft.finding);
+        draft.write(&dir)?;
+        lines.extend(draft.next_steps(&dir));
+        Ok(Diagnosis { needs: None, lines })
     }
 
     /// Shrinks the trial. Returns `None` if that is pointless, or if there is no time for it.
@@ -295,43 +309,18 @@ impl Triage<'_> {
         shrink(self.backend, scenario, *seed, options, &go_on).map(Some)
     }
 
-    /// A run in real time cannot be replayed. So all of it is kept, and its scenario runs again to
-    /// show how often the failure recurs. Returns the lines for the summary.
-    fn retry(
-        &self,
-        finding: &Finding,
-        symptom: &Symptom,
-        report: &SeedReport,
-        result: &RunResult,
-    ) -> Result<Vec<String>, Error> {
+    /// Measures how often a failure that cannot be replayed recurs with the same faults.
+    fn retry(&self, symptom: &Symptom) -> Rate {
         let Trial { scenario, seed, .. } = self.trial;
-        let out = self.plan.out.join("runs");
-        run_dir::write(&out, scenario, report, result, &Reproduction::Checked(out.clone()))?;
-        let page = run_dir::write_page(&out, scenario, *seed)?;
-
-        let mut reports = Vec::new();
-        for _ in 0..RETRIES {
-            if self.control.stops_shrinking() {
-                break;
-            }
-            let (again, _) = run_seed(self.backend, scenario, *seed);
+        let mut rate = Rate::default();
+        for retry in (1..=RETRIES).take_while(|_| !self.control.stops_shrinking()) {
+            let (again, _) = run_seed(self.backend, scenario, seed.wrapping_add(retry));
             if !again.failures.contains(&Failure::Interrupted) {
-                reports.push(again);
+                rate.runs += 1;
+                rate.failed += u32::from(symptom.why(&again).is_some());
             }
         }
-        let failed = reports.iter().filter(|again| symptom.why(again).is_some()).count();
-
-        let recurs = format!(
-            "recurs in {failed} of {} with the same faults",
-            counted(reports.len(), "more run")
-        );
-        self.write(finding, &format!("No replay in real time. It {recurs}."), None)?;
-        Ok(vec![
-            finding.why.clone(),
-            recurs,
-            format!("page: {}", quoted(&page.to_string_lossy())),
-            self.again(scenario, *seed, &self.dir(finding).join("scenario.toml")),
-        ])
+        rate
     }
 
     /// The command that runs a saved scenario.
@@ -347,52 +336,13 @@ impl Triage<'_> {
 
     fn finding(&self, symptom: &Symptom, report: &SeedReport) -> Finding {
         let Trial { scenario, seed, crash_point, .. } = self.trial;
-        Finding {
-            scenario: scenario.id.clone(),
-            variant: scenario.label(),
-            seed: *seed,
-            crash_point: *crash_point,
-            disk_model: scenario.disk_model,
-            commit: self.plan.commit.clone(),
-            what: symptom.name(),
-            why: symptom.why(report).unwrap_or_default(),
-            form: None,
-        }
+        let finding = Finding::new(scenario, *seed, &self.plan.commit, symptom, report);
+        Finding { crash_point: *crash_point, ..finding }
     }
 
     fn dir(&self, finding: &Finding) -> PathBuf {
         dir::found(&self.plan.out).join(finding.dir_name())
     }
-
-    /// The trial as a file, with a remark as its first comment.
-    fn scenario_file(&self, remark: &str) -> String {
-        let with_seed =
-            Scenario { seed: Some(self.trial.seed), ..Scenario::clone(&self.trial.scenario) };
-        let comment: String = remark.lines().map(|line| format!("# {line}\n")).collect();
-        comment + &with_seed.to_toml()
-    }
-
-    fn write(
-        &self,
-        finding: &Finding,
-        remark: &str,
-        shrunk: Option<&ShrinkResult>,
-    ) -> Result<(), Error> {
-        let mut files = vec![
-            ("scenario.toml", self.scenario_file(remark)),
-            ("finding.json", format!("{:#}\n", serde_json::json!(finding))),
-        ];
-        // The name alone, since the directory may be moved or merged.
-        files.extend(shrunk.map(|shrunk| ("shrunk.toml", shrunk.file("shrunk.toml"))));
-
-        let path = self.dir(finding);
-        dir::write(&path, &files).map_err(|source| Error::Unwritable { path, source })
-    }
-}
-
-/// The faults that a failure needs, as in [`Finding::form`].
-fn form(needs: &BTreeSet<String>) -> String {
-    if needs.is_empty() { "no fault".to_owned() } else { listed(needs) }
 }
 
 /// The summary's lines about a shrunk failure: its reason, its size and its faults.
@@ -402,7 +352,7 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
         "shrunk to {} and {}{}",
         counted(faults.len(), "fault"),
         counted(shrunk.after.operations, "operation"),
-        if shrunk.is_finished { "" } else { " so far; `shrink` can go on with the file" },
+        if shrunk.is_finished { "" } else { " so far; `shrink` can go on with the finding" },
     );
 
     let mut lines = vec![shrunk.why.clone(), size];

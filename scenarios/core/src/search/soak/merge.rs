@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use super::dir::{self, Finding, check_version, findings};
+use super::dir::{self, check_version, findings};
 use super::tally::StricterFailure;
 use crate::error::{Error, SoakDirError};
 use crate::output::run_dir::write_file;
 use crate::run::repeat::hash;
+use crate::search::finding::{Finding, files_in, unfinished};
 
 /// Failures that probably have the same cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -36,8 +37,17 @@ pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
     let mut runs = runs(dirs)?;
     runs.sort_by_cached_key(|(_, dir)| !dir.join("shrunk.toml").exists());
 
+    // A run that one soak has counted as a repeat may be a finding of another.
+    let mut counts: BTreeMap<_, u64> = runs.iter().map(|(run, _)| (run.dir_name(), 1)).collect();
+    for repeat in dir::repeats(dirs) {
+        if !counts.contains_key(&repeat.run) {
+            counts.entry(repeat.finding).and_modify(|count| *count += 1);
+        }
+    }
+
     let mut kinds: BTreeMap<_, Kind> = BTreeMap::new();
     for (finding, dir) in runs {
+        let count = counts[&finding.dir_name()];
         let key = (
             finding.scenario.clone(),
             finding.variant.clone(),
@@ -46,7 +56,7 @@ pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
             finding.form.clone(),
         );
         let kind = kinds.entry(key).or_insert_with(|| Kind { count: 0, example: finding, dir });
-        kind.count += 1;
+        kind.count += count;
     }
 
     let mut kinds: Vec<Kind> = kinds.into_values().collect();
@@ -117,7 +127,7 @@ pub fn write_joined(dirs: &[PathBuf], out: &Path) -> Result<(), Error> {
         return Err(SoakDirError::Taken { dir: out.to_owned() }.into());
     }
 
-    let unfinished = dir::unfinished(out);
+    let unfinished = unfinished(out);
     let written = fill(dirs, &runs, &unfinished).and_then(|()| {
         fs::rename(&unfinished, out)
             .map_err(|source| Error::Unwritable { path: out.to_owned(), source })
@@ -149,17 +159,15 @@ fn fill(dirs: &[PathBuf], runs: &[(Finding, PathBuf)], out: &Path) -> Result<(),
         let to = dir::found(out).join(finding.dir_name());
         copy(from, &to).map_err(|source| Error::Unwritable { path: to, source })?;
     }
-    Ok(())
+    dir::repeats(dirs).iter().try_for_each(|repeat| repeat.append(out))
 }
 
 /// Copies the files of a directory.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        if entry.file_type()?.is_file() {
-            fs::copy(entry.path(), to.join(entry.file_name()))?;
-        }
+    for name in files_in(from)? {
+        let copy = to.join(&name);
+        fs::create_dir_all(copy.parent().unwrap_or(to))?;
+        fs::copy(from.join(name), copy)?;
     }
     Ok(())
 }

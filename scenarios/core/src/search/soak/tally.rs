@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Trial;
 use super::behaviour::Behaviour;
 use super::coverage::Coverage;
-use crate::fault_event::{FaultEvent, Phase};
+use crate::fault_event::FaultEvent;
 use crate::output::summary::Outcome;
 use crate::run::assertions::Assertions;
 use crate::run::cost::CallCounts;
@@ -93,6 +93,8 @@ pub struct Tally {
 pub struct FailureGroup {
     /// Violated guarantee, or type of failure.
     pub what: String,
+    /// Name of its finding's directory in `found/`.
+    pub dir: String,
     /// The names of the faults that it needs. `None` unless shrinking has finished.
     pub needs: Option<BTreeSet<String>>,
     /// Number of runs that have had it.

@@ -31,6 +31,14 @@ pub struct ScheduledFault {
 }
 
 impl ScheduledFault {
+    /// Whether both have the same name, and wait for the same kind of call if any.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        let awaited = |scheduled: &Self| {
+            scheduled.point.as_ref().map(|point| (point.call, point.matching.clone()))
+        };
+        self.fault.name() == other.fault.name() && awaited(self) == awaited(other)
+    }
+
     /// The earliest time at which the fault can fire.
     #[must_use]
     pub fn due(&self) -> Duration {

@@ -155,10 +155,14 @@ impl SystemUnderTest {
     /// If no scenario has the name and it does not look like a path; otherwise as
     /// [`SystemUnderTest::load`].
     pub fn find(&self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
-        let mut scenario = self.find_as_written(name_or_file)?;
+        Ok(self.overridden(self.find_as_written(name_or_file)?))
+    }
+
+    /// Applies the factor of the rate, and the disk model.
+    pub(crate) fn overridden(&self, mut scenario: Scenario) -> Scenario {
         scenario.workload.ops_per_second *= self.rate_factor.unwrap_or(1.0);
         scenario.disk_model = self.disk_model.or(scenario.disk_model);
-        Ok(scenario)
+        scenario
     }
 
     fn find_as_written(&self, name_or_file: &str) -> Result<Scenario, ScenarioError> {

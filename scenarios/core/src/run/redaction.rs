@@ -1,0 +1,277 @@
+//! Keeps the user's directories and environment out of files that others will read.
+//!
+//! Programs print what they like, so texts are searched for the values themselves. A path becomes
+//! relative to the working directory, and the value of a variable becomes `${NAME}`.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::env;
+use std::path::{Path, PathBuf};
+
+use memchr::memmem;
+use serde_json::Value;
+
+use crate::spec::scenario::Scenario;
+
+/// A value of fewer characters occurs by chance, as `1` and `true` do, and so is not replaced.
+const LENGTH_MIN: usize = 8;
+
+/// The same for a variable with one of [`SECRET_WORDS`] in its name.
+const SECRET_LENGTH_MIN: usize = 5;
+const SECRET_WORDS: [&str; 5] = ["AUTH", "KEY", "PASS", "SECRET", "TOKEN"];
+
+/// Paths in these directories are the same for every user, and stay absolute.
+const SYSTEM_DIRS: [&str; 8] = ["/bin", "/dev", "/etc", "/lib", "/nix", "/opt", "/sbin", "/usr"];
+
+/// What is replaced in the texts about a run.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Redaction {
+    /// The longest first, since one value may contain another.
+    rules: Vec<Rule>,
+}
+
+#[derive(Clone, Debug)]
+struct Rule {
+    private: String,
+    public: String,
+    is_dir: bool,
+}
+
+impl Redaction {
+    /// The redaction for the runs of a scenario, in the environment of this process.
+    pub(crate) fn of(scenario: &Scenario) -> Self {
+        let system = scenario.system();
+        let mut files = system.named_files();
+        files.push(scenario.source.clone().into());
+        files.extend(scenario.workload.kind.file().map(Path::to_owned));
+
+        let mut variables: Vec<_> = env::vars_os()
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+            .collect();
+        if let Some(program) = &system.node_command {
+            variables.splice(..0, program.environment.iter().cloned());
+        }
+
+        // `PGUSER=postgres` must not remove the name of the system from its files.
+        let vocabulary = vocabulary(scenario);
+        variables.retain(|(_, value)| value.starts_with('/') || !vocabulary.contains(value));
+
+        let dirs = files.iter().filter_map(|file| file.parent()).chain(system.dir.as_deref());
+        let here = env::current_dir().unwrap_or_default();
+        let home = env::var_os("HOME").map(PathBuf::from);
+        Self::new(rules_of_dirs(&here, home.as_deref(), dirs), &variables)
+    }
+
+    fn new(of_dirs: Vec<Rule>, variables: &[(String, String)]) -> Self {
+        // The rules of directories are enough for such a path, and it works without the variable.
+        let is_known_path = |value: &str| {
+            let path = Path::new(value);
+            let is_covered = of_dirs.iter().any(|rule| path.starts_with(&rule.private));
+            path.exists() && (path.is_relative() || is_of_system(path) || is_covered)
+        };
+
+        let mut rules = of_dirs.clone();
+        for (name, value) in variables.iter().filter(|(_, value)| !is_known_path(value)) {
+            let is_secret = SECRET_WORDS.iter().any(|word| name.to_uppercase().contains(word));
+            let length_min = if is_secret { SECRET_LENGTH_MIN } else { LENGTH_MIN };
+
+            // Logs are recorded line by line, and messages are JSON.
+            let mut forms = vec![escaped(value), value.clone()];
+            forms.extend(value.lines().map(|line| line.trim().to_owned()));
+            forms.dedup();
+            for private in forms.into_iter().filter(|form| form.len() >= length_min) {
+                rules.push(Rule { private, public: placeholder(name), is_dir: false });
+            }
+        }
+
+        rules.sort_by_key(|rule| Reverse(rule.private.len()));
+        Self { rules }
+    }
+
+    /// A text without private values.
+    pub(crate) fn text(&self, text: &str) -> String {
+        self.rules.iter().fold(text.to_owned(), |text, rule| rule.apply(&text))
+    }
+
+    /// The content of a file without private values, or `None` if it has none.
+    pub(crate) fn file(&self, path: &Path, bytes: &[u8]) -> Option<String> {
+        let needed = self.needed_for(bytes)?;
+        let text = String::from_utf8_lossy(bytes);
+        if !path.extension().is_some_and(|end| end == "json" || end == "jsonl") {
+            return Some(needed.text(&text));
+        }
+
+        // Only strings change, so that the file stays valid.
+        let is_pretty = path.extension().is_some_and(|end| end == "json");
+        let mut redacted = String::new();
+        for value in serde_json::Deserializer::from_str(&text).into_iter() {
+            let Ok(mut value) = value else { return Some(needed.text(&text)) };
+            needed.json(&mut value);
+            redacted += &if is_pretty { format!("{value:#}\n") } else { format!("{value}\n") };
+        }
+        Some(redacted)
+    }
+
+    /// Removes the private values from all strings of a value.
+    pub(crate) fn json(&self, value: &mut Value) {
+        match value {
+            Value::String(text) => *text = self.text(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.json(item)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| self.json(field)),
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+
+    /// The names of the variables whose placeholders are in a redacted text.
+    pub(crate) fn variables_in<'a>(&'a self, text: &'a str) -> impl Iterator<Item = &'a str> {
+        let used = self.rules.iter().filter(|rule| text.contains(&rule.public));
+        used.filter_map(|rule| rule.public.strip_prefix("${")?.strip_suffix('}'))
+    }
+
+    /// The rules that may apply to a file, if any do. Most large files need none.
+    fn needed_for(&self, bytes: &[u8]) -> Option<Self> {
+        let occurs = |text: &str| memmem::find(bytes, text.as_bytes()).is_some();
+        let mut rules = self.rules.clone();
+        rules.retain(|rule| occurs(rule.head()) || occurs(&escaped(rule.head())));
+        (!rules.is_empty()).then_some(Self { rules })
+    }
+}
+
+impl Rule {
+    /// The start of the private text, which is enough to recognize it.
+    fn head(&self) -> &str {
+        match self.private.char_indices().nth(LENGTH_MIN) {
+            Some((end, _)) if !self.is_dir => &self.private[..end],
+            _ => &self.private,
+        }
+    }
+
+    fn apply(&self, text: &str) -> String {
+        let mut redacted = String::new();
+        let mut rest = text;
+        while let Some(start) = rest.find(self.head()) {
+            redacted += &rest[..start];
+            rest = &rest[start..];
+
+            if let Some(length) = self.matched(&redacted, rest) {
+                redacted += &self.public;
+                rest = &rest[length..];
+            } else {
+                let mut characters = rest.chars();
+                redacted.extend(characters.next());
+                rest = characters.as_str();
+            }
+        }
+        redacted + rest
+    }
+
+    /// The number of bytes to replace at the start of `rest`, which begins with the head.
+    fn matched(&self, before: &str, rest: &str) -> Option<usize> {
+        let equal = rest.chars().zip(self.private.chars()).take_while(|(seen, own)| seen == own);
+        let length = equal.map(|(seen, _)| seen.len_utf8()).sum();
+        let after = &rest[length..];
+
+        // A message may quote only the start of a long line.
+        let is_whole = length == self.private.len() || after.starts_with('…');
+
+        // `/work` is no part of `/workload`, nor of `/usr/work` or `../work`.
+        let is_in_name = |sign: char| sign.is_alphanumeric() || sign == '_' || sign == '-';
+        let word = before.trim_end_matches(is_in_name);
+        let is_other_path = self.private.starts_with('/')
+            && (after.starts_with(is_in_name) && self.is_dir
+                || before.ends_with('.')
+                || word.len() < before.len() && word.ends_with('/'));
+        (is_whole && !is_other_path).then_some(length)
+    }
+}
+
+/// The words that the files of a run have in any environment.
+fn vocabulary(scenario: &Scenario) -> String {
+    // Values of `--set` and patterns of points may have come from the environment.
+    let mut plain = scenario.clone();
+    plain.cluster.parameters.retain(|_, value| !value.is_str());
+    plain.faults.iter_mut().for_each(|scheduled| scheduled.point = None);
+
+    let mut parts = vec![plain.to_toml(), scenario.id.clone(), scenario.label()];
+    parts.push("splitbrain violated false".to_owned());
+    parts.extend(scenario.system().text.clone());
+    parts.extend(scenario.checks().iter().map(ToString::to_string));
+    parts.join("\n")
+}
+
+/// Rules for the working directory, the home directory, and other directories of a system.
+fn rules_of_dirs<'a>(
+    here: &Path,
+    home: Option<&Path>,
+    others: impl Iterator<Item = &'a Path>,
+) -> Vec<Rule> {
+    let mut public = BTreeMap::new();
+    public.extend(home.map(|home| (home, placeholder("HOME"))));
+    for dir in others.filter(|dir| !is_of_system(dir) && !dir.starts_with(here)) {
+        // From outside, the way into the home directory has the name of the user.
+        if home.is_none_or(|home| here.starts_with(home) || !dir.starts_with(home)) {
+            public.insert(dir, relative(dir, here).display().to_string());
+        }
+    }
+    public.insert(here, ".".to_owned());
+
+    public
+        .into_iter()
+        .filter(|(dir, _)| dir.is_absolute() && dir.parent().is_some())
+        .map(|(dir, public)| Rule { private: dir.display().to_string(), public, is_dir: true })
+        .collect()
+}
+
+fn is_of_system(path: &Path) -> bool {
+    SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir))
+}
+
+/// The way from `base` to `path`. Both are absolute.
+fn relative(path: &Path, base: &Path) -> PathBuf {
+    let shared = path.iter().zip(base).take_while(|(own, other)| own == other).count();
+    let up = base.iter().skip(shared).map(|_| "..".as_ref());
+    up.chain(path.iter().skip(shared)).collect()
+}
+
+/// A text as it appears inside a string of JSON.
+fn escaped(text: &str) -> String {
+    let quoted = Value::from(text).to_string();
+    quoted[1..quoted.len() - 1].to_owned()
+}
+
+/// What stands for the value of a variable.
+pub(crate) fn placeholder(name: &str) -> String {
+    format!("${{{name}}}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn redaction() -> Redaction {
+        let others = ["/home/ada/build", "/usr/bin"].into_iter().map(Path::new);
+        let dirs = rules_of_dirs("/home/ada/db".as_ref(), Some("/home/ada".as_ref()), others);
+        let variables =
+            [("JOB", "12345678"), ("CI", "true"), ("PASS", "a\"b\"c"), ("URL", "db://ada:pw@x")];
+        Redaction::new(dirs, &variables.map(|(name, value)| (name.into(), value.into())))
+    }
+
+    #[test]
+    fn paths_become_relative_and_values_become_names() {
+        for (private, public) in [
+            ("--conf=/home/ada/db/x /home/ada/build/y", "--conf=./x ../build/y"),
+            ("/home/ada/db2 /usr/bin/sh /mnt/home/ada", "${HOME}/db2 /usr/bin/sh /mnt/home/ada"),
+            (r#"true a"b"c {"p":"a\"b\"c"}"#, r#"true ${PASS} {"p":"${PASS}"}"#),
+            ("db://ada:p… db://adam", "${URL}… db://adam"),
+        ] {
+            assert_eq!(redaction().text(private), public);
+        }
+    }
+
+    #[test]
+    fn json_stays_valid() {
+        let line = br#"{"time":123456789,"text":"12345678 a\"b\"c"}"#;
+        let redacted = redaction().file("x.jsonl".as_ref(), line).unwrap();
+        assert_eq!(redacted, "{\"time\":123456789,\"text\":\"${JOB} ${PASS}\"}\n");
+    }
+}

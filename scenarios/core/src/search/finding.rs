@@ -1,0 +1,173 @@
+//! A finding: one directory that is both a bug report and a regression test.
+//!
+//! ```text
+//! finding.json     the failure, its rate, the flags, the versions, and a checksum of each file
+//! scenario.toml    the scenario that has failed first, with its seed
+//! shrunk.toml      the smallest scenario with the same failure
+//! lasting.toml     one that fails in many seeds
+//! ...              the directory of the smallest run: system file, history, logs and page
+//! ```
+//!
+//! No file has the user's directories or variables (`run/redaction.rs`). Paths begin at the working
+//! directory, so a finding may move within a project, or to another checkout.
+
+mod read;
+mod subject;
+mod write;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::read::{SavedFinding, dir_of, discover};
+pub use self::subject::{Subject, Versions};
+pub use self::write::{Draft, Evidence, check_replaceable};
+use super::rate::Rate;
+use super::shrink::Symptom;
+use crate::run::repeat::hash;
+use crate::run::result::SeedReport;
+use crate::spec::scenario::Scenario;
+use crate::spec::system::DiskModel;
+
+/// Version of the layout. Users commit findings, so it changes only if old ones cannot be read.
+const FORMAT: u64 = 1;
+
+/// Name of the file with the [`Manifest`].
+pub const MANIFEST: &str = "finding.json";
+/// Name of the scenario that has failed first.
+pub const ORIGINAL: &str = "scenario.toml";
+/// Name of the smallest scenario.
+pub const SHRUNK: &str = "shrunk.toml";
+const LASTING: &str = "lasting.toml";
+
+/// Number of letters of the commit in the name of a finding's directory.
+const COMMIT_LETTERS: usize = 12;
+
+/// A run that has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The scenario.
+    pub scenario: String,
+    /// The variant of the system. That of servers includes their name, as in `redis:plain`.
+    pub variant: String,
+    /// The seed.
+    pub seed: u64,
+    /// The number of the crash point, if the run is one.
+    pub crash_point: Option<u64>,
+    /// The disk model, if the scenario or a flag has chosen one.
+    pub disk_model: Option<DiskModel>,
+    /// The commit of the program.
+    pub commit: String,
+    /// Violated guarantee, or type of failure.
+    pub what: String,
+    /// Reason of the failure.
+    pub why: String,
+    /// The kinds of faults that the failure needs. Missing if no shrinking has shown that.
+    pub form: Option<String>,
+}
+
+impl Finding {
+    /// The failure of a seed. The report is that of a run with the symptom.
+    #[must_use]
+    pub fn new(
+        scenario: &Scenario,
+        seed: u64,
+        commit: &str,
+        symptom: &Symptom,
+        report: &SeedReport,
+    ) -> Self {
+        Self {
+            scenario: scenario.id.clone(),
+            variant: scenario.label(),
+            seed,
+            crash_point: None,
+            disk_model: scenario.disk_model,
+            commit: commit.to_owned(),
+            what: symptom.name(),
+            why: symptom.why(report).unwrap_or_default(),
+            form: None,
+        }
+    }
+
+    /// Name of the finding's directory. It is unique for each run.
+    #[must_use]
+    pub fn dir_name(&self) -> String {
+        let Self { scenario, variant, seed, commit, .. } = self;
+        let commit: String = commit.chars().take(COMMIT_LETTERS).collect();
+        let point = self.crash_point.map_or(String::new(), |number| format!(".{number}"));
+        let model = self.disk_model.map_or(String::new(), |model| format!("-{model}"));
+
+        // A finding may come from another machine, and its name must not lead out of the directory.
+        format!("{scenario}-{variant}{model}-{seed}{point}-{commit}").replace(['/', '\\', ':'], "_")
+    }
+}
+
+/// `finding.json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Manifest {
+    format: u64,
+    /// The failure.
+    #[serde(flatten)]
+    pub finding: Finding,
+    /// What was tested.
+    pub flags: Subject,
+    /// The backend, if the run was in real time.
+    pub real_time: Option<String>,
+    /// Why the seed may not repeat the run, although that was in virtual time.
+    pub doubt: Option<String>,
+    /// What the regression test runs with new seeds.
+    pub test: Test,
+    /// The variables that stand as `${NAME}` in the flags or the scenarios.
+    variables: BTreeSet<String>,
+    versions: Versions,
+    /// The checksum of each other file, by its path.
+    files: BTreeMap<String, String>,
+}
+
+/// A scenario, and what its seeds have to do to show that a bug is gone.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Test {
+    /// Name of the scenario's file.
+    pub file: String,
+    /// How often it has failed with the bug. It has no runs if that was not measured.
+    pub rate: Rate,
+    /// The indexes of those faults that are like one that has fired in the recorded run.
+    pub needed_faults: Vec<usize>,
+    /// Whether an operation has succeeded in the recorded run.
+    pub needs_ok: bool,
+}
+
+/// The checksum of a manifest. It leaves out the flags, which users edit when their program moves.
+fn checksum(manifest: &serde_json::Value) -> String {
+    let mut manifest = manifest.clone();
+    if let Some(fields) = manifest.as_object_mut() {
+        fields.retain(|name, _| name != "flags" && name != "checksum");
+    }
+    manifest.sort_all_objects();
+    hash(manifest.to_string())
+}
+
+/// The temporary name under which this process writes a directory.
+pub(super) fn unfinished(dir: &Path) -> PathBuf {
+    let mut unfinished = dir.components().as_path().as_os_str().to_owned();
+    unfinished.push(format!(".{}.unfinished", std::process::id()));
+    unfinished.into()
+}
+
+/// Whether a directory has such a name.
+pub(super) fn is_unfinished(dir: &Path) -> bool {
+    dir.extension().is_some_and(|end| end == "unfinished")
+}
+
+/// The paths of all files below a directory, relative to it.
+pub(super) fn files_in(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in walkdir::WalkDir::new(dir) {
+        let entry = entry?;
+        if entry.file_type().is_file() {
+            files.extend(entry.path().strip_prefix(dir).map(Path::to_owned));
+        }
+    }
+    Ok(files)
+}

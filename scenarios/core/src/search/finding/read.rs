@@ -1,0 +1,207 @@
+//! Finds findings, and refuses those that are not as they were written.
+
+use std::path::{Component, Path, PathBuf};
+use std::{env, fs, io};
+
+use checker::text::printable;
+use serde_json::Value;
+
+use super::{
+    FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Subject, checksum, is_unfinished,
+};
+use crate::error::{Error, FindingError};
+use crate::output::run_dir::PAGE;
+use crate::run::redaction::placeholder;
+use crate::run::repeat::hash;
+use crate::spec::scenario::{Scenario, SystemUnderTest, suite};
+use crate::spec::system::SHIPPED;
+
+/// A directory with one of these files is a finding, or what is left of one.
+const OWN_FILES: [&str; 6] = [MANIFEST, ORIGINAL, SHRUNK, LASTING, PAGE, "history.jsonl"];
+
+/// The directory that an argument in place of a scenario stands for, if any: a directory itself, or
+/// the finding to which a file belongs.
+#[must_use]
+pub fn dir_of(argument: &str) -> Option<PathBuf> {
+    let path = Path::new(argument);
+    if suite::find(argument).is_some() {
+        return None;
+    }
+    if path.is_dir() {
+        return Some(path.components().collect());
+    }
+
+    // A saved run has no shrunk scenario, so a finding is recognized even without its manifest.
+    let has = |name| path.with_file_name(name).exists();
+    let is_in_finding = has(MANIFEST) || (has(SHRUNK) && has("verdict.json"));
+    let is_own = OWN_FILES.iter().any(|name| path.ends_with(name));
+    let dir = path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
+    (is_in_finding && is_own).then(|| dir.to_owned())
+}
+
+/// The directories at or below `dir` that should be findings, sorted by name. One that is empty or
+/// unreadable is among them, so that it cannot pass unnoticed.
+#[must_use]
+pub fn discover(dir: &Path) -> Vec<PathBuf> {
+    if is_unfinished(dir) || has_own_file(dir) {
+        return vec![dir.to_owned()];
+    }
+
+    let is_of_soak = dir.join("version.json").exists();
+    let parent = if is_of_soak { dir.join("found") } else { dir.to_owned() };
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    let mut inner: Vec<_> = entries
+        .filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
+        .map(|entry| entry.path())
+        .filter(|path| !path.is_file())
+        .collect();
+    inner.sort();
+
+    // A killed soak may have been about to replace a finding that is complete.
+    inner.retain(|path| {
+        !is_unfinished(path) || !path.with_extension("").with_extension("").exists()
+    });
+    if inner.is_empty() {
+        return vec![dir.to_owned()];
+    }
+    inner.iter().flat_map(|path| discover(path)).collect()
+}
+
+fn has_own_file(dir: &Path) -> bool {
+    OWN_FILES.iter().any(|name| dir.join(name).exists())
+}
+
+/// A finding whose files are complete and unchanged.
+#[derive(Clone, Debug)]
+pub struct SavedFinding {
+    /// Its directory.
+    pub dir: PathBuf,
+    /// Its manifest.
+    pub manifest: Manifest,
+}
+
+impl SavedFinding {
+    /// Reads the manifest, and checks all files.
+    ///
+    /// # Errors
+    /// If the finding is incomplete, damaged, or of another format.
+    pub fn open(dir: &Path) -> Result<Self, Error> {
+        let manifest = read_manifest(dir).map_err(|problem| problem.of(dir))?;
+        for (name, expected) in &manifest.files {
+            if hash(read_file(dir, name).map_err(|problem| problem.of(dir))?) != *expected {
+                return Err(damaged(name, CHANGED).of(dir));
+            }
+        }
+        Ok(Self { dir: dir.to_owned(), manifest })
+    }
+
+    /// Name of the scenario whose run is recorded.
+    #[must_use]
+    pub fn recorded_file(&self) -> &'static str {
+        if self.manifest.files.contains_key(SHRUNK) { SHRUNK } else { ORIGINAL }
+    }
+
+    /// Name of the scenario that an argument names, or else of the recorded one.
+    #[must_use]
+    pub fn file_named_by(&self, argument: &str) -> &'static str {
+        let is_named = |name: &&str| Path::new(argument).ends_with(name);
+        [ORIGINAL, SHRUNK, LASTING].into_iter().find(is_named).unwrap_or(self.recorded_file())
+    }
+
+    /// Reads one of its scenarios. Runs of it are saved under the name of the finding.
+    ///
+    /// # Errors
+    /// If the scenario does not fit the system as it is now.
+    pub fn scenario(&self, sut: &SystemUnderTest, file: &str) -> Result<Scenario, Error> {
+        let bytes = read_file(&self.dir, file).map_err(|problem| problem.of(&self.dir))?;
+        let text = self.with_values(&String::from_utf8_lossy(&bytes));
+        let scenario = sut.parse("", &self.dir.join(file).to_string_lossy(), &text)?;
+
+        let dir = self.dir.canonicalize().unwrap_or_default();
+        let name = dir.file_name().unwrap_or_default().display();
+        let id = format!("{name}.{}", file.trim_end_matches(".toml"));
+        Ok(Scenario { id, ..sut.overridden(scenario) })
+    }
+
+    /// Makes some of its flags ready for use: fills in the variables, and looks for the files.
+    ///
+    /// # Errors
+    /// If a variable is not set, or a file does not exist.
+    pub fn resolve(&self, mut flags: Subject) -> Result<Subject, Error> {
+        let programs = &self.manifest.versions.programs;
+        let is_shipped = |name: &String| SHIPPED.iter().any(|(shipped, _)| shipped == name);
+        let files: Vec<String> = (flags.system.iter().filter(|name| !is_shipped(name)))
+            .chain(flags.bin.iter().filter(|name| name.contains('/')))
+            .chain(flags.arguments.iter().filter(|argument| programs.contains_key(*argument)))
+            .chain(&flags.workload)
+            .map(|name| self.with_values(name))
+            .collect();
+
+        for value in flags.values_mut() {
+            *value = self.with_values(value);
+            let is_unset = |name: &&String| value.contains(&placeholder(name));
+            if let Some(name) = self.manifest.variables.iter().find(is_unset) {
+                return Err(FindingError::Variable(name.clone()).of(&self.dir));
+            }
+        }
+
+        // The finding's own copy of the system file lacks any fix.
+        let own_copy = self.dir.join("system.toml").canonicalize().ok();
+        for file in files {
+            if !fs::canonicalize(&file).is_ok_and(|path| Some(path) != own_copy) {
+                return Err(FindingError::NoSubject(file).of(&self.dir));
+            }
+        }
+        Ok(flags)
+    }
+
+    /// A text with the present values of the finding's variables, as far as these are set.
+    fn with_values(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for name in &self.manifest.variables {
+            if let Ok(value) = env::var(name) {
+                text = text.replace(&placeholder(name), &value);
+            }
+        }
+        text
+    }
+}
+
+const CHANGED: &str = "was changed or cut short";
+
+fn damaged(file: &str, how: &str) -> FindingError {
+    FindingError::Damaged { file: printable(file).into_owned(), how: how.to_owned() }
+}
+
+fn read_manifest(dir: &Path) -> Result<Manifest, FindingError> {
+    if is_unfinished(dir) {
+        return Err(FindingError::Unfinished);
+    }
+    let bytes = match read_file(dir, MANIFEST) {
+        Err(FindingError::Missing(_)) if has_own_file(dir) => Err(FindingError::NoManifest),
+        Err(FindingError::Missing(_)) => Err(FindingError::Absent),
+        other => other,
+    }?;
+
+    let invalid = |error| damaged(MANIFEST, &format!("is invalid ({error})"));
+    let fields: Value = serde_json::from_slice(&bytes).map_err(invalid)?;
+    match fields["format"].as_u64() {
+        Some(format) if format > FORMAT => Err(FindingError::Newer(format)),
+        Some(format) if format < FORMAT => Err(FindingError::Older),
+        // Version 0.3 wrote only the failure.
+        None if fields["what"].is_string() => Err(FindingError::Older),
+        _ if fields["checksum"] != checksum(&fields) => Err(damaged(MANIFEST, CHANGED)),
+        _ => serde_json::from_value(fields).map_err(invalid),
+    }
+}
+
+fn read_file(dir: &Path, name: &str) -> Result<Vec<u8>, FindingError> {
+    if !Path::new(name).components().all(|part| matches!(part, Component::Normal(_))) {
+        return Err(damaged(MANIFEST, "names a file outside of it"));
+    }
+
+    fs::read(dir.join(name)).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => FindingError::Missing(printable(name).into_owned()),
+        _ => damaged(name, &format!("cannot be read ({error})")),
+    })
+}

@@ -1,0 +1,132 @@
+//! What a finding has tested: the flags that select it again, and the versions that it had.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use checker::text::quoted;
+use serde::{Deserialize, Serialize};
+
+use crate::run::backend::Backend;
+use crate::run::redaction::Redaction;
+use crate::run::repeat::{hash_of_file, normalized};
+use crate::run::result::RunResult;
+use crate::spec::scenario::Scenario;
+use crate::spec::system::text;
+
+/// The flags whose effect a scenario file does not keep.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Subject {
+    /// `--system`. The simulator has neither this nor `bin`.
+    pub system: Option<String>,
+    /// `--bin`.
+    pub bin: Option<String>,
+    /// The arguments of that program.
+    pub arguments: Vec<String>,
+    /// `--workload`, if it is a file.
+    pub workload: Option<String>,
+    /// `--set`.
+    pub set: BTreeMap<String, String>,
+    /// `--env`.
+    pub env: BTreeMap<String, String>,
+    /// `--scratch`.
+    pub scratch: Vec<String>,
+}
+
+impl Subject {
+    /// The flags with which a scenario was read.
+    #[must_use]
+    pub fn of(scenario: &Scenario) -> Self {
+        let system = scenario.system();
+        let mut subject = Self {
+            workload: scenario.workload.kind.file().map(normalized),
+            set: system.settings.iter().map(|(name, value)| (name.clone(), text(value))).collect(),
+            ..Self::default()
+        };
+
+        if let Some(program) = &system.node_command {
+            subject.bin = Some(system.source.clone());
+            subject.arguments.clone_from(&program.arguments);
+            subject.env = program.environment.iter().cloned().collect();
+            subject.scratch = system.base().disk.scratch.iter().map(ToString::to_string).collect();
+        } else if !scenario.profile().is_built_in {
+            subject.system = Some(system.source.clone());
+        }
+        subject
+    }
+
+    /// The flags as on a command line. Variables are left out, since this goes into logs of CI.
+    #[must_use]
+    pub fn words(&self) -> Vec<String> {
+        let named = [("system", &self.system), ("bin", &self.bin), ("workload", &self.workload)];
+        let mut words = Vec::new();
+        for (flag, value) in named {
+            words.extend(value.iter().map(|value| format!("--{flag} {}", quoted(value))));
+        }
+        for (name, value) in &self.set {
+            words.push(format!("--set {name}={}", quoted(value)));
+        }
+
+        if !self.arguments.is_empty() {
+            words.push("--".to_owned());
+        }
+        words.extend(self.arguments.iter().map(|argument| quoted(argument)));
+        words
+    }
+
+    /// All values.
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        [&mut self.system, &mut self.bin, &mut self.workload]
+            .into_iter()
+            .flatten()
+            .chain(&mut self.arguments)
+            .chain(self.set.values_mut())
+            .chain(self.env.values_mut())
+            .chain(&mut self.scratch)
+    }
+}
+
+/// The software of a run, for the reader of a bug report.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Versions {
+    splitbrain: String,
+    kernel: String,
+    /// What the server says, if the system file knows how to ask.
+    server: Option<String>,
+    /// The hash of each program, and of each file that the system names, by its path.
+    pub(super) programs: BTreeMap<String, String>,
+}
+
+impl Versions {
+    pub(super) fn of(
+        backend: &dyn Backend,
+        scenario: &Scenario,
+        result: &RunResult,
+        redaction: &Redaction,
+    ) -> Self {
+        let named = scenario.system().named_files();
+        let opened = result.inputs.iter().flat_map(|inputs| &inputs.files);
+        let programs = opened
+            .filter(|path| is_program(path))
+            .chain(&named)
+            .filter_map(|path| Some((redaction.text(&normalized(path)), hash_of_file(path)?)));
+
+        let server = backend.uses_installed_servers().then(|| scenario.installed_version()?.ok());
+        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        Self {
+            splitbrain: env!("CARGO_PKG_VERSION").to_owned(),
+            kernel: [std::env::consts::OS, release.trim(), std::env::consts::ARCH].join(" "),
+            server: server.flatten().map(|version| redaction.text(&version)),
+            programs: programs.collect(),
+        }
+    }
+}
+
+/// Whether a file is executable, and no library. `inputs.json` lists those.
+fn is_program(path: &Path) -> bool {
+    !path.starts_with("/proc")
+        && !path.to_string_lossy().contains(".so")
+        && path.metadata().is_ok_and(|file| file.permissions().mode() & 0o111 != 0)
+}

@@ -1,0 +1,261 @@
+//! Writes a finding. Its directory appears only when it is complete.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use checker::text::quoted;
+use serde_json::{Value, json};
+
+use super::{
+    FORMAT, Finding, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Subject, Test, Versions,
+    checksum, files_in, unfinished,
+};
+use crate::error::Error;
+use crate::output::run_dir::{self, PAGE, Reproduction};
+use crate::problem::listed;
+use crate::run::backend::Backend;
+use crate::run::effect::fired;
+use crate::run::redaction::Redaction;
+use crate::run::repeat::hash;
+use crate::run::result::{RunResult, SeedReport};
+use crate::search::rate::Rate;
+use crate::search::shrink::ShrinkResult;
+use crate::spec::scenario::Scenario;
+
+/// All that goes into a finding.
+pub struct Draft<'a> {
+    /// Where it has run.
+    pub backend: &'a dyn Backend,
+    /// The failure.
+    pub finding: Finding,
+    /// The scenario that has failed first, with nothing left to draw.
+    pub original: &'a Scenario,
+    /// The run to record.
+    pub evidence: Evidence<'a>,
+    /// As [`Manifest::doubt`].
+    pub doubt: Option<String>,
+}
+
+/// The run that a finding records.
+#[derive(Clone, Copy)]
+pub enum Evidence<'a> {
+    /// That of the original scenario.
+    Original {
+        /// Its verdicts.
+        report: &'a SeedReport,
+        /// Its records.
+        result: &'a RunResult,
+        /// How often other seeds have failed.
+        rate: Rate,
+    },
+    /// That of the smallest scenario.
+    Shrunk(&'a ShrinkResult),
+}
+
+impl Draft<'_> {
+    /// Writes the finding, in place of an earlier one.
+    ///
+    /// # Errors
+    /// If a file cannot be written.
+    pub fn write(&self, dir: &Path) -> Result<(), Error> {
+        let unwritable = |source| Error::Unwritable { path: dir.to_owned(), source };
+        let dir = dir.canonicalize().or_else(|_| std::path::absolute(dir)).map_err(unwritable)?;
+        let staged = unfinished(&dir);
+        let shown = shown_path(&dir);
+        let redaction = Redaction::of(self.original);
+
+        // The page is made of the redacted files, since it escapes and cuts their texts.
+        let write = || {
+            self.fill(&staged, &shown).map_err(unwritable)?;
+            redact(&staged, &redaction).map_err(unwritable)?;
+            run_dir::write_page_in(&staged, &shown, self.recorded().0)?;
+            self.seal(&staged, &redaction).map_err(unwritable)?;
+            replace(&staged, &dir).map_err(unwritable)
+        };
+        write().inspect_err(|_| {
+            let _ = fs::remove_dir_all(&staged); // The first error is the one that matters.
+        })
+    }
+
+    /// Lines that tell the user how often the finding in `dir` fails, and what to do with it.
+    #[must_use]
+    pub fn next_steps(&self, dir: &Path) -> Vec<String> {
+        let redaction = Redaction::of(self.original);
+        let mut unrecorded = String::new();
+        for (name, value) in Subject::of(self.original).env {
+            if redaction.variables_in(&redaction.text(&value)).any(|hidden| hidden == name) {
+                unrecorded += &format!(" --env {name}={}", quoted(&value));
+            }
+        }
+
+        let mut lines = Vec::new();
+        let Test { file, rate, .. } = self.test();
+        if rate.runs > 0 {
+            lines.push(format!("recurs in {rate} of {file}"));
+        }
+        lines.push(format!("page: {}", quoted(&dir.join(PAGE).to_string_lossy())));
+        if self.repeats() {
+            lines.push(format!("replay: {}{unrecorded}", self.command("replay", dir)));
+        }
+        lines.push(format!("test a fix: {}{unrecorded}", self.command("run", dir)));
+        lines
+    }
+
+    fn repeats(&self) -> bool {
+        !self.backend.is_real_time() && self.doubt.is_none()
+    }
+
+    fn command(&self, name: &str, dir: &Path) -> String {
+        let program = self.original.sut.hooks.program().unwrap_or("splitbrain");
+        format!("{program} {name} {}", quoted(&dir.to_string_lossy()))
+    }
+
+    fn recorded(&self) -> (&Scenario, &SeedReport, &RunResult) {
+        match self.evidence {
+            Evidence::Original { report, result, .. } => (self.original, report, result),
+            Evidence::Shrunk(shrunk) => (&shrunk.scenario, &shrunk.report, &shrunk.result),
+        }
+    }
+
+    /// Chooses the scenario that the regression test runs with new seeds.
+    fn test(&self) -> Test {
+        let (file, scenario, rate) = match self.evidence {
+            Evidence::Original { rate, .. } => (ORIGINAL, self.original, rate),
+            Evidence::Shrunk(ShrinkResult { lasting: Some(lasting), .. }) => {
+                (LASTING, &lasting.scenario, lasting.rate)
+            }
+            Evidence::Shrunk(shrunk) => (SHRUNK, &shrunk.scenario, shrunk.rate),
+        };
+
+        let (recorded, report, result) = self.recorded();
+        let fired = fired(recorded, &result.events);
+        let is_needed =
+            |index: &usize| fired.iter().any(|fault| fault.is_like(&scenario.faults[*index]));
+        Test {
+            file: file.to_owned(),
+            rate,
+            needed_faults: (0..scenario.faults.len()).filter(is_needed).collect(),
+            needs_ok: report.ok() > 0,
+        }
+    }
+
+    /// Writes the run and the scenarios. Their commands refer to the directory as `shown`.
+    fn fill(&self, dir: &Path, shown: &Path) -> io::Result<()> {
+        let (scenario, report, result) = self.recorded();
+        fs::create_dir_all(dir)?;
+        run_dir::fill(dir, scenario, report, result, &Reproduction::Replayed)?;
+
+        // The commands of a finding need no flags.
+        let path = dir.join("verdict.json");
+        let mut verdict: Value = serde_json::from_slice(&fs::read(&path)?)?;
+        for name in ["replay", "shrink"] {
+            verdict[name] = json!(self.repeats().then(|| self.command(name, shown)));
+        }
+        fs::write(path, format!("{verdict:#}\n"))?;
+
+        let original = Scenario { seed: Some(self.finding.seed), ..self.original.clone() };
+        fs::write(dir.join(ORIGINAL), original.to_toml())?;
+
+        let Evidence::Shrunk(shrunk) = self.evidence else { return Ok(()) };
+        if let Some(lasting) = &shrunk.lasting {
+            fs::write(dir.join(LASTING), lasting.scenario.to_toml())?;
+        }
+        let commands = ["run", "replay"].map(|name| self.command(name, shown));
+        fs::write(dir.join(SHRUNK), shrunk.file_with(&commands.join("\n")))
+    }
+
+    /// Writes the manifest of a directory that has all other files.
+    fn seal(&self, dir: &Path, redaction: &Redaction) -> io::Result<()> {
+        let mut files = BTreeMap::new();
+        for name in files_in(dir)? {
+            files.insert(name.display().to_string(), hash(fs::read(dir.join(name))?));
+        }
+
+        let mut finding = self.finding.clone();
+        if let Evidence::Shrunk(shrunk) = self.evidence {
+            let needs = shrunk.fault_names();
+            let form = if needs.is_empty() { "no fault".to_owned() } else { listed(needs) };
+            finding.form = shrunk.is_finished.then_some(form);
+            finding.what = shrunk.symptom.name();
+            finding.why.clone_from(&shrunk.why);
+        }
+        let mut flags = Subject::of(self.original);
+        for text in flags.values_mut().chain([&mut finding.what, &mut finding.why]) {
+            *text = redaction.text(text);
+        }
+
+        let mut variables = BTreeSet::new();
+        let scenarios = [ORIGINAL, SHRUNK, LASTING].map(|name| fs::read_to_string(dir.join(name)));
+        for text in scenarios.into_iter().flatten().chain([json!(flags).to_string()]) {
+            variables.extend(redaction.variables_in(&text).map(str::to_owned));
+        }
+
+        let (scenario, _, result) = self.recorded();
+        let mut manifest = serde_json::to_value(Manifest {
+            format: FORMAT,
+            finding,
+            flags,
+            real_time: self.backend.is_real_time().then(|| self.backend.name().to_owned()),
+            doubt: self.doubt.as_deref().map(|doubt| redaction.text(doubt)),
+            test: self.test(),
+            variables,
+            versions: Versions::of(self.backend, scenario, result, redaction),
+            files,
+        })?;
+        manifest["checksum"] = checksum(&manifest).into();
+        fs::write(dir.join(MANIFEST), format!("{manifest:#}\n"))
+    }
+}
+
+/// The path of a finding in its own files: from the working directory, or else only its name.
+fn shown_path(dir: &Path) -> PathBuf {
+    let here = std::env::current_dir().unwrap_or_default();
+    dir.strip_prefix(here).unwrap_or(dir.file_name().unwrap_or_default().as_ref()).to_owned()
+}
+
+fn redact(dir: &Path, redaction: &Redaction) -> io::Result<()> {
+    for name in files_in(dir)? {
+        let path = dir.join(name);
+        if let Some(text) = redaction.file(&path, &fs::read(&path)?) {
+            fs::write(path, text)?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a finding may be written to a path that the user has chosen.
+///
+/// # Errors
+/// If there is something other than a finding or an empty directory.
+pub fn check_replaceable(dir: &Path) -> Result<(), Error> {
+    let is_empty = fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
+    if !dir.exists() || is_empty || dir.join(MANIFEST).exists() {
+        return Ok(());
+    }
+
+    let dir = dir.display();
+    Err(Error::Usage(format!("{dir} exists and is no finding; name a new directory with --out")))
+}
+
+/// Gives a complete directory its final name. What the user has added to an earlier one stays.
+fn replace(staged: &Path, dir: &Path) -> io::Result<()> {
+    if !dir.exists() {
+        return fs::rename(staged, dir);
+    }
+
+    let manifest = fs::read(dir.join(MANIFEST)).unwrap_or_default();
+    let manifest: Value = serde_json::from_slice(&manifest).unwrap_or_default();
+    for name in files_in(dir)? {
+        let kept = staged.join(&name);
+        if manifest["files"].get(&*name.to_string_lossy()).is_none() && !kept.exists() {
+            fs::create_dir_all(kept.parent().unwrap_or(staged))?;
+            fs::copy(dir.join(name), kept)?;
+        }
+    }
+
+    let earlier = unfinished(staged);
+    fs::rename(dir, &earlier)?;
+    fs::rename(staged, dir)?;
+    fs::remove_dir_all(earlier)
+}

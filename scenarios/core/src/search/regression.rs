@@ -1,0 +1,206 @@
+//! A finding as a regression test.
+//!
+//! Nearly any change of a program gives a seed another run, so a recorded seed that passes proves
+//! little. The test therefore runs new seeds until, by the recorded rate, the bug would have shown.
+//! The result depends on the seeds alone, and not on the speed of threads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use parking_lot::Mutex;
+
+use super::finding::Manifest;
+use super::second_run;
+use super::shrink::Symptom;
+use super::soak::{Keep, Outcome};
+use crate::error::Error;
+use crate::run::backend::Backend;
+use crate::run::effect::fired;
+use crate::run::result::{RunResult, SeedReport};
+use crate::run::runner::{check_not_aborted, check_started, run_seed};
+use crate::spec::scenario::{Scenario, ScheduledFault};
+
+/// A test runs at most this many seeds for each one that has to count.
+const ATTEMPTS_PER_SEED: usize = 4;
+
+/// The runs that test whether the bug of a finding is gone.
+pub struct Regression<'a> {
+    /// Where they run.
+    pub backend: &'a dyn Backend,
+    /// The finding.
+    pub manifest: &'a Manifest,
+    /// The scenarios that run first, each with the seed with which it has failed.
+    pub recorded: Vec<Arc<Scenario>>,
+    /// The scenario of [`Manifest::test`].
+    pub scenario: Arc<Scenario>,
+    /// Its seeds, if the user has chosen them.
+    pub seeds: Option<Vec<u64>>,
+    /// Number of runs at the same time.
+    pub jobs: usize,
+    /// Called after each run.
+    pub progress: &'a (dyn Fn() + Sync),
+}
+
+/// The result of a regression test.
+#[derive(Default)]
+pub struct TestResult {
+    /// Number of new seeds that have passed, and could have shown the bug.
+    pub passes: u32,
+    /// The numbers of those that could not, by the reason.
+    pub uncounted: BTreeMap<String, usize>,
+    /// The first run that has failed.
+    pub failure: Option<Box<FailedRun>>,
+}
+
+/// A run that has shown the recorded failure, or any other.
+pub struct FailedRun {
+    /// Its scenario.
+    pub scenario: Arc<Scenario>,
+    /// What has failed.
+    pub symptom: Symptom,
+    /// Its verdicts.
+    pub report: SeedReport,
+    /// Its records.
+    pub result: RunResult,
+}
+
+enum SeedResult {
+    Passed,
+    /// It has tested too little, for this reason.
+    Uncounted(String),
+    Failed(Box<FailedRun>),
+}
+
+impl Regression<'_> {
+    /// Runs the test up to its first failure.
+    ///
+    /// # Errors
+    /// If the system or the workload does not work, or the program is interrupted.
+    pub fn run(&self) -> Result<TestResult, Error> {
+        let mut test = self.run_until_failure()?;
+        if let Some(failure) = &mut test.failure {
+            let FailedRun { scenario, report, result, .. } = &mut **failure;
+            report.divergence =
+                second_run::divergence(self.backend, scenario, report.seed, result)?;
+        }
+        Ok(test)
+    }
+
+    fn run_until_failure(&self) -> Result<TestResult, Error> {
+        let mut test = TestResult::default();
+        for scenario in &self.recorded {
+            if let SeedResult::Failed(run) = self.run_one(scenario, scenario.seed.unwrap_or(0))? {
+                return Ok(TestResult { failure: Some(run), ..test });
+            }
+        }
+
+        if let Some(seeds) = &self.seeds {
+            self.run_all(seeds, &mut test)?;
+            return Ok(test);
+        }
+
+        // Each round makes up for the seeds that have not counted, unless none has.
+        let needed = self.manifest.test.rate.seeds_needed() as usize;
+        let mut seeds =
+            (1..).filter(|seed| Some(*seed) != self.scenario.seed).take(needed * ATTEMPTS_PER_SEED);
+        loop {
+            let round: Vec<u64> = seeds.by_ref().take(needed - test.passes as usize).collect();
+            self.run_all(&round, &mut test)?;
+            if round.is_empty() || test.failure.is_some() || test.passes == 0 {
+                return Ok(test);
+            }
+        }
+    }
+
+    /// Runs new seeds side by side, and adds their results up to the first failure.
+    fn run_all(&self, seeds: &[u64], test: &mut TestResult) -> Result<(), Error> {
+        let next = AtomicUsize::new(0);
+        let results = Mutex::new(BTreeMap::new());
+        let worker = || {
+            while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let result = self.run_one(&self.scenario, seed);
+                if matches!(result, Err(_) | Ok(SeedResult::Failed(_))) {
+                    next.store(seeds.len(), Ordering::Relaxed); // The others stop, too.
+                }
+                results.lock().insert(seed, result);
+            }
+        };
+        thread::scope(|scope| {
+            for _ in 0..self.jobs.min(seeds.len()) {
+                scope.spawn(worker);
+            }
+        });
+
+        for result in results.into_inner().into_values() {
+            match result? {
+                SeedResult::Passed => test.passes += 1,
+                SeedResult::Uncounted(why) => *test.uncounted.entry(why).or_default() += 1,
+                SeedResult::Failed(run) => {
+                    test.failure = Some(run);
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn run_one(&self, scenario: &Arc<Scenario>, seed: u64) -> Result<SeedResult, Error> {
+        let (report, result) = run_seed(self.backend, scenario, seed);
+        check_not_aborted(&report)?;
+        (self.progress)();
+
+        // The recorded failure counts even if the system does not promise its absence.
+        let mut symptom = self.recorded_symptom(&report);
+        if symptom.is_none() {
+            check_started(scenario, &report)?;
+            symptom = match Outcome::of(Keep::Unexpected, scenario, &report) {
+                Outcome::Passed => None,
+                Outcome::Failed(mut all) if all[0].can_shrink() => Some(all.remove(0)),
+                // Even in the simulator, a shrunk scenario may be vacuous with another seed.
+                Outcome::Failed(all) => return Ok(SeedResult::Uncounted(all[0].name())),
+                Outcome::Inconclusive(doubt) => return Ok(SeedResult::Uncounted(doubt.name())),
+            };
+        }
+
+        let Some(symptom) = symptom else {
+            let gap = self.gap(scenario, &report, &result);
+            return Ok(gap.map_or(SeedResult::Passed, SeedResult::Uncounted));
+        };
+        let scenario = scenario.clone();
+        Ok(SeedResult::Failed(Box::new(FailedRun { scenario, symptom, report, result })))
+    }
+
+    fn recorded_symptom(&self, report: &SeedReport) -> Option<Symptom> {
+        let violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
+        violated
+            .map(|(check, _)| Symptom::Violated(*check))
+            .chain(report.failures.iter().cloned().map(Symptom::Failed))
+            .find(|symptom| symptom.name() == self.manifest.finding.what)
+    }
+
+    /// Why a run that has passed could not have shown the bug, if that is so.
+    fn gap(&self, scenario: &Scenario, report: &SeedReport, result: &RunResult) -> Option<String> {
+        let Manifest { finding, test, .. } = self.manifest;
+        if test.needs_ok && report.ok() == 0 {
+            return Some("no operation succeeded".to_owned());
+        }
+
+        // A flag or the system file may have replaced the check.
+        if let Ok(check) = scenario.workload.kind.check(&finding.what)
+            && !report.verdict(check).is_some_and(checker::Verdict::holds)
+        {
+            return Some(format!("{check} got no verdict"));
+        }
+
+        let fired = fired(scenario, &result.events);
+        let is_missed = |fault: &&ScheduledFault| !fired.iter().any(|other| other.is_like(fault));
+        let mut needed = test.needed_faults.iter().filter_map(|index| scenario.faults.get(*index));
+        let missed =
+            needed.find(is_missed).or(scenario.faults.first().filter(|_| fired.is_empty()))?;
+
+        let point = missed.point.as_ref().map(|point| format!(" at the point {}", point.to_toml()));
+        Some(format!("no {} fired{}", missed.fault.name(), point.unwrap_or_default()))
+    }
+}

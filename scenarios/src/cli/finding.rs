@@ -1,0 +1,134 @@
+//! A finding in place of a scenario. It supplies the flags that the command line leaves out.
+
+use std::path::Path;
+
+use checker::text::counted;
+use testbed::error::Error;
+use testbed::search::finding::{self, ORIGINAL, SavedFinding, Subject};
+use testbed::spec::scenario::{Scenario, SystemUnderTest};
+use testbed::workload::WorkloadKind;
+
+use super::Host;
+use super::selection::Selection;
+
+/// What `replay` or `shrink` works on: a scenario, a saved run or a finding.
+pub(super) struct Source {
+    /// The name or the file of the scenario, or else the argument that names the finding.
+    name: String,
+    pub(super) finding: Option<SavedFinding>,
+    /// The flags, with those of the finding.
+    pub(super) selection: Selection,
+}
+
+impl Source {
+    pub(super) fn open(host: Host, argument: &str, flags: &Selection) -> Result<Self, Error> {
+        let plain = |name| Ok(Self { name, finding: None, selection: flags.clone() });
+        let Some(dir) = finding::dir_of(argument) else { return plain(argument.to_owned()) };
+
+        let of_saved_run = dir.join(ORIGINAL).display().to_string();
+        if Path::new(&of_saved_run).exists() && finding::dir_of(&of_saved_run).is_none() {
+            return plain(of_saved_run);
+        }
+
+        let all = finding::discover(&dir);
+        if all.len() > 1 {
+            return Err(Error::Usage(format!(
+                "{argument} has {}; name one, such as {}",
+                counted(all.len(), "finding"),
+                all[0].display()
+            )));
+        }
+
+        let saved = SavedFinding::open(&all[0])?;
+        if saved.manifest.real_time.is_some() {
+            return Err(Error::Usage(format!(
+                "{argument} was found in real time, where a seed does not repeat a run; open its \
+                 report.html, or try its faults again with `run`"
+            )));
+        }
+        let selection = completed(host, argument, &saved, flags)?;
+        Ok(Self { name: argument.to_owned(), finding: Some(saved), selection })
+    }
+
+    pub(super) fn scenario(&self, sut: &SystemUnderTest) -> Result<Scenario, Error> {
+        match &self.finding {
+            Some(saved) => saved.scenario(sut, saved.file_named_by(&self.name)),
+            None => Ok(sut.find(&self.name)?),
+        }
+    }
+}
+
+/// Completes the flags of the command line with those of a finding, which `argument` has named.
+pub(super) fn completed(
+    host: Host,
+    argument: &str,
+    saved: &SavedFinding,
+    flags: &Selection,
+) -> Result<Selection, Error> {
+    let recorded = &saved.manifest.flags;
+    let is_simulated = recorded.system.is_none() && recorded.bin.is_none();
+    if is_simulated != host.is_some() {
+        let program = if is_simulated { "cargo sim" } else { "splitbrain" };
+        let dir = saved.dir.display();
+        return Err(Error::Usage(format!("{dir} is a finding of `{program}`; use that program")));
+    }
+
+    // A scenario file must not choose what runs on a system that the user has named.
+    let mut flags = flags.clone();
+    if names_system(&flags) && Path::new(argument).is_file() {
+        return Ok(flags);
+    }
+
+    let rest = saved.resolve(not_overridden(recorded.clone(), &flags))?;
+    let invalid = |error: &dyn std::fmt::Display| Error::Usage(error.to_string());
+    flags.system.extend(rest.system);
+    flags.set.extend(rest.set);
+    if let Some(file) = rest.workload {
+        let workload = WorkloadKind::load(&file, Path::new(""));
+        flags.workload = Some(workload.map_err(|error| invalid(&error))?);
+    }
+
+    #[cfg(not(madsim))]
+    {
+        flags.arguments.extend(rest.arguments);
+        flags.program.bin = flags.program.bin.or(rest.bin);
+        flags.program.env.extend(rest.env);
+        for pattern in rest.scratch {
+            flags.program.scratch.push(pattern.parse().map_err(|error| invalid(&error))?);
+        }
+    }
+    Ok(flags)
+}
+
+fn names_system(flags: &Selection) -> bool {
+    #[cfg(not(madsim))]
+    if flags.program.bin.is_some() {
+        return true;
+    }
+    !flags.system.is_empty()
+}
+
+/// The recorded flags for which the command line has no value.
+fn not_overridden(mut recorded: Subject, flags: &Selection) -> Subject {
+    if names_system(flags) {
+        recorded.system = None;
+        recorded.bin = None;
+    }
+    if flags.workload.is_some() {
+        recorded.workload = None;
+    }
+    for (name, _) in &flags.set {
+        recorded.set.remove(name);
+    }
+
+    #[cfg(not(madsim))]
+    {
+        if !flags.arguments.is_empty() {
+            recorded.arguments.clear();
+        }
+        for (name, _) in &flags.program.env {
+            recorded.env.remove(name);
+        }
+    }
+    recorded
+}

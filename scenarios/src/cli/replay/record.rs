@@ -1,0 +1,106 @@
+//! Whether a replay is the run that it is meant to repeat. If it is not, its pass is no fix.
+
+use std::path::{Path, PathBuf};
+
+use checker::text::quoted;
+use testbed::output::run_dir;
+use testbed::output::summary::Outcome;
+use testbed::run::repeat::recorded::{self, Comparison};
+use testbed::run::result::{RunResult, SeedReport};
+use testbed::search::finding::{ORIGINAL, SavedFinding};
+use testbed::spec::scenario::Scenario;
+
+/// What a replay is compared with.
+pub(super) struct Record {
+    /// `None` if the seed has no recorded run.
+    comparison: Option<Comparison>,
+    /// Whether the user should be told of that.
+    is_expected: bool,
+    /// Whether the scenario was written because it failed.
+    has_failed: bool,
+    /// The command that tests a fix.
+    test: String,
+}
+
+impl Record {
+    /// Compares a replay with the run of its finding, or with a saved one. `out` has all runs.
+    pub(super) fn compare(
+        finding: Option<&SavedFinding>,
+        out: &Path,
+        scenario: &Scenario,
+        report: &SeedReport,
+        result: &RunResult,
+    ) -> Self {
+        let seed = report.seed;
+        let test = if let Some(saved) = finding {
+            let program = scenario.sut.hooks.program().unwrap_or("splitbrain");
+            format!("{program} run {}", quoted(&saved.dir.to_string_lossy()))
+        } else {
+            let command = run_dir::command("run", scenario, seed);
+            command.replacen(&format!("--seed {seed}"), "--seeds 1..100", 1)
+        };
+
+        let is_whole = result.stopped_at.is_none();
+        Self {
+            comparison: recorded_file(finding, out, scenario, seed)
+                .filter(|_| finding.is_some() || result.inputs.is_some())
+                .map(|file| recorded::compare(&file, scenario, report, result)),
+            is_expected: is_whole && result.inputs.is_some(),
+            has_failed: is_whole && (finding.is_some() || scenario.is_shrunk_for(seed)),
+            test,
+        }
+    }
+
+    pub(super) fn has_diverged(&self) -> bool {
+        self.comparison.as_ref().is_some_and(|comparison| comparison.has_diverged)
+    }
+
+    /// The outcome of the command, given that of the run by itself.
+    pub(super) fn outcome(&self, of_run: Outcome) -> Outcome {
+        if self.has_diverged() || self.has_failed { of_run.max(Outcome::Unknown) } else { of_run }
+    }
+
+    /// The lines that follow the timeline.
+    pub(super) fn text(&self, of_run: Outcome) -> String {
+        let mut text = match &self.comparison {
+            Some(comparison) => comparison.text.clone(),
+            None if self.is_expected => {
+                "No run of this seed is recorded, so the replay is not compared.\n".to_owned()
+            }
+            None => String::new(),
+        };
+
+        if self.outcome(of_run) != of_run {
+            let why = if self.has_diverged() {
+                "this is not the recorded run"
+            } else {
+                "any change of a program or of its machine can give a seed another run"
+            };
+            text += &format!(
+                "Inconclusive: nothing has failed, but {why}.\nTo test a fix: {}\n",
+                self.test
+            );
+        }
+        text
+    }
+}
+
+/// The scenario file next to which the run of a seed is recorded.
+fn recorded_file(
+    finding: Option<&SavedFinding>,
+    out: &Path,
+    scenario: &Scenario,
+    seed: u64,
+) -> Option<PathBuf> {
+    let source = Path::new(&scenario.source);
+    let is_beside = match finding {
+        Some(saved) => source.ends_with(saved.recorded_file()),
+        None => source.ends_with(ORIGINAL) && source.parent().is_some_and(recorded::exists),
+    };
+    if is_beside && scenario.seed == Some(seed) {
+        return Some(source.to_owned());
+    }
+
+    let usual = run_dir::path(out, scenario, seed);
+    recorded::exists(&usual).then(|| usual.join(ORIGINAL))
+}

@@ -1,0 +1,217 @@
+//! `run` on findings: each is a regression test, and a case of its own in the report.
+
+mod verdict;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+use testbed::error::Error;
+use testbed::output::run_dir::{self, Reproduction};
+use testbed::output::summary::Outcome;
+use testbed::run::backend::Backend;
+use testbed::run::fit::fit;
+use testbed::search::batch::cores;
+use testbed::search::finding::{self, ORIGINAL, SavedFinding, Subject};
+use testbed::search::regression::{FailedRun, Regression};
+
+use self::verdict::Verdict;
+use super::Flags;
+use crate::cli::backend::{Inspection, enter, repeatable};
+use crate::cli::finding::completed;
+use crate::cli::selection::{OutputFlags, SelectedSystem, Selection};
+use crate::cli::{Host, exit_code, print, runs_dir};
+
+/// Number of runs between two lines of progress, if stderr is not a terminal.
+const RUNS_PER_LINE: u64 = 20;
+
+/// Tests all findings in the named directories. One that cannot be used does not stop the others.
+pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
+    if flags.matrix || flags.keep_data || flags.run.keep_all {
+        let why = "--matrix, --keep-data and --keep-all do not apply to findings; remove the \
+                   flag, and look into a run with `replay`";
+        return Err(Error::Usage(why.to_owned()));
+    }
+
+    let mut tests = Vec::new();
+    for (argument, dir) in discover(named)? {
+        let test = FindingTest::open(host, argument, &dir, flags);
+        // This may start the command anew, so it comes before any run and any output.
+        if let Ok(FindingTest { in_real_time: Some(backend), .. }) = &test
+            && let Some(code) = enter(&**backend)?
+        {
+            return Ok(code);
+        }
+        tests.push((dir, test));
+    }
+
+    let mut verdicts = Vec::new();
+    for (dir, test) in tests {
+        let verdict = match test.and_then(|test| test.run(host, flags)) {
+            Ok(verdict) => verdict,
+            Err(Error::Interrupted) => return Err(Error::Interrupted),
+            Err(error) => Verdict::of_error(&dir, &error),
+        };
+        if verdict.outcome == Outcome::Broken {
+            eprintln!("error: {}: {}", dir.display(), verdict.reason);
+        } else if !flags.run.json {
+            print(&verdict.text());
+        }
+        verdicts.push(verdict);
+    }
+
+    let outcome = verdicts.iter().map(|verdict| verdict.outcome).max().unwrap_or(Outcome::Broken);
+    if flags.run.json {
+        print(&format!("{:#}\n", json!({ "outcome": outcome, "findings": verdicts })));
+    } else if verdicts.len() > 1 {
+        print(&verdict::total(&verdicts));
+    }
+    flags.run.junit.write(&Vec::from_iter(verdicts.iter().map(Verdict::case)))?;
+    Ok(exit_code(outcome))
+}
+
+/// The directory of each finding, with the first argument that has named it.
+fn discover(named: &[String]) -> Result<Vec<(&str, PathBuf)>, Error> {
+    let mut all: Vec<(&str, PathBuf)> = Vec::new();
+    for argument in named {
+        let Some(parent) = finding::dir_of(argument) else {
+            return Err(Error::Usage(format!(
+                "{argument} is no finding, unlike other arguments; check its path, or run \
+                 scenarios with a command of their own"
+            )));
+        };
+        for dir in finding::discover(&parent) {
+            if all.iter().all(|(_, known)| *known != dir) {
+                all.push((argument, dir));
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// A finding with the system that it is to test.
+struct FindingTest {
+    saved: SavedFinding,
+    selection: Selection,
+    selected: SelectedSystem,
+    /// Whether the argument is the file of the original scenario, which then runs too.
+    wants_original: bool,
+    /// The backend, if the failure was found in real time.
+    in_real_time: Option<Box<dyn Backend>>,
+}
+
+impl FindingTest {
+    fn open(host: Host, argument: &str, dir: &Path, flags: &Flags) -> Result<Self, Error> {
+        let saved = SavedFinding::open(dir)?;
+        let selection = completed(host, argument, &saved, &flags.selection)?;
+        let output = OutputFlags { out: flags.run.out.clone(), keeps_data: false };
+
+        Ok(Self {
+            selected: selection.system(host, &output)?,
+            wants_original: saved.file_named_by(argument) == ORIGINAL,
+            #[cfg(not(madsim))]
+            in_real_time: real_backend(&saved, &selection)?,
+            #[cfg(madsim)]
+            in_real_time: None,
+            saved,
+            selection,
+        })
+    }
+
+    fn run(self, host: Host, flags: &Flags) -> Result<Verdict, Error> {
+        let Self { saved, selection, selected, wants_original, in_real_time } = self;
+        let backend = &*match in_real_time {
+            Some(backend) => backend,
+            None => repeatable(host, &selection, &Inspection::default())?,
+        };
+
+        let read = |file: &str| {
+            let mut scenario = selected.under_one(saved.scenario(&selected.sut, file)?)?;
+            if scenario.profile().is_built_in {
+                // The simulator's shrunk files expect their violations.
+                scenario.expect = saved.scenario(&selected.sut, ORIGINAL)?.expect;
+            }
+            fit(backend, scenario, flags.run.limit.bytes).map(Arc::new)
+        };
+        let mut recorded = vec![saved.recorded_file()];
+        recorded.extend(wants_original.then_some(ORIGINAL));
+        recorded.dedup();
+
+        let bar = ProgressBar::new_spinner().with_message(saved.dir.display().to_string());
+        let style = ProgressStyle::with_template("{elapsed_precise} {pos} runs of {wide_msg}");
+        bar.set_style(style.expect("the template is right"));
+        let progress = || {
+            bar.inc(1);
+            if bar.is_hidden() && bar.position().is_multiple_of(RUNS_PER_LINE) {
+                eprintln!("{} runs of {}", bar.position(), bar.message());
+            }
+        };
+
+        let range = flags.run.seeds.map(|seeds| seeds.iter().collect());
+        let default_jobs = if backend.is_real_time() { 1 } else { cores() };
+        let regression = Regression {
+            backend,
+            manifest: &saved.manifest,
+            recorded: recorded.into_iter().map(read).collect::<Result<_, _>>()?,
+            scenario: read(&saved.manifest.test.file)?,
+            seeds: range.or(flags.run.seed.map(|seed| vec![seed])),
+            jobs: flags.run.jobs.map_or(default_jobs, usize::from),
+            progress: &progress,
+        };
+        let result = regression.run();
+        bar.finish_and_clear();
+        let result = result?;
+
+        let mut verdict = Verdict::of(&saved, &result);
+        let tested = Subject::of(&regression.scenario).words().join(" ");
+        verdict.details.extend((!tested.is_empty()).then(|| format!("tested: {tested}")));
+        if let Some(failure) = &result.failure {
+            let out = flags.run.out.clone().unwrap_or_else(runs_dir);
+            verdict.details.extend(save(backend, failure, &out)?);
+        }
+        Ok(verdict)
+    }
+}
+
+/// The backend of a finding from real time. A rate holds only in the time in which it was measured.
+#[cfg(not(madsim))]
+fn real_backend(
+    saved: &SavedFinding,
+    selection: &Selection,
+) -> Result<Option<Box<dyn Backend>>, Error> {
+    use crate::cli::backend::programs::{Time, real_by_name, requested_time};
+
+    let only_in = |time: &str| {
+        Err(Error::Usage(format!(
+            "this finding was measured in {time} time; remove the flag that asks for another, or \
+             run a copy of its scenario"
+        )))
+    };
+    match (&saved.manifest.real_time, requested_time(selection)?) {
+        (None, Time::Real) => only_in("virtual"),
+        (None, _) => Ok(None),
+        (Some(_), Time::Virtual) => only_in("real"),
+        (Some(_), _) if selection.program.bin.is_some() => {
+            Ok(Some(Box::new(selection.program.real_time())))
+        }
+        (Some(name), _) => {
+            Ok(Some(Box::new(real_by_name(selection.backend.as_ref().unwrap_or(name))?)))
+        }
+    }
+}
+
+/// Saves a run with its page, and returns the lines that lead to it.
+fn save(backend: &dyn Backend, failure: &FailedRun, out: &Path) -> Result<Vec<String>, Error> {
+    let FailedRun { scenario, report, result, .. } = failure;
+    let repeats = !backend.is_real_time() && report.divergence.is_none();
+    let again = if repeats { Reproduction::Replayed } else { Reproduction::Checked(out.into()) };
+    run_dir::write(out, scenario, report, result, &again)?;
+
+    let page = run_dir::write_page(out, scenario, report.seed)?;
+    let mut lines = vec![format!("page: {}", page.display())];
+    lines.extend(repeats.then(|| format!("replay: {}", again.command(scenario, report.seed))));
+    lines.extend(report.divergence.iter().map(|how| format!("no replay: a second run {how}")));
+    Ok(lines)
+}
