@@ -130,3 +130,21 @@ fn diverged_replay_of_a_saved_run_keeps_the_record() {
     site.line(&format!("{replay} --report")).assert(3, &["diverges at"]);
     site.line("replay runs/x/node.sh/1 --bin ./node.sh").assert(3, &["diverges at"]);
 }
+
+#[test]
+#[ignore = "needs virtual time"]
+fn point_that_no_longer_matches_is_no_fix() {
+    // Only a kill right at the line of the log leaves the file behind.
+    let briefly = r#"cd "$SPLITBRAIN_DATA_DIR"
+        (sleep 0.5; : > started; echo compacting >&2; rm started) &"#;
+    let node = NODE.replace(r#": > "$SPLITBRAIN_DATA_DIR/started""#, briefly);
+    let point = "point = { after = 'log', matching = 'compacting' }, start_by = '1s', kill";
+
+    let site = Site::new();
+    site.script("node.sh", &node);
+    site.write("x.toml", &SCENARIO.replace("kill", point));
+    site.line("shrink x.toml --bin ./node.sh --seed 1 --runs 16 --out bug").assert(0, &[]);
+
+    site.script("node.sh", &node.replace("compacting", "cleaning"));
+    site.line("run bug").assert(3, &["did not count"]);
+}

@@ -18,9 +18,10 @@ use super::soak::{Keep, Outcome};
 use crate::error::Error;
 use crate::run::backend::Backend;
 use crate::run::effect::fired;
-use crate::run::result::{RunResult, SeedReport};
+use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, check_started, run_seed};
 use crate::spec::scenario::{Scenario, ScheduledFault};
+use crate::workload::Check;
 
 /// A test runs at most this many seeds for each one that has to count.
 const ATTEMPTS_PER_SEED: usize = 4;
@@ -154,7 +155,7 @@ impl Regression<'_> {
         // The recorded failure counts even if the system does not promise its absence.
         let mut symptom = self.recorded_symptom(&report);
         if symptom.is_none() {
-            check_started(scenario, &report)?;
+            check_set_up(scenario, &report)?;
             symptom = match Outcome::of(Keep::Unexpected, scenario, &report) {
                 Outcome::Passed => None,
                 Outcome::Failed(mut all) if all[0].can_shrink() => Some(all.remove(0)),
@@ -187,8 +188,10 @@ impl Regression<'_> {
             return Some("no operation succeeded".to_owned());
         }
 
-        // A flag or the system file may have replaced the check.
+        // A flag or the system file may have replaced the check. A fixed program need not reach any
+        // assertion, though.
         if let Ok(check) = scenario.workload.kind.check(&finding.what)
+            && check != Check::ASSERTIONS
             && !report.verdict(check).is_some_and(checker::Verdict::holds)
         {
             return Some(format!("{check} got no verdict"));
@@ -202,5 +205,13 @@ impl Regression<'_> {
 
         let point = missed.point.as_ref().map(|point| format!(" at the point {}", point.to_toml()));
         Some(format!("no {} fired{}", missed.fault.name(), point.unwrap_or_default()))
+    }
+}
+
+/// Fails if the servers or the clients do not work at all, as when a program is missing.
+fn check_set_up(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
+    match report.failures.first() {
+        Some(Failure::Broken { what }) if report.ok() == 0 => Err(Error::Backend(what.clone())),
+        _ => check_started(scenario, report),
     }
 }

@@ -30,8 +30,10 @@ use crate::spec::scenario::{Expectation, Scenario};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
 
-/// A new failure that cannot be replayed is tried with this many more seeds.
-const RETRIES: u64 = 4;
+/// A new failure that cannot be replayed is tried with more seeds, until it has recurred
+/// [`RECURRENCES`] times.
+const RETRIES_MAX: u64 = 12;
+const RECURRENCES: u32 = 4;
 
 /// Maximum number of faults that the summary lists for a failure.
 const LISTED_MAX: usize = 6;
@@ -313,7 +315,11 @@ impl Triage<'_> {
     fn retry(&self, symptom: &Symptom) -> Rate {
         let Trial { scenario, seed, .. } = self.trial;
         let mut rate = Rate::default();
-        for retry in (1..=RETRIES).take_while(|_| !self.control.stops_shrinking()) {
+        for retry in 1..=RETRIES_MAX {
+            if rate.failed == RECURRENCES || self.control.stops_shrinking() {
+                break;
+            }
+
             let (again, _) = run_seed(self.backend, scenario, seed.wrapping_add(retry));
             if !again.failures.contains(&Failure::Interrupted) {
                 rate.runs += 1;

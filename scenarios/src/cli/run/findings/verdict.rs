@@ -40,7 +40,7 @@ impl Verdict {
             (Outcome::NotAsExpected, failed(failure, &finding.what))
         } else if rate.is_strong(passes) {
             details.push(strength(rate, passes));
-            (Outcome::AsExpected, format!("the recorded seed and {passed}"))
+            (Outcome::AsExpected, format!("the recorded seed no longer fails, and {passed}"))
         } else {
             details.extend((rate.failed > 0 && passes > 0).then(|| strength(rate, passes)));
             details.push(remedy(&saved.manifest, result));
