@@ -5,7 +5,7 @@ use std::{borrow::Cow, fmt};
 
 use serde::{Deserialize, Serialize};
 
-/// A message between nodes, or between a node and a service.
+/// A message between nodes, services or clients.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Message {
     /// Time in nanoseconds at which it was sent.
@@ -26,9 +26,13 @@ pub struct Message {
     /// First and last offset of the log entries that it is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<(u64, u64)>,
-    /// The fault that dropped it, if that is known.
+    /// The fault that dropped it, if that is known. If it has arrived nevertheless, TCP has sent
+    /// it again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Loss>,
+    /// Whether it only opens, refuses or resets a connection.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub control: bool,
     /// Whether it carries the value that a violation is about.
     #[serde(default, skip_serializing_if = "is_default")]
     pub evidence: bool,
@@ -46,6 +50,11 @@ pub enum Party {
     Node(u64),
     /// The service of this name.
     Service(Cow<'static, str>),
+    /// A client of the workload.
+    Client {
+        /// Its session.
+        client: u64,
+    },
 }
 
 /// Reason why a message did not arrive.
@@ -119,6 +128,7 @@ impl fmt::Display for Party {
         match self {
             Self::Node(id) => write!(f, "n{id}"),
             Self::Service(name) => f.write_str(name),
+            Self::Client { client } => write!(f, "client {client}"),
         }
     }
 }

@@ -76,6 +76,13 @@ pub(crate) enum Recipient {
 }
 
 impl Cluster {
+    /// Tells the journal of the network which program is running.
+    pub(crate) fn set_author(&mut self, author: Option<u64>) {
+        if let Some(network) = &mut self.network {
+            network.journal().author = author;
+        }
+    }
+
     pub(crate) fn check_interrupt(&self) -> Result<(), Error> {
         if self.is_interrupted.is_some_and(|is_interrupted| is_interrupted()) {
             return Err(Error::Interrupted);

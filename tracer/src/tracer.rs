@@ -31,6 +31,13 @@ use crate::{sys, syscall};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TraceeId(u64);
 
+impl TraceeId {
+    /// The number that stands for the program in the journal of the network.
+    pub fn author(self) -> u64 {
+        self.0
+    }
+}
+
 /// A program that cannot continue. The tracer must then be dropped.
 #[derive(Debug, thiserror::Error)]
 #[error("a program {error}")]
@@ -222,7 +229,9 @@ impl Tracer {
             }
             let machine = job.tracee.machine;
             let calls_before = self.cluster.log.calls;
+            self.cluster.set_author(Some(tracee.author()));
             job.run(&mut self.cluster).map_err(|error| TraceeError { tracee, machine, error })?;
+            self.cluster.set_author(None);
             job.calls += self.cluster.log.calls - calls_before;
             if std::mem::take(&mut self.cluster.has_used_kernel) {
                 self.poll_other_programs(tracee, machine);

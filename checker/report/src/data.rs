@@ -6,8 +6,15 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::{
-    clients::Lanes, clock::Clock, faults::Fault, findings::Finding, nodes::NodeLane,
-    run::RecordedOperation, run::Run, shortened,
+    clients::Lanes,
+    clock::Clock,
+    faults::Fault,
+    findings::Finding,
+    leaders::{Overlap, overlaps},
+    nodes::NodeLane,
+    run::RecordedOperation,
+    run::Run,
+    shortened,
 };
 use checker::history::EventKind;
 
@@ -18,6 +25,7 @@ pub(crate) struct PageData<'a> {
     end: u64,
     clients: Vec<String>,
     nodes: &'a [NodeLane],
+    overlaps: Vec<Overlap>,
     faults: &'a [Fault],
     findings: &'a [Finding],
     /// Keys, functions and details, to which the operations refer by index.
@@ -32,6 +40,8 @@ struct Columns {
     length: Vec<u64>,
     /// Lane of the client.
     client: Vec<u32>,
+    /// The node that has served it; 0 if that is unknown.
+    node: Vec<u64>,
     /// 0 `ok`, 1 `fail`, 2 `info`.
     outcome: Vec<u8>,
     function: Vec<u32>,
@@ -70,6 +80,7 @@ impl Columns {
         self.start.push(operation.start);
         self.length.push(end - operation.start);
         self.client.push(lane);
+        self.node.push(operation.last().node.unwrap_or(0));
         self.outcome.push(match operation.outcome() {
             EventKind::Ok => 0,
             EventKind::Fail => 1,
@@ -114,6 +125,7 @@ impl<'a> PageData<'a> {
             end,
             clients: lanes.names,
             nodes,
+            overlaps: overlaps(run, nodes),
             faults,
             findings,
             texts: texts.all,

@@ -11,18 +11,21 @@
 //! Times are not to scale: each message has its own row, and long gaps are marked.
 
 mod layout;
+mod sample;
 mod selection;
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use serde_json::Value;
 
-use self::layout::Layout;
+use self::{layout::Layout, sample::Sample};
 use crate::{
+    claims::ClaimSource,
     drawing::Drawing,
     findings::Finding,
     nodes::NodeLane,
     run::{RecordedOperation, Run},
+    traffic::fate,
 };
 use checker::{
     history::{Access, EventKind},
@@ -36,6 +39,11 @@ pub(crate) const CHARACTER: f64 = 7.0;
 /// Maximum numbers of operations, and of lines of stderr.
 const OPERATIONS_MAX: usize = 8;
 const NOTES_MAX: usize = 14;
+/// Maximum number of changes of roles. The last ones are shown.
+const CHANGES_MAX: usize = 4;
+
+/// Nanoseconds at the end of a run that stand for a failure without an operation.
+const ENDING_NS: u64 = 1_000_000_000;
 
 /// Time in nanoseconds after a reply or an arrival that still belongs to it.
 const AFTER_NS: u64 = 2_000_000;
@@ -57,6 +65,7 @@ impl From<&Party> for Column {
         match party {
             Party::Node(node) => Self::Node(*node),
             Party::Service(name) => Self::Service(name.to_string()),
+            Party::Client { .. } => Self::Client(party.to_string()),
         }
     }
 }
@@ -69,20 +78,29 @@ struct Arrow {
     /// `None` if it does not arrive.
     end: Option<u64>,
     text: String,
+    /// What has dropped it or held it up.
+    fate: Option<String>,
     is_evidence: bool,
 }
 
 impl Arrow {
     /// A message between nodes or services.
-    fn of_message(message: &Message) -> Self {
+    fn of_message(run: &Run, message: &Message) -> Self {
         Self {
             from: (&message.from).into(),
             to: (&message.to).into(),
             start: message.sent.unwrap_or(0),
-            end: message.received,
-            text: label(&words(&message.text)),
+            end: message.received.filter(|_| message.lost.is_none()),
+            text: words(&message.text),
+            fate: fate(run, message).filter(|_| run.has_unknown_protocol),
             is_evidence: false,
         }
+    }
+
+    /// A note on the line of a node.
+    fn note(node: u64, at: u64, text: &str) -> Self {
+        let node = Column::Node(node);
+        Self { is_evidence: false, ..Self::of_evidence(&node, &node, at, text) }
     }
 
     /// A request or a reply of the evidence. Only its time at the client is known.
@@ -92,7 +110,8 @@ impl Arrow {
             to: to.clone(),
             start: at,
             end: Some(at),
-            text: label(text),
+            text: text.to_owned(),
+            fate: None,
             is_evidence: true,
         }
     }
@@ -107,8 +126,15 @@ pub(crate) struct Diagram {
 /// Draws the messages around a violation. Returns `None` if the run has none there.
 pub(crate) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Option<Diagram> {
     let evidence: Vec<&RecordedOperation> = finding.operations(run).take(OPERATIONS_MAX).collect();
+    if run.has_traffic() && evidence.is_empty() {
+        return ending(run, lanes);
+    }
+
     let first = finding.steps.iter().map(|step| step.from).min()?;
     let last = evidence.iter().map(|operation| operation.end).max()?;
+    if run.has_traffic() {
+        return of_traffic(run, lanes, &evidence, first..=last);
+    }
 
     let is_member = |node: &Party| {
         let lane = lanes.iter().find(|lane| Party::Node(lane.node) == *node);
@@ -124,7 +150,10 @@ pub(crate) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Optio
     let shard = finding.shard.unwrap_or(0);
     let mut arrows: Vec<Arrow> = evidence.iter().copied().flat_map(requests).collect();
     let first_message = arrows.len();
-    arrows.extend(selection::select(&of_shard, &evidence, first..=last).map(Arrow::of_message));
+    arrows.extend(
+        selection::select(&of_shard, &evidence, first..=last)
+            .map(|message| Arrow::of_message(run, message)),
+    );
     arrows.extend(records(run, shard, first..=last));
     if arrows.is_empty() {
         return None;
@@ -134,6 +163,54 @@ pub(crate) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Optio
     let notes = notes(run, &arrows);
     arrows.splice(first_message..first_message, notes);
     Some(Layout::new(run, arrows).draw(lanes, shard))
+}
+
+/// Draws the rarest messages of a period, in nanoseconds. Returns `None` if it has none.
+pub(crate) fn between(
+    run: &Run,
+    lanes: &[NodeLane],
+    period: RangeInclusive<u64>,
+) -> Option<Diagram> {
+    of_traffic(run, lanes, &[], period)
+}
+
+/// Draws the last messages of a run.
+pub(crate) fn ending(run: &Run, lanes: &[NodeLane]) -> Option<Diagram> {
+    let last = run.messages.as_ref()?.last()?.sent?;
+    between(run, lanes, last.saturating_sub(ENDING_NS)..=last)
+}
+
+/// Draws some operations and the changes of roles in a period, with the traffic around them.
+fn of_traffic(
+    run: &Run,
+    lanes: &[NodeLane],
+    evidence: &[&RecordedOperation],
+    period: RangeInclusive<u64>,
+) -> Option<Diagram> {
+    let mut sample = Sample::new(run.messages.as_ref()?);
+    let mut arrows = Vec::new();
+
+    // If nothing has succeeded, the question is what the nodes have done instead.
+    if evidence.iter().all(|operation| operation.outcome() != EventKind::Ok) {
+        sample.add_period(&period);
+    }
+    sample.add_losses(&period);
+    for operation in evidence {
+        sample.add_operation(operation);
+        arrows.extend(requests(operation));
+    }
+
+    let changes = run.claims.iter().filter(|claim| {
+        claim.source == ClaimSource::Log && claim.time > 0 && period.contains(&claim.time)
+    });
+    for claim in changes.rev().take(CHANGES_MAX) {
+        sample.add_change(claim.node, claim.time);
+        let text = if claim.leads { "claims to lead" } else { "steps down" };
+        arrows.push(Arrow::note(claim.node, claim.time, text));
+    }
+
+    arrows.extend(sample.messages().map(|message| Arrow::of_message(run, message)));
+    (!arrows.is_empty()).then(|| Layout::new(run, arrows).draw(lanes, 0))
 }
 
 /// The request of an operation, and its reply.
@@ -187,17 +264,7 @@ fn notes(run: &Run, arrows: &[Arrow]) -> Vec<Arrow> {
         line.source.is_none() && moments.iter().any(is_at)
     });
 
-    lines
-        .into_iter()
-        .map(|line| Arrow {
-            from: Column::Node(line.node),
-            to: Column::Node(line.node),
-            start: line.time,
-            end: Some(line.time),
-            text: label(&line.text),
-            is_evidence: false,
-        })
-        .collect()
+    lines.into_iter().map(|line| Arrow::note(line.node, line.time, &line.text)).collect()
 }
 
 /// Elections, and the first time that each member observes a new writer.
@@ -246,7 +313,15 @@ fn records(run: &Run, shard: u32, period: RangeInclusive<u64>) -> Vec<Arrow> {
             }
             _ => continue,
         };
-        arrows.push(Arrow { from, to, start: at, end: Some(at), text, is_evidence: false });
+        arrows.push(Arrow {
+            from,
+            to,
+            start: at,
+            end: Some(at),
+            text,
+            fate: None,
+            is_evidence: false,
+        });
     }
     arrows
 }

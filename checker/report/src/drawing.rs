@@ -6,10 +6,16 @@ use std::borrow::Cow;
 
 use maud::{Markup, PreEscaped, html};
 
-use checker::text::printable;
+use checker::text::{printable, shortened};
 
 /// Colours of pages and diagrams, as CSS variables.
 pub const COLOURS: &str = include_str!("page/colours.css");
+
+/// The share of its way after which a lost message ends.
+pub(crate) const LOST_AT: f64 = 2.0 / 3.0;
+
+/// Maximum number of characters of a tooltip.
+const TOOLTIP_MAX: usize = 400;
 
 /// Colour of a text or an arrow. It follows the colour scheme of the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +110,25 @@ impl Drawing {
         self.labels.push('\n');
     }
 
+    /// Draws a label with the `whole` text as its tooltip.
+    pub(crate) fn shortened_label(
+        &mut self,
+        at: Point,
+        anchor: Anchor,
+        colour: Colour,
+        shown: &str,
+        whole: &str,
+    ) {
+        if shown == whole {
+            return self.label(at, anchor, colour, shown);
+        }
+
+        self.labels.push_str("<g>");
+        self.labels.push_str(&html! { title { (printable(&shortened(whole, TOOLTIP_MAX))) } }.0);
+        self.label(at, anchor, colour, shown);
+        self.labels.push_str("</g>");
+    }
+
     /// Draws a gap in time: a dotted line from `x` to the right edge, with `text` left of it.
     pub(crate) fn gap(&mut self, (x, y): Point, text: &str) {
         self.push(html! {
@@ -163,7 +188,7 @@ impl Drawing {
     pub fn arrow(&mut self, (x, y): Point, (to_x, to_y): Point, colour: Colour, is_lost: bool) {
         let width = to_x - x;
         let height = to_y - y;
-        let share = if is_lost { 2.0 / 3.0 } else { 1.0 };
+        let share = if is_lost { LOST_AT } else { 1.0 };
         let end_x = round(x + width * share);
         let end_y = round(y + height * share);
         let colour = colour.css();

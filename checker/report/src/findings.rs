@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::{
     faults::Fault,
+    leaders::overlaps,
     nodes::{NodeLane, WriterSpan, newest_writer, without_emphasis, writers},
     run::{RecordedOperation, Run},
 };
@@ -285,7 +286,9 @@ fn election_steps(
 
     let mut steps = Vec::new();
     for (node, span) in elections.into_iter().take(ELECTIONS_MAX) {
-        let text = if run.has_unknown_protocol {
+        let text = if run.claims.iter().any(|claim| claim.source.is_answer()) {
+            "is asked, and claims to lead".to_owned()
+        } else if run.has_unknown_protocol {
             "reports that it leads".to_owned()
         } else {
             format!("becomes the writer of shard {} in epoch {}", span.shard, span.epoch)
@@ -317,6 +320,12 @@ fn operation_step(
             EventKind::Ok => format!(", acknowledged by n{node}"),
             _ => format!(", at n{node}"),
         };
+
+        // The sentence of a check names the node in the history.
+        let bound = run.history.operations()[index as usize].node();
+        text.extend(
+            bound.filter(|bound| *bound != node).map(|bound| format!(" (as a client of n{bound})")),
+        );
     }
 
     Step {
@@ -327,8 +336,16 @@ fn operation_step(
         is_evidence: true,
         actor: operation.client(),
         text,
-        remark: replaced_writer(run, lanes, operation),
+        remark: replaced_writer(run, lanes, operation).or_else(|| rival(run, lanes, operation)),
     }
+}
+
+/// Describes that the node that replied was one of two leaders.
+fn rival(run: &Run, lanes: &[NodeLane], operation: &RecordedOperation) -> Option<String> {
+    let node = operation.last().node.filter(|_| operation.outcome() == EventKind::Ok)?;
+    let rival =
+        overlaps(run, lanes).iter().find_map(|overlap| overlap.rival_of(node, operation.end))?;
+    Some(format!("n{node} and n{rival} both claimed to lead"))
 }
 
 /// Describes that the node that replied had been replaced as the writer.

@@ -4,6 +4,7 @@
 //! checked: they get their timeline, with the error. [`page`] writes one HTML file that needs
 //! nothing else: it makes no request, and works offline.
 
+mod claims;
 mod clients;
 mod clock;
 mod cycle;
@@ -12,13 +13,18 @@ mod diagram;
 pub mod drawing;
 mod faults;
 mod findings;
+mod leaders;
 mod logs;
 mod nodes;
 mod page;
+mod questions;
 mod run;
+mod serving;
 mod trace;
+mod traffic;
 
 pub use self::{
+    claims::{CLAIMS_FILE, Claim, ClaimSource},
     drawing::COLOURS,
     page::{diagram_svg, document, page},
     run::Run,

@@ -1,14 +1,14 @@
-//! The output of all nodes in one list, with the faults and the evidence between its lines. The
-//! script draws only the rows that are visible, so the list may be long.
+//! The output of all nodes in one list, with the faults, the evidence and the traffic between its
+//! lines. The script draws only the rows that are visible, so the list may be long.
 
 use std::collections::BTreeSet;
 
-use checker::messages::LogLine;
+use checker::messages::{LogLine, Message};
 use checker::text::{counted, shortened};
 use maud::{Markup, PreEscaped, html};
 use serde::Serialize;
 
-use crate::{data::embedded, faults::Fault, findings::Finding, run::Run};
+use crate::{data::embedded, faults::Fault, findings::Finding, run::Run, traffic::fate};
 
 /// The script of the section. It also works on a page without a timeline.
 pub(crate) const SCRIPT: &str = include_str!("page/logs.js");
@@ -19,6 +19,8 @@ const BYTES_MAX: usize = 16 << 20;
 const ROW_BYTES: usize = 50;
 /// Maximum number of characters of a line.
 const LINE_MAX: usize = 1000;
+/// Maximum number of messages. Those nearest to the evidence are kept.
+const MESSAGES_MAX: usize = 10_000;
 
 #[derive(Serialize)]
 struct Row {
@@ -26,7 +28,7 @@ struct Row {
     time: i64,
     origin: String,
     text: String,
-    /// Set if the row is not from a log. Filters do not hide it.
+    /// Set if the row is not from a log. Filters hide neither faults nor evidence.
     #[serde(skip_serializing_if = "Option::is_none")]
     mark: Option<Mark>,
 }
@@ -36,20 +38,29 @@ struct Row {
 enum Mark {
     Fault,
     Evidence,
+    Message,
+    /// A message that was dropped or held up.
+    Lost,
 }
 
-/// Renders the list with its filters. The nodes must have printed at least one line.
+/// Renders the list with its filters.
 pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Markup {
     let all = run.printed.len();
     let bytes: usize =
         run.printed.iter().map(|line| line.text.len().min(LINE_MAX) + ROW_BYTES).sum();
-    let lines_max = BYTES_MAX / (bytes / all);
+    let lines_max = BYTES_MAX / bytes.checked_div(all).unwrap_or(ROW_BYTES);
     let lines = run.printed_near(&run.times_of_evidence(), lines_max, |_| true);
-    let data = embedded(&rows(&lines, faults, findings));
+    let messages = run.messages.as_deref().filter(|_| run.has_traffic()).unwrap_or_default();
+
+    let mut rows = rows(&lines, faults, findings);
+    rows.extend(message_rows(run, messages));
+    rows.sort_by_key(|row| row.time);
+    let data = embedded(&rows);
 
     // A filter selects a host, or one process of it.
     let mut origins: BTreeSet<String> = lines.iter().map(|line| line.origin()).collect();
     origins.extend(lines.iter().filter(|line| line.node > 0).map(|line| format!("n{}", line.node)));
+    origins.extend(messages.iter().map(|message| message.from.to_string()));
 
     html! {
         section #printed {
@@ -60,6 +71,9 @@ pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Mark
                     @for origin in &origins { option { (origin) } }
                 } }
                 label { "Text " input #log-text type="search" placeholder="leader|error"; }
+                @if !messages.is_empty() {
+                    label { input #log-messages type="checkbox" checked[all == 0]; " Messages" }
+                }
                 span #log-count .muted role="status" {}
             }
             div #log .printed tabindex="0" role="region" aria-label="Lines of all logs" {
@@ -71,6 +85,11 @@ pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Mark
                 @if lines.len() < all {
                     "The page has " (lines.len()) " of " (counted(all, "line")) ". "
                 }
+                @if messages.len() > MESSAGES_MAX {
+                    "The page has " (MESSAGES_MAX) " of the " (messages.len()) " messages in "
+                    "messages.jsonl, which begins at "
+                    (run.clock.text(messages[0].sent.unwrap_or(0))) ". "
+                }
                 "The full output is in the logs directory, next to the history."
             }
             script #log-data type="application/json" { (PreEscaped(data)) }
@@ -78,7 +97,7 @@ pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Mark
     }
 }
 
-/// The lines, the faults and the evidence of the first violation, in the order of their times.
+/// The lines, the faults and the evidence of the first violation.
 fn rows(lines: &[&LogLine], faults: &[Fault], findings: &[Finding]) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut add_mark = |mark, time: u64, origin: &str, text| {
@@ -107,6 +126,24 @@ fn rows(lines: &[&LogLine], faults: &[Fault], findings: &[Finding]) -> Vec<Row> 
         text: shortened(&line.text.replace('\t', "  "), LINE_MAX),
         mark: None,
     }));
-    rows.sort_by_key(|row| row.time);
     rows
+}
+
+/// The messages that are nearest to the evidence.
+fn message_rows(run: &Run, messages: &[Message]) -> impl Iterator<Item = Row> {
+    let times = run.times_of_evidence();
+    let mut nearest: Vec<&Message> = messages.iter().collect();
+    nearest.sort_by_cached_key(|message| {
+        times.iter().map(|time| time.abs_diff(message.sent.unwrap_or(0))).min()
+    });
+
+    nearest.into_iter().take(MESSAGES_MAX).map(|message| {
+        let fate = fate(run, message).map(|fate| format!("({fate}) "));
+        Row {
+            time: message.sent.unwrap_or(0).cast_signed(),
+            origin: format!("{} → {}", message.from, message.to),
+            mark: Some(if fate.is_some() { Mark::Lost } else { Mark::Message }),
+            text: fate.unwrap_or_default() + &shortened(&message.text, LINE_MAX),
+        }
+    })
 }

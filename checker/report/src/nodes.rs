@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::run::Run;
+use crate::{claims::Claim, run::Run};
 use checker::{
     messages::LogLine,
     node_events::{NodeEvent, NodeEventKind, Transition},
@@ -21,6 +21,9 @@ pub(crate) struct NodeLane {
     pub(crate) shard: Option<u32>,
     /// Times as the writer of a shard. Two nodes may have the role at the same time.
     pub(crate) writer: Vec<WriterSpan>,
+    /// Its answers to the probe of the role `leader`. If it has any, a time as the writer is only
+    /// the time from one answer to another.
+    pub(crate) answers: Vec<Claim>,
     /// Times when the node is down or paused.
     pub(crate) down: Vec<(u64, u64)>,
     /// Whether it communicates over stdin and stdout. Its writer is called leader, and its epoch
@@ -69,6 +72,20 @@ pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
         lanes.entry(node).or_default().down.push((since, end));
     }
 
+    for claim in &run.claims {
+        let lane = lanes.entry(claim.node).or_default();
+        if claim.source.is_answer() {
+            lane.add_answer(*claim);
+        } else {
+            lane.add_claim(*claim, end);
+        }
+    }
+    if run.has_unknown_protocol {
+        for node in run.operations.iter().filter_map(|operation| operation.last().node) {
+            lanes.entry(node).or_default();
+        }
+    }
+
     // The lines of a server would hide its own events. Services and clients have no lane.
     let is_in_lane = |line: &LogLine| {
         line.source.is_none() || (run.has_unknown_protocol && line.node > 0 && line.before == 0)
@@ -91,6 +108,36 @@ pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
 }
 
 impl NodeLane {
+    /// Adds a claim that holds until the next one, or until the `end` of the run.
+    fn add_claim(&mut self, claim: Claim, end: u64) {
+        let epoch = claim.term.unwrap_or(0);
+        let is_known = self.writer.last().is_some_and(|span| span.to == end && span.epoch == epoch);
+        if claim.leads && is_known {
+            return;
+        }
+
+        self.end_roles(claim.time, end);
+        self.writer.pop_if(|span| span.to == 0); // It was over before the workload.
+        if claim.leads {
+            self.writer.push(WriterSpan { from: claim.time, to: end, shard: claim.group, epoch });
+        }
+    }
+
+    /// Adds an answer. It joins the one before if both claim to lead, and the node has run between.
+    fn add_answer(&mut self, answer: Claim) {
+        let Claim { time, group, leads, .. } = answer;
+        let continues = self.answers.last().is_some_and(|last| {
+            last.leads && !self.down.iter().any(|&(from, to)| from < time && last.time < to)
+        });
+
+        match self.writer.last_mut() {
+            _ if !leads => {}
+            Some(span) if continues => span.to = time,
+            _ => self.writer.push(WriterSpan { from: time, to: time, shard: group, epoch: 0 }),
+        }
+        self.answers.push(answer);
+    }
+
     /// Ends all roles that the node still has.
     fn end_roles(&mut self, at: u64, end: u64) {
         for span in self.writer.iter_mut().filter(|span| span.to == end) {

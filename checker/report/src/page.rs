@@ -11,13 +11,14 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use crate::{
     cycle,
     data::{PageData, embedded},
-    diagram::{Diagram, diagram},
+    diagram::{Diagram, diagram, ending},
     drawing::COLOURS,
     faults::faults,
     findings::{Finding, Step, findings, replaced_writers},
-    logs,
+    leaders, logs,
     nodes::{NodeLane, lanes},
     run::{Counts, Order, Run},
+    traffic,
 };
 use checker::{
     Verdict,
@@ -34,12 +35,15 @@ const SCRIPT: &str = concat!(
     "\"use strict\";\n",
     include_str!("page/data.js"),
     include_str!("page/timeline.js"),
+    include_str!("page/leaders.js"),
     include_str!("page/charts.js"),
     include_str!("page/controls.js"),
 );
 
 /// Accessible description of a message diagram.
 const DIAGRAM: &str = "Messages around the evidence";
+
+const LAST_MESSAGES: &str = "The last messages";
 
 const CYCLE: &str = "A cycle of dependencies between transactions";
 
@@ -55,7 +59,7 @@ pub fn page(run: &Run) -> String {
 
     let title = title(run);
     let has_operations = !run.operations.is_empty();
-    let has_logs = !run.printed.is_empty();
+    let has_logs = !run.printed.is_empty() || run.has_traffic();
     let has_diagrams = !findings.is_empty() && (run.messages.is_some() || !run.events.is_empty());
     let body = html! {
         (header(run, &title))
@@ -71,14 +75,21 @@ pub fn page(run: &Run) -> String {
                 @if !findings.is_empty() {
                     @for sentence in replaced_writers(run, &lanes) { p.cause { (sentence) } }
                 }
+                (leaders::summary(run, &lanes, !findings.is_empty()))
                 (verdicts(run, &findings))
             }
+        } @else {
+            (leaders::summary(run, &lanes, false))
         }
         @if has_operations { (timeline(run, !faults.is_empty())) }
         @if has_logs { (logs::section(run, &faults, &findings)) }
         @if has_operations {
             @if run.clock.is_time { (charts()) }
-            @if has_diagrams { (messages(run, &lanes, &findings)) }
+            @if has_diagrams {
+                (messages(run, &lanes, &findings))
+            } @else if run.has_traffic() {
+                (last_messages(run, &lanes))
+            }
             @if let Some(order) = &run.order { (order_section(run, order)) }
         }
         (commands(run, !findings.is_empty() || !run.about.failures.is_empty()))
@@ -357,6 +368,7 @@ fn legend(run: &Run, has_faults: bool) -> Markup {
                 (swatch("down", "node down or paused"))
                 (swatch("event", event))
             }
+            @if run.has_unknown_protocol { (swatch("served", "operation that a node has served")) }
         }
     }
 }
@@ -394,6 +406,7 @@ fn timeline(run: &Run, has_faults: bool) -> Markup {
                 div #tip role="status" hidden {}
             }
             (legend(run, has_faults))
+            (leaders::provenance(run))
             p.muted {
                 "Drag to pan. To zoom, double-click or hold Ctrl and scroll. Keys: "
                 kbd { "←" } " " kbd { "→" } " pan, "
@@ -432,6 +445,9 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
             @if run.messages.is_none() {
                 p.muted {
                     "No messages were recorded: there is no messages.jsonl next to the history."
+                    @if !run.about.is_repeatable() && run.has_unknown_protocol {
+                        " The traffic of servers is recorded only in virtual time."
+                    }
                 }
             } @else {
                 @for (number, finding) in findings.iter().enumerate() {
@@ -445,16 +461,47 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
                         }
                     }
                 }
-                p.muted {
-                    "Time runs downward and is not to scale; a dotted line marks a gap. "
-                    @if run.has_unknown_protocol {
-                        "A dot is a line on stderr. A thick line is a leader"
-                    } @else {
-                        "A thick line is a writer, in the colour of its epoch"
-                    }
-                    "; a dashed one is "
-                    "a node that is down or paused. A message that ends in a cross was lost."
-                }
+                (diagram_legend(run))
+                (traffic::losses(run))
+            }
+        }
+    }
+}
+
+/// The traffic of a run without a violation: its end if the run was cut short, and its losses.
+fn last_messages(run: &Run, lanes: &[NodeLane]) -> Markup {
+    let is_cut_short = !run.about.failures.is_empty() || run.about.stopped_at.is_some();
+    html! {
+        section #messages {
+            @if is_cut_short && let Some(Diagram { drawing, size }) = ending(run, lanes) {
+                h2 { (LAST_MESSAGES) }
+                figure { (drawing.embedded(size, LAST_MESSAGES)) }
+                (diagram_legend(run))
+            }
+            (traffic::losses(run))
+        }
+    }
+}
+
+fn diagram_legend(run: &Run) -> Markup {
+    html! {
+        p.muted {
+            "Time runs downward and is not to scale; a dotted line marks a gap. "
+            @if run.claims.iter().any(|claim| claim.source.is_answer()) {
+                "A thick line joins a node's claims to lead"
+            } @else if run.has_traffic() {
+                "A thick line is a leader"
+            } @else if run.has_unknown_protocol {
+                "A dot is a line on stderr. A thick line is a leader"
+            } @else {
+                "A thick line is a writer, in the colour of its epoch"
+            }
+            "; a dashed one is "
+            "a node that is down or paused. A message that ends in a cross was lost."
+            @if run.has_traffic() {
+                " If it was only held up, TCP has delivered it later. A grey arrow is one write to "
+                "a socket. The diagram has a selection; " a href="#printed" { "the list" }
+                " has the others."
             }
         }
     }

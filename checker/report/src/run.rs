@@ -4,7 +4,12 @@ use std::{fs, io::Read, path::Path};
 
 use serde::{Deserialize, de::DeserializeOwned};
 
-use crate::{clock::Clock, shortened};
+use crate::{
+    claims::{CLAIMS_FILE, Claim},
+    clock::Clock,
+    serving::ClientTraffic,
+    shortened,
+};
 use checker::{
     analysis::{Analysis, NamedVerdict, Options},
     check::CheckResult,
@@ -32,6 +37,8 @@ pub struct Run {
     pub(crate) order: Option<Order>,
     /// Messages between the nodes, if they were recorded.
     pub(crate) messages: Option<Vec<Message>>,
+    /// What was observed of the leaders of servers, in the order of the times.
+    pub(crate) claims: Vec<Claim>,
     /// What the nodes have printed, in the order of the times.
     pub(crate) printed: Vec<LogLine>,
     pub(crate) about: Metadata,
@@ -79,6 +86,8 @@ pub(crate) struct Metadata {
     pub(crate) has_defect: bool,
     /// Whether the workload has checks of its own, so that only the runner has verdicts.
     pub(crate) own_checks: bool,
+    /// Whether `messages.jsonl` has the traffic of the network.
+    has_traffic: bool,
     /// The time at which the run was stopped before its end.
     pub(crate) stopped_at: Option<String>,
     pub(crate) seed: Option<u64>,
@@ -157,15 +166,28 @@ impl Run {
         let is_of_run = path.file_stem().is_some_and(|stem| stem == "history");
         run.follow_runner(is_of_run, options);
 
-        // Only the diagram of some evidence needs the messages.
+        // Of other messages than traffic, only the diagram of a failure needs any.
         let has_evidence = |named: &NamedVerdict| {
             named.checked.verdict.is_violated() || !named.checked.anomalies.is_empty()
         };
-        if run.verdicts().iter().any(has_evidence)
+        let has_failed = run.verdicts().iter().any(has_evidence) || !run.about.failures.is_empty();
+        if (has_failed || run.about.has_traffic)
             && let Ok(bytes) = fs::read(path.with_file_name("messages.jsonl"))
         {
             run.messages = Some(valid_lines(&bytes));
         }
+        if is_of_run && run.has_unknown_protocol && run.clock.is_time {
+            run.find_serving_nodes();
+
+            // Nodes that report their roles themselves need no observer.
+            let is_report =
+                |event: &NodeEvent| event.node.is_some() && event.kind.has_name("leader");
+            if !run.events.iter().any(is_report) {
+                let claims = fs::read(path.with_file_name(CLAIMS_FILE)).unwrap_or_default();
+                run.add_claims(valid_lines(&claims));
+            }
+        }
+
         run.printed =
             valid_lines(&fs::read(path.with_file_name("stderr.jsonl")).unwrap_or_default());
 
@@ -173,6 +195,32 @@ impl Run {
         let text = |name| fs::read_to_string(path.with_file_name(name)).ok();
         run.scenario = text("shrunk.toml").or_else(|| text("scenario.toml"));
         Ok(run)
+    }
+
+    /// Replaces the node of each operation by the one that its client has really used.
+    fn find_serving_nodes(&mut self) {
+        let traffic = ClientTraffic::new(self.messages.as_deref().unwrap_or_default());
+        for RecordedOperation { invoke, completion, .. } in &mut self.operations {
+            if let (Some(session), Some(last)) = (invoke.session, completion) {
+                last.node = traffic.serving_node(session, invoke.time..=last.time, last.node);
+            }
+        }
+    }
+
+    /// Whether the messages are what servers and their clients have written to the network.
+    pub(crate) fn has_traffic(&self) -> bool {
+        self.about.has_traffic && self.messages.is_some() && self.clock.is_time
+    }
+
+    /// What was observed of the leaders of servers, in the order of the times.
+    pub fn claims(&self) -> &[Claim] {
+        &self.claims
+    }
+
+    /// Adds observations of leaders.
+    pub fn add_claims(&mut self, claims: impl IntoIterator<Item = Claim>) {
+        self.claims.extend(claims);
+        self.claims.sort_by_key(|claim| claim.time);
     }
 
     /// Makes the verdicts agree with `verdict.json`. `is_of_run` tells whether this is the history
@@ -263,6 +311,7 @@ impl Run {
             told: Vec::new(),
             history,
             messages: None,
+            claims: Vec::new(),
             printed: Vec::new(),
             about: Metadata::default(),
             has_unknown_protocol: false,
@@ -345,7 +394,8 @@ impl Run {
         let operations = self.operations.iter().map(|operation| operation.end);
         let events = self.events.iter().map(|event| self.clock.of_node(event));
         let nemesis = self.history.nemesis().iter().map(|event| self.clock.of(event.mark));
-        operations.chain(events).chain(nemesis).max().unwrap_or(0)
+        let claims = self.claims.last().map(|claim| claim.time);
+        operations.chain(events).chain(nemesis).chain(claims).max().unwrap_or(0)
     }
 }
 

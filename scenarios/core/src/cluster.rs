@@ -6,6 +6,7 @@ mod fault;
 pub mod messages;
 pub mod record;
 pub mod session;
+pub mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

@@ -8,9 +8,10 @@
 //! | `start_up.rs` | crashes in the first start |
 //! | `diagnosis.rs` | what a message says about hosts that do not start |
 //! | `faults.rs`, `roles.rs`, `records.rs` | faults, roles and logs |
-//! | `probe.rs`, `events.rs`, `fault_log.rs` | what is observed |
+//! | `probe.rs`, `claims.rs`, `events.rs`, `fault_log.rs` | what is observed |
 //! | `reach.rs` | the data that the faults of disks have missed |
 
+mod claims;
 mod diagnosis;
 mod events;
 mod fault_log;
@@ -38,6 +39,7 @@ use testbed::spec::system::Serves;
 use testbed::workload::Client;
 use tokio::time::sleep;
 
+use self::claims::Answers;
 use self::events::EventTail;
 use self::fault_log::FaultLog;
 use self::probe::Prober;
@@ -79,6 +81,7 @@ struct State {
     /// Events that were read, but not returned yet.
     events: Vec<NodeEvent>,
     roles: KnownRoles,
+    answers: Answers,
     missed: Missed,
     /// Hosts that a fault has killed, stopped, paused, or given a reason to exit.
     faulty: BTreeSet<Endpoint>,

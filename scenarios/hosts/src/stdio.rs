@@ -147,7 +147,8 @@ impl Backend for Stdio {
             return RealBackend::Plain.run_cluster(scenario, seed, cluster);
         }
 
-        let engine = Virtual { until: self.until, call_log: self.call_log.clone(), pcap: None };
+        let engine =
+            Virtual { until: self.until, call_log: self.call_log.clone(), ..Virtual::default() };
         engine.run_cluster(scenario, seed, cluster)
     }
 }

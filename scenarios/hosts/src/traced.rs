@@ -15,6 +15,7 @@
 //! | `driver.rs`, `shared.rs` | the tracer on the clock of the runtime |
 //! | `job.rs`, `view.rs` | a program's output; its environment, its user and its `/tmp` |
 //! | `socket.rs`, `waiters.rs` | the runner's own connections, for probes |
+//! | `wire.rs` | the traffic between the machines, for the page of a run |
 //! | `setup.rs`, `cache.rs` | `setup` ahead of the run, and the cache of its result |
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -39,6 +40,8 @@ mod socket;
 mod view;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod waiters;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod wire;
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
 mod run {
@@ -84,6 +87,8 @@ use crate::real::RealBackend;
 pub struct Virtual {
     /// The time since the start of the workload at which the run stops.
     pub until: Option<Duration>,
+    /// The time of the workload at which the run asks who leads, and then stops.
+    pub asks_leaders_at: Option<Duration>,
     /// The file that gets the traffic of the run, for Wireshark.
     pub pcap: Option<PathBuf>,
     /// The file that gets a line for each system call.
@@ -149,6 +154,10 @@ impl Backend for Virtual {
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
         self.run_cluster(scenario, seed, ServerCluster::new)
+    }
+
+    fn ask_leaders(&self, scenario: &Scenario, seed: u64, at: Duration) -> Option<RunResult> {
+        Some(Self { asks_leaders_at: Some(at), ..Self::default() }.run(scenario, seed))
     }
 
     fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {

@@ -11,12 +11,14 @@
 //! | `socket.rs`, `options.rs`, `status.rs` | a socket, and what a program sets and learns of it |
 //! | `connection.rs`, `mailbox.rs` | one end of a TCP connection; the queue of a UDP socket |
 //! | `host.rs`, `route.rs`, `packet.rs` | addresses and ports; when a packet arrives |
+//! | `journal.rs` | what was sent, and what became of it |
 //! | `table.rs` | the list of a host's sockets |
 //! | `storm.rs` | the limit on the rate of messages |
 
 mod connection;
 mod delivery;
 mod host;
+pub mod journal;
 mod mailbox;
 mod options;
 mod packet;
@@ -35,9 +37,10 @@ use std::mem;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use self::connection::{Connection, Context, Uplink};
+use self::connection::{Connection, Context, Uplink, Written};
 use self::host::Host;
 pub use self::host::{NETMASK, broadcast_address};
+use self::journal::{EntryId, Journal, Obstacle, Path};
 pub use self::mailbox::Received;
 pub use self::options::Options;
 pub use self::packet::{Body, MSS, Packet, Segment};
@@ -56,7 +59,8 @@ const LOOPBACK_LATENCY: Duration = Duration::from_micros(50);
 
 #[derive(Debug)]
 enum Event {
-    Arrival(Packet),
+    /// A packet, with its entry in the journal if it is not part of a stream.
+    Arrival(Packet, Option<EntryId>),
     Timer(SocketId),
 }
 
@@ -79,6 +83,7 @@ pub struct Network {
     is_reacting: bool,
     storms: StormDetector,
     flows: Flows<Ipv4Addr>,
+    journal: Journal,
     captured: Option<Vec<(Duration, Packet)>>,
 }
 
@@ -106,7 +111,7 @@ impl Network {
             self.now = self.now.max(time);
             self.version += 1;
             match event {
-                Event::Arrival(packet) => self.deliver(packet),
+                Event::Arrival(packet, entry) => self.deliver(packet, entry),
                 Event::Timer(id) => {
                     self.socket_mut(id).timer = None;
                     self.drive(id, Connection::on_timer);
@@ -166,6 +171,11 @@ impl Network {
         self.captured.as_mut().map(mem::take).unwrap_or_default()
     }
 
+    /// What the hosts have sent to each other.
+    pub fn journal(&mut self) -> &mut Journal {
+        &mut self.journal
+    }
+
     /// Runs one step of a socket's connection, and carries out its effects. Returns `None` if the
     /// socket has no connection.
     fn drive<T>(
@@ -187,7 +197,7 @@ impl Network {
         let mut context = Context::new(host.uptime(self.now), &socket.options, uplink);
         let was_closed = connection.is_closed();
         let result = step(connection, &mut context);
-        let Context { segments, wakes, .. } = context;
+        let Context { segments, wakes, written, received, .. } = context;
 
         // A socket has one event in the queue, for the earliest of its timers.
         let deadline = connection.deadline(&socket.options).and_then(|due| host.run_time(due));
@@ -208,6 +218,14 @@ impl Network {
         let is_garbage =
             connection.is_closed() && matches!(socket.owner, Owner::Nobody | Owner::Handshake(_));
 
+        if let Some(received) = received {
+            self.journal.on_received(received, self.now);
+        }
+        if let Some(written) = written.filter(|_| from != to) {
+            let path = Path { from, to, source: local, destination: peer };
+            self.note_write(path, written, segments.is_empty());
+        }
+
         for segment in segments {
             let body = Body::Tcp(segment);
             self.transmit(Packet { from, to, source: local, destination: peer, body });
@@ -219,6 +237,17 @@ impl Network {
             self.wake(id);
         }
         Some(result)
+    }
+
+    /// Adds a write to the journal. One that waits behind a lost segment makes no packet that could
+    /// meet the obstacle.
+    fn note_write(&mut self, path: Path, written: Written, is_waiting: bool) {
+        let entry = self.journal.add(path, written.content, Some(written.sequence), self.now);
+        if is_waiting && self.link(path.from, path.to).is_cut {
+            self.journal.hold_up(entry, Obstacle::Cut);
+        } else if is_waiting && !self.hosts[&path.to].is_running() {
+            self.journal.hold_up(entry, Obstacle::HostDown);
+        }
     }
 
     fn drive_all(&mut self, host: Ipv4Addr, step: fn(&mut Connection, &mut Context)) {
@@ -241,18 +270,25 @@ impl Network {
             self.record(&packet);
             if let Some(time) = self.route(packet.from, packet.to).loop_back(&packet, now + latency)
             {
-                self.events.schedule(time, Event::Arrival(packet));
+                self.events.schedule(time, Event::Arrival(packet, None));
             }
             return;
         }
 
         for part in self.route(packet.from, packet.to).split(packet, now) {
             self.record(&part);
-            let Some(arrivals) = self.route(part.from, part.to).send(&part, now) else { continue };
+            let entry = self.journal.add_packet(&part, now);
+
+            let route = self.route(part.from, part.to);
+            let Some(arrivals) = route.send(&part, now) else {
+                let obstacle = if route.link.is_cut { Obstacle::Cut } else { Obstacle::BadLink };
+                self.journal.on_loss(&part, entry, obstacle);
+                continue;
+            };
             if let Some(time) = arrivals.copy {
-                self.events.schedule(time, Event::Arrival(part.clone()));
+                self.events.schedule(time, Event::Arrival(part.clone(), entry));
             }
-            self.events.schedule(arrivals.original, Event::Arrival(part));
+            self.events.schedule(arrivals.original, Event::Arrival(part, entry));
         }
     }
 

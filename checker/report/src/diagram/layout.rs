@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Arrow, CHARACTER, Column, Diagram};
+use super::{Arrow, CHARACTER, Column, Diagram, label};
 use crate::{
-    drawing::{Anchor, Colour, Drawing, Line},
+    drawing::{Anchor, Colour, Drawing, LOST_AT, Line},
     nodes::NodeLane,
     run::Run,
 };
@@ -14,6 +14,8 @@ const LEFT: f64 = 86.0;
 const COLUMN: f64 = 168.0;
 const TOP: f64 = 40.0;
 const ROW: f64 = 19.0;
+/// Additional height of a lost message that says why.
+const FATE: f64 = 32.0;
 /// Additional height of a gap.
 const GAP: f64 = 28.0;
 /// Minimum time that is marked as a gap between the messages of programs.
@@ -102,6 +104,9 @@ impl<'r> Layout<'r> {
                 }
             }
             axis.push(Tick { time, y });
+            if arrows[arrow].fate.is_some() {
+                y += FATE;
+            }
         }
 
         Self { run, columns, arrows, places, axis, gaps }
@@ -172,9 +177,10 @@ impl<'r> Layout<'r> {
         let Some(lane) = lanes.iter().find(|lane| *column == Column::Node(lane.node)) else {
             return;
         };
-        for span in lane.writer.iter().filter(|span| span.shard == shard) {
+        for span in lane.writer.iter().filter(|span| span.shard == shard || lane.is_program) {
             let times = (self.y(span.from), self.y(span.to));
-            drawing.line(x, times, Line::Writer(span.epoch));
+            let colour = if span.epoch == 0 { lane.node } else { span.epoch };
+            drawing.line(x, times, Line::Writer(colour));
         }
         for (from, to) in &lane.down {
             drawing.line(x, (self.y(*from), self.y(*to)), Line::Down);
@@ -186,7 +192,7 @@ impl<'r> Layout<'r> {
         let to = self.x(&arrow.to);
         if arrow.from == arrow.to {
             drawing.dot((from, start - 6.0));
-            let note = fitted(&arrow.text, self.width() - from - 12.0);
+            let note = fitted(&label(&arrow.text), self.width() - from - 12.0);
             drawing.label((from + 12.0, start - 2.0), Anchor::Start, Colour::Muted, &note);
             return;
         }
@@ -205,7 +211,13 @@ impl<'r> Layout<'r> {
         } else {
             (Anchor::End, x - LEFT)
         };
-        drawing.label((x, start - 4.0), anchor, text_colour, &fitted(&arrow.text, room));
+        let shown = fitted(&label(&arrow.text), room);
+        drawing.shortened_label((x, start - 4.0), anchor, text_colour, &shown, &arrow.text);
+
+        if let Some(fate) = &arrow.fate {
+            let cross = (tail + (tip - tail) * LOST_AT).round();
+            drawing.label((cross, end + 12.0), Anchor::Middle, Colour::Violated, fate);
+        }
     }
 
     /// Times on the left, as far as there is room.

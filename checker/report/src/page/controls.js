@@ -120,7 +120,10 @@ function textAt(x, y) {
     const near = node.events.filter(([time]) => Math.abs(time - at) <= tolerance);
     const events = near.slice(0, 4).map(([time, text]) => `${timeText(time)}  ${text}`);
     const writerText = (span) => `writer of shard ${span.shard} in epoch ${span.epoch}`;
-    const roles = node.writer.filter(isIn).map(node.is_program ? leaderText : writerText);
+    const answers = node.answers.filter(({ time }) => Math.abs(time - at) <= 2 * tolerance);
+    const roles = node.answers.length
+      ? answers.slice(0, 4).map(answerText)
+      : node.writer.filter(isIn).map(node.is_program ? leaderText : writerText);
     const isDown = node.down.some(([from, to]) => isIn({ from, to }));
     const states = isDown ? [...roles, "down or paused"] : roles;
     return [`n${node.node} at ${timeText(at)}`, ...states, ...events].join("\n");

@@ -9,7 +9,10 @@
   const drawn = document.getElementById("log-rows");
   const originFilter = document.getElementById("log-origin");
   const textFilter = document.getElementById("log-text");
-  const countLines = (some) => some.filter((row) => !row.mark).length;
+  const messageFilter = document.getElementById("log-messages");
+  const isMessage = (row) => row.mark === "message" || row.mark === "lost";
+  const isLandmark = (row) => row.mark && !isMessage(row);
+  const countLines = (some) => some.filter((row) => !isLandmark(row)).length;
 
   let shown = rows;
   let firstDrawn = null;
@@ -54,9 +57,10 @@
       !words.length || words.some((word) => row.text.toLowerCase().includes(word));
     const hasOrigin = (row) =>
       !originFilter.value || `${row.origin} `.startsWith(`${originFilter.value} `);
-    shown = rows.filter((row) => row.mark || (hasOrigin(row) && hasText(row)));
+    const listed = messageFilter?.checked ? rows : rows.filter((row) => !isMessage(row));
+    shown = listed.filter((row) => isLandmark(row) || (hasOrigin(row) && hasText(row)));
 
-    const count = `${countLines(shown)} of ${countLines(rows)} lines`;
+    const count = `${countLines(shown)} of ${countLines(listed)} lines`;
     document.getElementById("log-count").textContent = count;
     drawn.parentElement.style.height = `${shown.length * ROW_HEIGHT}px`;
     drawn.replaceChildren();
@@ -66,6 +70,7 @@
 
   list.addEventListener("scroll", draw);
   originFilter.addEventListener("input", filter);
+  messageFilter?.addEventListener("input", filter);
   textFilter.addEventListener("input", filter);
   addEventListener("timeline-moved", ({ detail: time }) => {
     if (!isMovingTimeline) scrollToTime(time);

@@ -3,7 +3,11 @@
 const lanesCanvas = document.getElementById("lanes");
 const AXIS_HEIGHT = 24;
 const FAULT_HEIGHT = 18;
-const NODE_HEIGHT = 24;
+const ROLE_HEIGHT = 24;
+// Below its roles, a node whose protocol is unknown has the operations that it has served.
+const SERVED_HEIGHT = run.nodes.some((node) => node.is_program) ? 10 : 0;
+const NODE_HEIGHT = ROLE_HEIGHT + SERVED_HEIGHT;
+const OVERLAP_HEIGHT = run.overlaps.length ? 20 : 0;
 const CLIENT_HEIGHT = run.clients.length <= 16 ? 24 : run.clients.length <= 40 ? 16 : 10;
 const LANE_GAP = 8;
 
@@ -15,7 +19,8 @@ for (const fault of run.faults) {
   faultRows[row] = Math.max(fault.to, fault.from + run.end / 12);
   fault.row = row;
 }
-const NODES_TOP = AXIS_HEIGHT + faultRows.length * FAULT_HEIGHT + (run.faults.length ? 4 : 0);
+const FAULTS_HEIGHT = faultRows.length * FAULT_HEIGHT + (run.faults.length ? 4 : 0);
+const NODES_TOP = AXIS_HEIGHT + FAULTS_HEIGHT + OVERLAP_HEIGHT;
 const CLIENTS_TOP = NODES_TOP + run.nodes.length * NODE_HEIGHT + (run.nodes.length ? LANE_GAP : 0);
 const TIMELINE_HEIGHT = CLIENTS_TOP + run.clients.length * CLIENT_HEIGHT + LANE_GAP;
 
@@ -39,6 +44,8 @@ function drawTimeline() {
   drawTimes(context, width, AXIS_HEIGHT / 2);
   drawFaultNames(context, width);
   run.nodes.forEach((node, lane) => drawNode(context, width, node, NODES_TOP + lane * NODE_HEIGHT));
+  if (SERVED_HEIGHT) drawServed(context, width);
+  drawOverlaps(context, width);
   const visible = drawOperations(context, width);
   drawSelection(context, width);
   drawMarks(context, width);
@@ -76,27 +83,39 @@ function leaderText(span) {
 }
 
 function drawNode(context, width, node, top) {
-  const middle = top + NODE_HEIGHT / 2;
+  const middle = top + ROLE_HEIGHT / 2;
   context.fillStyle = colours.line;
   context.fillRect(GUTTER, middle - 1, width - GUTTER, 2);
 
   drawRoles(context, width, node, top);
   drawDowntimes(context, width, node, top);
+  drawAnswers(context, width, node, middle);
   drawNodeEvents(context, width, node, top);
 }
 
+// Without epochs, each node has a colour of its own.
+function roleColour(node, epoch) {
+  return colours[`epoch-${((Math.max(1, epoch || node.node) - 1) % 5) + 1}`];
+}
+
 function drawRoles(context, width, node, top) {
+  const isSampled = node.answers.length > 0;
   for (const span of node.writer) {
-    const end = span.to === run.end ? END : span.to;
+    const end = span.to === run.end && !isSampled ? END : span.to;
     const { left, right } = extentOf(span.from, end, width);
     if (right < left) continue;
-    context.fillStyle = colours[`epoch-${((Math.max(1, span.epoch) - 1) % 5) + 1}`];
-    context.fillRect(left, top + 4, Math.max(2, right - left), NODE_HEIGHT - 8);
+    context.fillStyle = roleColour(node, span.epoch);
+    context.globalAlpha = isSampled ? 0.4 : 1;
+    context.fillRect(left, top + 4, Math.max(2, right - left), ROLE_HEIGHT - 8);
+    context.globalAlpha = 1;
 
-    context.fillStyle = colours.background;
+    // A name has room up to the next answer.
+    const next = node.answers.find(({ time }) => xOf(time, width) > left + 4);
+    const free = Math.min(right, next ? xOf(next.time, width) - 8 : right) - left - 12;
+    context.fillStyle = isSampled ? colours.text : colours.background;
     const role = node.is_program ? leaderText(span) : `writer, epoch ${span.epoch}`;
-    const x = left + (hasMark(span.from, node.node) ? 13 : 5);
-    context.fillText(fitted(context, role, right - left - 12), x, top + NODE_HEIGHT / 2 + 0.5);
+    const x = left + (isSampled || hasMark(span.from, node.node) ? 13 : 5);
+    context.fillText(fitted(context, role, free), x, top + ROLE_HEIGHT / 2 + 0.5);
   }
 }
 
@@ -110,13 +129,13 @@ function drawDowntimes(context, width, node, top) {
 
     context.save();
     context.beginPath();
-    context.rect(left, top + 2, right - left, NODE_HEIGHT - 4);
+    context.rect(left, top + 2, right - left, ROLE_HEIGHT - 4);
     context.stroke();
     context.clip();
     context.beginPath();
-    for (let x = left - NODE_HEIGHT; x < right; x += 6) {
-      context.moveTo(x, top + NODE_HEIGHT);
-      context.lineTo(x + NODE_HEIGHT, top);
+    for (let x = left - ROLE_HEIGHT; x < right; x += 6) {
+      context.moveTo(x, top + ROLE_HEIGHT);
+      context.lineTo(x + ROLE_HEIGHT, top);
     }
     context.stroke();
     context.restore();
@@ -131,7 +150,7 @@ function drawNodeEvents(context, width, node, top) {
     if (x < GUTTER || x > width || x - last < 3) continue;
     last = x;
     context.beginPath();
-    context.arc(x, top + NODE_HEIGHT - 4, 2, 0, 7);
+    context.arc(x, top + ROLE_HEIGHT - 4, 2, 0, 7);
     context.fill();
   }
 }
@@ -253,7 +272,7 @@ function drawMarks(context, width) {
       outline(context, width, operation, colour);
       y = clientTop(operations.client[operation]) + CLIENT_HEIGHT / 2;
     } else if (lane >= 0) {
-      y = NODES_TOP + (lane + 0.5) * NODE_HEIGHT;
+      y = NODES_TOP + lane * NODE_HEIGHT + ROLE_HEIGHT / 2;
     }
 
     let x = xOf(step.to, width) + (operation === null ? 0 : 9);
@@ -280,7 +299,7 @@ function drawNames(context) {
   run.nodes.forEach((node, lane) => {
     const shard = node.shard === null ? "" : ` shard ${node.shard}`;
     const name = fitted(context, `n${node.node}${shard}`, GUTTER - 10);
-    context.fillText(name, 8, NODES_TOP + (lane + 0.5) * NODE_HEIGHT);
+    context.fillText(name, 8, NODES_TOP + lane * NODE_HEIGHT + ROLE_HEIGHT / 2);
   });
 
   // Narrow lanes have no room for a name each.

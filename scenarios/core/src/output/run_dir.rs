@@ -5,6 +5,8 @@
 //! never see a partial one. It always describes the latest run of its seed: if a later run is not
 //! kept, the directory is removed.
 
+mod leaders;
+
 use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -13,12 +15,13 @@ use checker::text::quoted;
 use checker::{Event, EventKind, ModelName, Options};
 use serde::Serialize;
 
-use crate::cluster::messages;
+use crate::cluster::{messages, wire};
 use crate::error::Error;
 use crate::name::Name;
 use crate::run::redaction::Redaction;
+use crate::run::backend::Backend;
 use crate::run::repeat;
-use crate::run::result::{RunResult, SeedReport};
+use crate::run::result::{Claim, RunResult, SeedReport};
 use crate::spec::scenario::{Scenario, Transport};
 use crate::spec::system::text;
 use crate::units::HumanDuration;
@@ -113,6 +116,29 @@ pub fn write(
         return Err(unwritable(source));
     }
     Ok(dir)
+}
+
+/// Prepares the page of the run in `dir`: if only a probe can tell who led, asks it in a few
+/// replays, and adds the answers to the files.
+///
+/// # Errors
+/// If the history cannot be read, a file cannot be written, or the user interrupts.
+pub fn ask_for_leaders(
+    backend: &dyn Backend,
+    dir: &Path,
+    scenario: &Scenario,
+    seed: u64,
+) -> Result<(), Error> {
+    let claims: Vec<Claim> = repeat::lines(&dir.join(::report::CLAIMS_FILE));
+    if backend.is_real_time() || !claims.iter().any(|claim| claim.source.is_answer()) {
+        return Ok(());
+    }
+
+    let history = dir.join("history.jsonl");
+    let mut run =
+        ::report::Run::read(&history, None, &Default::default(), &checker_options(scenario))
+            .map_err(|error| Error::NoPage { error })?;
+    leaders::ask(backend, scenario, seed, dir, &mut run)
 }
 
 /// Writes the page of a run into its directory, from the files there. Returns its path.
@@ -235,12 +261,23 @@ fn write_records(dir: &Path, scenario: &Scenario, result: &RunResult) -> io::Res
         write_lines(&dir.join("stderr.jsonl"), &result.printed)?;
     }
 
+    let claims = leaders::claims(scenario, result);
+    if !claims.is_empty() {
+        write_lines(&dir.join(::report::CLAIMS_FILE), &claims)?;
+    }
+
+    let path = dir.join("messages.jsonl");
+    if keeps_traffic(result) {
+        let mut messages = result.wire.messages();
+        wire::rename_clients(&mut messages, &result.history, scenario.sessions());
+        return write_lines(&path, &messages);
+    }
+
     // An empty file says that none was sent, which only a router can know.
     if result.messages.is_empty() && scenario.profile().transport != Transport::Routed {
         return Ok(());
     }
 
-    let path = dir.join("messages.jsonl");
     match &scenario.variant().events {
         // Nodes that record their own messages know only one end of each.
         Some(events) => {
@@ -248,6 +285,11 @@ fn write_records(dir: &Path, scenario: &Scenario, result: &RunResult) -> io::Res
         }
         None => write_lines(&path, &result.messages),
     }
+}
+
+/// Whether the messages of a run are its traffic. What nodes record themselves says more.
+fn keeps_traffic(result: &RunResult) -> bool {
+    result.messages.is_empty() && !result.wire.0.is_empty()
 }
 
 /// Writes each item as one line of JSON.
@@ -275,6 +317,9 @@ struct VerdictFile<'a> {
     /// Whether the workload has checks of its own, which the checker cannot repeat.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     own_checks: bool,
+    /// Whether `messages.jsonl` has the traffic of the network.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_traffic: bool,
     /// The time at which `replay --until` has stopped the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped_at: Option<String>,
@@ -364,6 +409,7 @@ impl<'a> VerdictFile<'a> {
             inconclusive: !scenario.profile().checks_node_state && !report.failures.is_empty(),
             has_defect: report.failures.iter().any(|failure| !failure.is_vacuous()),
             own_checks: !scenario.workload.kind.fits_the_checker(),
+            has_traffic: keeps_traffic(result),
             stopped_at: result.stopped_at.map(|time| HumanDuration(time).to_string()),
             seed: report.seed,
             ok_reads: report.ok_reads,

@@ -4,6 +4,8 @@
 //! removes it. The crate `hosts` has the backends of real programs.
 //! The simulator of our store is a backend in the crate `sim`.
 
+use std::time::Duration;
+
 use crate::run::result::RunResult;
 use crate::spec::scenario::{Capability, Scenario};
 
@@ -40,6 +42,12 @@ pub trait Backend: Send + Sync {
     /// Each call runs on a new thread, and must create its own runtime. Unless the backend uses
     /// real time, the same scenario and seed give the same result.
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult;
+
+    /// Replays a run up to a time of its workload, runs the probe of the role `leader`, and stops.
+    /// The answers are among the result's claims. `None` if the backend cannot do that.
+    fn ask_leaders(&self, _scenario: &Scenario, _seed: u64, _at: Duration) -> Option<RunResult> {
+        None
+    }
 
     /// Like [`run`](Self::run), for a run that the user has not asked for. Flags that look into a
     /// run do not apply.

@@ -175,6 +175,13 @@ fn difference(
     ))
 }
 
+/// Whether two histories are the same before a time in nanoseconds.
+pub(crate) fn is_same_before(time: u64, first: &[Event], second: &[Event]) -> bool {
+    let early =
+        |history| observations(history, &[]).into_iter().take_while(|seen| seen.time < time);
+    early(first).eq(early(second))
+}
+
 /// Where a second run differs from the first, if it does.
 #[must_use]
 pub fn divergence(first: &RunResult, second: &RunResult) -> Option<String> {

@@ -7,11 +7,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use checker::{Event, Gap, NodeEvent, Verdict};
+pub use report::{Claim, ClaimSource};
 use serde::Serialize;
 
 pub use self::failure::Failure;
 use crate::cluster::calls::Calls;
 use crate::cluster::messages::{LogLine, Message};
+use crate::cluster::wire::Wire;
 use crate::run::assertions::Assertions;
 use crate::run::cost::CallCounts;
 use crate::run::statistics::Statistics;
@@ -26,6 +28,10 @@ pub struct RunResult {
     pub events: Vec<NodeEvent>,
     /// Messages between the nodes; empty if the backend does not record them.
     pub messages: Vec<Message>,
+    /// Of servers in virtual time: the traffic between their machines.
+    pub wire: Wire,
+    /// Of servers: the answers to the probe of the role `leader`, and the ends of processes.
+    pub claims: Vec<Claim>,
     /// For stdio nodes: their lines on stderr.
     pub printed: Vec<LogLine>,
     /// Of programs in virtual time: what the nodes have sent, written and logged.

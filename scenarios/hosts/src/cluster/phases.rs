@@ -11,7 +11,7 @@ use checker::{EventKind, NodeEvent, NodeEventKind};
 use futures::future::join_all;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{ClaimSource, Failure, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::spec::system::{Probe, Role, Serves, Template};
 use tokio::sync::Mutex;
@@ -90,6 +90,9 @@ pub(crate) trait Phases {
     /// the workload begins, and ends the run early if it completes.
     async fn run(self: &Arc<Self>, setup: Setup, stop: impl Future<Output = ()>) -> RunResult;
 
+    /// Runs the probe of the role `leader`, as the last act of a replay.
+    async fn ask_leaders(&self) {}
+
     /// Completes the result of a run whose tasks have ended, with the logs and the data.
     fn complete(&self, result: &mut RunResult);
 }
@@ -103,6 +106,7 @@ impl Phases for ServerCluster {
 
         let scenario = self.layout().scenario().clone();
         let mut run = Run::begin_with_clients(scenario, self.clone(), self.layout().seed()).await;
+        self.state().answers.begin();
         let phases = async {
             run.workload(self.clone()).await;
             run.final_checks(&**self).await;
@@ -112,6 +116,7 @@ impl Phases for ServerCluster {
             () = stop => return run.stop(self.messages()),
             failure = self.broken() => Some(failure),
             () = phases => None,
+            () = self.poll_leaders() => None,
         };
 
         // A broken process ends the run immediately. All else would follow from it.
@@ -126,7 +131,12 @@ impl Phases for ServerCluster {
         run.finish(exited, self.messages())
     }
 
+    async fn ask_leaders(&self) {
+        self.ask_all(ClaimSource::Replay).await;
+    }
+
     fn complete(&self, result: &mut RunResult) {
+        result.claims.append(&mut self.state().answers.claims);
         result.artifacts = self.artifacts();
         result.restarted = self.describe_restarted();
         self.complete_without_logs(result);

@@ -89,7 +89,7 @@ impl Prober<'_> {
     }
 
     /// Runs a probe once for a host. `more` has further placeholders of a command.
-    async fn ask(
+    pub(super) async fn ask(
         self,
         probe: &Probe,
         more: &[(&str, String)],
@@ -129,11 +129,13 @@ impl Prober<'_> {
     ///
     /// After the first success, the others get some more time, since they may have the role, too.
     /// Until then, those that have answered are asked again: one of them may win an election.
+    /// `note` gets each answer when it comes.
     pub(super) async fn until_clear(
         self,
         probe: &Probe,
         hosts: Vec<Endpoint>,
         timeout: Duration,
+        note: impl Fn(Endpoint, &Output),
     ) -> Vec<(Endpoint, Output)> {
         let ask = |host, pause| async move {
             sleep(pause).await;
@@ -152,6 +154,7 @@ impl Prober<'_> {
                 None => asked.next().await,
             };
             let Some((host, output, took)) = answer else { break };
+            note(host, &output);
 
             if output.is_ok() {
                 clear_at.get_or_insert(Instant::now() + took.max(STRAGGLER_TIMEOUT));

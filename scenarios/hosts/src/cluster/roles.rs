@@ -7,6 +7,7 @@ use checker::NodeEventKind;
 use checker::node_events::{Configuration, Transition};
 use checker::text::shortened;
 use testbed::cluster::{Cluster as _, Endpoint, Roles, Shard};
+use testbed::run::result::ClaimSource;
 use testbed::spec::scenario::Target;
 use testbed::spec::system::{Probe, Role};
 use tokio::time::sleep;
@@ -189,7 +190,12 @@ impl ServerCluster {
         // With `sharding`, all nodes are one group, and any of them may have the role.
         let members: Vec<Endpoint> = self.layout.members(group.unwrap_or(0)).collect();
         let hosts = self.hosts_to_ask(probe, &members).await;
-        let outputs = self.prober().until_clear(probe, hosts, ROLE_TIMEOUT).await;
+        let note = |host, output: &Output| {
+            if name == "leader" {
+                self.note_answer(host, output, ClaimSource::Probe);
+            }
+        };
+        let outputs = self.prober().until_clear(probe, hosts, ROLE_TIMEOUT, note).await;
 
         let mut holders = BTreeSet::new();
         for (host, output) in outputs.iter().filter(|(_, output)| output.is_ok()) {
@@ -219,7 +225,7 @@ impl ServerCluster {
     }
 
     /// The hosts for the probe of a role, without the nodes that a fault keeps from replying.
-    async fn hosts_to_ask(&self, probe: &Probe, members: &[Endpoint]) -> Vec<Endpoint> {
+    pub(super) async fn hosts_to_ask(&self, probe: &Probe, members: &[Endpoint]) -> Vec<Endpoint> {
         let started = self.call(|hosts| hosts.states()).await;
         let state = self.state();
         let is_responsive = |host: &Endpoint| {
@@ -236,7 +242,7 @@ impl ServerCluster {
     }
 
     /// Whether a word of a text is the name, the id or the address of a node.
-    fn is_named(&self, node: Endpoint, text: &str) -> bool {
+    pub(super) fn is_named(&self, node: Endpoint, text: &str) -> bool {
         let id = node.node().unwrap_or(0);
         let names = [node.to_string(), id.to_string(), self.layout.ip(node).to_string()];
         text.split_whitespace().any(|word| names.iter().any(|name| name == word))

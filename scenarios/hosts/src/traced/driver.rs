@@ -12,16 +12,19 @@ use std::time::Duration;
 
 use checker::text::{seconds, shortened};
 use testbed::cluster::messages::LogLine;
+use testbed::cluster::wire::Wire;
 use testbed::interrupt;
 use testbed::problem::listed;
-use testbed::run::result::Failure;
+use testbed::run::result::{Claim, ClaimSource, Failure};
 use testbed::units::nanoseconds;
 use tracer::{Command, Error, LoopKind, Streams, TraceeError, TraceeId, Tracer};
 
 use super::job::Job;
 use super::waiters::SocketWaiters;
+use super::wire::{self, Author};
 use crate::host::excerpt::last_lines_of;
 use crate::host::launch::Purpose;
+use crate::host::layout::Layout;
 use crate::host::printed::Lines;
 use crate::host::progress::Progress;
 use crate::host::relay::{End, Output, Relay};
@@ -60,6 +63,10 @@ pub(super) struct Driver {
     /// Whether time has stopped for good.
     is_over: bool,
     printed: Lines,
+    /// All servers and clients that have ever run, by their numbers in the journal of the network.
+    authors: BTreeMap<u64, Author>,
+    /// The ends of servers since the workload began. No log tells that these no longer lead.
+    pub(super) exits: Vec<Claim>,
     progress: Arc<Progress>,
 }
 
@@ -79,6 +86,8 @@ impl Driver {
             failure: None,
             is_over: false,
             printed: Lines::default(),
+            authors: BTreeMap::new(),
+            exits: Vec::new(),
             progress,
         }
     }
@@ -117,6 +126,11 @@ impl Driver {
         for (&program, job) in self.jobs.iter_mut().filter(|(_, job)| job.relayed_node().is_none())
         {
             job.collect(&mut self.tracer, program, self.now, &mut self.printed);
+        }
+        for &program in self.tracer.active() {
+            if self.tracer.status(program).is_some() {
+                self.exits.extend(self.exit_of(program));
+            }
         }
 
         match next {
@@ -219,6 +233,7 @@ impl Driver {
             other => io::Error::other(format!("it {other}")),
         })?;
         self.relayed.extend(job.relayed_node().map(|node| (node, program)));
+        self.authors.extend(Author::of(&job.purpose).map(|author| (program.author(), author)));
         self.jobs.insert(program, job);
         Ok(program)
     }
@@ -229,6 +244,7 @@ impl Driver {
             self.probe_calls += self.tracer.calls_of(program);
         }
 
+        self.exits.extend(self.exit_of(program));
         self.change().remove(program);
         self.relayed.retain(|_, other| *other != program);
         if let Some(mut job) = self.jobs.remove(&program) {
@@ -263,6 +279,20 @@ impl Driver {
             line.time = line.time.saturating_sub(origin);
         }
         lines
+    }
+
+    /// The claim that the end of a program stands for, if it is the server of a node.
+    fn exit_of(&self, program: TraceeId) -> Option<Claim> {
+        let node = self.jobs.get(&program).filter(|job| job.is_server())?.host.node()?;
+        Some(Claim::new(nanoseconds(self.now - self.origin?), node, false, ClaimSource::Exit))
+    }
+
+    /// Takes the traffic since the start of the workload. Nodes with a relay have no network.
+    pub(super) fn take_wire(&mut self, layout: &Layout) -> Wire {
+        let Some(origin) = self.origin.filter(|_| self.relay.is_none()) else {
+            return Wire::default();
+        };
+        wire::collect(self.tracer.network().journal().take(), &self.authors, layout, origin)
     }
 
     /// The present time, for a message.

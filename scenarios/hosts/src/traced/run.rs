@@ -80,7 +80,14 @@ async fn run_cluster<C: Phases>(
         // The clocks must not be behind the files of a setup that has run ahead.
         sleep(done.as_ref().map_or(Duration::ZERO, |done| done.took)).await;
         let setup = done.as_ref().map_or(Setup::Due, setup::SetupResult::rest);
-        cluster.run(setup, time_workload(&machines, backend.until)).await
+        let stop = async {
+            tokio::select! {
+                biased;
+                () = time_workload(&machines, backend.until) => {}
+                () = ask_leaders(&*cluster, backend.asks_leaders_at) => {}
+            }
+        };
+        cluster.run(setup, stop).await
     };
     let mut result = machines.driver.drive(phases).await.unwrap_or_else(RunResult::failed);
 
@@ -112,6 +119,13 @@ async fn time_workload(machines: &Machines, until: Option<Duration>) {
     }
 }
 
+/// Asks who leads after some time. Without a time, it never ends.
+async fn ask_leaders(cluster: &impl Phases, after: Option<Duration>) {
+    let Some(after) = after else { return std::future::pending().await };
+    sleep(after).await;
+    cluster.ask_leaders().await;
+}
+
 /// Adds to a result what the tracer has recorded.
 fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, result: &mut RunResult) {
     let mut driver = machines.driver.get();
@@ -122,6 +136,8 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.cost = CallCounts { all: driver.tracer.calls(), of_probes: driver.probe_calls };
     result.calls = machines.points.take_calls();
     result.printed = driver.take_printed();
+    result.claims.append(&mut driver.exits);
+    result.wire = driver.take_wire(machines.layout());
 
     if let (Some(path), Err(error)) = (&backend.call_log, driver.tracer.flush_log()) {
         result.failures.push(Failure::Broken { what: unusable(path)(error).to_string() });

@@ -59,7 +59,12 @@ pub(in crate::cli) fn in_virtual_time(
     let call_log = inspection.calls.clone();
     if selection.program.bin.is_none() {
         Virtual::probe()?;
-        return Ok(Box::new(Virtual { until, call_log, pcap: inspection.pcap.clone() }));
+        return Ok(Box::new(Virtual {
+            until,
+            call_log,
+            pcap: inspection.pcap.clone(),
+            ..Virtual::default()
+        }));
     }
 
     if inspection.pcap.is_some() {

@@ -13,12 +13,14 @@ mod pacing;
 mod timers;
 
 use std::net::Shutdown;
+use std::ops::Range;
 use std::time::Duration;
 
 use self::incoming::Incoming;
 use self::outgoing::Outgoing;
 pub(super) use self::pacing::Uplink;
 use self::timers::Timers;
+use super::journal::Content;
 use super::options::Options;
 use super::packet::Segment;
 use super::status::{Readiness, SocketError, Status, TcpState, bits_if};
@@ -33,11 +35,28 @@ pub(super) struct Context<'a> {
     pub(super) segments: Vec<Segment>,
     /// Whether to wake the threads that wait for the socket.
     pub(super) wakes: bool,
+    /// For the journal: what the program has sent, and the sequence numbers that it can now read.
+    pub(super) written: Option<Written>,
+    pub(super) received: Option<Range<u64>>,
+}
+
+/// A part of the outgoing stream that one call has added.
+pub(super) struct Written {
+    pub(super) content: Content,
+    pub(super) sequence: Range<u64>,
 }
 
 impl<'a> Context<'a> {
     pub(super) fn new(now: Duration, options: &'a Options, uplink: Uplink) -> Self {
-        Self { now, options, uplink, segments: Vec::new(), wakes: false }
+        Self {
+            now,
+            options,
+            uplink,
+            segments: Vec::new(),
+            wakes: false,
+            written: None,
+            received: None,
+        }
     }
 }
 
@@ -70,7 +89,13 @@ impl Connection {
 
     /// Sends the SYN.
     pub(super) fn connect(&mut self, context: &mut Context) {
-        self.emit(self.outgoing.syn(), context);
+        let syn = self.outgoing.syn();
+        if self.state == TcpState::SynSent {
+            let sequence = syn.sequence..syn.end();
+            context.written = Some(Written { content: Content::Connect, sequence });
+        }
+
+        self.emit(syn, context);
         self.expect_ack(context);
     }
 
@@ -96,7 +121,10 @@ impl Connection {
             return Err(SocketError::WouldBlock);
         }
 
-        self.outgoing.push(&bytes[..length]);
+        let sequence = self.outgoing.push(&bytes[..length]);
+        if length > 0 {
+            context.written = Some(Written { content: Content::of(&bytes[..length]), sequence });
+        }
         self.flush(context);
         Ok(length)
     }

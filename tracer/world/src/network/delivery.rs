@@ -2,19 +2,21 @@
 
 use super::Network;
 use super::connection::Connection;
+use super::journal::{EntryId, Obstacle};
 use super::mailbox::Received;
 use super::packet::{Body, Packet, Segment};
 use super::socket::{Family, Listener, Owner, Socket, SocketId, State};
 use super::status::{SocketError, TcpState};
 
 impl Network {
-    pub(super) fn deliver(&mut self, packet: Packet) {
+    pub(super) fn deliver(&mut self, packet: Packet, entry: Option<EntryId>) {
         if let Body::Udp(bytes) = &packet.body {
             self.route(packet.from, packet.to).on_datagram_arrival(bytes.len());
         }
         if !self.hosts[&packet.to].is_running() {
-            return;
+            return self.journal.on_loss(&packet, entry, Obstacle::HostDown);
         }
+        self.journal.on_arrival(&packet, entry, self.now);
 
         match &packet.body {
             Body::Tcp(segment) => self.deliver_segment(&packet, segment),

@@ -3,6 +3,7 @@
 mod bandwidth;
 mod calls;
 mod datagrams;
+mod fates;
 mod recovery;
 
 use std::net::{Shutdown, SocketAddr};

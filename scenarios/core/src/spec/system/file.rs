@@ -83,6 +83,8 @@ pub struct Description {
     /// Targets of faults.
     #[serde(default)]
     pub roles: OrderedTable<Role>,
+    /// The lines in which a node logs that it leads, for the page of a run.
+    pub leader_log: Option<LeaderLog>,
     /// Events at which a fault can start, by their text in `when`.
     #[serde(default)]
     pub triggers: OrderedTable<TriggerRule>,
@@ -95,6 +97,16 @@ pub struct Description {
     pub client: Spanned<Client>,
     /// Containers instead of the processes.
     pub docker: Option<Docker>,
+}
+
+/// `[leader_log]`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LeaderLog {
+    /// From a line that matches, the node claims to lead. The first group may capture the term.
+    pub leads: Pattern,
+    /// From a line that matches, it no longer does.
+    pub follows: Pattern,
 }
 
 /// `[install]`.

@@ -31,6 +31,11 @@ impl Incoming {
         self.buffer.len()
     }
 
+    /// The sequence number up to which all has arrived.
+    pub(super) fn received_until(&self) -> u64 {
+        self.next
+    }
+
     /// Whether the FIN has arrived, and everything before it.
     pub(super) fn has_ended(&self) -> bool {
         self.fin.is_some_and(|fin| fin < self.next)

@@ -125,6 +125,7 @@ impl Connection {
             if self.is_read_shut && self.is_write_shut() {
                 return self.abort(context);
             }
+            context.received = Some(segment.sequence..self.incoming.received_until());
             context.wakes = true;
         }
 

@@ -1,5 +1,7 @@
 //! The stream that one end sends: what is written, in flight, and acknowledged.
 
+use std::ops::Range;
+
 use super::buffer::Buffer;
 use crate::network::packet::Segment;
 
@@ -37,8 +39,11 @@ impl Outgoing {
         }
     }
 
-    pub(super) fn push(&mut self, bytes: &[u8]) {
+    /// Appends bytes, and returns their sequence numbers.
+    pub(super) fn push(&mut self, bytes: &[u8]) -> Range<u64> {
+        let start = self.bytes_end();
         self.buffer.push(bytes);
+        start..self.bytes_end()
     }
 
     pub(super) fn finish(&mut self) {
