@@ -121,7 +121,7 @@ impl Test {
 
         let reports = run_all(&*backend, &batches, &config, &|_, _| {})?;
         let mut summary = Summary::new(&batches, &reports, &config.again);
-        write_pages(&config, &batches, &summary)?;
+        write_pages(&*backend, &config, &batches, &summary)?;
 
         // The command line does not know a workload that is written in Rust.
         if sut.workload.is_some() {

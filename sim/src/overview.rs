@@ -89,7 +89,7 @@ fn run(all: &[Batch], options: &RunnerConfig, backend: &dyn Backend) -> Result<O
                 example = lost.and_then(|report| lost_write(backend, &batch.scenario, report.seed));
             }
         }
-        write_pages(options, batches, &summary)?;
+        write_pages(backend, options, batches, &summary)?;
 
         total.outcome = total.outcome.max(summary.outcome);
         total.batches.extend(summary.batches);

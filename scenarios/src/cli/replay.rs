@@ -13,6 +13,7 @@ use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::summary::Outcome;
 use testbed::output::timeline::{self, Focus};
+use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_seed};
@@ -96,7 +97,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     let out = if record.has_diverged() { out.join("diverged") } else { out };
     replayed
         .print(&record)
-        .and_then(|()| replayed.save(&out))
+        .and_then(|()| replayed.save(backend, &out))
         .inspect_err(|_| result.discard_data())?;
 
     // The timeline has shown the reason.
@@ -132,7 +133,7 @@ impl ReplayResult<'_> {
     }
 
     /// Saves the run if the flags ask for it, and prints where its files are.
-    fn save(&self, out: &Path) -> Result<(), Error> {
+    fn save(&self, backend: &dyn Backend, out: &Path) -> Result<(), Error> {
         let Self { flags, scenario, report, result } = *self;
         let Inspection { until, pcap, calls } = &flags.inspection;
         let print_path =
@@ -165,6 +166,7 @@ impl ReplayResult<'_> {
             print_path("Logs", &dir.join("logs"));
         }
         if flags.report {
+            run_dir::ask_for_leaders(backend, &dir, scenario, report.seed)?;
             print_path("Page", &run_dir::write_page(&out, scenario, report.seed)?);
         }
         Ok(())

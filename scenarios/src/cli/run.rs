@@ -173,7 +173,7 @@ fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
     }
 
     let cases = test_cases(&summary, &left_out);
-    let first = write_pages(&config, &batches, &summary)?;
+    let first = write_pages(backend, &config, &batches, &summary)?;
     matrix.rows.extend(left_out);
     let index = matrix.write(&root)?;
     flags.run.junit.write(&cases)?;
@@ -313,6 +313,7 @@ fn brief_result(report: &SeedReport) -> &'static str {
 /// # Errors
 /// If a page cannot be written.
 pub fn write_pages(
+    backend: &dyn Backend,
     config: &RunnerConfig,
     batches: &[Batch],
     summary: &Summary,
@@ -323,6 +324,12 @@ pub fn write_pages(
     for (batch, summary) in batches.iter().zip(&summary.batches) {
         let rank = (summary.outcome, summary.replay.is_some());
         for (place, seed) in summary.pages.iter().enumerate() {
+            // The page of a pass is not worth further replays.
+            if summary.replay.is_some() {
+                let dir = run_dir::path(out, &batch.scenario, *seed);
+                run_dir::ask_for_leaders(backend, &dir, &batch.scenario, *seed)?;
+            }
+
             let page = run_dir::write_page(out, &batch.scenario, *seed)?;
             if place == 0 && first.as_ref().is_none_or(|(worst, _)| rank > *worst) {
                 first = Some((rank, page));

@@ -29,6 +29,7 @@ mod runner;
 mod safety;
 mod search;
 mod services;
+mod split_brain;
 mod starts;
 mod systems;
 #[path = "../../../examples/workload/tickets.rs"]
