@@ -81,7 +81,7 @@ fn paused_leader_is_no_second_leader() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time, needs Chromium"]
+#[ignore = "long, needs virtual time and Chromium"]
 fn page_shows_leaders_serving_nodes_and_hostile_traffic() {
     let site = Site::new();
     let page = replay(&site, ISOLATED, LEADER_LOG);
