@@ -278,7 +278,8 @@ function drawMarks(context, width) {
     let x = xOf(step.to, width) + (operation === null ? 0 : 9);
     if (step.to <= view.to) x = Math.min(x, width - 10);
     const overlaps = (other) => Math.abs(other.x - x) < 17 && Math.abs(other.y - y) < 17;
-    while (taken.some(overlaps)) x += 17;
+    const aside = step.to <= view.to && x > width - 44 ? -17 : 17;
+    while (taken.some(overlaps)) x += aside;
     taken.push({ x, y });
 
     context.fillStyle = colour;

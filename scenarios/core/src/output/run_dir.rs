@@ -18,8 +18,8 @@ use serde::Serialize;
 use crate::cluster::{messages, wire};
 use crate::error::Error;
 use crate::name::Name;
-use crate::run::redaction::Redaction;
 use crate::run::backend::Backend;
+use crate::run::redaction::Redaction;
 use crate::run::repeat;
 use crate::run::result::{Claim, RunResult, SeedReport};
 use crate::spec::scenario::{Scenario, Transport};
@@ -122,14 +122,14 @@ pub fn write(
 /// replays, and adds the answers to the files.
 ///
 /// # Errors
-/// If the history cannot be read, a file cannot be written, or the user interrupts.
+/// If the history cannot be read, or a file cannot be written.
 pub fn ask_for_leaders(
     backend: &dyn Backend,
     dir: &Path,
     scenario: &Scenario,
     seed: u64,
 ) -> Result<(), Error> {
-    let claims: Vec<Claim> = repeat::lines(&dir.join(::report::CLAIMS_FILE));
+    let claims: Vec<Claim> = repeat::recorded::lines(&dir.join(::report::CLAIMS_FILE));
     if backend.is_real_time() || !claims.iter().any(|claim| claim.source.is_answer()) {
         return Ok(());
     }

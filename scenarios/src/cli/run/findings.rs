@@ -207,7 +207,8 @@ fn save(backend: &dyn Backend, failure: &FailedRun, out: &Path) -> Result<Vec<St
     let FailedRun { scenario, report, result, .. } = failure;
     let repeats = !backend.is_real_time() && report.divergence.is_none();
     let again = if repeats { Reproduction::Replayed } else { Reproduction::Checked(out.into()) };
-    run_dir::write(out, scenario, report, result, &again)?;
+    let dir = run_dir::write(out, scenario, report, result, &again)?;
+    run_dir::ask_for_leaders(backend, &dir, scenario, report.seed)?;
 
     let page = run_dir::write_page(out, scenario, report.seed)?;
     let mut lines = vec![format!("page: {}", page.display())];

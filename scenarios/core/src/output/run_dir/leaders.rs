@@ -106,17 +106,15 @@ pub(super) fn ask(
     let mut calls = 0;
 
     while asked.len() < REPLAYS_MAX
+        && !interrupt::is_requested()
         && calls < CALLS_MAX
         && let Some(time) = run.next_question(&asked)
         && let Some(replay) = backend.ask_leaders(scenario, seed, Duration::from_nanos(time))
     {
         replay.discard_data();
-        if interrupt::is_requested() {
-            return Err(Error::Interrupted);
-        }
 
         // The answers of another run would say nothing about this one.
-        let recorded: Vec<Event> = repeat::lines(&dir.join("history.jsonl"));
+        let recorded: Vec<Event> = repeat::recorded::lines(&dir.join("history.jsonl"));
         if !repeat::is_same_before(time, &recorded, &replay.history) {
             break;
         }

@@ -59,6 +59,15 @@ impl Draft<'_> {
     /// # Errors
     /// If a file cannot be written.
     pub fn write(&self, dir: &Path) -> Result<(), Error> {
+        self.write_with(dir, self.repeats())
+    }
+
+    /// Like [`write`](Self::write), without the replays that improve the page.
+    pub(crate) fn write_quickly(&self, dir: &Path) -> Result<(), Error> {
+        self.write_with(dir, false)
+    }
+
+    fn write_with(&self, dir: &Path, may_replay: bool) -> Result<(), Error> {
         let unwritable = |source| Error::Unwritable { path: dir.to_owned(), source };
         let dir = dir.canonicalize().or_else(|_| std::path::absolute(dir)).map_err(unwritable)?;
         let staged = unfinished(&dir);
@@ -68,6 +77,10 @@ impl Draft<'_> {
         // The page is made of the redacted files, since it escapes and cuts their texts.
         let write = || {
             self.fill(&staged, &shown).map_err(unwritable)?;
+            if may_replay {
+                let (scenario, report, _) = self.recorded();
+                run_dir::ask_for_leaders(self.backend, &staged, scenario, report.seed)?;
+            }
             redact(&staged, &redaction).map_err(unwritable)?;
             run_dir::write_page_in(&staged, &shown, self.recorded().0)?;
             self.seal(&staged, &redaction).map_err(unwritable)?;

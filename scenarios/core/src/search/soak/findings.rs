@@ -235,7 +235,7 @@ impl Triage<'_> {
             evidence: evidence(Rate::default()),
             doubt: None,
         };
-        draft.write(&dir)?;
+        draft.write_quickly(&dir)?;
         self.control.found(&draft.finding);
 
         let Diagnosis { needs, lines } = if self.backend.is_real_time() {
