@@ -69,6 +69,11 @@ impl Disk {
         self.0.lock()
     }
 
+    /// Changes to another random stream.
+    pub(crate) fn reseed(&self, salt: u64) {
+        self.cache().rng.set_stream(salt);
+    }
+
     /// From now on, changes can be lost. All earlier ones are durable.
     pub fn track(&self) {
         self.cache().is_tracking = true;

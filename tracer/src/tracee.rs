@@ -126,6 +126,7 @@ impl Tracee {
     pub(crate) fn new(
         child: Child,
         command: &Command,
+        seed: u64,
         machine: usize,
         cluster: &mut Cluster,
     ) -> Result<Self, Error> {
@@ -146,10 +147,10 @@ impl Tracee {
             denial: None,
             denied: BTreeSet::new(),
             listened: BTreeSet::new(),
-            random: ChaCha12Rng::seed_from_u64(command.seed),
+            random: ChaCha12Rng::seed_from_u64(seed),
             writes: 0,
             futex_waits: 0,
-            seed: command.seed,
+            seed,
             last_thread: MAIN,
         };
         tracee.on_exec(MAIN, cluster);
@@ -162,6 +163,12 @@ impl Tracee {
 
     pub(crate) fn is_halted(&self) -> bool {
         self.hook.as_ref().is_some_and(|hook| hook.is_halted())
+    }
+
+    /// Mixes random bits into all further draws.
+    pub(crate) fn reseed(&mut self, salt: u64) {
+        self.seed ^= salt;
+        self.random = ChaCha12Rng::seed_from_u64(self.seed);
     }
 
     /// A number that depends only on the seed and on a key.

@@ -58,6 +58,8 @@ pub struct TraceeError {
 pub struct Tracer {
     jobs: BTreeMap<TraceeId, Job>,
     spawned: u64,
+    /// What [`reseed`](Self::reseed) mixes into the seeds of new programs.
+    salt: u64,
     /// The programs that have run in the last step.
     active: Vec<TraceeId>,
     cluster: Cluster,
@@ -166,6 +168,7 @@ impl Tracer {
         Ok(Self {
             jobs: BTreeMap::new(),
             spawned: 0,
+            salt: 0,
             active: Vec::new(),
             cluster,
             launcher,
@@ -180,7 +183,8 @@ impl Tracer {
     pub fn spawn(&mut self, machine: usize, command: &Command) -> Result<TraceeId, Error> {
         let pid = self.next_pid(machine);
         let child = self.launcher.boot(&mut self.cluster.machines[machine])?.spawn(command, pid)?;
-        let tracee = Tracee::new(child, command, machine, &mut self.cluster)?;
+        let seed = command.seed ^ self.salt;
+        let tracee = Tracee::new(child, command, seed, machine, &mut self.cluster)?;
         self.cluster.opened.extend(std::path::absolute(&command.program));
 
         self.spawned += 1;
@@ -195,6 +199,21 @@ impl Tracer {
         };
         self.jobs.insert(TraceeId(self.spawned), job);
         Ok(TraceeId(self.spawned))
+    }
+
+    /// Mixes random bits into all further draws: the order of threads, the random bytes of present
+    /// and future programs, the network and the disks.
+    pub fn reseed(&mut self, salt: u64) {
+        self.salt ^= salt;
+        for job in self.jobs.values_mut() {
+            job.tracee.reseed(salt);
+        }
+        for disk in self.cluster.machines.iter().flat_map(|machine| &machine.disk) {
+            disk.reseed(salt);
+        }
+        if let Some(network) = &mut self.cluster.network {
+            network.reseed(salt);
+        }
     }
 
     /// The id for the next program of a machine. Nodes make unique ids of it, so it grows also

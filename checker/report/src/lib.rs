@@ -4,6 +4,7 @@
 //! checked: they get their timeline, with the error. [`page`] writes one HTML file that needs
 //! nothing else: it makes no request, and works offline.
 
+pub mod bisection;
 mod claims;
 mod clients;
 mod clock;

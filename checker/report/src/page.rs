@@ -1,5 +1,7 @@
 //! The page: one HTML file with its style, its script and its data.
 
+mod bisection;
+
 use std::{
     collections::hash_map::DefaultHasher,
     hash::{Hash, Hasher},
@@ -37,6 +39,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/timeline.js"),
     include_str!("page/leaders.js"),
     include_str!("page/charts.js"),
+    include_str!("page/bisection.js"),
     include_str!("page/controls.js"),
 );
 
@@ -82,6 +85,7 @@ pub fn page(run: &Run) -> String {
             (leaders::summary(run, &lanes, false))
         }
         @if has_operations { (timeline(run, !faults.is_empty())) }
+        @if let Some(found) = &run.bisection { (bisection::section(run, found)) }
         @if has_logs { (logs::section(run, &faults, &findings)) }
         @if has_operations {
             @if run.clock.is_time { (charts()) }

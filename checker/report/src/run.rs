@@ -5,6 +5,7 @@ use std::{fs, io::Read, path::Path};
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
+    bisection::{self, Bisection},
     claims::{CLAIMS_FILE, Claim},
     clock::Clock,
     serving::ClientTraffic,
@@ -44,6 +45,8 @@ pub struct Run {
     pub(crate) about: Metadata,
     /// Whether this is a run of a system that records no shards, so that its protocol is unknown.
     pub(crate) has_unknown_protocol: bool,
+    /// When the failure became inevitable, if that was searched for.
+    pub(crate) bisection: Option<Bisection>,
     /// The scenario file.
     pub(crate) scenario: Option<String>,
     /// The path of the history, as the report shows it.
@@ -194,6 +197,9 @@ impl Run {
         // A finding has both files, and records the run of the smaller one.
         let text = |name| fs::read_to_string(path.with_file_name(name)).ok();
         run.scenario = text("shrunk.toml").or_else(|| text("scenario.toml"));
+        if is_of_run && let Ok(bytes) = fs::read(path.with_file_name(bisection::FILE)) {
+            run.bisection = serde_json::from_slice(&bytes).ok();
+        }
         Ok(run)
     }
 
@@ -315,6 +321,7 @@ impl Run {
             printed: Vec::new(),
             about: Metadata::default(),
             has_unknown_protocol: false,
+            bisection: None,
             scenario: None,
             path: file.to_owned(),
             flags: String::new(),

@@ -89,6 +89,40 @@ fn long_logs_are_filtered_and_follow_the_timeline() {
     assert_eq!(browser.errors("file:"), [&Value::Null; 0]);
 }
 
+#[test]
+#[ignore = "long, needs Chromium"]
+fn rise_is_plotted_on_the_axis_of_the_timeline_with_its_events() {
+    const SECOND: u64 = 1_000_000_000;
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let forks = Vec::from_iter((0..10).map(|at| json!({"at": at * SECOND, "failed": at > 3})));
+    let event = json!({"time": 3 * SECOND, "actor": "n2", "text": "</script> votes twice"});
+    let rise = json!({"from": 3 * SECOND, "to": 4 * SECOND, "events": [event]});
+    let bisection =
+        json!({"symptom": "linearizable", "notes": [], "forks": forks, "rises": [rise]});
+    fs::write(dir.path().join("bisection.json"), bisection.to_string()).expect("a file");
+    let file = dir.path().join("report.html");
+    fs::write(&file, page(&crate::report::split_brain::read(dir.path()))).expect("a file");
+
+    let mut browser = Chromium::start(&dir.path().join("browser"));
+    browser.open(&format!("file://{}", file.display()));
+    let text = browser.run("document.querySelector('.within').lastChild.textContent");
+    assert_eq!(text, event["text"]);
+
+    browser.run("document.querySelector('#bisection button').click()");
+    let shown = browser.run(SHOWN);
+    assert!(number(&shown, "from") > 2e9 && number(&shown, "to") < 5e9, "{shown}");
+
+    // Only the interval of a plateau is opaque.
+    for (time, chance, is_covered) in
+        [(2.95e9, 0.1, true), (2.95e9, 0.9, false), (4.05e9, 0.9, true)]
+    {
+        let place = format!("xOf({time}, chancesCanvas.width), yOfChance({chance})");
+        let alpha = format!("chancesCanvas.getContext('2d').getImageData({place}, 1, 1).data[3]");
+        assert_eq!(browser.run(&alpha) == 255, is_covered, "{chance} at {time}");
+    }
+    assert_eq!(browser.errors("file:"), [&Value::Null; 0]);
+}
+
 /// Regression test: a step read "280.000 msprocess 2".
 #[test]
 #[ignore = "long, needs Chromium"]

@@ -49,7 +49,7 @@ use self::targets::ResolvedTargets;
 use crate::cluster::record::RunRecorder;
 use crate::cluster::{Cluster, Endpoint, ResolvedFault};
 use crate::fault_event::Phase;
-use crate::spec::scenario::{Action, End, Point, Scenario, ScheduledFault, Start, Target};
+use crate::spec::scenario::{Action, End, Omitted, Point, Scenario, ScheduledFault, Start, Target};
 use crate::units::nanoseconds;
 
 /// Poll interval for events that a fault waits for.
@@ -172,6 +172,10 @@ impl Nemesis {
             return if may_skip { FaultResult::Skipped } else { miss };
         };
 
+        if self.scenario.omits(Omitted::Faults, self.record.now()) {
+            return FaultResult::Skipped;
+        }
+
         let plan = resolve(&scheduled.fault, &targets);
         if plan.is_empty() && !self.may_miss(scheduled) {
             return FaultResult::Failed("it affects no link; name targets that differ".to_owned());
@@ -222,6 +226,12 @@ impl Nemesis {
         self.inject_all(index, faults).await;
         sleep(self.time_until(end)).await;
         self.heal_all(index, faults).await;
+    }
+
+    /// The seed of the choices that are made now.
+    #[must_use]
+    pub fn seed(&self) -> u64 {
+        self.scenario.seed_at(self.seed, self.record.now())
     }
 
     /// The recorder of the run.
@@ -291,7 +301,7 @@ impl Nemesis {
 
         loop {
             let roles = self.cluster.roles(&wanted).await;
-            let found = ResolvedTargets::find(&wanted, &self.scenario, &roles, self.seed, index);
+            let found = ResolvedTargets::find(&wanted, &self.scenario, &roles, self.seed(), index);
             if let Some(targets) = found {
                 let wanted = self.scenario.wording().roles(&wanted);
                 let why = if was_vacant {

@@ -1,6 +1,7 @@
 //! Which runs come next: seeds until one fails, and then ever smaller scenarios that fail alike.
 
 pub mod batch;
+pub mod bisect;
 pub mod finding;
 pub mod rate;
 pub mod regression;

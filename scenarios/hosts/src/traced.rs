@@ -13,6 +13,7 @@
 //! | `run.rs` | a run, from its directory to its result |
 //! | `machines.rs`, `clock.rs` | hosts and their faults; the order of their events |
 //! | `driver.rs`, `shared.rs` | the tracer on the clock of the runtime |
+//! | `fork.rs` | other random numbers from some time on |
 //! | `job.rs`, `view.rs` | a program's output; its environment, its user and its `/tmp` |
 //! | `socket.rs`, `waiters.rs` | the runner's own connections, for probes |
 //! | `wire.rs` | the traffic between the machines, for the page of a run |
@@ -24,6 +25,8 @@ mod cache;
 mod clock;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod driver;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod fork;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod job;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]

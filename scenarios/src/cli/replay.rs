@@ -1,5 +1,6 @@
 //! `replay`: runs one seed, and prints its timeline.
 
+mod bisect;
 mod record;
 
 use std::fs;
@@ -20,6 +21,7 @@ use testbed::run::runner::{check_not_aborted, check_started, run_seed};
 use testbed::run::survey;
 use testbed::spec::scenario::{Expectation, Scenario};
 
+use self::bisect::BisectFlags;
 use self::record::Record;
 use super::backend::{Inspection, repeatable};
 use super::finding::Source;
@@ -39,7 +41,7 @@ pub(super) struct ReplayFlags {
     #[arg(long, value_name = "EVIDENCE")]
     around: Option<Focus>,
     /// Save the run with an HTML report, and print the path of the report
-    #[arg(long)]
+    #[arg(long, default_value_if("bisect", "true", "true"))]
     report: bool,
     /// Find and save runs in this directory [default: runs]
     #[arg(long, value_name = "DIR")]
@@ -49,6 +51,8 @@ pub(super) struct ReplayFlags {
     keep_data: bool,
     #[command(flatten)]
     inspection: Inspection,
+    #[command(flatten)]
+    bisection: BisectFlags,
     #[command(flatten)]
     limit: MemoryLimit,
     #[command(flatten)]
@@ -89,7 +93,18 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
         })?;
     }
 
-    let (report, result) = run_seed(backend, &scenario, seed);
+    if flags.bisection.bisect && host.is_some() {
+        return Err(Error::Usage(
+            "the simulator cannot fork a run, which --bisect needs; use `shrink`, or bisect a run \
+             of the real program with `cargo splitbrain replay --system kv`"
+                .to_owned(),
+        ));
+    }
+
+    let (report, mut result) = run_seed(backend, &scenario, seed);
+    if flags.bisection.bisect {
+        flags.bisection.run(backend, &scenario, &report, &mut result)?;
+    }
     let replayed = ReplayResult { flags, scenario: &scenario, report: &report, result: &result };
 
     // Another run must not replace the recorded one.
@@ -126,7 +141,9 @@ impl ReplayResult<'_> {
             Some(around) => timeline::render_around(around, scenario, report, result)
                 .ok_or_else(|| Error::NothingThere { around: around.to_string() })?,
         };
-        print(&timeline::colourize(timeline));
+        if !flags.bisection.bisect {
+            print(&timeline::colourize(timeline));
+        }
 
         print(&record.text(outcome(scenario, report)));
         Ok(())

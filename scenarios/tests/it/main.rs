@@ -5,6 +5,7 @@
 #![cfg(not(madsim))]
 
 mod backends;
+mod bisect;
 mod cases;
 mod conformance;
 mod crash_points;

@@ -122,6 +122,12 @@ impl Link {
         }
     }
 
+    /// Mixes random bits into all further draws.
+    pub fn reseed(&mut self, salt: u64) {
+        self.seed ^= salt;
+        self.rng = stream(self.seed, self.drawn_at);
+    }
+
     /// Time until it has sent all that is in its queue.
     #[must_use]
     pub fn backlog(&self, now: Duration) -> Duration {

@@ -94,6 +94,14 @@ impl Network {
         Self { seed, ..Self::default() }
     }
 
+    /// Mixes random bits into all further draws. Packets in flight arrive as planned.
+    pub fn reseed(&mut self, salt: u64) {
+        self.seed ^= salt;
+        for route in self.routes.values_mut() {
+            route.reseed(salt);
+        }
+    }
+
     /// Adds a running host, unless it exists.
     pub fn add_host(&mut self, address: Ipv4Addr) {
         self.hosts.entry(address).or_insert_with(|| Host::new(address));

@@ -17,6 +17,7 @@ function redraw() {
   requestAnimationFrame(() => {
     isDrawing = false;
     drawTimeline();
+    drawChances();
     clearTimeout(charts);
     if (CHART_DELAY) charts = setTimeout(drawCharts, CHART_DELAY);
     else drawCharts();

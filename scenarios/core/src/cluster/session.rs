@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::record::{ClientId, RunRecorder};
 use crate::seed::stream;
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Omitted, Scenario};
 use crate::workload::{Client, Completion, Function, Generator, Invocation};
 
 /// Maximum time that a client with a steady rate makes up for, after a slow operation.
@@ -30,6 +30,8 @@ pub struct Session {
     client: Box<dyn Client>,
     pub(crate) generator: Box<dyn Generator>,
     rng: StdRng,
+    /// Whether `rng` is that of a fork.
+    has_forked: bool,
     client_id: ClientId,
 }
 
@@ -48,6 +50,7 @@ impl Session {
             client: adapted(client, &scenario, &record),
             generator: workload.kind.generator(record.shared.clone(), workload.is_reader(session)),
             rng: stream(seed, "session", session),
+            has_forked: false,
             client_id: ClientId { session, process: session },
             scenario,
             record,
@@ -97,7 +100,7 @@ impl Session {
 
         for step in workload.script.iter().filter(|step| u64::from(step.client) == session) {
             sleep(step.at.saturating_sub(self.now())).await;
-            if self.now() >= end {
+            if self.is_over() {
                 return;
             }
             self.perform_single(step.function, &step.key, step.level).await;
@@ -113,6 +116,7 @@ impl Session {
         let mut rest_of_burst = 0;
 
         loop {
+            self.follow_fork();
             let mut think = self.think_time();
             if rest_of_burst > 0 {
                 rest_of_burst -= 1;
@@ -128,7 +132,7 @@ impl Session {
             think += self.generator.pause(&mut self.rng);
 
             self.record.sleep_in_workload(think.min(end.saturating_sub(self.now()))).await;
-            if self.now() >= end || self.record.has_ended_early() {
+            if self.is_over() || self.record.has_ended_early() {
                 return;
             }
 
@@ -142,6 +146,23 @@ impl Session {
             }
             self.perform(&invocation).await;
             self.follow_up().await;
+        }
+    }
+
+    /// Whether the time for the operations of the workload is over.
+    fn is_over(&self) -> bool {
+        let now = self.now();
+        now >= self.scenario.workload.duration || self.scenario.omits(Omitted::Operations, now)
+    }
+
+    /// Changes to another random stream once the run has reached its fork.
+    fn follow_fork(&mut self) {
+        if let Some(fork) = self.scenario.fork
+            && !self.has_forked
+            && fork.at <= self.now()
+        {
+            self.rng = stream(fork.salt, "session", self.number());
+            self.has_forked = true;
         }
     }
 
@@ -178,6 +199,7 @@ impl Session {
 
     /// Draws the next operation.
     pub(crate) fn draw(&mut self) -> Invocation {
+        self.follow_fork();
         self.generator.next(&mut self.rng)
     }
 

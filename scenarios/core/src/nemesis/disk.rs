@@ -170,7 +170,7 @@ impl Nemesis {
 
     /// Breaks a disk, and describes its failure once the backend or a client has seen it.
     async fn failure_of(&self, Disk { index, host, fault }: Disk) -> Result<String, Unsupported> {
-        let rng = host.stream(self.seed, "disk", index as u64);
+        let rng = host.stream(self.seed(), "disk", index as u64);
         let breaking = self.cluster.break_disk(host, fault, rng);
         if fault != DiskFault::Full || self.stops_on_error(host) {
             return breaking.await;

@@ -7,6 +7,7 @@
 mod around;
 mod colour;
 mod lines;
+mod near;
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -18,6 +19,7 @@ use checker::{Guarantee, Verdict, Witness};
 pub use self::around::Focus;
 pub use self::colour::colourize;
 use self::lines::Line;
+pub(crate) use self::near::events_near;
 use crate::cluster::messages::Message;
 use crate::fault_event::FaultEvent;
 use crate::output::run_dir::replay_command;

@@ -198,7 +198,8 @@ impl FinalPhase<'_> {
     async fn sessions(&self) -> Vec<Session> {
         let mut numbers: Vec<u64> =
             (self.scenario.workload.clients.into()..self.scenario.sessions()).collect();
-        numbers.shuffle(&mut stream(self.seed, "final reads", 0));
+        let seed = self.scenario.seed_at(self.seed, self.record.now());
+        numbers.shuffle(&mut stream(seed, "final reads", 0));
         if self.scenario.variant().serves() == Serves::All {
             let lost = self.record.lost();
             numbers.retain(|session| !lost.contains(&self.scenario.node_of(*session)));

@@ -44,6 +44,9 @@ pub struct RunResult {
     pub inputs: Option<Inputs>,
     /// Of programs in virtual time: a hash of all their system calls, and of the bytes they wrote.
     pub digest: Option<u64>,
+    /// Of a fork: that hash at the end of each millisecond before the fork in which a program ran.
+    /// The keys are the ends of those milliseconds, and zero for the start-up.
+    pub digests: BTreeMap<Duration, u64>,
     /// Of programs in virtual time: the number of those calls.
     pub cost: CallCounts,
     /// The time at which `replay --until` has stopped the run. Such a run is not checked.

@@ -18,6 +18,7 @@ mod error;
 mod expect;
 mod fault;
 mod file;
+mod fork;
 mod installed;
 mod periodic;
 mod point;
@@ -47,6 +48,7 @@ pub(crate) use self::fault::lookup::fault_names;
 pub use self::fault::machine::{Holds, MachineFault};
 pub use self::fault::table::FaultKind;
 pub use self::fault::{Action, Fault, LinkConditions};
+pub use self::fork::{Fork, Omitted};
 pub use self::installed::{NotInstalled, search_path};
 pub use self::periodic::{Periodic, PeriodicFault};
 pub use self::point::{Call, CallKind, Point, Side};
@@ -76,6 +78,8 @@ pub struct Scenario {
     pub title: String,
     /// Default seed.
     pub seed: Option<u64>,
+    /// Where the run departs from that of its seed. Only programs in virtual time follow it.
+    pub fork: Option<Fork>,
     /// Limits for what each seed draws. If set, `faults` is still empty, and cluster and workload
     /// are not final.
     pub random: Option<Random>,

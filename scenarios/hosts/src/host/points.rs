@@ -27,7 +27,6 @@ const INJECTION_TIME: Duration = Duration::from_millis(1);
 /// Follows the calls of all hosts of a cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Points {
-    seed: u64,
     /// Number of points that have been reached, and whose faults are not injected yet.
     halts: AtomicUsize,
     state: Mutex<State>,
@@ -35,6 +34,7 @@ pub(crate) struct Points {
 
 #[derive(Debug, Default)]
 struct State {
+    seed: u64,
     /// The time at which the workload began.
     origin: Duration,
     /// The hosts that have started and wait for the workload. Their calls do not count.
@@ -67,7 +67,16 @@ struct SlowThreads {
 
 impl Points {
     pub(crate) fn new(seed: u64) -> Arc<Self> {
-        Arc::new(Self { seed, ..Self::default() })
+        Arc::new(Self { state: Mutex::new(State { seed, ..State::default() }), ..Self::default() })
+    }
+
+    /// Mixes random bits into all further draws.
+    pub(crate) fn reseed(&self, salt: u64) {
+        let state = &mut *self.state.lock();
+        state.seed ^= salt;
+        for (host, slow) in &mut state.slow_threads {
+            slow.rng = host.stream(state.seed, "holds", 0);
+        }
     }
 
     /// Notes that a host has started. Its calls count again when the workload begins.
@@ -115,8 +124,9 @@ impl Points {
 
     /// Begins or ends the fault `slow_threads`.
     pub(crate) fn set_holds(&self, host: Endpoint, holds: Option<Holds>) {
-        let new = || SlowThreads { holds: None, rng: host.stream(self.seed, "holds", 0) };
-        self.state.lock().slow_threads.entry(host).or_insert_with(new).holds = holds;
+        let state = &mut *self.state.lock();
+        let new = || SlowThreads { holds: None, rng: host.stream(state.seed, "holds", 0) };
+        state.slow_threads.entry(host).or_insert_with(new).holds = holds;
     }
 
     pub(crate) fn has_slow_threads(&self, host: Endpoint) -> bool {

@@ -22,6 +22,9 @@ pub(crate) trait Relay: Send + Sync {
     /// Takes what a node has printed.
     fn accept(&self, now: Duration, node: u64, output: Output<'_>);
 
+    /// Mixes random bits into all further draws.
+    fn reseed(&self, salt: u64);
+
     /// The recent traffic.
     fn flows(&self) -> Vec<world::Flow>;
 

@@ -141,8 +141,7 @@ impl Cluster for StdioCluster {
         let groups = &router.groups;
         let now = router.now;
         let leader = groups.first_leader();
-        let any = stream(self.hosts.layout().seed(), "any", nanoseconds(now))
-            .random_range(self.scenario.nodes());
+        let any = stream(router.seed, "any", nanoseconds(now)).random_range(self.scenario.nodes());
 
         let holder = |name: Name| match course::ROLES.iter().find(|role| name == role.name) {
             Some(role) => groups.leader(role.group),

@@ -197,6 +197,10 @@ impl Relay for RoutedHosts {
         }
     }
 
+    fn reseed(&self, salt: u64) {
+        self.router.lock().reseed(salt);
+    }
+
     fn flows(&self) -> Vec<world::Flow> {
         self.router.lock().flows()
     }

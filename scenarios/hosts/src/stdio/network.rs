@@ -100,6 +100,14 @@ impl Network {
         Self { links: BTreeMap::new(), latency, is_virtual, seed }
     }
 
+    /// Mixes random bits into all further draws.
+    pub(super) fn reseed(&mut self, salt: u64) {
+        self.seed ^= salt;
+        for link in self.links.values_mut() {
+            link.reseed(salt);
+        }
+    }
+
     /// One direction of a link.
     pub(super) fn link(&mut self, from: Address, to: Address) -> &mut Link {
         self.links.entry((from, to)).or_insert_with(|| {

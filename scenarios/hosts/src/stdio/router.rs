@@ -38,6 +38,8 @@ pub(super) struct Router {
     pub(super) now: Duration,
     /// The same moment as an index in the total order of the run's events.
     pub(super) stamp: u64,
+    /// The seed of the run, or of its fork.
+    pub(super) seed: u64,
     /// The nodes that are up.
     pub(super) ports: BTreeMap<u64, Port>,
     pub(super) network: Network,
@@ -59,6 +61,7 @@ impl Router {
         Self {
             now: Duration::ZERO,
             stamp: 0,
+            seed,
             ports: BTreeMap::new(),
             network: Network::new(&scenario, backend.is_virtual, seed),
             clients: BTreeMap::new(),
@@ -72,6 +75,13 @@ impl Router {
             scenario,
             backend,
         }
+    }
+
+    /// Mixes random bits into all further draws.
+    pub(super) fn reseed(&mut self, salt: u64) {
+        self.seed ^= salt;
+        self.network.reseed(salt);
+        self.services.reseed(salt);
     }
 
     /// Ends the run because of a node, unless it has failed already.

@@ -182,6 +182,11 @@ impl Services {
         }
     }
 
+    /// Changes to another random stream.
+    pub(super) fn reseed(&mut self, salt: u64) {
+        self.rng = stream(salt, "services", 0);
+    }
+
     /// The body of the reply to a message of a node, if it gets one.
     pub(super) fn serve(&mut self, service: &str, node: u64, body: &str) -> Option<String> {
         let request = Request(serde_json::from_str(body).unwrap_or_default());

@@ -19,6 +19,7 @@ use testbed::run::result::{Claim, ClaimSource, Failure};
 use testbed::units::nanoseconds;
 use tracer::{Command, Error, LoopKind, Streams, TraceeError, TraceeId, Tracer};
 
+use super::fork::Forking;
 use super::job::Job;
 use super::waiters::SocketWaiters;
 use super::wire::{self, Author};
@@ -58,6 +59,8 @@ pub(super) struct Driver {
     pub(super) waker: Waker,
     /// The time at which the workload began.
     pub(super) origin: Option<Duration>,
+    /// From then on, if the run is a fork.
+    pub(super) forking: Option<Forking>,
     /// Why the run cannot continue.
     pub(super) failure: Option<Failure>,
     /// Whether time has stopped for good.
@@ -83,6 +86,7 @@ impl Driver {
             next: None,
             waker: Waker::noop().clone(),
             origin: None,
+            forking: None,
             failure: None,
             is_over: false,
             printed: Lines::default(),
@@ -109,11 +113,22 @@ impl Driver {
     pub(super) fn advance(&mut self, to: Duration) {
         while !self.is_over {
             let Some(next) = self.next_event().filter(|next| *next <= to) else {
-                self.now = to;
+                self.set_time(to);
                 return;
             };
-            self.now = self.now.max(next);
+            self.set_time(self.now.max(next));
             self.step();
+            if let Some((forking, origin)) = self.forking.as_mut().zip(self.origin) {
+                forking.record(self.now - origin, &self.tracer);
+            }
+        }
+    }
+
+    fn set_time(&mut self, now: Duration) {
+        self.now = now;
+        if let Some((forking, origin)) = self.forking.as_mut().zip(self.origin) {
+            let relay = self.relay.as_ref().and_then(Weak::upgrade);
+            forking.set_time(now - origin, &mut self.tracer, relay.as_deref());
         }
     }
 

@@ -14,6 +14,7 @@ use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tracer::Config;
 
+use super::fork::Forking;
 use super::machines::Machines;
 use super::view::{View, seen_sandbox};
 use super::{Virtual, setup};
@@ -112,6 +113,10 @@ async fn time_workload(machines: &Machines, until: Option<Duration>) {
     machines.driver.get().origin = Some(now);
     machines.disks.begin(now);
     machines.points.begin(now);
+    if let Some(fork) = machines.layout().scenario().fork {
+        let mut driver = machines.driver.get();
+        driver.forking = Some(Forking::new(fork, machines.points.clone(), &driver.tracer));
+    }
 
     match until {
         Some(until) => sleep(until).await,
@@ -133,6 +138,7 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
 
     result.inputs = Some(inputs);
     result.digest = Some(driver.tracer.digest());
+    result.digests = driver.forking.take().map(|forking| forking.digests).unwrap_or_default();
     result.cost = CallCounts { all: driver.tracer.calls(), of_probes: driver.probe_calls };
     result.calls = machines.points.take_calls();
     result.printed = driver.take_printed();

@@ -52,6 +52,11 @@ impl Route {
         }
     }
 
+    pub(super) fn reseed(&mut self, salt: u64) {
+        self.link.reseed(salt);
+        self.split_seed ^= salt;
+    }
+
     /// The one or two packets in which a packet travels.
     pub(super) fn split(
         &self,

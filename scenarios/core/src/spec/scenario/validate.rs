@@ -63,6 +63,7 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         nemesis: None,
         disk_model: written.disk_model,
         crash_state: written.crash_state,
+        fork: None,
         generated: super::GeneratedFaults::default(),
         limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },

@@ -123,7 +123,7 @@ impl ServerCluster {
         // Each fault and each target has its own stream of seeds.
         let host = action.target.unwrap_or(Endpoint::Clients);
         let mut rng =
-            stream(layout.seed(), &action.name, (index as u64) << 32 | host.node().unwrap_or(0));
+            stream(nemesis.seed(), &action.name, (index as u64) << 32 | host.node().unwrap_or(0));
 
         loop {
             let began = self.now();

@@ -1,0 +1,71 @@
+//! The section on when the failure became inevitable. `bisection.js` draws its chart.
+
+use maud::{Markup, PreEscaped, html};
+use serde_json::json;
+
+use super::swatch;
+use crate::{
+    bisection::{Bisection, METHOD, Rise},
+    data::embedded,
+    run::Run,
+};
+use checker::text::{printable, seconds};
+
+pub(super) fn section(run: &Run, bisection: &Bisection) -> Markup {
+    html! {
+        section #bisection {
+            h2 { "When did it become inevitable?" }
+            p {
+                (METHOD) " It fails if it has the same symptom: " b { (bisection.symptom) } ". "
+                (bisection.notes.join(" "))
+            }
+            @if run.clock.is_time { (chart(bisection)) }
+            @for plateau in bisection.plateaus() {
+                p.muted { (seconds(plateau.from)) " to " (seconds(plateau.to)) ": " (plateau) }
+            }
+            @if let Some(advice) = bisection.advice() { p { (advice) } }
+
+            @for (rise, sentence) in bisection.described_rises() {
+                p.cause {
+                    (sentence) ". "
+                    @if run.clock.is_time {
+                        button type="button" data-from=(rise.from) data-to=(rise.to) { "Zoom in" }
+                    }
+                }
+                @if !rise.events.is_empty() { (events(rise)) }
+            }
+        }
+    }
+}
+
+fn chart(bisection: &Bisection) -> Markup {
+    let data = json!({ "forks": bisection.forks, "plateaus": bisection.plateaus() });
+    html! {
+        div.chart {
+            canvas #chances role="img" aria-label="Probability of the failure, by the time of the fork" {}
+        }
+        p.legend {
+            (swatch("median", "share of the forks that fail"))
+            (swatch("read", "90% confidence interval"))
+            (swatch("rise", "rise"))
+            (swatch("event", "fork: failed at the top, passed at the bottom"))
+        }
+        script #bisection-data type="application/json" { (PreEscaped(embedded(&data))) }
+    }
+}
+
+fn events(rise: &Rise) -> Markup {
+    html! {
+        div.printed.rise-events tabindex="0" {
+            table {
+                @for event in &rise.events {
+                    tr.within[rise.period().contains(&event.time)] {
+                        td { (format!("{:.4} s", event.time as f64 / 1e9)) }
+                        th { (printable(&event.actor)) }
+                        td { (printable(&event.text)) }
+                    }
+                }
+            }
+        }
+    }
+}

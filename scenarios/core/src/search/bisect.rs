@@ -1,0 +1,259 @@
+//! Finds the time at which the failure of a run became inevitable.
+//!
+//! A [`Fork`] replays the run up to some time, and draws all later random numbers anew. The share
+//! of the forks that fail rises where something has happened that the failure needs. `curve.rs`
+//! chooses their times. Antithesis calls this method causality analysis.
+//!
+//! The later faults of the scenario are part of a fork, whether a file or a seed has chosen them.
+//! If they make it fail from the start, no rise could show. The forks then leave them out, and if
+//! that is not enough, the later operations too.
+//!
+//! Forks run in rounds whose size does not depend on the machine, so neither does the result.
+
+mod curve;
+
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use rand::Rng as _;
+use report::bisection::{Bisection, ForkOutcome, Rise};
+
+use self::curve::{Curve, Sample};
+use super::second_run;
+use super::shrink::Symptom;
+use crate::error::Error;
+use crate::output::run_dir::command;
+use crate::output::timeline;
+use crate::run::backend::Backend;
+use crate::run::repeat;
+use crate::run::result::{RunResult, SeedReport};
+use crate::run::runner::{check_not_aborted, run_seed};
+use crate::seed::stream;
+use crate::spec::scenario::{Fork, Omitted, Scenario};
+use crate::units::{HumanDuration, millis, nanoseconds};
+
+/// Minimum number of forks in a round.
+const ROUND_MIN: u32 = 4;
+/// A budget that is enough for more rounds makes them larger, so that it can use more cores.
+const ROUNDS_MAX: u32 = 24;
+
+/// The search ends early if the whole rise lies within this many milliseconds.
+const RESOLUTION_MS: u64 = 20;
+
+/// A run that has failed, and how to bisect it.
+pub struct Search<'a> {
+    /// A backend that runs programs in virtual time.
+    pub backend: &'a dyn Backend,
+    /// The scenario, with the faults that the seed has drawn.
+    pub scenario: &'a Scenario,
+    /// The seed.
+    pub seed: u64,
+    /// What the run has recorded.
+    pub result: &'a RunResult,
+    /// What a fork must show to count as failed.
+    pub symptom: Symptom,
+    /// What the forks leave out. By default, as little as lets most of them pass at the start.
+    pub without: Option<Omitted>,
+    /// Maximum number of forks.
+    pub forks_max: u32,
+    /// Maximum number of forks that run at the same time.
+    pub jobs: usize,
+    /// Gets the number of forks so far.
+    pub progress: &'a (dyn Fn(u32) + Sync),
+}
+
+impl Search<'_> {
+    /// Runs the forks. After Ctrl-C, the result has those that have ended.
+    ///
+    /// # Errors
+    /// If the run or the beginning of a fork does not repeat, or a fork cannot run.
+    pub fn run(&self) -> Result<Bisection, Error> {
+        let mut forks = Forks::new(self)?;
+        forks.choose_omission()?;
+        match forks.locate_rises() {
+            Ok(()) | Err(Error::Interrupted) => Ok(forks.finish()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn run_fork(&self, fork: Fork) -> Result<(SeedReport, RunResult), Error> {
+        let scenario = Arc::new(Scenario { fork: Some(fork), ..self.scenario.clone() });
+        let (report, result) = run_seed(self.backend, &scenario, self.seed);
+        check_not_aborted(&report)?;
+        Ok((report, result))
+    }
+
+    /// The error for a run that has differed from the first, as the clause `what` says.
+    fn not_repeated(&self, what: &str) -> Error {
+        // One more run may tell the cause.
+        let why = match second_run::divergence(self.backend, self.scenario, self.seed, self.result)
+        {
+            Ok(Some(divergence)) => format!("a second run {divergence}"),
+            Ok(None) => {
+                format!(
+                    "{what}\nlook for the cause: {}",
+                    command("repeats", self.scenario, self.seed)
+                )
+            }
+            Err(error) => return error,
+        };
+        Error::Backend(format!("cannot bisect a run that does not repeat: {why}"))
+    }
+}
+
+/// The forks of a search so far.
+struct Forks<'a> {
+    search: &'a Search<'a>,
+    /// The run, with the hashes of all its beginnings.
+    whole: RunResult,
+    /// Its length in milliseconds.
+    end: u64,
+    without: Omitted,
+    /// The forks that leave that out.
+    samples: Vec<Sample>,
+    /// Number of all forks.
+    count: u32,
+    notes: Vec<String>,
+}
+
+impl<'a> Forks<'a> {
+    /// Repeats the run, as a fork whose time never comes.
+    fn new(search: &'a Search<'a>) -> Result<Self, Error> {
+        let never = Fork { at: Duration::MAX, salt: 0, without: Omitted::Nothing };
+        let (_, whole) = search.run_fork(never)?;
+        if let Some(divergence) = repeat::divergence(search.result, &whole) {
+            return Err(search.not_repeated(&format!("a second run {divergence}")));
+        }
+
+        let Some(end) = whole.digests.keys().next_back().map(|end| millis(*end) + 1) else {
+            return Err(Error::Usage(
+                "nothing to bisect: the run fails before its workload begins; replay it without \
+                 --bisect"
+                    .to_owned(),
+            ));
+        };
+        let without = search.without.unwrap_or(Omitted::Nothing);
+        Ok(Self { search, whole, end, without, samples: Vec::new(), count: 0, notes: Vec::new() })
+    }
+
+    fn round_size(&self) -> u32 {
+        let budget = self.search.forks_max;
+        (budget / ROUNDS_MAX).max(ROUND_MIN).min(budget - self.count)
+    }
+
+    fn failures(&self) -> usize {
+        self.samples.iter().filter(|sample| sample.has_failed).count()
+    }
+
+    /// Forks at the start, and leaves ever more out until most of these forks pass.
+    fn choose_omission(&mut self) -> Result<(), Error> {
+        let has_faults = !self.search.scenario.faults.is_empty();
+        loop {
+            self.run_round(&vec![0; self.round_size() as usize])?;
+            let failures = self.failures();
+            let forks = self.samples.len();
+            if 2 * failures < forks || self.search.without.is_some() || self.round_size() == 0 {
+                return Ok(());
+            }
+
+            let (tried, next) = match self.without {
+                Omitted::Nothing if has_faults => ("With the whole scenario", Omitted::Faults),
+                Omitted::Nothing | Omitted::Faults => ("Without faults", Omitted::Operations),
+                Omitted::Operations => return Ok(()),
+            };
+            self.notes.push(format!("{tried}, {failures} of {forks} forks fail from the start."));
+            self.without = next;
+            self.samples.clear();
+        }
+    }
+
+    fn locate_rises(&mut self) -> Result<(), Error> {
+        // If all forks at the start have failed, there is no room for a rise.
+        if self.failures() == self.samples.len() {
+            return Ok(());
+        }
+
+        for round in 0.. {
+            let curve = Curve::fit(&self.samples, self.end);
+            if self.round_size() == 0 || curve.spread() <= RESOLUTION_MS {
+                break;
+            }
+            self.run_round(&Vec::from_iter(curve.next_times(round, self.round_size())))?;
+        }
+        Ok(())
+    }
+
+    /// Runs a fork at each of these times.
+    fn run_round(&mut self, times: &[u64]) -> Result<(), Error> {
+        for times in times.chunks(self.search.jobs) {
+            let forks = &*self;
+            let samples: Result<Vec<Sample>, Error> = thread::scope(|scope| {
+                let start = |(&at, number)| scope.spawn(move || forks.sample(at, number));
+                let threads: Vec<_> = times.iter().zip(forks.count..).map(start).collect();
+                threads
+                    .into_iter()
+                    .map(|run| run.join().expect("a run catches its panic"))
+                    .collect()
+            });
+            self.samples.extend(samples?);
+            self.count += times.len() as u32;
+            (self.search.progress)(self.count);
+        }
+        Ok(())
+    }
+
+    fn sample(&self, at: u64, number: u32) -> Result<Sample, Error> {
+        let search = self.search;
+        let salt = stream(search.seed, "fork", number.into()).random();
+        let fork = Fork { at: Duration::from_millis(at), salt, without: self.without };
+        let (report, result) = search.run_fork(fork)?;
+
+        if !begin_alike(&self.whole, &result, fork.at) {
+            let what =
+                format!("a fork at {} differs from it before that time", HumanDuration(fork.at));
+            return Err(search.not_repeated(&what));
+        }
+        Ok(Sample { at, has_failed: search.symptom.why(&report).is_some() })
+    }
+
+    fn finish(mut self) -> Bisection {
+        let time = |at: u64| nanoseconds(Duration::from_millis(at));
+        let rises = Curve::fit(&self.samples, self.end).rises().into_iter().map(|rise| {
+            let from = time(rise.start);
+            let to = time(rise.end);
+            Rise { from, to, events: timeline::events_near(self.search.result, from..=to) }
+        });
+
+        // The repeated run is a fork at the very end.
+        self.samples.push(Sample { at: self.end, has_failed: true });
+        let forks = self
+            .samples
+            .iter()
+            .map(|sample| ForkOutcome { at: time(sample.at), failed: sample.has_failed });
+
+        let rest = match self.without {
+            Omitted::Nothing => "follow the rest of the scenario",
+            Omitted::Faults => "begin no further fault",
+            Omitted::Operations => "begin no further fault or operation, except the final reads",
+        };
+        self.notes.push(format!("The forks below {rest}."));
+
+        Bisection {
+            symptom: self.search.symptom.name(),
+            notes: self.notes,
+            forks: forks.collect(),
+            rises: rises.collect(),
+        }
+    }
+}
+
+/// Whether two runs have the same system calls and the same operations before some time.
+fn begin_alike(one: &RunResult, other: &RunResult, until: Duration) -> bool {
+    let operations = |result: &RunResult| -> Vec<_> {
+        let earlier = result.history.iter().take_while(|event| event.time < nanoseconds(until));
+        earlier.map(|event| (event.time, event.process, event.kind, event.value.clone())).collect()
+    };
+    one.digests.range(..=until).eq(other.digests.range(..=until))
+        && operations(one) == operations(other)
+}

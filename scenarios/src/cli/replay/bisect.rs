@@ -1,0 +1,139 @@
+//! `replay --bisect`: finds the time at which the failure of a run became inevitable.
+
+use checker::text::printable;
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use testbed::error::Error;
+use testbed::interrupt;
+use testbed::run::backend::Backend;
+use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::runner::{check_not_aborted, check_started};
+use testbed::search::batch::cores;
+use testbed::search::bisect::Search;
+use testbed::search::shrink::Symptom;
+use testbed::spec::scenario::{Omitted, Scenario};
+
+use crate::cli::print;
+
+/// Number of forks between two lines of progress, where no bar is shown.
+const FORKS_PER_LINE: u32 = 4;
+
+/// Flags of a bisection.
+#[derive(Debug, Args)]
+pub(super) struct BisectFlags {
+    /// Find the time at which the failure became inevitable, and save a page that shows it
+    ///
+    /// Each fork replays the run up to some time, and draws other random numbers from then on. The
+    /// share of the forks that fail rises where something happened that the failure needs.
+    #[arg(
+        long,
+        conflicts_with_all = ["around", "keep_data", "until", "pcap", "calls"],
+        hide = cfg!(madsim)
+    )]
+    pub(super) bisect: bool,
+    /// Bisect with at most N forks, each of which costs as much as the run
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 48,
+        value_parser = clap::value_parser!(u32).range(16..=100_000),
+        requires = "bisect",
+        hide = cfg!(madsim)
+    )]
+    forks: u32,
+    /// Leave this out after a fork [default: as little as lets most forks pass at the start]
+    #[arg(long, value_name = "PART", requires = "bisect", hide = cfg!(madsim))]
+    without: Option<Omitted>,
+    /// Bisect the violation of this guarantee [default: the main symptom of the run]
+    #[arg(long, requires = "bisect", hide = cfg!(madsim))]
+    guarantee: Option<String>,
+    /// Run up to N forks in parallel [default: one per core]
+    #[arg(
+        short,
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u16).range(1..=1024),
+        requires = "bisect",
+        hide = cfg!(madsim)
+    )]
+    jobs: Option<u16>,
+}
+
+impl BisectFlags {
+    /// Bisects a run, prints the result, and adds it to the files of the run.
+    pub(super) fn run(
+        &self,
+        backend: &dyn Backend,
+        scenario: &Scenario,
+        report: &SeedReport,
+        result: &mut RunResult,
+    ) -> Result<(), Error> {
+        check_not_aborted(report)?;
+        check_started(scenario, report)?;
+        let (symptom, why) = self.symptom(scenario, report)?;
+        let why = printable(why.lines().next().unwrap_or_default());
+        print(&format!("Seed {} {symptom}: {why}\n\n", report.seed));
+
+        let bar = ProgressBar::new(self.forks.into()); // On stderr, and only if it is a terminal.
+        let style = ProgressStyle::with_template("{elapsed_precise} {bar:30} {pos}/{len} forks");
+        bar.set_style(style.expect("the template is right"));
+        bar.tick();
+        let progress = |forks: u32| {
+            let is_line_due = forks / FORKS_PER_LINE > bar.position() as u32 / FORKS_PER_LINE;
+            if bar.is_hidden() && is_line_due {
+                eprintln!("{forks} of at most {} forks", self.forks);
+            }
+            bar.set_position(forks.into());
+        };
+
+        let search = Search {
+            backend,
+            scenario,
+            seed: report.seed,
+            result,
+            symptom,
+            without: self.without,
+            forks_max: self.forks,
+            jobs: self.jobs.map_or_else(cores, usize::from),
+            progress: &progress,
+        };
+        let bisection = search.run();
+        bar.finish_and_clear();
+        let bisection = bisection?;
+
+        if interrupt::is_requested() {
+            print("Interrupted. This is the result of the forks so far.\n");
+        }
+        print(&format!("{bisection}\n"));
+        let json = serde_json::to_vec(&bisection).expect("it has only texts and numbers");
+        result.artifacts.insert(::report::bisection::FILE.to_owned(), json);
+        Ok(())
+    }
+
+    /// The symptom to look for, and how the run shows it.
+    fn symptom(
+        &self,
+        scenario: &Scenario,
+        report: &SeedReport,
+    ) -> Result<(Symptom, String), Error> {
+        let symptom = match &self.guarantee {
+            Some(name) => {
+                let check = scenario.workload.kind.check(name);
+                Some(Symptom::Violated(check.map_err(|error| Error::Usage(error.to_string()))?))
+            }
+            None => {
+                Symptom::of(scenario, report).filter(|found| !matches!(found, Symptom::Unknown(_)))
+            }
+        };
+
+        let why = symptom.as_ref().and_then(|symptom| symptom.why(report));
+        symptom.zip(why).ok_or_else(|| {
+            let wanted = self.guarantee.as_deref().unwrap_or("a guarantee");
+            Error::Usage(format!(
+                "nothing to bisect: seed {} does not violate {wanted}; replay it without --bisect \
+                 to see its verdicts, or find a seed that fails with `run --seeds` or `soak`",
+                report.seed
+            ))
+        })
+    }
+}

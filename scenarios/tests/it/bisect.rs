@@ -1,0 +1,99 @@
+//! `replay --bisect`.
+//!
+//! Goal: the rise lies at the step that dooms a run, and not at its symptom.
+//! Method: a server of one line of shell, which logs that step and exits a while later.
+
+use std::fs;
+
+use crate::program::{Ended, Site};
+
+const SYSTEM: &str = r#"
+nodes = 1
+probe.ready = "sleep 0.1"
+client.run = """sed -u 's/"type":"\\([a-z]*\\)"/"type":"\\1_ok"/'"""
+"#;
+
+const SCENARIO: &str = "name = 'short'\n[workload]\nkind = 'echo'\nduration = '4s'\nclients = 1\n\
+                        ops_per_second = 3\nmin_ok = 0\nrecovery_timeout = '1s'\n";
+
+const DOOM: &str = "{ echo doomed; sleep 1; exit 1; }; exec sleep 600";
+const REPLAY: &str = "replay short.toml --system mine.toml";
+
+fn site(server: &str, faults: &str) -> Site {
+    let site = Site::new();
+    site.write("mine.toml", &format!("{SYSTEM}[[process]]\nrun = '{server}'"));
+    site.write("short.toml", &format!("{SCENARIO}{faults}"));
+    site
+}
+
+/// The line of the events at the rise that has this text.
+#[track_caller]
+fn event<'a>(ended: &'a Ended, text: &str) -> &'a str {
+    let mut events = ended.text.lines().skip_while(|line| !line.contains("became inevitable"));
+    events.find(|line| line.contains(text)).unwrap_or_else(|| panic!("{}", ended.text))
+}
+
+/// The length of the last rise, in seconds.
+fn length_of_rise(ended: &Ended) -> f64 {
+    let words = ended.after("became inevitable between ").split(' ');
+    let times: Vec<f64> = words.filter_map(|word| word.parse().ok()).collect();
+    times[1] - times[0]
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn rise_is_at_the_unlucky_draw_for_any_number_of_jobs() {
+    let site =
+        site(&format!("sleep 1.5; [ $(od -An -N1 -tu1 /dev/urandom) -lt 16 ] && {DOOM}"), "");
+    let seed_with = |code| {
+        (1..300).find(|seed| site.line(&format!("{REPLAY} --seed {seed}")).code == code).unwrap()
+    };
+    let passing = site.line(&format!("{REPLAY} --bisect --seed {}", seed_with(0)));
+    passing.assert(2, &["nothing to bisect"]);
+
+    let failing = seed_with(1);
+    let saved = |jobs: u32| {
+        let ended = site.line(&format!("{REPLAY} --bisect --seed {failing} --jobs {jobs}"));
+        ended.assert(1, &[]);
+        event(&ended, "doomed");
+        assert!(length_of_rise(&ended) < 0.5, "{}", ended.text);
+
+        let page = site.path(ended.after("Page: "));
+        assert!(fs::read_to_string(&page).unwrap().contains(r#"id="chances""#));
+        fs::read_to_string(page.with_file_name("bisection.json")).unwrap()
+    };
+    assert_eq!(saved(1), saved(3));
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn scenario_that_always_fails_has_its_rise_at_the_fault_that_matters() {
+    let faults = "[[fault]]\nat = '500ms'\npause = 'n1'\nfor = '100ms'\n\
+                  [[fault]]\nat = '1500ms'\nkill = 'n1'\nfor = '300ms'\n";
+    let site = site(&format!("mkdir {{dir}}/data/lock || {DOOM}"), faults);
+
+    let ended = site.line(&format!("{REPLAY} --bisect --seed 1"));
+    ended.assert(1, &["forks fail from the start", "begin no further fault."]);
+    assert!(event(&ended, "nemesis").starts_with(">   1.500"), "{}", ended.text);
+    assert!(length_of_rise(&ended) < 0.1, "{}", ended.text);
+
+    let flat = site.line(&format!("{REPLAY} --bisect --seed 1 --without nothing"));
+    flat.assert(1, &["There is no rise"]);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn run_or_fork_that_does_not_repeat_is_refused() {
+    // The server counts its runs outside, and differs from the second one on, or in the forks.
+    for equal_runs in [1, 2] {
+        let count =
+            format!("n=$(cat runs); echo $((n + 1)) > runs; [ $n -lt {equal_runs} ] || echo late");
+        let site = site(&format!("{count}; {DOOM}"), "");
+        site.write("runs", "0\n");
+        fs::set_permissions(site.path("runs"), fs::metadata(site.path("")).unwrap().permissions())
+            .unwrap();
+
+        let ended = site.line(&format!("{REPLAY} --bisect --seed 1 --jobs 1"));
+        ended.assert(2, &["cannot bisect a run that does not repeat", "splitbrain repeats"]);
+    }
+}
