@@ -141,4 +141,5 @@ def main():
     print(f"found in {sum(median <= flags.limit for median in medians)} of {len(bugs)}")
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -112,6 +112,7 @@ impl Session {
     async fn draw_operations(&mut self) {
         let end = self.scenario.workload.duration;
         let is_steady = self.scenario.variant().client().has_steady_rate();
+        let has_beat = self.scenario.workload.together || self.scenario.workload.burst > 1;
         let mut due = Duration::ZERO;
         let mut rest_of_burst = 0;
 
@@ -121,7 +122,7 @@ impl Session {
             if rest_of_burst > 0 {
                 rest_of_burst -= 1;
                 think = Duration::ZERO;
-            } else if self.scenario.workload.together || self.scenario.workload.burst > 1 {
+            } else if has_beat {
                 rest_of_burst = self.scenario.workload.burst.saturating_sub(1);
                 think = self.time_until_beat();
             } else if is_steady {
@@ -129,7 +130,12 @@ impl Session {
                 due = (due + think).max(self.now().saturating_sub(CATCH_UP_MAX));
                 think = due.saturating_sub(self.now());
             }
-            think += self.generator.pause(&mut self.rng);
+            let pause = self.generator.pause(&mut self.rng);
+            think += pause;
+            if !has_beat && let Some(rest) = self.think_until_fork(think, pause).await {
+                think = rest;
+                due = self.now() + rest;
+            }
 
             self.record.sleep_in_workload(think.min(end.saturating_sub(self.now()))).await;
             if self.is_over() || self.record.has_ended_early() {
@@ -164,6 +170,21 @@ impl Session {
             self.rng = stream(fork.salt, "session", self.number());
             self.has_forked = true;
         }
+    }
+
+    /// If the run forks within a wait, sleeps until then, and draws the rest of it anew. The
+    /// generator's `pause` stays. Otherwise a request would be certain long before it is sent.
+    async fn think_until_fork(&mut self, wait: Duration, pause: Duration) -> Option<Duration> {
+        let fork = self.scenario.fork.filter(|_| !self.has_forked)?;
+        let until_fork = fork.at.saturating_sub(self.now());
+        if wait <= until_fork || self.scenario.workload.duration <= fork.at {
+            return None;
+        }
+        self.record.sleep_in_workload(until_fork).await;
+        self.follow_fork();
+
+        // The rest of an evenly distributed time is distributed like the shorter of two.
+        Some(self.think_time().min(self.think_time()) + pause.saturating_sub(until_fork))
     }
 
     /// Performs the operation that belongs to the last one, if there is one.
