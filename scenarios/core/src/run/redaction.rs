@@ -43,6 +43,7 @@ impl Redaction {
         let system = scenario.system();
         let mut files = system.named_files();
         files.push(scenario.source.clone().into());
+        files.extend(env::current_exe()); // Its directory is in the `PATH` of servers.
         files.extend(scenario.workload.kind.file().map(Path::to_owned));
 
         let mut variables: Vec<_> = env::vars_os()

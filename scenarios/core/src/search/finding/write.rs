@@ -16,7 +16,7 @@ use crate::output::run_dir::{self, PAGE, Reproduction};
 use crate::problem::listed;
 use crate::run::backend::Backend;
 use crate::run::effect::fired;
-use crate::run::redaction::Redaction;
+use crate::run::redaction::{Redaction, placeholder};
 use crate::run::repeat::hash;
 use crate::run::result::{RunResult, SeedReport};
 use crate::search::rate::Rate;
@@ -97,7 +97,8 @@ impl Draft<'_> {
         let redaction = Redaction::of(self.original);
         let mut unrecorded = String::new();
         for (name, value) in Subject::of(self.original).env {
-            if redaction.variables_in(&redaction.text(&value)).any(|hidden| hidden == name) {
+            let is_hidden = redaction.text(&value) == placeholder(&name);
+            if is_hidden && std::env::var(&name).as_ref() != Ok(&value) {
                 unrecorded += &format!(" --env {name}={}", quoted(&value));
             }
         }

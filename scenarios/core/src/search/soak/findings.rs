@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::output::run_dir::{self, command, replay_command};
 use crate::run::backend::Backend;
 use crate::run::effect::fired;
+use crate::run::redaction::Redaction;
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::run_seed;
 use crate::search::finding::{Draft, Evidence, Finding};
@@ -239,8 +240,8 @@ impl Triage<'_> {
         self.control.found(&draft.finding);
 
         let Diagnosis { needs, lines } = if self.backend.is_real_time() {
-            let lines = vec![draft.finding.why.clone()];
-            self.conclude(&Draft { evidence: evidence(self.retry(symptom)), ..draft }, lines)?
+            let lines = [draft.finding.why.clone()];
+            self.conclude(&Draft { evidence: evidence(self.retry(symptom)), ..draft }, &lines)?
         } else {
             self.confirm_and_shrink(draft, symptom, result)?
         };
@@ -270,23 +271,27 @@ impl Triage<'_> {
             if let Evidence::Original { rate, .. } = &mut draft.evidence {
                 *rate = self.retry(symptom);
             }
-            return self.conclude(&draft, vec![why, doubt]);
+            return self.conclude(&draft, &[why, doubt]);
         }
 
         let shrunk = match self.shrink(symptom) {
             Ok(Some(shrunk)) => shrunk,
-            Ok(None) => return self.conclude(&draft, vec![why]),
-            Err(error) => return self.conclude(&draft, vec![why, format!("not shrunk: {error}")]),
+            Ok(None) => return self.conclude(&draft, &[why]),
+            Err(error) => return self.conclude(&draft, &[why, format!("not shrunk: {error}")]),
         };
         let draft = Draft { evidence: Evidence::Shrunk(&shrunk), ..draft };
         let needs = shrunk.is_finished.then(|| shrunk.fault_names());
-        Ok(Diagnosis { needs, ..self.conclude(&draft, describe(&shrunk))? })
+        Ok(Diagnosis { needs, ..self.conclude(&draft, &describe(&shrunk))? })
     }
 
     /// Writes a finding in its final form. `lines` describe it.
-    fn conclude(&self, draft: &Draft<'_>, mut lines: Vec<String>) -> Result<Diagnosis, Error> {
+    fn conclude(&self, draft: &Draft<'_>, lines: &[String]) -> Result<Diagnosis, Error> {
         let dir = self.dir(&draft.finding);
         draft.write(&dir)?;
+
+        // The tally and the page of a soak keep these lines, and are shared with its findings.
+        let redaction = Redaction::of(draft.original);
+        let mut lines: Vec<_> = lines.iter().map(|line| redaction.text(line)).collect();
         lines.extend(draft.next_steps(&dir));
         Ok(Diagnosis { needs: None, lines })
     }
