@@ -213,7 +213,7 @@ fn dispatch(host: Host, command: Command) -> Result<ExitCode, Error> {
         Command::Replay(flags) => replay::run(host, &flags),
         Command::Shrink(flags) => shrink::run(host, &flags),
         Command::Soak(flags) => soak::run(host, &flags),
-        Command::Merge(flags) => soak::merge(&flags),
+        Command::Merge(flags) => soak::merge(host, &flags),
         #[cfg(not(madsim))]
         Command::Native(command) => native::run(command),
     }

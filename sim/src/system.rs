@@ -208,7 +208,9 @@ impl SystemHooks for StoreHooks {
     fn describe(&self, scenario: &Scenario) -> String {
         let ClusterConfig { shards, replication_factor: n, write_quorum: q, .. } =
             Settings::of(scenario).config;
-        format!("{shards} shards of {n} nodes; a write is acknowledged when {q} have it")
+        let shards = checker::text::counted(shards.into(), "shard");
+        let nodes = checker::text::counted(n, "node");
+        format!("{shards} of {nodes}; a write is acknowledged when it is on {q}")
     }
 
     /// The unfenced protocol has no checkpoints or snapshots, because even its committed entries

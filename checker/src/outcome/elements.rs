@@ -32,7 +32,7 @@ impl<'h> Collection<'h> {
             let findings = reads.iter().map(|(read, elements)| {
                 (*read, if elements.contains(element) { Finding::Kept } else { Finding::Missing })
             });
-            losses.record(add, findings, || format!("{}{}", element.brief(), place()));
+            losses.record(add, findings, || format!("element {}{}", element.brief(), place()));
         }
     }
 }

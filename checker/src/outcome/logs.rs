@@ -70,7 +70,12 @@ pub(super) fn check(history: &History) -> Result<Losses<'_>, Invalid> {
         for sent in &log.sent {
             let findings = log.pieces.values().filter_map(|pieces| sent.find_in(pieces));
             losses.record(sent.send, findings, || {
-                format!("{} at offset {} of key {}", sent.message.brief(), sent.offset, key.brief())
+                format!(
+                    "message {} at offset {} of key {}",
+                    sent.message.brief(),
+                    sent.offset,
+                    key.brief()
+                )
             });
         }
     }

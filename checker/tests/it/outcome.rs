@@ -207,7 +207,7 @@ fn loss_is_described_by_the_faults_around_it() {
 
         let expected = format!(
             "violated: 2 acknowledged elements are missing at n1, n2 and n3; all were \
-             acknowledged by n1 {when} (the first: 1)"
+             acknowledged by n1 {when} (the first: element 1)"
         );
         assert_eq!(verdict.to_string().lines().next(), Some(&*expected));
     }

@@ -1,11 +1,12 @@
 //! `--junit`: results in the JUnit XML format, which CI services display.
 //!
-//! A test case is one scenario on one system, or one history. Its result agrees with the exit code:
-//! a `failure` for 1, and an `error` for 2 and 3.
+//! A test case is one scenario on one system, one history, or one failure of a soak. Its result
+//! agrees with the exit code: a `failure` for 1, and an `error` for 2 and 3.
 
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 
 use checker::text::printable;
 use clap::Args;
@@ -24,6 +25,7 @@ pub(crate) struct Junit {
 }
 
 /// One test case.
+#[derive(Clone)]
 pub(super) struct Case {
     /// The system, or `check` for a history.
     pub(super) class: String,
@@ -35,6 +37,19 @@ pub(super) struct Case {
     pub(super) reason: String,
     /// What the terminal shows for the case.
     pub(super) output: String,
+}
+
+impl Case {
+    /// An error of the command as a whole.
+    fn of_command(reason: &str) -> Self {
+        Self {
+            class: "splitbrain".to_owned(),
+            name: "command".to_owned(),
+            outcome: Some(Outcome::Broken),
+            reason: reason.to_owned(),
+            output: String::new(),
+        }
+    }
 }
 
 impl Junit {
@@ -63,20 +78,20 @@ impl Junit {
             )));
         }
 
-        self.write(&[Case {
-            class: "splitbrain".to_owned(),
-            name: "command".to_owned(),
-            outcome: Some(Outcome::Broken),
-            reason: "the command did not finish; see its output".to_owned(),
-            output: String::new(),
-        }])
+        self.write(&[Case::of_command("the command did not finish; see its output")])
     }
 
     /// Writes the report, and creates its directory.
     pub(super) fn write(&self, cases: &[Case]) -> Result<(), Error> {
         let Some(path) = &self.junit else { return Ok(()) };
+
+        let mut cases = cases.to_vec();
+        if super::STDOUT_FAILED.load(Ordering::Relaxed) {
+            cases.push(Case::of_command("the command could not write to stdout"));
+        }
+
         fs::create_dir_all(path.parent().unwrap_or(Path::new("")))
-            .and_then(|()| fs::write(path, report(cases)))
+            .and_then(|()| fs::write(path, report(&cases)))
             .map_err(|error| {
                 let path = path.display();
                 Error::Usage(format!("cannot write {path}: {error}; give --junit another file"))

@@ -1,27 +1,29 @@
 //! `soak` searches for failures, and `merge` joins the findings of several such searches.
 
+mod results;
 mod scenarios;
 mod terminal;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::str::FromStr;
 
-use checker::text::counted;
+use checker::text::quoted;
 use clap::Args;
 use serde_json::json;
 use testbed::error::Error;
-use testbed::output::summary::Outcome;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{hash, hint};
-use testbed::search::soak::{self, Keep, Plan, Tally};
+use testbed::search::soak::{self, Keep, Plan, Report, Stage, Tally};
 use testbed::spec::system::System;
 use testbed::units::HumanDuration;
 
+use self::results::{publish, test_cases};
 use self::terminal::Terminal;
 use super::backend::{Inspection, enter, repeatable};
+use super::junit::Junit;
 use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection};
-use super::{Host, exit_code, print, runs_dir, seeds};
+use super::{Host, exit_code, print, program, runs_dir, seeds};
 
 /// Flags of `soak`.
 #[derive(Debug, Args)]
@@ -66,7 +68,7 @@ pub(super) struct SoakFlags {
     /// Run up to N seeds in parallel [default: one per core; 1 in real time]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
-    /// Save failures in this directory [default: `runs/soak`]
+    /// Save the failures and the page in this directory [default: `runs/soak`]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Record this commit in findings
@@ -74,6 +76,8 @@ pub(super) struct SoakFlags {
     #[cfg_attr(madsim, doc = "[default: HEAD of the repository in which the program was built]")]
     #[arg(long, value_name = "ID")]
     commit: Option<String>,
+    #[command(flatten)]
+    junit: Junit,
     #[command(flatten)]
     limit: MemoryLimit,
     #[command(flatten)]
@@ -92,6 +96,8 @@ pub(super) struct MergeFlags {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    junit: Junit,
 }
 
 /// Index of a slice, and number of slices.
@@ -119,6 +125,7 @@ impl FromStr for Slice {
 
 /// Runs a soak and prints its findings.
 pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
+    flags.junit.begin()?;
     let selected = flags.selection.system(host, &OutputFlags::default())?;
     let run_on = |backend: &dyn Backend| run_on(host, flags, &selected, backend);
     let in_virtual_time = || run_on(&*repeatable(host, &flags.selection, &Inspection::default())?);
@@ -180,7 +187,7 @@ fn run_on(
         return Err(Error::Usage(why));
     }
 
-    let terminal = Terminal::new(flags, backend)?;
+    let terminal = Terminal::new(flags, backend, &plan.out)?;
     let Slice { index, count } = flags.slice;
     let resumed =
         if flags.resume { format!(", after {}", tally.counted_runs()) } else { String::new() };
@@ -190,10 +197,32 @@ fn run_on(
         plan.out.display()
     ));
 
-    let tally = terminal.watch(|| soak::soak(backend, &plan, tally, &terminal))?;
+    let ended = terminal.watch(|| soak::soak(backend, &plan, tally, &terminal));
     drop(terminal);
-    print(&tally.summary(&plan.out, backend.is_real_time()));
-    Ok(exit_code(tally.outcome()))
+    let tally = ended.inspect_err(|error| {
+        // The page must not keep an earlier outcome. This error matters more than another one.
+        if let Ok(saved) = soak::resume(&plan) {
+            let _ = publish(&Report::of_soak(&saved, &plan.out, Stage::Aborted(error)), &plan.out);
+        }
+    })?;
+
+    let summary = tally.summary(&plan.out);
+    print(&summary);
+    let report = Report::of_soak(&tally, &plan.out, Stage::Ended);
+    print(&line_about_page(&report, &plan.out));
+    flags.junit.write(&test_cases(&report, &summary))?;
+    Ok(exit_code(report.outcome()))
+}
+
+/// Publishes the page, and returns the line that names it. Without a page, the outcome still holds.
+fn line_about_page(report: &Report, out: &Path) -> String {
+    match publish(report, out) {
+        Ok(page) => format!("Report: {}\n", quoted(&page.to_string_lossy())),
+        Err(error) => {
+            eprintln!("warning: there is no page: {error}");
+            String::new()
+        }
+    }
 }
 
 /// The default of `--commit`.
@@ -227,7 +256,8 @@ fn commit() -> String {
 }
 
 /// Merges directories, and prints one line for each type of failure.
-pub(super) fn merge(flags: &MergeFlags) -> Result<ExitCode, Error> {
+pub(super) fn merge(host: Host, flags: &MergeFlags) -> Result<ExitCode, Error> {
+    flags.junit.begin()?;
     let kinds = match &flags.out {
         None => soak::merge(&flags.dirs)?,
         Some(out) => {
@@ -236,26 +266,20 @@ pub(super) fn merge(flags: &MergeFlags) -> Result<ExitCode, Error> {
         }
     };
 
-    let mut runs = 0;
-    let mut outcome = if kinds.is_empty() { Outcome::AsExpected } else { Outcome::NotAsExpected };
-    for dir in &flags.dirs {
-        for tally in soak::tallies(dir)? {
-            runs += tally.runs;
-            if kinds.is_empty()
-                && let Some(doubt) = tally.doubt()
-            {
-                eprintln!("inconclusive: in a soak of {}, {doubt}", dir.display());
-                outcome = Outcome::Unknown;
-            }
-        }
+    let report = Report::of_merge(&flags.dirs, &kinds, program(host))?;
+    for doubt in &report.doubts {
+        eprintln!("inconclusive: {doubt}");
     }
 
+    let summary = if kinds.is_empty() {
+        format!("nothing was found in {}\n", report.counted_runs())
+    } else {
+        soak::table(&kinds)
+    };
     if flags.json {
         print(&format!("{:#}\n", json!(kinds)));
-    } else if kinds.is_empty() {
-        print(&format!("nothing was found in {}\n", counted(runs as usize, "run")));
     } else {
-        print(&soak::table(&kinds));
+        print(&summary);
     }
 
     for failure in soak::stricter_failures(&flags.dirs)? {
@@ -265,7 +289,13 @@ pub(super) fn merge(flags: &MergeFlags) -> Result<ExitCode, Error> {
             print(&format!("\n{failure}"));
         }
     }
-    Ok(exit_code(outcome))
+
+    let page = line_about_page(&report, &flags.out.clone().unwrap_or_else(runs_dir));
+    if !flags.json {
+        print(&page);
+    }
+    flags.junit.write(&test_cases(&report, &summary))?;
+    Ok(exit_code(report.outcome()))
 }
 
 #[cfg(test)]

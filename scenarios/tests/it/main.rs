@@ -7,6 +7,8 @@
 mod backends;
 mod bisect;
 mod cases;
+#[path = "../../../checker/tests/it/browser/chromium.rs"]
+mod chromium;
 mod conformance;
 mod crash_points;
 mod custom;
@@ -30,6 +32,7 @@ mod runner;
 mod safety;
 mod search;
 mod services;
+mod soak_page;
 mod split_brain;
 mod starts;
 mod systems;

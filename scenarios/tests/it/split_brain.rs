@@ -3,15 +3,12 @@
 //! Goal: the page shows what has happened, and nothing else.
 //! Method: a store with two leaders, whose logs and replies tell the truth to compare with.
 
-#[path = "../../../checker/tests/it/browser/chromium.rs"]
-mod chromium;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use self::chromium::Chromium;
+use crate::chromium::Chromium;
 use crate::program::Site;
 
 const SYSTEM: &str = r#"

@@ -63,7 +63,7 @@ fn merging_joins_failures_of_one_form() {
     assert_eq!(counts, [2, 1]);
     assert_eq!(kinds[0]["example"]["form"], "c0 set k0");
     let table = sim(&["merge", dirs[0], dirs[1]]);
-    assert_eq!(text(&table.stdout).lines().count(), 5);
+    assert_eq!(text(&table.stdout).lines().count(), 6, "the table, and the path of the page");
 }
 
 /// Merges the directories, and returns the number of findings of each kind. Writes the result to
@@ -77,7 +77,8 @@ fn counts(dirs: &[&Path], out: Option<&Path>) -> Vec<u64> {
     let merged = sim(&arguments);
     let stderr = text(&merged.stderr);
     let kinds: Vec<serde_json::Value> = serde_json::from_slice(&merged.stdout).expect(&stderr);
-    assert_eq!(merged.status.code(), Some(i32::from(!kinds.is_empty())), "{stderr}");
+    // These directories have no tallies, so without a finding they are inconclusive.
+    assert_eq!(merged.status.code(), Some(if kinds.is_empty() { 3 } else { 1 }), "{stderr}");
     let count = |kind: &serde_json::Value| kind["count"].as_u64().unwrap();
     kinds.iter().map(count).collect()
 }

@@ -1,4 +1,4 @@
-//! Matrix of results: one entry for each scenario on each system.
+//! Matrix of results: one entry for each scenario on each system, and one for each soak.
 //!
 //! `matrix.json` has every number, and `index.html` shows them with links to the pages of the runs.
 //! Both files keep the entries of earlier runs. The text form has a column for each guarantee.
@@ -22,6 +22,22 @@ use crate::spec::scenario::Expectation;
 pub struct Matrix {
     /// Entries in the order in which they were run.
     pub rows: Vec<Row>,
+    /// The soaks, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub soaks: Vec<SoakRow>,
+}
+
+/// Result of a soak, or of a merge of soaks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SoakRow {
+    /// What it has tested.
+    pub name: String,
+    /// Its page, from the directory of the matrix.
+    pub page: PathBuf,
+    /// What it says about the system.
+    pub outcome: Outcome,
+    /// The same in a sentence.
+    pub headline: String,
 }
 
 /// Results of a scenario on one variant of a system.
@@ -109,7 +125,7 @@ impl Matrix {
             pages: batch.pages.clone(),
             cells: batch.guarantees.iter().map(cell).collect(),
         };
-        Self { rows: summary.batches.iter().map(row).collect() }
+        Self { rows: summary.batches.iter().map(row).collect(), soaks: Vec::new() }
     }
 
     /// Returns the guarantees of registers as text.
@@ -139,6 +155,9 @@ impl Matrix {
     pub fn write(&self, out: &Path) -> Result<PathBuf, Error> {
         let data = out.join("matrix.json");
 
+        // The slices of a soak end at the same time. Without locks, one may lose its entry.
+        let _lock = fs::File::open(out).and_then(|dir| dir.lock().map(|()| dir));
+
         // A file that is missing or unreadable counts as empty.
         let older = fs::read(&data).unwrap_or_default();
         let mut all: Self = serde_json::from_slice(&older).unwrap_or_default();
@@ -153,6 +172,11 @@ impl Matrix {
                 None => all.rows.push(row.clone()),
             }
         }
+
+        all.soaks.retain(|known| {
+            out.join(&known.page).exists() && self.soaks.iter().all(|new| new.page != known.page)
+        });
+        all.soaks.splice(..0, self.soaks.iter().cloned());
 
         let mut text = serde_json::to_string_pretty(&all).expect("a matrix has a text form");
         text.push('\n');
@@ -231,7 +255,7 @@ mod tests {
             cells: cells.clone(),
             ..Row::default()
         };
-        Matrix { rows: vec![row("epoch"), row("none")] }
+        Matrix { rows: vec![row("epoch"), row("none")], soaks: Vec::new() }
     }
 
     #[test]

@@ -228,7 +228,7 @@ fn is_of_system(path: &Path) -> bool {
 }
 
 /// The way from `base` to `path`. Both are absolute.
-fn relative(path: &Path, base: &Path) -> PathBuf {
+pub(crate) fn relative(path: &Path, base: &Path) -> PathBuf {
     let shared = path.iter().zip(base).take_while(|(own, other)| own == other).count();
     let up = base.iter().skip(shared).map(|_| "..".as_ref());
     up.chain(path.iter().skip(shared)).collect()

@@ -10,7 +10,8 @@
 //! | `findings.rs` | which runs have failed, which of them alike, and their files |
 //! | `stricter.rs` | what fails only under a stricter disk model |
 //! | `tally.rs`, `behaviour.rs` | what has been tested |
-//! | `summary.rs` | the same for the user |
+//! | `summary.rs` | the same for the terminal |
+//! | `report.rs` | the same for the page, the index and JUnit |
 //! | `dir.rs`, `merge.rs` | the directory of a soak; those of several machines |
 //!
 //! Every file appears only when it is complete, so a soak may be killed at any time.
@@ -21,11 +22,13 @@ mod crash_points;
 mod dir;
 mod findings;
 mod merge;
+mod report;
 mod stricter;
 mod summary;
 mod tally;
 mod trials;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
@@ -38,10 +41,12 @@ pub use self::findings::Keep;
 pub(super) use self::findings::Outcome;
 use self::findings::Triage;
 pub use self::merge::{Kind, merge, stricter_failures, table, write_joined};
+pub use self::report::{Entry, Report, Stage};
 pub use self::tally::{FailureGroup, StricterFailure, Tally};
 use self::trials::Trials;
 pub use super::finding::Finding;
 use crate::error::Error;
+use crate::problem::listed;
 use crate::run::backend::Backend;
 use crate::run::result::{Failure, SeedReport};
 use crate::run::runner::{check_not_aborted, check_started, run_seed};
@@ -71,6 +76,21 @@ pub struct Plan {
     pub commit: String,
 }
 
+impl Plan {
+    /// What the soak tests, such as "etcd, register". Soaks of the same name share a page.
+    #[must_use]
+    pub fn name(&self) -> String {
+        let scenarios = || self.scenarios.iter().chain(&self.crash_points);
+        let systems: BTreeSet<_> = scenarios().map(|scenario| scenario.label()).collect();
+        let workloads: BTreeSet<_> =
+            scenarios().map(|scenario| scenario.workload.kind.to_string()).collect();
+
+        let (index, count) = self.slice;
+        let slice = (count > 1).then(|| format!("slice {index}/{count}"));
+        listed(systems.into_iter().chain(workloads).chain(slice))
+    }
+}
+
 /// One run of a soak.
 struct Trial {
     /// Its number in this slice, from 0.
@@ -96,6 +116,9 @@ pub trait Control: Sync {
     /// A run has ended.
     fn progress(&self, _tally: &Tally) {}
 
+    /// The tally has been saved, and the soak goes on.
+    fn saved(&self, _tally: &Tally) {}
+
     /// A failure seems to be new. It is confirmed and shrunk next.
     fn found(&self, _finding: &Finding) {}
 
@@ -114,6 +137,9 @@ pub fn soak(
     control: &dyn Control,
 ) -> Result<Tally, Error> {
     open(&plan.out)?;
+    tally.name = plan.name();
+    tally.is_real_time = backend.is_real_time();
+
     let trials = match Trials::new(backend, plan, &mut tally) {
         Ok(trials) => trials,
         Err(error) => {
@@ -220,6 +246,7 @@ impl Soak<'_> {
         if control.elapsed() >= *saved_at + SAVE_INTERVAL {
             *saved_at = control.elapsed();
             dir::save(plan, &tally)?;
+            control.saved(&tally);
         }
         Ok(())
     }

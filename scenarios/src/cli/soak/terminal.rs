@@ -1,5 +1,6 @@
 //! The progress of a soak, and the reasons to end it.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -10,9 +11,10 @@ use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
 use testbed::error::Error;
 use testbed::interrupt;
 use testbed::run::backend::Backend;
-use testbed::search::soak::{Control, Finding, Tally};
+use testbed::search::soak::{Control, Finding, Report, Stage, Tally};
 
 use super::SoakFlags;
+use super::results::publish;
 use crate::cli::{print, stop};
 
 /// Least time beyond `--for` that a failure gets for its shrinking.
@@ -29,6 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Shows a soak's progress, and ends it at Ctrl-C, `--for` or `--fail-fast`.
 pub(super) struct Terminal<'a> {
     flags: &'a SoakFlags,
+    /// The directory of the soak.
+    out: &'a Path,
     is_real_time: bool,
     is_interrupted: Arc<AtomicBool>,
     has_found: AtomicBool,
@@ -38,7 +42,11 @@ pub(super) struct Terminal<'a> {
 }
 
 impl<'a> Terminal<'a> {
-    pub(super) fn new(flags: &'a SoakFlags, backend: &dyn Backend) -> Result<Self, Error> {
+    pub(super) fn new(
+        flags: &'a SoakFlags,
+        backend: &dyn Backend,
+        out: &'a Path,
+    ) -> Result<Self, Error> {
         let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {wide_msg}");
         let bar = ProgressBar::new_spinner().with_style(style.expect("the template is right"));
         bar.set_message("first run");
@@ -46,6 +54,7 @@ impl<'a> Terminal<'a> {
 
         Ok(Self {
             flags,
+            out,
             is_real_time: backend.is_real_time(),
             is_interrupted: stop::requested().map_err(Error::NoSignals)?,
             has_found: AtomicBool::new(false),
@@ -107,6 +116,11 @@ impl Control for Terminal<'_> {
 
     fn progress(&self, tally: &Tally) {
         self.bar.set_message(tally.progress());
+    }
+
+    fn saved(&self, tally: &Tally) {
+        // If the page cannot be written, the end of the soak says so.
+        let _ = publish(&Report::of_soak(tally, self.out, Stage::Running), self.out);
     }
 
     fn found(&self, finding: &Finding) {

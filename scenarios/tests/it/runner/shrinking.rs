@@ -224,7 +224,8 @@ fn soak_of_runs_that_show_too_little_is_inconclusive() {
     ] {
         let out = tempfile::tempdir().unwrap();
         let tally = soaked(flaw, &plan(workload, out.path(), Keep::Unexpected, 2));
-        assert_eq!((tally.outcome(), tally.inconclusive[what].count), (Outcome::Unknown, 2));
+        let report = soak::Report::of_soak(&tally, out.path(), soak::Stage::Ended);
+        assert_eq!((report.outcome(), tally.inconclusive[what].count), (Outcome::Unknown, 2));
         assert!(out.path().join("inconclusive/test-kv_epoch-101-abc.toml").exists());
     }
 }

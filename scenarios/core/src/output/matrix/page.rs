@@ -1,4 +1,4 @@
-//! Index of the runs: a summary, and a table of scenarios by systems. Each cell leads to a report.
+//! Index of the runs: the soaks, and a table of scenarios by systems. Each cell leads to a report.
 
 use std::cmp::Reverse;
 use std::path::Path;
@@ -6,15 +6,13 @@ use std::path::Path;
 use ::report::document;
 use checker::text::counted;
 use maud::{Markup, html};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-use super::{Cell, Matrix, Row};
+use super::{Cell, Matrix, Row, SoakRow};
+use crate::output::link::address;
 use crate::output::run_dir::PAGE;
 use crate::output::summary::Outcome;
 use crate::spec::scenario::Expectation;
 
-/// The bytes of a path that a link encodes.
-const IN_LINK: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 /// Number of guarantees that a cell shows without a click.
 const SHOWN_MAX: usize = 3;
 /// Length of a reason that a cell shows without a click, and after one.
@@ -26,7 +24,7 @@ const words = document.getElementById("words"), kind = document.getElementById("
 function filter() {
   const wanted = words.value.toLowerCase().split(/\s+/);
   let shown = 0;
-  for (const row of document.querySelectorAll("tbody tr")) {
+  for (const row of document.querySelectorAll("table:not(#soaks) tbody tr")) {
     const text = row.textContent.toLowerCase();
     row.hidden = !(wanted.every(word => text.includes(word)) && row.querySelector(kind.value));
     shown += !row.hidden;
@@ -59,6 +57,14 @@ impl Kind {
         }
     }
 
+    fn of_soak(soak: &SoakRow) -> Self {
+        match soak.outcome {
+            Outcome::AsExpected => Self::Holds,
+            Outcome::Unknown => Self::Unknown,
+            Outcome::Broken | Outcome::NotAsExpected => Self::Unexpected,
+        }
+    }
+
     fn class(self) -> &'static str {
         match self {
             Self::LeftOut => "muted",
@@ -83,6 +89,10 @@ fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
 
 /// Renders the page. `out` is its directory.
 pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
+    if matrix.rows.is_empty() {
+        return document("Runs", &html! { (header(matrix)) (soaks(&matrix.soaks)) }, "");
+    }
+
     let rows = || matrix.rows.iter();
     let columns = distinct(rows().map(Row::column));
     let mut scenarios = distinct(rows().map(|row| &row.scenario));
@@ -97,7 +107,9 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
         rows().find(|row| row.scenario == scenario && row.column() == column)
     };
     let body = html! {
-        (header(matrix, scenarios.len()))
+        (header(matrix))
+        @if !matrix.soaks.is_empty() { (soaks(&matrix.soaks)) h2 { "Scenarios" } }
+        (overview(matrix, scenarios.len()))
         table.matrix {
             thead {
                 tr {
@@ -126,8 +138,45 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
     document("Runs", &body, SCRIPT)
 }
 
-/// The overall result, the number of results of each kind, and the filters.
-fn header(matrix: &Matrix, scenarios: usize) -> Markup {
+/// The overall result.
+fn header(matrix: &Matrix) -> Markup {
+    let kinds = matrix.rows.iter().map(Kind::of).chain(matrix.soaks.iter().map(Kind::of_soak));
+    let has_doubt = matrix.soaks.iter().any(|soak| soak.outcome == Outcome::Unknown);
+
+    html! {
+        header {
+            h1 { "Runs" }
+            @match kinds.filter(|kind| *kind == Kind::Unexpected).count() {
+                0 if has_doubt => h2 { "No promise was broken, but a soak is inconclusive" },
+                0 => h2 { "No promise was broken" },
+                1 => h2.failed { "1 result is not as expected" },
+                many => h2.failed { (many) " results are not as expected" },
+            }
+        }
+    }
+}
+
+fn soaks(soaks: &[SoakRow]) -> Markup {
+    html! {
+        table #soaks .matrix {
+            thead { tr { th { "soak" } th { "result" } th { "page" } } }
+            tbody {
+                @for soak in soaks {
+                    tr {
+                        td { (soak.name) }
+                        td.(Kind::of_soak(soak).class()) {
+                            a href=(address(&soak.page)) { (soak.headline) }
+                        }
+                        td.muted { (soak.page.display()) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The number of results of each kind, and the filters.
+fn overview(matrix: &Matrix, scenarios: usize) -> Markup {
     let runs = matrix.rows.iter().map(|row| row.seeds).sum();
     let count = |kind| matrix.rows.iter().filter(|row| Kind::of(row) == kind).count();
     let parts = [
@@ -138,13 +187,7 @@ fn header(matrix: &Matrix, scenarios: usize) -> Markup {
     ];
 
     html! {
-        header {
-            h1 { "Runs" }
-            @match count(Kind::Unexpected) {
-                0 => h2 { "No promise was broken" },
-                1 => h2.failed { "1 result is not as expected" },
-                many => h2.failed { (many) " results are not as expected" },
-            }
+        div {
             p {
                 (counted(runs, "run")) " of " (counted(scenarios, "scenario")) "."
                 @for (kind, text) in parts {
@@ -237,10 +280,7 @@ fn finding(row: &Row, check: &str, cell: &Cell, out: &Path) -> Option<Markup> {
 fn link(row: &Row, seed: Option<u64>, text: &str, out: &Path) -> Markup {
     let page = seed.map(|seed| row.dir.join(seed.to_string()).join(PAGE));
     match page.filter(|page| out.join(page).exists()) {
-        Some(page) => {
-            let address = percent_encode(page.as_os_str().as_encoded_bytes(), IN_LINK);
-            html! { a href=(address) { (text) } }
-        }
+        Some(page) => html! { a href=(address(&page)) { (text) } },
         None => html! { (text) },
     }
 }

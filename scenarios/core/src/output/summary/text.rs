@@ -31,9 +31,9 @@ impl Summary {
 
         let outcome = self.outcome.text();
         let good = self.batches.iter().filter(|batch| batch.outcome == Outcome::AsExpected).count();
-        let all = self.batches.len();
+        let all = counted(self.batches.len(), "result");
         let runs = counted(self.batches.iter().map(|batch| batch.seeds).sum(), "run");
-        format!("{text}\nOverall: {outcome} ({good} of {all} results as expected, {runs})\n")
+        format!("{text}\nOverall: {outcome} ({good} of {all} as expected, {runs})\n")
     }
 }
 

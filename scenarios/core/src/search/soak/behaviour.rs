@@ -24,7 +24,7 @@ pub struct Behaviour {
     /// A hash of each.
     seen: BTreeSet<u32>,
     /// The times of the soak at which their number has grown, and to what.
-    growth: Vec<(Duration, usize)>,
+    pub(super) growth: Vec<(Duration, usize)>,
 }
 
 impl Behaviour {

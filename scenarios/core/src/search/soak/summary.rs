@@ -34,16 +34,16 @@ impl Tally {
 
     /// The summary of a soak that has written to `out`.
     #[must_use]
-    pub fn summary(&self, out: &Path, is_real_time: bool) -> String {
+    pub fn summary(&self, out: &Path) -> String {
         let mut text = String::new();
-        self.write_coverage(&mut text, is_real_time)
+        self.write_coverage(&mut text)
             .and_then(|()| self.write_results(&mut text, out))
             .expect("writing to a string cannot fail");
         text
     }
 
     /// Writes what the soak has tested, as a table.
-    fn write_coverage(&self, text: &mut String, is_real_time: bool) -> std::fmt::Result {
+    fn write_coverage(&self, text: &mut String) -> std::fmt::Result {
         write!(text, "\n{} in {}, {} found", self.counted_runs(), clock(self.elapsed), self.found)?;
         match self.seeds {
             None => return writeln!(text),
@@ -51,74 +51,86 @@ impl Tally {
             Some((low, high)) => writeln!(text, ", seeds {low} to {high}")?,
         }
 
-        let mut row = |name: &str, value: String| writeln!(text, "  {name:<15}{value}");
-        let time = if is_real_time { "real time" } else { "virtual time" };
-        row(time, clock(self.tested))?;
+        let plot = self.plot().into_iter().map(|line| ("", line));
+        for (title, value) in self.rows().into_iter().chain(plot) {
+            writeln!(text, "  {title:<15}{value}")?;
+        }
+        Ok(())
+    }
+
+    /// What the soak has tested, and what not. A row without a title continues the one before.
+    pub(super) fn rows(&self) -> Vec<(&'static str, String)> {
+        let mut rows = Vec::new();
+        let mut row = |title, value: String| rows.push((title, value));
+
+        let time = if self.is_real_time { "real time" } else { "virtual time" };
+        row(time, clock(self.tested));
         if !self.open.is_empty() {
             row(
                 "cut short",
                 format!("{}, without a verdict", counted(self.open.len(), "more run")),
-            )?;
+            );
         }
         row(
             "ok operations",
             listed(self.operations.iter().map(|(name, ok)| format!("{ok} {name}"))),
-        )?;
+        );
         if !self.timeouts.is_empty() {
             let timeouts =
                 listed(self.timeouts.iter().map(|timeout| seconds(nanoseconds(*timeout))));
-            row("timeouts", format!("{timeouts}, in the first run"))?;
+            row("timeouts", format!("{timeouts}, in the first run"));
         }
 
         let total: u64 = self.faults.values().sum();
-        row("faults", format!("{total}, of which {} at a system call", self.faults_at_points))?;
+        row("faults", format!("{total}, of which {} at a system call", self.faults_at_points));
         for line in Vec::from_iter(&self.faults).chunks(5) {
-            row("", listed(line.iter().map(|(name, count)| format!("{count} {name}"))))?;
+            row("", listed(line.iter().map(|(name, count)| format!("{count} {name}"))));
         }
         if !self.faults.contains_key("power_loss") {
-            row("", "no power_loss, so a missing fsync cannot show".to_owned())?;
+            row("not tested", "no power_loss, so a missing fsync cannot show".to_owned());
         }
         if self.crash_points > 0 {
-            row("crash points", format!("{} of {}", self.crash_points_tried, self.crash_points))?;
+            row("crash points", format!("{} of {}", self.crash_points_tried, self.crash_points));
         }
         if self.crash_points_missed > 0 {
-            row("", format!("{} more did not fire", self.crash_points_missed))?;
+            row("", format!("{} more did not fire", self.crash_points_missed));
         }
         if !self.disk_models.is_empty() {
-            row("disk model", listed(&self.disk_models))?;
+            row("disk model", listed(&self.disk_models));
         }
         if self.stricter_runs > 0 {
             let runs = counted(self.stricter_runs as usize, "more run");
-            row("", format!("{runs} under stricter models"))?;
+            row("", format!("{runs} under stricter models"));
         }
         for (title, text) in self.coverage.rows(&self.faults) {
-            row(title, text)?;
+            row(title, text);
         }
-        row("leader", format!("{} seen", counted(self.leader_changes as usize, "change")))?;
+        row("leader", format!("{} seen", counted(self.leader_changes as usize, "change")));
         if let Some(note) = self.cost.note(self.runs) {
-            row("cost", note)?;
+            row("cost", note);
         }
 
         if self.assertions.count() > 0 {
             let failed = self.assertions.failed().count();
-            row("assertions", format!("{}, of which {failed} failed", self.assertions.count()))?;
+            row("assertions", format!("{}, of which {failed} failed", self.assertions.count()));
             for message in self.assertions.unmet() {
-                row("", format!("never happened: \"{message}\""))?;
+                row("", format!("never happened: \"{message}\""));
             }
         }
 
         if let Some(last) = self.behaviour.last_news() {
             let count = self.behaviour.count();
-            row("behaviours", format!("{count}, the last new one at {}", clock(last)))?;
-            for line in self.plot() {
-                row("", line)?;
-            }
+            row("behaviours", format!("{count}, the last new one at {}", clock(last)));
         }
-        Ok(())
+        rows
     }
 
     /// The number of behaviours over the time of the soak.
     fn plot(&self) -> Vec<String> {
+        if self.behaviour.count() == 0 {
+            return Vec::new();
+        }
+
         let eighths = |column: u32| {
             let count = self.behaviour.count_at(self.elapsed * column / PLOT_WIDTH);
             count * PLOT_HEIGHT * 8 / self.behaviour.count()
@@ -132,6 +144,16 @@ impl Tally {
         let mut lines: Vec<String> = (0..PLOT_HEIGHT).rev().map(line).collect();
         lines.push(format!("0{:>width$}", clock(self.elapsed), width = PLOT_WIDTH as usize));
         lines
+    }
+
+    /// Advice for a user whose failures may come from faults that the system need not survive.
+    pub(super) fn hint(&self) -> Option<&'static str> {
+        let has_crashes =
+            ["kill", "restart", "power_loss"].iter().any(|name| self.faults.contains_key(*name));
+        (self.found > 0 && has_crashes && self.writes_files == Some(false)).then_some(
+            "the nodes have written no file. If they need not survive a crash, add \
+             --faults partition,network,pause",
+        )
     }
 
     /// Writes the inconclusive runs, each distinct failure, and the verdict.
@@ -153,14 +175,8 @@ impl Tally {
             write!(text, "\n{failure}")?;
         }
 
-        let has_crashes =
-            ["kill", "restart", "power_loss"].iter().any(|name| self.faults.contains_key(*name));
-        if self.found > 0 && has_crashes && self.writes_files == Some(false) {
-            writeln!(
-                text,
-                "\nnote: the nodes have written no file. If they need not survive a crash, add \
-                 --faults partition,network,pause"
-            )?;
+        if let Some(hint) = self.hint() {
+            writeln!(text, "\nnote: {hint}")?;
         }
 
         if self.found > 0 {
@@ -190,7 +206,7 @@ impl std::fmt::Display for StricterFailure {
 }
 
 /// Hours, minutes and seconds.
-fn clock(time: Duration) -> String {
+pub(super) fn clock(time: Duration) -> String {
     let seconds = time.as_secs();
     format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
@@ -206,7 +222,7 @@ mod tests {
         tally.inconclusive.entry("too few operations succeeded".to_owned()).or_default().count = 1;
 
         assert!(tally.progress().starts_with("1 run, 1 fault, 0 behaviours"));
-        let summary = tally.summary(Path::new("out"), false);
+        let summary = tally.summary(Path::new("out"));
         for part in ["\n1 run in ", ", seed 7\n", "in 1 of 1 run\n", "1 run was inconclusive"] {
             assert!(summary.contains(part), "{summary}");
         }

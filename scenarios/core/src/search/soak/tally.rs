@@ -11,7 +11,6 @@ use super::Trial;
 use super::behaviour::Behaviour;
 use super::coverage::Coverage;
 use crate::fault_event::FaultEvent;
-use crate::output::summary::Outcome;
 use crate::run::assertions::Assertions;
 use crate::run::cost::CallCounts;
 use crate::run::effect::fired;
@@ -28,6 +27,12 @@ const ESSENTIAL: [&str; 2] = ["power_loss", "partition"];
 /// The results of a soak so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
+    /// The system and the workload, as [`Plan::name`](super::Plan::name) gives them.
+    #[serde(default)]
+    pub name: String,
+    /// Whether the runs are in real time.
+    #[serde(default)]
+    pub is_real_time: bool,
     /// First seed. The others count up from it.
     pub start: u64,
     /// Number of trials that have begun.
@@ -185,16 +190,6 @@ impl Tally {
     #[must_use]
     pub fn counted_runs(&self) -> String {
         counted(self.runs as usize, "run")
-    }
-
-    /// What the soak says about the system.
-    #[must_use]
-    pub fn outcome(&self) -> Outcome {
-        match self.found {
-            0 if self.doubt().is_some() => Outcome::Unknown,
-            0 => Outcome::AsExpected,
-            _ => Outcome::NotAsExpected,
-        }
     }
 
     /// Why the soak has tested too little to pass, if that is so.

@@ -80,7 +80,8 @@ pub trait SystemHooks: Sync {
 
     /// Describes the cluster in a sentence, for the head of a timeline.
     fn describe(&self, scenario: &Scenario) -> String {
-        format!("{} nodes of {}", scenario.cluster.nodes, scenario.system().name)
+        let nodes = checker::text::counted(scenario.cluster.nodes.into(), "node");
+        format!("{nodes} of {}", scenario.system().name)
     }
 
     /// Whether a run is valid although this fault has found no opportunity, or no link.
