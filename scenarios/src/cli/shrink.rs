@@ -50,14 +50,14 @@ pub(super) struct ShrinkFlags {
     /// finding that is shrunk, or `runs/shrunk/NAME-VARIANT-SEED-GUARANTEE`]
     #[arg(long, value_name = "DIR|FILE")]
     out: Option<PathBuf>,
-    /// Stop after N runs
+    /// Stop after N runs; more than the default also makes the search more thorough [default: 150
+    /// for servers, 200 for nodes, 2000 in the simulator]
     #[arg(
         long,
         value_name = "N",
-        default_value_t = 2000,
         value_parser = clap::value_parser!(u64).range(1..)
     )]
-    runs: u64,
+    runs: Option<u64>,
     #[command(flatten)]
     limit: MemoryLimit,
     #[command(flatten)]
@@ -97,7 +97,11 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
     bar.set_style(style.expect("the template is right"));
 
-    let options = Options { symptom: guarantee.map(Symptom::Violated), runs_max: flags.runs };
+    let options = Options {
+        symptom: guarantee.map(Symptom::Violated),
+        runs_max: flags.runs,
+        makes_test: true,
+    };
     let shrunk = shrink(backend, &scenario, seed, options, &|progress| {
         bar.set_message(format!("{} runs: {}", progress.runs, progress.size));
         bar.tick();

@@ -189,7 +189,7 @@ impl Scorer<'_> {
                     ControlFlow::Break(())
                 }
             };
-            let options = Options { symptom, runs_max: u64::MAX };
+            let options = Options { symptom, runs_max: None, makes_test: false };
             let unlimited = Scenario { limits: Default::default(), ..(*scenario).clone() };
             let shrunk = shrink(&self.backend, &unlimited, seed, options, &go_on)?;
 

@@ -54,9 +54,11 @@ use crate::workload::settings::Setting;
 
 /// The effort that shrinking can afford.
 #[derive(Clone, Copy)]
-pub(super) struct Budget {
-    /// Maximum number of runs for one failure of a soak.
-    pub(super) runs_in_soak: u64,
+struct Budget {
+    /// Maximum number of runs, unless the user states one.
+    runs: u64,
+    /// Whether attempts are made that rarely gain anything.
+    is_thorough: bool,
     /// Number of seeds that are tried for a smaller scenario, from the one that failed last.
     seeds: u64,
     /// The same for a change that affects a run from its start, so that any seed is as good.
@@ -70,9 +72,10 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub(super) fn of(scenario: &Scenario) -> Self {
+    fn of(scenario: &Scenario) -> Self {
         let medium = Self {
-            runs_in_soak: 200,
+            runs: 200,
+            is_thorough: false,
             seeds: 1,
             fresh_seeds: 2,
             early_faults: 3,
@@ -81,7 +84,8 @@ impl Budget {
         };
         match scenario.profile().cost {
             Cost::Low => Self {
-                runs_in_soak: 1000,
+                runs: 2000,
+                is_thorough: true,
                 seeds: 4,
                 fresh_seeds: 4,
                 early_faults: 100,
@@ -89,15 +93,13 @@ impl Budget {
                 ..medium
             },
             Cost::Medium => medium,
-            Cost::High => Self { runs_in_soak: 150, fresh_seeds: 1, rounds: 4, ..medium },
+            Cost::High => Self { runs: 150, fresh_seeds: 1, rounds: 4, ..medium },
         }
     }
 }
 
-/// A pass gives up after this many runs in a row without a gain, or after this part of all runs
-/// that are allowed, if that is more.
-const MISSES_MIN: u64 = 8;
-const MISSES_PART: u64 = 25;
+/// Unless shrinking is thorough, a pass gives up after this many runs in a row without a gain.
+const MISSES_MAX: u64 = 8;
 
 /// New seeds are below this, so that they are easy to type.
 const SEED_LIMIT: u64 = 1_000_000_000;
@@ -107,8 +109,10 @@ const SEED_LIMIT: u64 = 1_000_000_000;
 pub struct Options {
     /// Symptom that must stay. Default: the most informative one of the run.
     pub symptom: Option<Symptom>,
-    /// Maximum number of runs.
-    pub runs_max: u64,
+    /// Maximum number of runs. The default depends on their cost.
+    pub runs_max: Option<u64>,
+    /// Whether to measure rates, and to look for a [`Lasting`] scenario.
+    pub makes_test: bool,
 }
 
 /// Progress of shrinking.
@@ -152,18 +156,18 @@ pub fn shrink(
     }
     best.workload.stated_min_ok = Some(0); // Fewer operations are the goal.
 
+    // Who allows more runs than usual wants the very smallest scenario.
+    let mut budget = Budget::of(scenario);
+    let runs_max = options.runs_max.unwrap_or(budget.runs);
+    budget.is_thorough |= runs_max > budget.runs;
+
     // The last runs are kept for the rate.
-    let budget = Budget::of(scenario);
-    let rate_seeds = budget.rate_seeds.min(options.runs_max / 10);
-    let misses_max = match scenario.profile().cost {
-        Cost::Low => u64::MAX,
-        Cost::Medium | Cost::High => MISSES_MIN.max(options.runs_max / MISSES_PART),
-    };
+    let rate_seeds = if options.makes_test { budget.rate_seeds.min(runs_max / 10) } else { 0 };
 
     let mut shrinker = Shrinker {
         backend,
         symptom,
-        runs_max: options.runs_max - rate_seeds,
+        runs_max: runs_max - rate_seeds,
         progress,
         known: report.failures.iter().map(Failure::name).collect(),
         best,
@@ -171,7 +175,7 @@ pub fn shrink(
         runs: 1,
         budget,
         misses: 0,
-        misses_max,
+        has_tried_no_faults: false,
         tried: BTreeSet::new(),
         report,
         result,
@@ -184,10 +188,11 @@ pub fn shrink(
     // If time runs out, a regression test is worth more than the last few operations.
     shrinker.reduce_faults();
     let reduced = shrinker.best.clone();
-    let lasting = shrinker.find_lasting(&original, &reduced);
+    let lasting =
+        if options.makes_test { shrinker.find_lasting(&original, &reduced) } else { None };
     shrinker.reduce();
 
-    shrinker.runs_max = options.runs_max;
+    shrinker.runs_max = runs_max;
     let rate = shrinker.measure(rate_seeds);
 
     if let Some(error) = shrinker.error {
@@ -253,9 +258,9 @@ struct Shrinker<'a> {
     /// Number of runs so far.
     runs: u64,
     budget: Budget,
-    /// Number of attempts of the current pass since its last gain, and its limit.
+    /// Number of attempts of the current pass since its last gain.
     misses: u64,
-    misses_max: u64,
+    has_tried_no_faults: bool,
     /// The hash of the file and the seed of each attempt. Later rounds propose many of them again.
     tried: BTreeSet<(u64, u64)>,
     is_stopped: bool,
@@ -283,7 +288,7 @@ impl Shrinker<'_> {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(candidate.to_toml());
         let candidate = Arc::new(candidate);
         for neighbour in 0..seeds {
-            if self.misses >= self.misses_max {
+            if self.misses >= MISSES_MAX && !self.budget.is_thorough {
                 return false;
             }
 

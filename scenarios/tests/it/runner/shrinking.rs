@@ -45,7 +45,7 @@ fn shrunk(
     scenario: &Scenario,
     symptom: Option<Symptom>,
 ) -> Result<ShrinkResult, Error> {
-    let options = Options { symptom, runs_max: 1000 };
+    let options = Options { symptom, runs_max: Some(1000), makes_test: true };
     let go_on = |_: Progress| ControlFlow::Continue(());
     shrink(&FakeBackend(flaw), scenario, 7, options, &go_on)
 }
@@ -145,7 +145,7 @@ fn vacuous_run_is_not_shrunk() {
 
 #[test]
 fn interrupted_shrinking_returns_the_smallest_scenario_so_far() {
-    let options = Options { symptom: None, runs_max: 1000 };
+    let options = Options { symptom: None, runs_max: Some(1000), makes_test: true };
     let few = |progress: Progress| {
         if progress.runs < 5 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };

@@ -12,6 +12,7 @@ use crate::fault_event::FaultEvent;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::{End, FaultKind, Group, Scenario, ScheduledFault, Start, Target};
 use crate::workload::Function;
+use crate::workload::limits::PROGRESS;
 use crate::workload::script::Step;
 use crate::workload::settings::{WorkloadSettings, key_number};
 
@@ -60,7 +61,13 @@ pub(super) fn scripted(scenario: &Scenario, history: &[Event], unit: Duration) -
         stated_min_ok: Some(0),
         ..scenario.workload.clone()
     };
-    Scenario { workload, ..scenario.clone() }
+    let mut scripted = Scenario { workload, ..scenario.clone() };
+
+    // A script has no such check, and a file may not name a check that it lacks.
+    for expected in scripted.expect.values_mut() {
+        expected.remove(&PROGRESS);
+    }
+    scripted
 }
 
 /// Lets every fault start at the time at which it fired in a run, instead of its start condition.

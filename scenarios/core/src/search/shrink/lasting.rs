@@ -16,6 +16,9 @@ use crate::spec::scenario::Scenario;
 /// With this many failures, a rate is known well enough.
 const FAILURES_WANTED: u32 = 6;
 
+/// Maximum number of runs of all scenarios together.
+const RUNS_MAX: u64 = 500;
+
 /// Numbers of the last faults of a run that are repeated. The earlier ones have mostly done no more
 /// than to give the seed its luck.
 const MANY_FAULTS: usize = 6;
@@ -40,7 +43,7 @@ impl Shrinker<'_> {
 
         // The other half of the runs is for making the scenario small.
         let hope = |rate: Rate| f64::from(rate.failed + 1) / f64::from(rate.runs + 1);
-        for _ in 0..self.runs_max / 2 {
+        for _ in 0..(self.runs_max / 2).min(RUNS_MAX) {
             let (scenario, rate) =
                 arms.iter_mut().min_by(|a, b| hope(b.1).total_cmp(&hope(a.1)))?;
             if !self.sample(scenario, rate) || rate.failed == FAILURES_WANTED {

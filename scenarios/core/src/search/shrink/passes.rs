@@ -50,11 +50,17 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Repeats the passes until they change nothing, or the budget is spent.
+    /// Repeats the passes until they change nothing, or the budget is spent. If runs are costly, a
+    /// pass that has gained little for them gets no second turn.
     pub(super) fn reduce(&mut self) {
+        let mut passes = Self::PASSES.to_vec();
         for _ in 0..ROUNDS_MAX {
             let before = self.best.clone();
-            self.apply(&Self::PASSES);
+            passes.retain(|pass| {
+                let (runs, size) = (self.runs, self.size());
+                self.apply(&[*pass]);
+                self.budget.is_thorough || self.runs == runs || self.size().is_well_below(size)
+            });
             if self.best == before {
                 break;
             }
@@ -195,6 +201,14 @@ impl Shrinker<'_> {
 
         let start = self.best.faults.clone();
         minimise(&start, |faults| {
+            // If the full workload passes without faults, a smaller one hardly fails.
+            if faults.is_empty() {
+                if self.has_tried_no_faults && !self.budget.is_thorough {
+                    return false;
+                }
+                self.has_tried_no_faults = true;
+            }
+
             let mut candidate = self.best.clone();
             candidate.faults = faults.to_vec();
             self.attempt(&candidate)

@@ -25,6 +25,13 @@ pub struct Size {
     pub nodes: u16,
 }
 
+impl Size {
+    /// Whether it has fewer faults than the other, or at most half its operations.
+    pub(super) fn is_well_below(self, other: Self) -> bool {
+        self.faults < other.faults || 2 * self.operations <= other.operations
+    }
+}
+
 /// A scenario that shows a failure in many seeds, and so outlasts changes of the program.
 #[derive(Clone, Debug)]
 pub struct Lasting {
@@ -81,11 +88,15 @@ impl ShrinkResult {
         let Self { origin, before, after, symptom, .. } = self;
         let why = self.why.replace('\n', " ");
         let why = why.trim_end_matches('.');
+        let rate = match self.rate {
+            Rate { runs: 0, .. } => String::new(),
+            rate => format!("Besides its own seed, it has failed in {rate}.\n"),
+        };
 
         let head = format!(
             "Shrunk from {origin}: from {before}\n\
              to {after}. It still {symptom}:\n\
-             {why}.\n\n{commands}"
+             {why}.\n{rate}\n{commands}"
         );
 
         // A path or a value of `--set` may have several lines, and none may end the comment.

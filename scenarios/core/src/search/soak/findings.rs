@@ -26,7 +26,7 @@ use crate::run::runner::run_seed;
 use crate::search::finding::{Draft, Evidence, Finding};
 use crate::search::rate::Rate;
 use crate::search::second_run;
-use crate::search::shrink::{self, Budget, ShrinkResult, Symptom, shrink};
+use crate::search::shrink::{self, ShrinkResult, Symptom, shrink};
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
@@ -303,8 +303,8 @@ impl Triage<'_> {
             return Ok(None);
         }
 
-        let runs_max = Budget::of(scenario).runs_in_soak;
-        let options = shrink::Options { symptom: Some(symptom.clone()), runs_max };
+        let options =
+            shrink::Options { symptom: Some(symptom.clone()), runs_max: None, makes_test: true };
 
         let go_on = |_| {
             if self.control.stops_shrinking() {
