@@ -42,11 +42,31 @@ fn bugs() -> Vec<toml::Value> {
 fn with_bug(name: &str) -> Site {
     let site = site();
     let bug = bugs().into_iter().find(|bug| bug["name"].as_str() == Some(name)).unwrap();
-    for change in bug["edits"].as_array().unwrap() {
-        let [file, old, new] = ["file", "old", "new"].map(|field| change[field].as_str().unwrap());
-        edit(&site, file, old, new);
-    }
+    apply(&site, &bug);
     site
+}
+
+fn apply(site: &Site, patch: &toml::Value) {
+    for change in patch["edits"].as_array().unwrap() {
+        let [file, old, new] = ["file", "old", "new"].map(|field| change[field].as_str().unwrap());
+        edit(site, file, old, new);
+    }
+}
+
+fn change_harmlessly(site: &Site) {
+    let file: toml::Table = include_str!("../../benches/search/harmless.toml").parse().unwrap();
+    for change in file["change"].as_array().unwrap() {
+        apply(site, change);
+    }
+}
+
+/// Shrinks a failing seed of a scenario to the directory `finding`, and returns the faults.
+fn shrunk_faults(site: &Site, scenario: &str, flags: &str) -> Vec<toml::Value> {
+    site.write("x.toml", &format!("name = 'x'\n{scenario}"));
+    site.line(&format!("shrink x.toml --out finding {flags}")).assert(0, &[]);
+
+    let file = fs::read_to_string(site.path("finding/shrunk.toml")).unwrap();
+    file.parse::<toml::Table>().unwrap()["fault"].as_array().unwrap().clone()
 }
 
 /// Soaks until the first failure, and replays it with the printed command.
@@ -61,7 +81,7 @@ fn finds(site: &Site, flags: &str, parts: &[&str]) {
 #[test]
 fn bugs_of_the_benchmark_can_be_planted() {
     for bug in bugs() {
-        with_bug(bug["name"].as_str().unwrap());
+        change_harmlessly(&with_bug(bug["name"].as_str().unwrap()));
     }
 }
 
@@ -69,6 +89,37 @@ fn bugs_of_the_benchmark_can_be_planted() {
 #[ignore = "long, needs virtual time"]
 fn finds_a_crash_between_two_calls() {
     finds(&with_bug("cuts-log-before-rename"), SERVER, &["FAILURE 1", "shrunk to"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn crash_at_a_numbered_call_outlasts_changes_of_the_program() {
+    // With one client, each of the 40 writes before the snapshot has a sync of its own.
+    let scenario = "
+        workload = { clients = 1, ops_per_second = 30, mix = { set = 1 }, duration = '2s' }
+        fault = [{ point = { after = 'sync', nth = 41 }, kill = 'node(1)' }]";
+    let site = with_bug("trips-over-temporary-file");
+    let faults = shrunk_faults(&site, scenario, &format!("{SERVER} --runs 16"));
+    assert!(faults[0]["point"]["matching"].as_str().unwrap().contains("snapshot"), "{faults:?}");
+
+    change_harmlessly(&site);
+    site.line("run finding").assert(1, &["FileExistsError"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn power_losses_of_named_nodes_become_one_of_all() {
+    let scenario = "
+        workload = { kind = 'lin-kv', clients = 3, duration = '4s', min_ok = 0 }
+        expect = { progress = 'any' }
+        fault = [
+            { at = '3s', power_loss = 'node(1)' },
+            { at = '3.1s', power_loss = ['node(2)', 'node(3)'] },
+        ]";
+    let site = site();
+    edit(&site, "node.py", "os.fsync(self.journal.fileno())\n", "\n");
+    let faults = shrunk_faults(&site, scenario, "--bin ./raft.py --set nodes=3 --runs 9");
+    assert!(matches!(&faults[..], [only] if only["power_loss"] == "all".into()), "{faults:?}");
 }
 
 #[test]

@@ -61,8 +61,6 @@ struct Budget {
     is_thorough: bool,
     /// Number of seeds that are tried for a smaller scenario, from the one that failed last.
     seeds: u64,
-    /// The same for a change that affects a run from its start, so that any seed is as good.
-    fresh_seeds: u64,
     /// Maximum number of faults that are minimised before the run is made shorter.
     early_faults: usize,
     /// Number of seeds from which the rate of the smallest scenario is taken.
@@ -77,7 +75,6 @@ impl Budget {
             runs: 200,
             is_thorough: false,
             seeds: 1,
-            fresh_seeds: 2,
             early_faults: 3,
             rate_seeds: 4,
             rounds: 8,
@@ -87,13 +84,12 @@ impl Budget {
                 runs: 2000,
                 is_thorough: true,
                 seeds: 4,
-                fresh_seeds: 4,
                 early_faults: 100,
                 rate_seeds: 20,
                 ..medium
             },
             Cost::Medium => medium,
-            Cost::High => Self { runs: 150, fresh_seeds: 1, rounds: 4, ..medium },
+            Cost::High => Self { runs: 150, rounds: 4, ..medium },
         }
     }
 }
@@ -175,7 +171,7 @@ pub fn shrink(
         runs: 1,
         budget,
         misses: 0,
-        has_tried_no_faults: false,
+        with_needed_faults: None,
         tried: BTreeSet::new(),
         report,
         result,
@@ -260,7 +256,8 @@ struct Shrinker<'a> {
     budget: Budget,
     /// Number of attempts of the current pass since its last gain.
     misses: u64,
-    has_tried_no_faults: bool,
+    /// The size at which no more faults could be removed. A thorough search tries again anyway.
+    with_needed_faults: Option<Size>,
     /// The hash of the file and the seed of each attempt. Later rounds propose many of them again.
     tried: BTreeSet<(u64, u64)>,
     is_stopped: bool,
@@ -302,11 +299,6 @@ impl Shrinker<'_> {
             }
         }
         false
-    }
-
-    /// Like [`attempt`](Self::attempt), for a scenario that owes nothing to the seed.
-    fn attempt_afresh(&mut self, candidate: &Scenario) -> bool {
-        self.attempt_with(candidate, self.budget.fresh_seeds)
     }
 
     /// Whether the symptom is a bug in scenarios with other faults, too. The simulator's faults

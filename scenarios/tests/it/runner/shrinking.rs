@@ -104,6 +104,20 @@ fn a_violation_shrinks_to_the_fault_and_the_operation_that_it_needs() {
     }
 }
 
+/// Regression: `random` expects `progress = "any"`, which made every script invalid.
+#[test]
+fn a_drawn_run_gets_a_role_a_script_and_a_rate() {
+    let named = "[[fault]]\nat = '4s'\npause = 'node(1)'\nfor = '6s'\n[expect]\nprogress = 'any'";
+    let small = shrunk(Flaw::ForgetsAtFailover, &scenario(named), None).unwrap();
+
+    let file = small.file("small.toml");
+    assert!(file.contains("pause = \"leader\"") && file.contains("script"), "{file}");
+
+    let lasting = small.lasting.unwrap();
+    assert!(lasting.scenario.workload.script.is_empty());
+    assert!(lasting.rate.is_strong(lasting.rate.seeds_needed()), "{}", lasting.rate);
+}
+
 /// Regression: shrunk files contained `at = "22499999.95us"`, the exact time of an event in the
 /// run.
 #[test]

@@ -234,6 +234,14 @@ fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
         return None;
     }
 
+    // A single node has no links.
+    let is_of_links = |scheduled: &ScheduledFault| {
+        matches!(scheduled.fault.kind(), FaultKind::Partition | FaultKind::Network)
+    };
+    if smaller.cluster.nodes == 1 && scenario.faults.iter().any(is_of_links) {
+        return None;
+    }
+
     // The user has said what the whole cluster can lose, and not what a smaller one can.
     if scenario.stated_can_lose().is_some() && scenario.faults.iter().any(ScheduledFault::is_loss) {
         return None;

@@ -13,8 +13,9 @@ use super::{Lasting, Shrinker, fresh};
 use crate::search::rate::Rate;
 use crate::spec::scenario::Scenario;
 
-/// With this many failures, a rate is known well enough.
+/// With this many failures, a rate is known well enough. Fewer will do if no seed has passed.
 const FAILURES_WANTED: u32 = 6;
+const FAILURES_IN_A_ROW: u32 = 4;
 
 /// Maximum number of runs of all scenarios together.
 const RUNS_MAX: u64 = 500;
@@ -46,12 +47,13 @@ impl Shrinker<'_> {
         for _ in 0..(self.runs_max / 2).min(RUNS_MAX) {
             let (scenario, rate) =
                 arms.iter_mut().min_by(|a, b| hope(b.1).total_cmp(&hope(a.1)))?;
-            if !self.sample(scenario, rate) || rate.failed == FAILURES_WANTED {
+            if !self.sample(scenario, rate) || is_known(*rate) {
                 break;
             }
         }
 
-        let (scenario, rate) = arms.into_iter().max_by_key(|(_, rate)| rate.failed)?;
+        let (scenario, rate) =
+            arms.into_iter().max_by_key(|(_, rate)| (is_known(*rate), rate.failed))?;
         (rate.failed > 0).then(|| Lasting { scenario: Arc::unwrap_or_clone(scenario), rate })
     }
 
@@ -86,4 +88,8 @@ impl Shrinker<'_> {
         rate.failed += u32::from(self.still_fails(&report));
         true
     }
+}
+
+fn is_known(Rate { failed, runs }: Rate) -> bool {
+    failed >= if failed == runs { FAILURES_IN_A_ROW } else { FAILURES_WANTED }
 }

@@ -18,6 +18,9 @@ const UNITS: [Duration; 2] = [Duration::from_millis(1), Duration::from_micros(1)
 /// Maximum number of rounds over all passes. Each needs fewer runs than the one before.
 const ROUNDS_MAX: usize = 4;
 
+/// Number of seeds with which a thorough search tries a smaller cluster or load.
+const SCALING_SEEDS: u64 = 4;
+
 impl Shrinker<'_> {
     /// The largest steps come first: they make all later runs cheaper, and the budget may end.
     const PASSES: [fn(&mut Self); 12] = [
@@ -115,7 +118,7 @@ impl Shrinker<'_> {
     /// Tries one crash of all nodes in place of several faults.
     fn crash_all(&mut self) -> bool {
         self.best.faults.len() > 1
-            && fresh::crash_of_all(&self.best).is_some_and(|small| self.attempt_afresh(&small))
+            && fresh::crash_of_all(&self.best).is_some_and(|small| self.attempt(&small))
     }
 
     /// Bisects for the last fault that is needed. The run stays the same up to there, so this works
@@ -136,7 +139,7 @@ impl Shrinker<'_> {
         for count in 1..=3 {
             if let Some(small) = fresh::rounds(&fresh::busier(&self.best, 1.0), count, 1)
                 && small.faults.len() < self.best.faults.len()
-                && self.attempt_afresh(&small)
+                && self.attempt(&small)
             {
                 return;
             }
@@ -182,13 +185,22 @@ impl Shrinker<'_> {
     /// Ends random operations earlier, which leaves the run until then as it is.
     fn cut_end(&mut self) {
         if !self.has_script() {
-            let ends = candidates::ends(&self.best, &self.report);
+            let mut ends = candidates::ends(&self.best, &self.report);
+            if self.with_needed_faults.is_some() {
+                let faults = self.best.faults.len();
+                ends.retain(|end| candidates::cut(&self.best, *end).faults.len() == faults);
+            }
             self.first_of(ends, |shrinker, end| candidates::cut(&shrinker.best, end));
         }
     }
 
     /// Removes needless faults: whole kinds first, and then by delta debugging.
     fn drop_faults(&mut self) {
+        let earlier = self.with_needed_faults;
+        if earlier.is_some_and(|size| !self.size().is_well_below(size)) {
+            return;
+        }
+
         // The faults of a burst are many, and mostly all of them are needless.
         let kinds: BTreeSet<_> = self.best.faults.iter().map(|fault| fault.fault.kind()).collect();
         for kind in kinds {
@@ -202,17 +214,17 @@ impl Shrinker<'_> {
         let start = self.best.faults.clone();
         minimise(&start, |faults| {
             // If the full workload passes without faults, a smaller one hardly fails.
-            if faults.is_empty() {
-                if self.has_tried_no_faults && !self.budget.is_thorough {
-                    return false;
-                }
-                self.has_tried_no_faults = true;
+            if faults.is_empty() && earlier.is_some() {
+                return false;
             }
 
             let mut candidate = self.best.clone();
             candidate.faults = faults.to_vec();
             self.attempt(&candidate)
         });
+        if !self.budget.is_thorough {
+            self.with_needed_faults = Some(self.size());
+        }
     }
 
     /// Removes needless steps of a script.
@@ -258,8 +270,10 @@ impl Shrinker<'_> {
     /// Lowers the numbers from which random operations are drawn.
     fn scale_down(&mut self) {
         if !self.has_script() {
+            // Each of these changes a run from its start, so that any seed is as good.
+            let seeds = if self.budget.is_thorough { SCALING_SEEDS } else { 1 };
             for reduce in candidates::FEWER {
-                self.repeat(self.budget.fresh_seeds, reduce);
+                self.repeat(seeds, reduce);
             }
         }
     }
