@@ -21,6 +21,10 @@ const Z: f64 = 1.645;
 /// Length from which the interval of a rise is too long to read all its events.
 const VAGUE_NS: u64 = 1_000_000_000;
 
+/// Nanoseconds before and after a rise whose events are shown. A delay is drawn when its
+/// message is sent, so the step that it decides comes a little later.
+const MARGIN_NS: u64 = 50_000_000;
+
 /// Number of letters that tell two kinds of events apart.
 const KIND_LETTERS: usize = 24;
 
@@ -100,7 +104,11 @@ impl Bisection {
         let forks = within().count();
         let failed = within().filter(|fork| fork.failed).count();
 
-        let count = forks.max(1) as f64;
+        if forks == 0 {
+            return Plateau { from, to, failed, forks, share: 0.0, low: 0.0, high: 1.0 };
+        }
+
+        let count = forks as f64;
         let share = failed as f64 / count;
         let middle = (failed as f64 + Z * Z / 2.0) / (count + Z * Z);
         let radius = Z * (count * share * (1.0 - share) + Z * Z / 4.0).sqrt() / (count + Z * Z);
@@ -122,7 +130,8 @@ impl Bisection {
 
     /// What to make of a result without a sharp rise.
     pub(crate) fn advice(&self) -> Option<&'static str> {
-        if self.forks.iter().all(|fork| fork.failed) {
+        let has_start = self.forks.iter().any(|fork| fork.at == 0);
+        if has_start && self.forks.iter().all(|fork| fork.failed) {
             Some(
                 "There is no rise: the forks fail from the start of the workload. The cause is in \
                  the start-up, or in what every fork does.",
@@ -130,7 +139,7 @@ impl Bisection {
         } else if self.rises.is_empty() {
             Some("These forks show no clear rise. Try more with --forks.")
         } else if self.rises.iter().any(|rise| rise.to.saturating_sub(rise.from) > VAGUE_NS) {
-            Some("To narrow this down, allow more --forks, or try --without faults.")
+            Some("To narrow this down, allow more --forks, or shrink the run first.")
         } else {
             None
         }
@@ -141,6 +150,11 @@ impl Rise {
     pub(crate) fn period(&self) -> RangeInclusive<u64> {
         self.from..=self.to
     }
+}
+
+/// The time whose events are shown for the period of a rise.
+pub fn with_margin(period: &RangeInclusive<u64>) -> RangeInclusive<u64> {
+    period.start().saturating_sub(MARGIN_NS)..=period.end().saturating_add(MARGIN_NS)
 }
 
 /// Selects at most `count` events, in their order. Heartbeats would bury the rest, so each kind of

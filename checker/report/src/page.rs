@@ -85,7 +85,7 @@ pub fn page(run: &Run) -> String {
             (leaders::summary(run, &lanes, false))
         }
         @if has_operations { (timeline(run, !faults.is_empty())) }
-        @if let Some(found) = &run.bisection { (bisection::section(run, found)) }
+        @if let Some(found) = &run.bisection { (bisection::section(run, &lanes, found)) }
         @if has_logs { (logs::section(run, &faults, &findings)) }
         @if has_operations {
             @if run.clock.is_time { (charts()) }

@@ -102,14 +102,18 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     }
 
     let (report, mut result) = run_seed(backend, &scenario, seed);
-    if flags.bisection.bisect {
-        flags.bisection.run(backend, &scenario, &report, &mut result)?;
-    }
-    let replayed = ReplayResult { flags, scenario: &scenario, report: &report, result: &result };
 
     // Another run must not replace the recorded one.
     let record = Record::compare(source.finding.as_ref(), &out, &scenario, &report, &result);
     let out = if record.has_diverged() { out.join("diverged") } else { out };
+
+    // If a recorded failure has not repeated, the record says why there is nothing to bisect.
+    let of_run = outcome(&scenario, &report);
+    if flags.bisection.bisect && record.outcome(of_run) == of_run {
+        flags.bisection.run(backend, source.finding.as_ref(), &scenario, &report, &mut result)?;
+    }
+
+    let replayed = ReplayResult { flags, scenario: &scenario, report: &report, result: &result };
     replayed
         .print(&record)
         .and_then(|()| replayed.save(backend, &out))
@@ -119,7 +123,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     if check_started(&scenario, &report).is_err() {
         return Ok(ExitCode::from(EXIT_USAGE));
     }
-    Ok(exit_code(record.outcome(outcome(&scenario, &report))))
+    Ok(exit_code(record.outcome(of_run)))
 }
 
 /// A replay that has ended.

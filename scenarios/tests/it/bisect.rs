@@ -10,6 +10,7 @@ use crate::program::{Ended, Site};
 const SYSTEM: &str = r#"
 nodes = 1
 probe.ready = "sleep 0.1"
+client.operations = ["echo"]
 client.run = """sed -u 's/"type":"\\([a-z]*\\)"/"type":"\\1_ok"/'"""
 "#;
 
@@ -68,8 +69,8 @@ fn rise_is_at_the_unlucky_draw_for_any_number_of_jobs() {
 #[test]
 #[ignore = "needs virtual time"]
 fn scenario_that_always_fails_has_its_rise_at_the_fault_that_matters() {
-    let faults = "[[fault]]\nat = '500ms'\npause = 'n1'\nfor = '100ms'\n\
-                  [[fault]]\nat = '1500ms'\nkill = 'n1'\nfor = '300ms'\n";
+    let faults = "[[fault]]\nat = '500ms'\npause = 'all'\nfor = '100ms'\n\
+                  [[fault]]\nat = '1500ms'\nkill = 'all'\nfor = '300ms'\n";
     let site = site(&format!("mkdir {{dir}}/data/lock || {DOOM}"), faults);
 
     let ended = site.line(&format!("{REPLAY} --bisect --seed 1"));
@@ -86,14 +87,31 @@ fn scenario_that_always_fails_has_its_rise_at_the_fault_that_matters() {
 fn run_or_fork_that_does_not_repeat_is_refused() {
     // The server counts its runs outside, and differs from the second one on, or in the forks.
     for equal_runs in [1, 2] {
-        let count =
-            format!("n=$(cat runs); echo $((n + 1)) > runs; [ $n -lt {equal_runs} ] || echo late");
+        let count = format!(
+            "n=$(cat count); echo $((n + 1)) > count; [ $n -lt {equal_runs} ] || echo late"
+        );
         let site = site(&format!("{count}; {DOOM}"), "");
-        site.write("runs", "0\n");
-        fs::set_permissions(site.path("runs"), fs::metadata(site.path("")).unwrap().permissions())
+        site.write("count", "0\n");
+        fs::set_permissions(site.path("count"), fs::metadata(site.path("")).unwrap().permissions())
             .unwrap();
 
         let ended = site.line(&format!("{REPLAY} --bisect --seed 1 --jobs 1"));
         ended.assert(2, &["cannot bisect a run that does not repeat", "splitbrain repeats"]);
     }
+}
+
+/// Regression test: forks whose server had crashed counted as passes, so the rise came too late.
+#[test]
+#[ignore = "needs virtual time"]
+fn fork_that_another_failure_cuts_short_is_no_pass() {
+    // Every run that lasts long enough gets a wrong echo, but some crash before that.
+    let server = "sleep 0.2; [ $(od -An -N1 -tu1 /dev/urandom) -lt 128 ] && exec sleep 600; exit 1";
+    let site = site(server, "");
+    let system = fs::read_to_string(site.path("mine.toml")).unwrap();
+    site.write("mine.toml", &system.replace("sed -u '", "sed -u '6s/Please/Never/; "));
+
+    let replay = |seed, flags| site.line(&format!("{REPLAY} --seed {seed} {flags}"));
+    let seed = (1..50).find(|seed| replay(*seed, "").text.contains("VIOLATED")).unwrap();
+    let ended = replay(seed, "--bisect --without nothing --forks 16");
+    ended.assert(1, &["There is no rise", "that ended with another failure (a node stopped)"]);
 }

@@ -5,13 +5,15 @@ use serde_json::json;
 
 use super::swatch;
 use crate::{
-    bisection::{Bisection, METHOD, Rise},
+    bisection::{Bisection, METHOD, Rise, with_margin},
     data::embedded,
+    diagram::{Diagram, between},
+    nodes::NodeLane,
     run::Run,
 };
 use checker::text::{printable, seconds};
 
-pub(super) fn section(run: &Run, bisection: &Bisection) -> Markup {
+pub(super) fn section(run: &Run, lanes: &[NodeLane], bisection: &Bisection) -> Markup {
     html! {
         section #bisection {
             h2 { "When did it become inevitable?" }
@@ -33,6 +35,13 @@ pub(super) fn section(run: &Run, bisection: &Bisection) -> Markup {
                     }
                 }
                 @if !rise.events.is_empty() { (events(rise)) }
+                @let diagram = between(run, lanes, with_margin(&rise.period()));
+                @if let Some(Diagram { drawing, size }) = diagram {
+                    details {
+                        summary { "Diagram of the messages" }
+                        figure { (drawing.embedded(size, "Messages at the rise")) }
+                    }
+                }
             }
         }
     }
@@ -42,7 +51,8 @@ fn chart(bisection: &Bisection) -> Markup {
     let data = json!({ "forks": bisection.forks, "plateaus": bisection.plateaus() });
     html! {
         div.chart {
-            canvas #chances role="img" aria-label="Probability of the failure, by the time of the fork" {}
+            canvas #chances role="img"
+                aria-label="Probability of the failure, by the time of the fork" {}
         }
         p.legend {
             (swatch("median", "share of the forks that fail"))

@@ -12,10 +12,12 @@
 
 mod curve;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use checker::text::{counted, listed};
 use rand::Rng as _;
 use report::bisection::{Bisection, ForkOutcome, Rise};
 
@@ -27,7 +29,7 @@ use crate::output::run_dir::command;
 use crate::output::timeline;
 use crate::run::backend::Backend;
 use crate::run::repeat;
-use crate::run::result::{RunResult, SeedReport};
+use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, run_seed};
 use crate::seed::stream;
 use crate::spec::scenario::{Fork, Omitted, Scenario};
@@ -80,7 +82,11 @@ impl Search<'_> {
     fn run_fork(&self, fork: Fork) -> Result<(SeedReport, RunResult), Error> {
         let scenario = Arc::new(Scenario { fork: Some(fork), ..self.scenario.clone() });
         let (report, result) = run_seed(self.backend, &scenario, self.seed);
-        check_not_aborted(&report)?;
+
+        // What virtual time cannot do may be needed by this fork alone.
+        if !report.failures.iter().any(hides_symptoms) {
+            check_not_aborted(&report)?;
+        }
         Ok((report, result))
     }
 
@@ -112,6 +118,8 @@ struct Forks<'a> {
     without: Omitted,
     /// The forks that leave that out.
     samples: Vec<Sample>,
+    /// The names of the failures that have hidden the outcomes of further such forks.
+    hidden: Vec<String>,
     /// Number of all forks.
     count: u32,
     notes: Vec<String>,
@@ -134,7 +142,16 @@ impl<'a> Forks<'a> {
             ));
         };
         let without = search.without.unwrap_or(Omitted::Nothing);
-        Ok(Self { search, whole, end, without, samples: Vec::new(), count: 0, notes: Vec::new() })
+        Ok(Self {
+            search,
+            whole,
+            end,
+            without,
+            samples: Vec::new(),
+            hidden: Vec::new(),
+            count: 0,
+            notes: Vec::new(),
+        })
     }
 
     fn round_size(&self) -> u32 {
@@ -151,8 +168,8 @@ impl<'a> Forks<'a> {
         let has_faults = !self.search.scenario.faults.is_empty();
         loop {
             self.run_round(&vec![0; self.round_size() as usize])?;
-            let failures = self.failures();
-            let forks = self.samples.len();
+            let failures = self.failures() + self.hidden.len();
+            let forks = self.samples.len() + self.hidden.len();
             if 2 * failures < forks || self.search.without.is_some() || self.round_size() == 0 {
                 return Ok(());
             }
@@ -165,13 +182,18 @@ impl<'a> Forks<'a> {
             self.notes.push(format!("{tried}, {failures} of {forks} forks fail from the start."));
             self.without = next;
             self.samples.clear();
+            self.hidden.clear();
         }
     }
 
     fn locate_rises(&mut self) -> Result<(), Error> {
-        // If all forks at the start have failed, there is no room for a rise.
-        if self.failures() == self.samples.len() {
-            return Ok(());
+        // If no fork at the start passes, even in a second round, there is no room for a rise.
+        let is_flat = |forks: &Self| forks.failures() == forks.samples.len() + forks.hidden.len();
+        if is_flat(self) {
+            self.run_round(&vec![0; self.round_size() as usize])?;
+            if is_flat(self) {
+                return Ok(());
+            }
         }
 
         for round in 0.. {
@@ -188,33 +210,49 @@ impl<'a> Forks<'a> {
     fn run_round(&mut self, times: &[u64]) -> Result<(), Error> {
         for times in times.chunks(self.search.jobs) {
             let forks = &*self;
-            let samples: Result<Vec<Sample>, Error> = thread::scope(|scope| {
-                let start = |(&at, number)| scope.spawn(move || forks.sample(at, number));
+            let reports: Result<Vec<SeedReport>, Error> = thread::scope(|scope| {
+                let start = |(&at, number)| scope.spawn(move || forks.run_one(at, number));
                 let threads: Vec<_> = times.iter().zip(forks.count..).map(start).collect();
                 threads
                     .into_iter()
                     .map(|run| run.join().expect("a run catches its panic"))
                     .collect()
             });
-            self.samples.extend(samples?);
-            self.count += times.len() as u32;
+
+            for (&at, report) in times.iter().zip(reports?) {
+                self.add(at, &report);
+            }
             (self.search.progress)(self.count);
         }
         Ok(())
     }
 
-    fn sample(&self, at: u64, number: u32) -> Result<Sample, Error> {
+    /// Runs a fork, and checks that it begins as the run does.
+    fn run_one(&self, at: u64, number: u32) -> Result<SeedReport, Error> {
         let search = self.search;
         let salt = stream(search.seed, "fork", number.into()).random();
         let fork = Fork { at: Duration::from_millis(at), salt, without: self.without };
         let (report, result) = search.run_fork(fork)?;
 
-        if !begin_alike(&self.whole, &result, fork.at) {
+        // A fork that was cut short may have no record. It does not count either.
+        let is_lost = result.history.is_empty()
+            && search.symptom.why(&report).is_none()
+            && report.failures.iter().any(hides_symptoms);
+        if !is_lost && !begin_alike(&self.whole, &result, fork.at) {
             let what =
                 format!("a fork at {} differs from it before that time", HumanDuration(fork.at));
             return Err(search.not_repeated(&what));
         }
-        Ok(Sample { at, has_failed: search.symptom.why(&report).is_some() })
+        Ok(report)
+    }
+
+    fn add(&mut self, at: u64, report: &SeedReport) {
+        let has_failed = self.search.symptom.why(report).is_some();
+        match report.failures.iter().find(|failure| hides_symptoms(failure)) {
+            Some(other) if !has_failed => self.hidden.push(other.name()),
+            _ => self.samples.push(Sample { at, has_failed }),
+        }
+        self.count += 1;
     }
 
     fn finish(mut self) -> Bisection {
@@ -222,7 +260,11 @@ impl<'a> Forks<'a> {
         let rises = Curve::fit(&self.samples, self.end).rises().into_iter().map(|rise| {
             let from = time(rise.start);
             let to = time(rise.end);
-            Rise { from, to, events: timeline::events_near(self.search.result, from..=to) }
+            Rise {
+                from,
+                to,
+                events: timeline::events_near(self.search.scenario, self.search.result, from..=to),
+            }
         });
 
         // The repeated run is a fork at the very end.
@@ -238,6 +280,12 @@ impl<'a> Forks<'a> {
             Omitted::Operations => "begin no further fault or operation, except the final reads",
         };
         self.notes.push(format!("The forks below {rest}."));
+        if !self.hidden.is_empty() {
+            let forks = counted(self.hidden.len(), "fork");
+            let names = listed(BTreeSet::from_iter(self.hidden));
+            self.notes
+                .push(format!("Not counted: {forks} that ended with another failure ({names})."));
+        }
 
         Bisection {
             symptom: self.search.symptom.name(),
@@ -246,6 +294,21 @@ impl<'a> Forks<'a> {
             rises: rises.collect(),
         }
     }
+}
+
+/// Whether a failure ends a run early or voids its verdicts. Such a fork has not passed: it may well
+/// have been doomed already.
+fn hides_symptoms(failure: &Failure) -> bool {
+    use Failure::{BadHistory, Broken, Misbehaved, NeedsRealTime, NodeStopped, Panicked};
+    matches!(
+        failure,
+        Misbehaved { .. }
+            | NodeStopped { .. }
+            | Broken { .. }
+            | NeedsRealTime { .. }
+            | Panicked { .. }
+            | BadHistory { .. }
+    )
 }
 
 /// Whether two runs have the same system calls and the same operations before some time.

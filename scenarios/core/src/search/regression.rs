@@ -153,7 +153,7 @@ impl Regression<'_> {
         (self.progress)();
 
         // The recorded failure counts even if the system does not promise its absence.
-        let mut symptom = self.recorded_symptom(&report);
+        let mut symptom = Symptom::named(&self.manifest.finding.what, &report);
         if symptom.is_none() {
             check_set_up(scenario, &report)?;
             symptom = match Outcome::of(Keep::Unexpected, scenario, &report) {
@@ -171,14 +171,6 @@ impl Regression<'_> {
         };
         let scenario = scenario.clone();
         Ok(SeedResult::Failed(Box::new(FailedRun { scenario, symptom, report, result })))
-    }
-
-    fn recorded_symptom(&self, report: &SeedReport) -> Option<Symptom> {
-        let violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
-        violated
-            .map(|(check, _)| Symptom::Violated(*check))
-            .chain(report.failures.iter().cloned().map(Symptom::Failed))
-            .find(|symptom| symptom.name() == self.manifest.finding.what)
     }
 
     /// Why a run that has passed could not have shown the bug, if that is so.

@@ -1,6 +1,5 @@
 //! `replay --bisect`: finds the time at which the failure of a run became inevitable.
 
-use checker::text::printable;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use testbed::error::Error;
@@ -10,6 +9,7 @@ use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started};
 use testbed::search::batch::cores;
 use testbed::search::bisect::Search;
+use testbed::search::finding::SavedFinding;
 use testbed::search::shrink::Symptom;
 use testbed::spec::scenario::{Omitted, Scenario};
 
@@ -44,7 +44,7 @@ pub(super) struct BisectFlags {
     /// Leave this out after a fork [default: as little as lets most forks pass at the start]
     #[arg(long, value_name = "PART", requires = "bisect", hide = cfg!(madsim))]
     without: Option<Omitted>,
-    /// Bisect the violation of this guarantee [default: the main symptom of the run]
+    /// Bisect the violation of this guarantee [default: the symptom of the finding or the run]
     #[arg(long, requires = "bisect", hide = cfg!(madsim))]
     guarantee: Option<String>,
     /// Run up to N forks in parallel [default: one per core]
@@ -64,14 +64,14 @@ impl BisectFlags {
     pub(super) fn run(
         &self,
         backend: &dyn Backend,
+        finding: Option<&SavedFinding>,
         scenario: &Scenario,
         report: &SeedReport,
         result: &mut RunResult,
     ) -> Result<(), Error> {
         check_not_aborted(report)?;
         check_started(scenario, report)?;
-        let (symptom, why) = self.symptom(scenario, report)?;
-        let why = printable(why.lines().next().unwrap_or_default());
+        let (symptom, why) = self.symptom(finding, scenario, report)?;
         print(&format!("Seed {} {symptom}: {why}\n\n", report.seed));
 
         let bar = ProgressBar::new(self.forks.into()); // On stderr, and only if it is a terminal.
@@ -113,6 +113,7 @@ impl BisectFlags {
     /// The symptom to look for, and how the run shows it.
     fn symptom(
         &self,
+        finding: Option<&SavedFinding>,
         scenario: &Scenario,
         report: &SeedReport,
     ) -> Result<(Symptom, String), Error> {
@@ -121,9 +122,10 @@ impl BisectFlags {
                 let check = scenario.workload.kind.check(name);
                 Some(Symptom::Violated(check.map_err(|error| Error::Usage(error.to_string()))?))
             }
-            None => {
-                Symptom::of(scenario, report).filter(|found| !matches!(found, Symptom::Unknown(_)))
-            }
+            None => finding
+                .and_then(|saved| Symptom::named(&saved.manifest.finding.what, report))
+                .or_else(|| Symptom::of(scenario, report))
+                .filter(|found| !matches!(found, Symptom::Unknown(_))),
         };
 
         let why = symptom.as_ref().and_then(|symptom| symptom.why(report));

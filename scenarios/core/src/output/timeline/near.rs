@@ -4,23 +4,24 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use checker::text::shortened;
-use report::bisection::{RiseEvent, most_telling};
+use report::bisection::{RiseEvent, most_telling, with_margin};
 
 use super::{TEXT_MAX, lines};
 use crate::cluster::calls::CallRecord;
+use crate::cluster::wire;
 use crate::run::result::RunResult;
-use crate::spec::scenario::Call;
+use crate::spec::scenario::{Call, Scenario};
 use crate::units::nanoseconds;
-
-/// Nanoseconds before and after the period that are included. A delay is drawn when its message is
-/// sent, so the step that it decides comes a little later.
-const MARGIN_NS: u64 = 50_000_000;
 
 const EVENTS_MAX: usize = 200;
 
 /// The events in and next to a period of nanoseconds, in order.
-pub(crate) fn events_near(result: &RunResult, period: RangeInclusive<u64>) -> Vec<RiseEvent> {
-    let shown = period.start().saturating_sub(MARGIN_NS)..=period.end() + MARGIN_NS;
+pub(crate) fn events_near(
+    scenario: &Scenario,
+    result: &RunResult,
+    period: RangeInclusive<u64>,
+) -> Vec<RiseEvent> {
+    let shown = with_margin(&period);
     let mut events = Vec::new();
     let mut add = |time: u64, actor: String, text: &str| {
         if shown.contains(&time) {
@@ -36,7 +37,11 @@ pub(crate) fn events_near(result: &RunResult, period: RangeInclusive<u64>) -> Ve
     for line in result.printed.iter().filter(|line| line.source.is_some() && line.before == 0) {
         add(line.time, line.origin(), &line.text);
     }
-    for line in lines::of_run(result, &result.messages, &BTreeSet::new()) {
+
+    let mut traffic = result.wire.messages();
+    wire::rename_clients(&mut traffic, &result.history, scenario.sessions());
+    let messages = if result.messages.is_empty() { &traffic } else { &result.messages };
+    for line in lines::of_run(result, messages, &BTreeSet::new()) {
         add(line.time, line.actor, &line.what);
     }
 

@@ -43,6 +43,8 @@ pub(super) struct Sample {
 /// Where the probability rises. Times are milliseconds.
 pub(super) struct Curve {
     gaps: Vec<Gap>,
+    /// Whether any fork has passed. Otherwise, a rise is only the model's guess.
+    has_pass: bool,
 }
 
 /// The time between two neighbouring forks.
@@ -90,7 +92,7 @@ impl Curve {
                 reaches: from_fn(|level| crossing(level) / all),
             }
         });
-        Self { gaps: gaps.collect() }
+        Self { gaps: gaps.collect(), has_pass: samples.iter().any(|sample| !sample.has_failed) }
     }
 
     /// The times for the forks of a round. They divide the expected climb evenly.
@@ -134,7 +136,7 @@ impl Curve {
 
         let (first, _) = self.quantile(TAIL, reaches);
         let (last, _) = self.quantile(1.0 - TAIL, reaches);
-        is_reached.then_some(first.start..last.end)
+        (self.has_pass && is_reached).then_some(first.start..last.end)
     }
 
     /// The gap in which the weights add up to a share of their sum, and the share of that gap.

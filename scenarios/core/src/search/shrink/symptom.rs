@@ -39,6 +39,19 @@ impl Symptom {
         scenario.checks().into_iter().find(is_unknown).map(Self::Unknown)
     }
 
+    /// The violation or the failure of a run that has this [name](Self::name).
+    #[must_use]
+    pub fn named(name: &str, report: &SeedReport) -> Option<Self> {
+        let violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
+        let asserted =
+            report.assertions.failed().map(|(message, _)| Self::Asserted(message.into()));
+        violated
+            .map(|(check, _)| Self::Violated(*check))
+            .chain(asserted)
+            .chain(report.failures.iter().cloned().map(Self::Failed))
+            .find(|symptom| symptom.name() == name)
+    }
+
     /// Whether a smaller run with this symptom can be useful.
     #[must_use]
     pub fn can_shrink(&self) -> bool {
