@@ -208,4 +208,7 @@ fn shrunk_file_waives_no_promise() {
     assert!(!fs::read_to_string(site.path("small.toml")).unwrap().contains("[expect"));
     site.line(&format!("run small.toml {NODE} -- data"))
         .assert(1, &["no_lost_write is violated", "linearizable is violated"]);
+
+    // Nor does the pass of its one seed count as a fix.
+    site.line(&format!("run small.toml {NODE}")).assert(3, &["run the whole finding"]);
 }

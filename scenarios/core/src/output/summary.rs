@@ -77,6 +77,10 @@ impl Outcome {
     }
 }
 
+/// Why the pass of a shrunk file with its own seed is inconclusive.
+const WEAK_PASS: &str = "a file with a `seed` and `min_ok = 0` is taken for a shrunk failure, and \
+    nearly any change makes that one seed pass; run the whole finding, or add --seeds";
+
 /// Summary of all batches.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Summary {
@@ -218,6 +222,10 @@ impl BatchSummary {
             .chain(guarantees.iter().map(|tally| tally.outcome))
             .fold(Outcome::AsExpected, Ord::max);
 
+        let is_weak_pass = outcome == Outcome::AsExpected
+            && only_seed.is_some_and(|seed| scenario.is_shrunk_for(seed))
+            && !reports.iter().any(SeedReport::is_worth_keeping);
+
         let first = first_of_interest(&guarantees, &failed);
         let mut pages = representatives(reports, first);
         if !repeats || (!is_row && only_seed.is_some()) {
@@ -245,7 +253,7 @@ impl BatchSummary {
             seeds: reports.len(),
             ok_min: oks.clone().min().unwrap_or(0),
             ok_mean: oks.sum::<u64>() as f64 / reports.len().max(1) as f64,
-            outcome,
+            outcome: if is_weak_pass { Outcome::Unknown } else { outcome },
             replay: first
                 .filter(|_| divergence.is_none())
                 .map(|seed| again.command(scenario, seed)),
@@ -255,6 +263,7 @@ impl BatchSummary {
                 notes(shown.into_iter().chain(reports)),
                 unmet_assertions(reports),
                 note_on_cost(reports),
+                Vec::from_iter(is_weak_pass.then(|| WEAK_PASS.to_owned())),
             ]
             .concat(),
             only_seed,
@@ -275,7 +284,9 @@ impl BatchSummary {
             return Some(tally.reason());
         }
 
-        let failed = self.failed.first()?;
+        let Some(failed) = self.failed.first() else {
+            return self.notes.iter().find(|note| *note == WEAK_PASS).cloned();
+        };
         Some(format!("seed {} failed: {}", failed.seed, failed.why.join("; ")))
     }
 }

@@ -82,16 +82,6 @@ impl<'a> Plan<'a> {
             eprintln!("left out: {scenario} on {system}: {}", why.as_deref().unwrap_or_default());
         }
 
-        for Batch { scenario, seeds } in &self.batches {
-            if matches!(seeds[..], [seed] if scenario.is_shrunk_for(seed)) {
-                eprintln!(
-                    "note: {} runs with only its own seed, so a pass does not show that a bug is \
-                     fixed; add --seeds, or run a whole finding",
-                    scenario.source
-                );
-            }
-        }
-
         let scenarios = self.batches.iter().map(|batch| &batch.scenario);
         for scenario in scenarios.filter(|scenario| scenario.system().text.is_some()) {
             let id = &scenario.id;
