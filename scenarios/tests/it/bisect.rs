@@ -54,7 +54,8 @@ fn rise_is_at_the_unlucky_draw_for_any_number_of_jobs() {
 
     let failing = seed_with(1);
     let saved = |jobs: u32| {
-        let ended = site.line(&format!("{REPLAY} --bisect --seed {failing} --jobs {jobs}"));
+        let flags = format!("--without nothing --jobs {jobs}");
+        let ended = site.line(&format!("{REPLAY} --bisect --seed {failing} {flags}"));
         ended.assert(1, &[]);
         event(&ended, "doomed");
         assert!(length_of_rise(&ended) < 0.5, "{}", ended.text);
@@ -74,7 +75,7 @@ fn scenario_that_always_fails_has_its_rise_at_the_fault_that_matters() {
     let site = site(&format!("mkdir {{dir}}/data/lock || {DOOM}"), faults);
 
     let ended = site.line(&format!("{REPLAY} --bisect --seed 1"));
-    ended.assert(1, &["forks fail from the start", "begin no further fault."]);
+    ended.assert(1, &["forks failed from the start", "begin no further fault."]);
     assert!(event(&ended, "nemesis").starts_with(">   1.500"), "{}", ended.text);
     assert!(length_of_rise(&ended) < 0.1, "{}", ended.text);
 

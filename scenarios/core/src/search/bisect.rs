@@ -163,14 +163,15 @@ impl<'a> Forks<'a> {
         self.samples.iter().filter(|sample| sample.has_failed).count()
     }
 
-    /// Forks at the start, and leaves ever more out until most of these forks pass.
+    /// Forks at the start, and leaves ever more out until less than a quarter of these forks fail.
+    /// Above that, the noise would use up the budget.
     fn choose_omission(&mut self) -> Result<(), Error> {
         let has_faults = !self.search.scenario.faults.is_empty();
         loop {
             self.run_round(&vec![0; self.round_size() as usize])?;
             let failures = self.failures() + self.hidden.len();
             let forks = self.samples.len() + self.hidden.len();
-            if 2 * failures < forks || self.search.without.is_some() || self.round_size() == 0 {
+            if 4 * failures < forks || self.search.without.is_some() || self.round_size() == 0 {
                 return Ok(());
             }
 
@@ -179,7 +180,7 @@ impl<'a> Forks<'a> {
                 Omitted::Nothing | Omitted::Faults => ("Without faults", Omitted::Operations),
                 Omitted::Operations => return Ok(()),
             };
-            self.notes.push(format!("{tried}, {failures} of {forks} forks fail from the start."));
+            self.notes.push(format!("{tried}, {failures} of {forks} forks failed from the start."));
             self.without = next;
             self.samples.clear();
             self.hidden.clear();

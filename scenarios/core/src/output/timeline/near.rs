@@ -49,7 +49,8 @@ pub(crate) fn events_near(
     most_telling(&events, period, EVENTS_MAX).into_iter().cloned().collect()
 }
 
-/// Describes a call that changes a file. Of its path, only the words are recorded.
+/// Describes a call that changes a file. Of its path, only the words are recorded, and the
+/// rest is shown as `*`.
 fn use_of_disk(call: &CallRecord) -> Option<String> {
     let verb = match call.kind.call {
         Call::Write if call.is_resize => "resizes",
