@@ -130,7 +130,7 @@ impl Overlap {
             0 => format!("{both} from {from} to {to}."),
             1 => return format!("{both} when they were asked at {from}."),
             2 => format!("{both} when they were asked at {from} and at {to}."),
-            count => format!("{both} all {count} times that they were asked from {from} to {to}."),
+            count => format!("{both} when they were asked, {count} times from {from} to {to}."),
         };
 
         let period = self.from..=self.to;

@@ -99,11 +99,13 @@ impl<'r> Sample<'r> {
         let mut seen: BTreeMap<_, usize> = BTreeMap::new();
         let mut ranked = Vec::new();
         for index in sent_in(self.all, period).filter(|&index| is_wanted(&self.all[index])) {
-            let Message { from, to, control, .. } = &self.all[index];
+            let Message { from, to, control, lost, .. } = &self.all[index];
             let kind = &self.kinds[index];
             let repeats = seen.entry((from, to, kind)).or_default();
             ranked.push((*repeats, control, self.counts[kind], index));
-            *repeats += 1;
+
+            // One loss says as much as several.
+            *repeats += if lost.is_some() { count_max } else { 1 };
         }
 
         ranked.sort_unstable();
@@ -126,8 +128,12 @@ fn is_between_hosts(message: &Message) -> bool {
 
 /// What messages of one kind have in common: the size of binary ones, or else the first letters.
 fn kind(message: &Message) -> String {
-    if let Some((size, _)) = message.text.split_once(" B: ") {
-        return size.to_owned();
+    if let Some((size, content)) = message.text.split_once(" B: ") {
+        // The first of several numbers is usually the type.
+        return match content.split(' ').collect::<Vec<_>>()[..] {
+            ["protobuf" | "u64" | "i32", first, ..] => format!("{size} {first}"),
+            _ => size.to_owned(),
+        };
     }
     words(&message.text).chars().filter(char::is_ascii_alphabetic).take(KIND_LETTERS).collect()
 }

@@ -2,8 +2,12 @@
 
 /// Least number of printable characters in a row that count as text within binary data.
 const STRING_MIN: usize = 5;
-/// Maximum number of bytes or numbers that are spelled out.
+/// The same without a word. In hexadecimal, a secret would escape the redaction of a finding.
+const TOKEN_MIN: usize = 8;
+/// Maximum number of bytes that are spelled out.
 const ITEMS_MAX: usize = 40;
+/// Maximum number of bytes of the frames around a message in Protocol Buffers.
+const FRAMING_MAX: usize = 24;
 
 /// Describes a message of `length` bytes that begins with `head`. The result has no control
 /// characters.
@@ -16,7 +20,11 @@ pub(super) fn preview(head: &[u8], length: usize) -> String {
     if matches!(head, [20..=23, 3, 1..=4, ..]) {
         return format!("{length} B: TLS");
     }
-    let content = numbers(head, length).or_else(|| strings(head)).unwrap_or_else(|| hex(head));
+    let content = numbers(head, length)
+        .or_else(|| strings(head))
+        .or_else(|| protobuf(head))
+        .or_else(|| big_endian(head))
+        .unwrap_or_else(|| hex(head));
     format!("{length} B: {content}")
 }
 
@@ -51,7 +59,7 @@ fn numbers(head: &[u8], length: usize) -> Option<String> {
     let words = head.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word));
     let small: Vec<String> =
         words.take_while(|word| *word < 1 << 24).map(|word| word.to_string()).collect();
-    if small.len() < 3 || !length.is_multiple_of(8) {
+    if small.len() < 3 || small.iter().all(|word| word == "0") || !length.is_multiple_of(8) {
         return None;
     }
 
@@ -61,6 +69,51 @@ fn numbers(head: &[u8], length: usize) -> Option<String> {
         text.extend(strings(head).map(|strings| format!(" {strings}")));
     }
     Some(text)
+}
+
+/// A message that has only small 32-bit numbers in the order of the network.
+fn big_endian(head: &[u8]) -> Option<String> {
+    let (words, rest) = head.as_chunks();
+    let numbers = words.iter().map(|word| i32::from_be_bytes(*word));
+    let largest = numbers.clone().map(i32::unsigned_abs).max()?;
+
+    let text = numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
+    (rest.is_empty() && (1..1 << 24).contains(&largest)).then(|| format!("i32 {text}"))
+}
+
+/// The integers of a message in Protocol Buffers, as `FIELD:VALUE`. It may be in a chunk of HTTP.
+fn protobuf(head: &[u8]) -> Option<String> {
+    let body = head.strip_suffix(b"\r\n").unwrap_or(head);
+    (0..body.len().min(FRAMING_MAX)).find_map(|start| protobuf_fields(&body[start..]))
+}
+
+/// `None` unless all bytes are fields with rising numbers, which other data hardly ever is.
+fn protobuf_fields(mut bytes: &[u8]) -> Option<String> {
+    let mut fields = Vec::new();
+    let mut last_number = 1;
+    while !bytes.is_empty() {
+        let tag = varint(&mut bytes)?;
+        let number = tag >> 3;
+        let value = varint(&mut bytes).filter(|_| (last_number..32).contains(&number))?;
+        last_number = number;
+
+        match tag & 7 {
+            // The last digits tell ids apart.
+            0 if value > u64::from(u32::MAX) => {
+                fields.push(format!("{number}:…{:03}", value % 1000))
+            }
+            0 => fields.push(format!("{number}:{value}")),
+            2 => bytes = bytes.get(usize::try_from(value).ok()?..)?,
+            _ => return None,
+        }
+    }
+    (fields.len() >= 3).then(|| format!("protobuf {}", fields.join(" ")))
+}
+
+fn varint(bytes: &mut &[u8]) -> Option<u64> {
+    let length = bytes.iter().take(10).position(|byte| *byte < 0x80)? + 1;
+    let groups = bytes.split_off(..length)?;
+    Some(groups.iter().rev().fold(0, |value, group| value << 7 | u64::from(group & 0x7f)))
 }
 
 /// The pieces of text in binary data, if it has any.
@@ -77,7 +130,7 @@ fn strings(head: &[u8]) -> Option<String> {
     let pieces: Vec<_> = head
         .split(|byte| !matches!(byte, b' '..=b'~'))
         .map(<[u8]>::trim_ascii)
-        .filter(|piece| piece.len() >= STRING_MIN && has_word(piece))
+        .filter(|piece| piece.len() >= if has_word(piece) { STRING_MIN } else { TOKEN_MIN })
         .map(String::from_utf8_lossy)
         .collect();
     (!pieces.is_empty()).then(|| pieces.join(" · "))
@@ -103,7 +156,7 @@ mod tests {
     #[test]
     fn common_protocols_are_readable() {
         let fields = [3_u64, 40, 2].map(u64::to_le_bytes).concat();
-        let cases: [(&[u8], &str); 8] = [
+        let cases: [(&[u8], &str); 10] = [
             (b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$2\r\n17\r\n", "SET a 17"),
             (b"$-1\r\n", "$-1"),
             (b"PUT /a HTTP/1.1\r\nHost: n1\r\n\r\n{\"v\": 1}", "PUT /a HTTP/1.1 {\"v\": 1}"),
@@ -111,6 +164,8 @@ mod tests {
             (b"\x17\x03\x03\0\x05abcde", "10 B: TLS"),
             (b"\x1b[2J\0\0\0\xff", "8 B: 1b 5b 32 4a 00×3 ff"),
             (b"\r\n", "2 B: 0d 0a"),
+            (b"\0\0\0\x05\xff\xff\xff\xff", "8 B: i32 5 -1"),
+            (b"\0\x07\x08\x05\x10\xac\x02\x20\x03", "9 B: protobuf 1:5 2:300 4:3"),
             (&fields, "24 B: u64 3 40 2"),
         ];
         for (bytes, text) in cases {
