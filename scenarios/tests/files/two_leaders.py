@@ -40,7 +40,7 @@ def serve(own, addresses):
 def ask(address):
     with socket.create_connection((address, 7000)) as server:
         server.send(b"?")
-        word, rest = server.recv(99).decode().split()
+        word, rest = server.makefile().read().split()
     return 1000 + int(rest) if word == "ok" else ask(rest)
 
 
