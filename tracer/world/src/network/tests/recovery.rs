@@ -155,7 +155,7 @@ fn a_new_connection_replaces_a_forgotten_one_and_ignores_its_late_segments() {
 
     let (accepted, _) = network.accept(listener).unwrap();
     for (_, packet) in late {
-        network.deliver(packet);
+        network.deliver(packet, None);
     }
     assert_eq!(network.read(accepted), Err(SocketError::WouldBlock));
 }
@@ -172,7 +172,7 @@ fn a_segment_outside_the_stream_and_an_old_reset_are_ignored() {
     let far = sequence + (1 << 30);
     for (sequence, rst) in [(sequence, true), (far, true), (far, false), (1, false)] {
         let body = Body::Tcp(Segment { sequence, rst, fin: !rst, ..Segment::default() });
-        network.deliver(Packet { body, ..packet });
+        network.deliver(Packet { body, ..packet }, None);
         assert_eq!(network.status(server).state, TcpState::Established);
         assert_eq!(network.next_event(), None);
     }
