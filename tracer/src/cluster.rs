@@ -1,6 +1,7 @@
 //! What all programs of a tracer share.
 
 mod copies;
+mod crashes;
 mod passed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,8 @@ use syscalls::Sysno;
 use world::Network;
 
 pub(crate) use self::copies::{Copies, FileCopy};
+pub(crate) use self::crashes::Crash;
+pub use self::crashes::Crashes;
 pub(crate) use self::passed::PassedSockets;
 use crate::config::Machine;
 use crate::error::Error;
@@ -47,6 +50,7 @@ pub(crate) struct Cluster {
     pub(crate) notices: BTreeSet<Notice>,
     /// Whether it may have made one of the kernel's files ready, such as a pipe.
     pub(crate) has_used_kernel: bool,
+    pub(crate) crashes: Crashes,
     pub(crate) log: Log,
     pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) is_interrupted: Option<fn() -> bool>,

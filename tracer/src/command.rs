@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::breakpoint::Breakpoint;
 use crate::hook::Hook;
 
 /// A program, and every input that its behaviour may depend on.
@@ -30,6 +31,8 @@ pub struct Command {
     pub may_keep_data: bool,
     /// Follows its calls.
     pub hook: Option<Arc<dyn Hook>>,
+    /// The line of its log at which the run ends.
+    pub breakpoint: Option<Breakpoint>,
 }
 
 impl Command {

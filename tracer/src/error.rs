@@ -37,10 +37,20 @@ pub enum Error {
     Loop {
         /// The name of the thread.
         thread: String,
+        /// Its id, as programs see it.
+        thread_id: i32,
         /// Its function and file, or else its address, with a preposition.
         location: String,
         /// What it does there.
         kind: LoopKind,
+    },
+    /// The program has reached its [`Breakpoint`](crate::Breakpoint).
+    #[error("has logged {line:?}")]
+    Breakpoint {
+        /// The line.
+        line: String,
+        /// The id of the thread that has written it, as programs see it.
+        thread_id: i32,
     },
     /// The program opens a TCP connection to an address that no machine has.
     #[error("connects to {0}, which is outside the run")]

@@ -46,7 +46,8 @@
 //! | `footprint.rs` | the files of the machine that programs have used, for a cache |
 //! | `launch.rs`, `config.rs` | the namespaces and the directories of a machine |
 //! | `init.rs`, `command.rs` | its first process, which starts its programs |
-//! | `hook.rs` | how the caller follows a program, and stops it at a call |
+//! | `hook.rs`, `breakpoint.rs` | how the caller follows a program, and stops it at a call |
+//! | `dump.rs`, `core_file.rs` | a process as a debugger needs it |
 //! | `disk.rs`, `vdso.rs`, `clock.rs`, `interface.rs` | a machine's disk, clock and interfaces |
 //! | `files.rs`, `inodes.rs` | on whose disk a file is; the numbers and times that it shows |
 //! | `watchdog.rs` | threads that do not reach their next call |
@@ -55,13 +56,16 @@
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
 mod abi;
+mod breakpoint;
 mod call;
 mod capture;
 mod clock;
 mod cluster;
 mod command;
 mod config;
+mod core_file;
 mod disk;
+mod dump;
 mod error;
 mod files;
 mod footprint;
@@ -82,10 +86,13 @@ mod tracer;
 mod vdso;
 mod watchdog;
 
+pub use self::breakpoint::Breakpoint;
 pub use self::clock::{UPTIME, WALL};
+pub use self::cluster::Crashes;
 pub use self::command::Command;
 pub use self::config::{Config, Machine, User};
 pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Outside, Survival};
+pub use self::dump::{Dump, DumpedThread, Language, Module};
 pub use self::error::{Error, LoopKind};
 pub use self::footprint::{Access, Footprint};
 pub use self::hook::{Effect, Hook};

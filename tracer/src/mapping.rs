@@ -8,10 +8,12 @@ use nix::unistd::Pid;
 pub(crate) struct Mapping {
     pub(crate) addresses: Range<u64>,
     /// The offset in the file at which it begins.
-    offset: u64,
+    pub(crate) offset: u64,
     pub(crate) path: PathBuf,
     pub(crate) inode: u64,
+    pub(crate) is_readable: bool,
     pub(crate) is_writable: bool,
+    pub(crate) is_executable: bool,
     pub(crate) is_shared: bool,
 }
 
@@ -56,7 +58,9 @@ impl Mapping {
             offset: u64::from_str_radix(fields.next()?, 16).ok()?,
             inode: fields.nth(1)?.parse().ok()?,
             path: fields.next()?.trim_start().into(),
+            is_readable: permissions.contains('r'),
             is_writable: permissions.contains('w'),
+            is_executable: permissions.contains('x'),
             is_shared: permissions.ends_with('s'),
         })
     }

@@ -257,7 +257,7 @@ impl Scheduler<'_> {
                 return Err(Error::Unsupported("stops a process with SIGSTOP".to_owned()));
             }
             Stop::Signal(signal) if sys::TERMINAL_STOPS.contains(&signal) => {}
-            Stop::Signal(signal) => self.tracee.thread(number).signal = signal,
+            Stop::Signal(signal) => self.tracee.deliver(number, signal, self.cluster),
             Stop::Exit | Stop::Born | Stop::Computing | Stop::Ended(_) => {}
         }
         Ok(())

@@ -252,6 +252,12 @@ pub(crate) fn events(file: BorrowedFd<'_>, wanted: PollFlags) -> PollFlags {
     files[0].revents()
 }
 
+/// The name of a thread. That of a process is the name of its first thread.
+pub(crate) fn name(thread: Pid) -> String {
+    let name = std::fs::read(format!("/proc/{thread}/comm")).unwrap_or_default();
+    String::from_utf8_lossy(&name).trim_end().to_owned()
+}
+
 /// The file `/proc/PID/status` of a thread.
 pub(crate) struct Status(String);
 

@@ -3,6 +3,7 @@
 //! `table.rs` says what happens at each call. A handler has the name and the arguments of its
 //! manual page.
 
+mod breakpoint;
 mod descriptor;
 mod effect;
 mod epoll;
@@ -94,9 +95,10 @@ pub(crate) fn handle(
         handled = effect::after(&mut call, &**hook, handled);
     }
 
+    let reached = breakpoint::check(&mut call, &mut handled);
     match conclude(call, handled) {
         Err(Failure::Fatal(error)) => Err(error),
-        _ => Ok(()),
+        _ => reached.map_or(Ok(()), Err),
     }
 }
 
@@ -174,6 +176,11 @@ fn block(mut call: Call, wait: Wait) -> Result<(), Failure> {
 
     if call.is_performed {
         return_to_entry(&mut call)?;
+    }
+
+    if matches!(wait.event, Event::Futex(_) | Event::Files(_)) {
+        let number = call.number;
+        call.process_mut().errors.on_idle(number);
     }
 
     let thread = call.tracee.thread(call.number);

@@ -4,6 +4,7 @@ pub(crate) mod aio;
 pub(crate) mod backoff;
 pub(crate) mod busy_wait;
 pub(crate) mod clock_reads;
+pub(crate) mod crash;
 pub(crate) mod denial;
 pub(crate) mod descriptor;
 mod exec;
@@ -30,6 +31,7 @@ use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 use siphasher::sip::SipHasher13;
 
 use self::aio::Aio;
+use self::crash::{ErrorSignals, Traceback};
 use self::denial::Denial;
 use self::descriptor::{DescriptionId, Descriptions, Poller};
 use self::go::Runtime;
@@ -38,6 +40,7 @@ pub use self::stdio::Streams;
 use self::thread::{Event, Number, Thread, Wait, WakeReason};
 use self::timer::{SignalTimer, TimerId};
 use crate::abi::Fd;
+use crate::breakpoint::Breakpoint;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, Notice, Recipient};
 use crate::command::Command;
@@ -65,6 +68,8 @@ pub(crate) struct Tracee {
     pub(crate) stdio: Stdio,
     pub(crate) may_keep_data: bool,
     pub(crate) hook: Option<Arc<dyn Hook>>,
+    pub(crate) breakpoint: Option<Breakpoint>,
+    pub(crate) traceback: Option<Traceback>,
     /// How its first process has ended.
     pub(crate) status: Option<ExitStatus>,
     /// The denied call that it has not overcome yet. Its processes share this, since a shell fails
@@ -94,6 +99,7 @@ pub(crate) struct Process {
     pub(crate) timers: BTreeMap<TimerId, SignalTimer>,
     pub(crate) vdso: Option<Vdso>,
     pub(crate) runtime: Runtime,
+    pub(crate) errors: ErrorSignals,
     /// Whether it has ever forked. Only then can it have children, adopted ones included.
     pub(crate) may_have_children: bool,
     /// Its real `/proc/self/stat`, once it has read that.
@@ -110,6 +116,7 @@ impl Process {
             timers: BTreeMap::new(),
             vdso: None,
             runtime: Runtime::Unknown,
+            errors: ErrorSignals::default(),
             may_have_children: false,
             stat: None,
             pidfd: sys::pidfd(pid)?,
@@ -143,6 +150,8 @@ impl Tracee {
             stdio: Stdio::new(child, command)?,
             may_keep_data: command.may_keep_data,
             hook: command.hook.clone(),
+            breakpoint: command.breakpoint.clone(),
+            traceback: None,
             status: None,
             denial: None,
             denied: BTreeSet::new(),
@@ -163,6 +172,7 @@ impl Tracee {
 
     pub(crate) fn is_halted(&self) -> bool {
         self.hook.as_ref().is_some_and(|hook| hook.is_halted())
+            || self.traceback.as_ref().is_some_and(|traceback| traceback.is_complete)
     }
 
     /// Mixes random bits into all further draws.
@@ -268,6 +278,7 @@ impl Tracee {
         }
 
         let process = self.processes.remove(&number).expect("the process lives");
+        self.note_end(&process.errors, status, cluster);
         cluster.copies.close_all(pid);
         for description in process.descriptors.into_values() {
             self.descriptions.release(description, cluster.network.as_mut());

@@ -1,5 +1,7 @@
 //! Machines and their programs: which program runs next, and when.
 
+mod dumps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -11,7 +13,7 @@ use nix::libc;
 use world::{Flow, Network};
 
 use crate::capture::Capture;
-use crate::cluster::{Cluster, Copies, Notice, PassedSockets};
+use crate::cluster::{Cluster, Copies, Crashes, Notice, PassedSockets};
 use crate::command::Command;
 use crate::config::{Config, Machine};
 use crate::error::Error;
@@ -38,7 +40,7 @@ impl TraceeId {
     }
 }
 
-/// A program that cannot continue. The tracer must then be dropped.
+/// A program that cannot continue. The tracer must then take no further step.
 #[derive(Debug, thiserror::Error)]
 #[error("a program {error}")]
 pub struct TraceeError {
@@ -161,6 +163,7 @@ impl Tracer {
             footprint: config.records_footprint.then(Footprint::default),
             notices: BTreeSet::new(),
             has_used_kernel: false,
+            crashes: Crashes::default(),
             log: Log::new(config.call_log),
             watchdog: Watchdog::new(),
             is_interrupted: config.is_interrupted,

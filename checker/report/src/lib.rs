@@ -21,6 +21,7 @@ mod page;
 mod questions;
 mod run;
 mod serving;
+mod stacks;
 mod trace;
 mod traffic;
 
@@ -29,6 +30,7 @@ pub use self::{
     drawing::COLOURS,
     page::{diagram_svg, document, page},
     run::Run,
+    stacks::STACKS,
     trace::trace,
 };
 

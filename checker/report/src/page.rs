@@ -20,7 +20,7 @@ use crate::{
     leaders, logs,
     nodes::{NodeLane, lanes},
     run::{Counts, Order, Run},
-    traffic,
+    stacks, traffic,
 };
 use checker::{
     Verdict,
@@ -84,6 +84,7 @@ pub fn page(run: &Run) -> String {
         } @else {
             (leaders::summary(run, &lanes, false))
         }
+        @if let Some(text) = &run.stacks { (stacks::section(text)) }
         @if has_operations { (timeline(run, !faults.is_empty())) }
         @if let Some(found) = &run.bisection { (bisection::section(run, &lanes, found)) }
         @if has_logs { (logs::section(run, &faults, &findings)) }

@@ -47,6 +47,8 @@ pub struct Run {
     pub(crate) has_unknown_protocol: bool,
     /// When the failure became inevitable, if that was searched for.
     pub(crate) bisection: Option<Bisection>,
+    /// The file with the stacks.
+    pub(crate) stacks: Option<String>,
     /// The scenario file.
     pub(crate) scenario: Option<String>,
     /// The path of the history, as the report shows it.
@@ -200,6 +202,7 @@ impl Run {
         if is_of_run && let Ok(bytes) = fs::read(path.with_file_name(bisection::FILE)) {
             run.bisection = serde_json::from_slice(&bytes).ok();
         }
+        run.stacks = text(crate::STACKS);
         Ok(run)
     }
 
@@ -322,6 +325,7 @@ impl Run {
             about: Metadata::default(),
             has_unknown_protocol: false,
             bisection: None,
+            stacks: None,
             scenario: None,
             path: file.to_owned(),
             flags: String::new(),

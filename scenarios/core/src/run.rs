@@ -23,9 +23,11 @@ pub mod redaction;
 pub mod repeat;
 pub mod result;
 pub mod runner;
+pub mod stacks;
 pub mod statistics;
 pub mod survey;
 mod traffic;
+pub mod until;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

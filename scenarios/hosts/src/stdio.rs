@@ -40,10 +40,11 @@ mod transcript;
 mod watch;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
+use testbed::run::result::stacks::StackRequest;
+use testbed::run::until::Until;
 use testbed::spec::scenario::{Capability, Scenario};
 
 use self::cluster::StdioCluster;
@@ -59,8 +60,10 @@ pub struct Stdio {
     pub is_virtual: bool,
     /// What is printed on stderr during a run.
     pub log: Log,
-    /// In virtual time, the time since the start of the workload at which the run stops.
-    pub until: Option<Duration>,
+    /// In virtual time, where the run stops.
+    pub until: Option<Until>,
+    /// In virtual time, the stacks that it takes.
+    pub stacks: Option<StackRequest>,
     /// In virtual time, the file that gets a line for each system call.
     pub call_log: Option<PathBuf>,
 }
@@ -109,6 +112,11 @@ impl Backend for Stdio {
         !self.is_virtual
     }
 
+    fn run_with_stacks(&self, scenario: &Scenario, seed: u64, request: &StackRequest) -> RunResult {
+        Self { stacks: Some(request.clone()), log: Log::default(), call_log: None, ..self.clone() }
+            .run(scenario, seed)
+    }
+
     fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
         Self { is_virtual: self.is_virtual, ..Self::default() }.run(scenario, seed)
     }
@@ -147,8 +155,12 @@ impl Backend for Stdio {
             return RealBackend::Plain.run_cluster(scenario, seed, cluster);
         }
 
-        let engine =
-            Virtual { until: self.until, call_log: self.call_log.clone(), ..Virtual::default() };
+        let engine = Virtual {
+            until: self.until.clone(),
+            stacks: self.stacks.clone(),
+            call_log: self.call_log.clone(),
+            ..Virtual::default()
+        };
         engine.run_cluster(scenario, seed, cluster)
     }
 }

@@ -18,6 +18,7 @@
 //! | `socket.rs`, `waiters.rs` | the runner's own connections, for probes |
 //! | `wire.rs` | the traffic between the machines, for the page of a run |
 //! | `setup.rs`, `cache.rs` | `setup` ahead of the run, and the cache of its result |
+//! | `stacks.rs` | the stacks and the cores of processes |
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod cache;
@@ -39,6 +40,8 @@ mod setup;
 mod shared;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod socket;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod stacks;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod view;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -73,8 +76,10 @@ use std::time::Duration;
 
 use testbed::interrupt;
 use testbed::run::backend::Backend;
+use testbed::run::result::stacks::StackRequest;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::on_new_thread;
+use testbed::run::until::Until;
 use testbed::spec::scenario::{Capability, Scenario};
 
 use crate::cluster::ServerCluster;
@@ -88,8 +93,10 @@ use crate::real::RealBackend;
 /// Runs the servers of a system file in virtual time, so that a seed repeats a run.
 #[derive(Clone, Debug, Default)]
 pub struct Virtual {
-    /// The time since the start of the workload at which the run stops.
-    pub until: Option<Duration>,
+    /// Where the run stops.
+    pub until: Option<Until>,
+    /// The stacks that it takes.
+    pub stacks: Option<StackRequest>,
     /// The time of the workload at which the run asks who leads, and then stops.
     pub asks_leaders_at: Option<Duration>,
     /// The file that gets the traffic of the run, for Wireshark.
@@ -161,6 +168,11 @@ impl Backend for Virtual {
 
     fn ask_leaders(&self, scenario: &Scenario, seed: u64, at: Duration) -> Option<RunResult> {
         Some(Self { asks_leaders_at: Some(at), ..Self::default() }.run(scenario, seed))
+    }
+
+    fn run_with_stacks(&self, scenario: &Scenario, seed: u64, request: &StackRequest) -> RunResult {
+        Self { stacks: Some(request.clone()), pcap: None, call_log: None, ..self.clone() }
+            .run(scenario, seed)
     }
 
     fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::Args;
 use testbed::error::Error;
 use testbed::run::backend::Backend;
-use testbed::units::HumanDuration;
+use testbed::run::until::Until;
 
 use super::Host;
 use super::selection::Selection;
@@ -17,9 +17,10 @@ use super::selection::Selection;
 /// Flags that look inside a run of real programs.
 #[derive(Clone, Debug, Default, PartialEq, Args)]
 pub(super) struct Inspection {
-    /// Stop at this time of the timeline, such as 12.5s, and keep each node's files
-    #[arg(long, value_name = "TIME", hide = cfg!(madsim))]
-    pub(super) until: Option<HumanDuration>,
+    /// Stop at a time such as 12.5s, or at the first log line that matches a regular expression;
+    /// keep each node's files, stacks and core
+    #[arg(long, value_name = "TIME|PATTERN", hide = cfg!(madsim))]
+    pub(super) until: Option<Until>,
     /// Write the traffic of the servers to this file, for Wireshark or tcpdump
     #[arg(long, value_name = "FILE", hide = cfg!(madsim))]
     pub(super) pcap: Option<PathBuf>,

@@ -1,6 +1,7 @@
 //! `replay`: runs one seed, and prints its timeline.
 
 mod bisect;
+mod inside;
 mod record;
 
 use std::fs;
@@ -18,7 +19,7 @@ use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_seed};
-use testbed::run::survey;
+use testbed::run::{stacks, survey};
 use testbed::spec::scenario::{Expectation, Scenario};
 
 use self::bisect::BisectFlags;
@@ -101,7 +102,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
         ));
     }
 
-    let (report, mut result) = run_seed(backend, &scenario, seed);
+    let (mut report, mut result) = run_seed(backend, &scenario, seed);
 
     // Another run must not replace the recorded one.
     let record = Record::compare(source.finding.as_ref(), &out, &scenario, &report, &result);
@@ -113,7 +114,14 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
         flags.bisection.run(backend, source.finding.as_ref(), &scenario, &report, &mut result)?;
     }
 
+    stacks::add(backend, &scenario, &mut report, &mut result, Some(&out));
     let replayed = ReplayResult { flags, scenario: &scenario, report: &report, result: &result };
+
+    // An endless loop of a server leaves no timeline, but its stack says where it is.
+    if check_not_aborted(&report).is_err() && result.stacks.is_some() {
+        replayed.save(backend, &out)?;
+    }
+
     replayed
         .print(&record)
         .and_then(|()| replayed.save(backend, &out))
@@ -123,7 +131,13 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     if check_started(&scenario, &report).is_err() {
         return Ok(ExitCode::from(EXIT_USAGE));
     }
-    Ok(exit_code(record.outcome(of_run)))
+
+    let outcome = record.outcome(of_run);
+    match inside::check_stopped(inspection.until.as_ref(), &result) {
+        Err(missed) if outcome == Outcome::NotAsExpected => eprintln!("note: {missed}"),
+        checked => checked?,
+    }
+    Ok(exit_code(outcome))
 }
 
 /// A replay that has ended.
@@ -160,9 +174,6 @@ impl ReplayResult<'_> {
         let print_path =
             |label: &str, path: &Path| print(&format!("{label}: {}\n", path.display()));
 
-        if let (Some(until), None) = (until, result.stopped_at) {
-            print(&format!("The run ended before {until}.\n"));
-        }
         if let Some(path) = pcap {
             print_path("Packets", path);
         }
@@ -170,16 +181,24 @@ impl ReplayResult<'_> {
             print_path("System calls", path);
         }
 
-        if !flags.report && result.data.is_none() {
+        let is_asked_for = flags.report || result.data.is_some();
+        if !is_asked_for && result.stacks.is_none() {
             if result.printed.iter().any(|line| line.source.is_some()) {
                 print("Add --report for a page with the logs of the servers.\n");
             }
             return Ok(());
         }
 
-        // A part of a run must not replace the whole one.
-        let out = until.map_or(out.to_owned(), |until| out.join(format!("until-{until}")));
+        // A part of a run must not replace the whole one, nor may a replay do so unasked.
+        let out = match until {
+            Some(until) => out.join(until.dir_name()),
+            None if is_asked_for => out.to_owned(),
+            None => out.join("replayed"),
+        };
         let dir = run_dir::write(&out, scenario, report, result, &Reproduction::Replayed)?;
+        if let Some(stacks) = &result.stacks {
+            inside::print_stacks(stacks, &dir);
+        }
         if result.data.is_some() {
             for node in scenario.nodes() {
                 print_path(&format!("Files of n{node}"), &dir.join(format!("data/n{node}")));

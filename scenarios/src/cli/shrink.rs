@@ -115,7 +115,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
         ControlFlow::Continue(())
     });
     bar.finish_and_clear();
-    let shrunk = shrunk?;
+    let shrunk = shrunk?.with_stacks(backend);
 
     // Ctrl-C must not replace a finding by one without a rate.
     let path = match (&flags.out, earlier) {

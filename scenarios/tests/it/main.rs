@@ -34,6 +34,7 @@ mod search;
 mod services;
 mod soak_page;
 mod split_brain;
+mod stacks;
 mod starts;
 mod systems;
 #[path = "../../../examples/workload/tickets.rs"]

@@ -13,7 +13,11 @@ use serde_json::Value;
 const NOBODY: u32 = 65_534;
 
 /// A working directory. `bin` in it has the programs, since the user may not see the repository.
-pub(crate) struct Site(tempfile::TempDir);
+pub(crate) struct Site {
+    dir: tempfile::TempDir,
+    /// The gdb of the program. By default there is none, since stacks take time.
+    pub(crate) gdb: &'static str,
+}
 
 /// Exit code, and stdout followed by stderr.
 #[derive(Debug)]
@@ -24,8 +28,8 @@ pub(crate) struct Ended {
 
 impl Site {
     pub(crate) fn new() -> Self {
-        let site = Self(tempfile::tempdir().unwrap());
-        fs::set_permissions(site.0.path(), Permissions::from_mode(0o777)).unwrap();
+        let site = Self { dir: tempfile::tempdir().unwrap(), gdb: "" };
+        fs::set_permissions(site.dir.path(), Permissions::from_mode(0o777)).unwrap();
         fs::create_dir(site.path("bin")).unwrap();
         site.install("splitbrain");
         site
@@ -42,7 +46,7 @@ impl Site {
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
+        self.dir.path().join(name)
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) {
@@ -64,8 +68,8 @@ impl Site {
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.path("bin/splitbrain"));
-        command.args(arguments).current_dir(self.0.path()).env("HOME", self.0.path());
-        command.env_remove("XDG_CACHE_HOME");
+        command.args(arguments).current_dir(self.dir.path()).env("HOME", self.dir.path());
+        command.env_remove("XDG_CACHE_HOME").env("SPLITBRAIN_GDB", self.gdb);
         // Some machines set it, and it hides a missing flush.
         command.env_remove("PYTHONUNBUFFERED");
 

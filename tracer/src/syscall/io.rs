@@ -68,6 +68,13 @@ fn write_from(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
         return socket::write(call, fd, buffers);
     }
 
+    // A script may have sent these streams anywhere.
+    if matches!(fd, libc::STDOUT_FILENO | libc::STDERR_FILENO)
+        && let Some(length) = write_traceback(call, buffers)
+    {
+        return Ok(Outcome::Return(length));
+    }
+
     let target = call.examine(fd)?;
     if let Some(output) = call.tracee.stdio.output_of(&target.status) {
         return write_output(call, output, buffers);
@@ -78,6 +85,17 @@ fn write_from(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
         FileType::Fifo if call.is_blocking(fd)? => write_in_parts(call, fd, &target.copy, buffers),
         _ => Ok(Outcome::Pass),
     }
+}
+
+/// Takes the output of a process that was asked for its stacks. Returns its length.
+fn write_traceback(call: &mut Call, buffers: &[IoVec]) -> Option<i64> {
+    if call.tracee.traceback.as_ref()?.process != call.tracee.threads[&call.number].process {
+        return None;
+    }
+
+    let bytes = call.gather(buffers, 0, TRANSFER_MAX).ok()?;
+    call.tracee.traceback.as_mut()?.append(&bytes);
+    Some(bytes.len() as i64)
 }
 
 /// Takes a write to stdout or stderr from the caller's memory, so that it never blocks.

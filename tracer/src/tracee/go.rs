@@ -5,16 +5,13 @@
 //! time, so it nearly always finds the runtime idle. Any sleep may last longer than was asked for,
 //! and this one does, as long as the runtime is idle.
 
-use std::fs::File;
-
-use elf::ElfStream;
-use elf::endian::LittleEndian;
 use nix::libc;
 use nix::unistd::Pid;
 
 use super::Tracee;
 use super::thread::{Attempt, Event, Number, OnSignal, Thread, Wait};
 use crate::abi::{MICROSECOND, MILLISECOND};
+use crate::dump::is_go_program;
 
 /// The length of the first sleep of `sysmon`, which no other thread of the runtime asks for.
 const FIRST_SLEEP: u64 = 20 * MICROSECOND;
@@ -56,13 +53,6 @@ impl Runtime {
         let is_rounded_down = matches!(self, Self::Go { .. }) && is_netpoll(call) && asked > 1;
         asked.saturating_add(is_rounded_down.into())
     }
-}
-
-/// The linker keeps this section even in a stripped program.
-fn is_go_program(thread: Pid) -> bool {
-    let Ok(file) = File::open(format!("/proc/{thread}/exe")) else { return false };
-    let Ok(mut elf) = ElfStream::<LittleEndian, _>::open_stream(file) else { return false };
-    elf.section_header_by_name(".go.buildinfo").is_ok_and(|section| section.is_some())
 }
 
 /// Whether a call is the runtime's wait for the network, and not one of a library.

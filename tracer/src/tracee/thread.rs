@@ -15,7 +15,7 @@ use crate::disk::PendingSync;
 use crate::error::{Error, LoopKind};
 use crate::hook::Effect;
 use crate::symbol::Location;
-use crate::sys::Registers;
+use crate::sys::{self, Registers};
 
 /// The position of a thread in the order in which its program has created them. Unlike a real id,
 /// it is the same in every run. A process has the number of its first thread.
@@ -229,10 +229,10 @@ impl Thread {
 
     /// The error for its endless loop, which is at an address, or else where the thread stands.
     pub(crate) fn in_loop(&self, address: Option<u64>, kind: LoopKind) -> Error {
-        let name = std::fs::read(format!("/proc/{}/comm", self.pid)).unwrap_or_default();
         let address = address.or_else(|| Some(ptrace::getregs(self.pid).ok()?.rip));
         Error::Loop {
-            thread: String::from_utf8_lossy(&name).trim_end().to_owned(),
+            thread: sys::name(self.pid),
+            thread_id: self.inner_id,
             location: Location::of(self.pid, address.unwrap_or(0)).to_string(),
             kind,
         }

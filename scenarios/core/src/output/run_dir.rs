@@ -235,6 +235,9 @@ pub(crate) fn fill(
     if let Some(data) = &result.data {
         fs::rename(data, dir.join("data"))?;
     }
+    if let Some(stacks) = &result.stacks {
+        stacks.save(dir, &replay_command(scenario, report.seed))?;
+    }
 
     write_records(dir, scenario, result)?;
     for (name, bytes) in &result.artifacts {

@@ -143,6 +143,9 @@ pub struct BatchSummary {
     /// Where a second run of that seed has differed. There is no replay then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub divergence: Option<String>,
+    /// Lines that say where the stacks and the cores of that seed are.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stacks: Vec<String>,
     #[serde(skip)]
     only_seed: Option<u64>,
     /// Cheap batches come by the hundred, so each is a row of a table, without explanations.
@@ -259,6 +262,7 @@ impl BatchSummary {
                 .map(|seed| again.command(scenario, seed)),
             statistics: shown.and_then(|report| Some((report.seed, report.statistics.clone()?))),
             divergence,
+            stacks: shown.map(|report| report.stacks.clone()).unwrap_or_default(),
             notes: [
                 notes(shown.into_iter().chain(reports)),
                 unmet_assertions(reports),

@@ -190,8 +190,11 @@ impl TimelineWriter {
         self.body(result, if has_events { &[] } else { &result.messages })?;
 
         if let Some(time) = result.stopped_at {
-            let time = HumanDuration(time);
-            write!(self.text, "\nStopped at {time}. A part of a run gets no verdict.")?;
+            match &result.stopped_by {
+                Some(line) => writeln!(self.text, "\nStopped {line}")?,
+                None => write!(self.text, "\nStopped at {}. ", HumanDuration(time))?,
+            }
+            write!(self.text, "A part of a run gets no verdict.")?;
         }
         self.verdict(scenario, report)
     }

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use crate::run::result::RunResult;
+use crate::run::result::stacks::StackRequest;
 use crate::spec::scenario::{Capability, Scenario};
 
 /// Starts test clusters of one kind.
@@ -47,6 +48,11 @@ pub trait Backend: Send + Sync {
     /// The answers are among the result's claims. `None` if the backend cannot do that.
     fn ask_leaders(&self, _scenario: &Scenario, _seed: u64, _at: Duration) -> Option<RunResult> {
         None
+    }
+
+    /// Repeats a run whose result has [`incidents`](RunResult::incidents), and takes its stacks.
+    fn run_with_stacks(&self, scenario: &Scenario, seed: u64, _: &StackRequest) -> RunResult {
+        self.run(scenario, seed)
     }
 
     /// Like [`run`](Self::run), for a run that the user has not asked for. Flags that look into a

@@ -1,6 +1,7 @@
 //! Result of one run, before and after its history is checked.
 
 mod failure;
+pub mod stacks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -11,6 +12,7 @@ pub use report::{Claim, ClaimSource};
 use serde::Serialize;
 
 pub use self::failure::Failure;
+use self::stacks::{Incidents, Stacks};
 use crate::cluster::calls::Calls;
 use crate::cluster::messages::{LogLine, Message};
 use crate::cluster::wire::Wire;
@@ -51,6 +53,12 @@ pub struct RunResult {
     pub cost: CallCounts,
     /// The time at which `replay --until` has stopped the run. Such a run is not checked.
     pub stopped_at: Option<Duration>,
+    /// If it has stopped at a line of a log: the time, the host and the line, after "Stopped".
+    pub stopped_by: Option<String>,
+    /// Of programs in virtual time: their crashes and hangs.
+    pub incidents: Option<Incidents>,
+    /// The stacks at those, once they are [added](crate::run::stacks::add).
+    pub stacks: Option<Stacks>,
     /// Number of reads of the workload that were `ok`.
     pub ok_reads: u64,
     /// Number of writes and deletes of the workload that were `ok`.
@@ -139,6 +147,9 @@ pub struct SeedReport {
     pub statistics: Option<Statistics>,
     /// Where a second run of the seed has differed.
     pub divergence: Option<String>,
+    /// Lines that say where the stacks and the cores of the run are.
+    #[serde(skip)]
+    pub stacks: Vec<String>,
 }
 
 impl SeedReport {

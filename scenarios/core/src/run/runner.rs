@@ -39,12 +39,22 @@ pub fn run_seed(
     seed: u64,
 ) -> (SeedReport, RunResult) {
     let scenario = &survey::drawn(backend, scenario, seed);
+    run_checked(backend, scenario, seed, || backend.run(scenario, seed))
+}
+
+/// Calls a backend on a new thread, and checks the result.
+pub(super) fn run_checked(
+    backend: &dyn Backend,
+    scenario: &Scenario,
+    seed: u64,
+    run: impl FnOnce() -> RunResult + Send,
+) -> (SeedReport, RunResult) {
     quiet_panics();
 
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(format!("{THREAD_PREFIX}{seed}"));
         let run = thread.spawn_scoped(scope, || {
-            let run = || run_and_check(backend, scenario, seed);
+            let run = || judge(backend, scenario, seed, run());
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| panicked(seed))
         });
         let run = run.expect("the machine has room for one more thread");
@@ -52,8 +62,12 @@ pub fn run_seed(
     })
 }
 
-fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (SeedReport, RunResult) {
-    let mut result = backend.run(scenario, seed);
+fn judge(
+    backend: &dyn Backend,
+    scenario: &Scenario,
+    seed: u64,
+    mut result: RunResult,
+) -> (SeedReport, RunResult) {
     let mut report = SeedReport {
         seed,
         ok_reads: result.ok_reads,
@@ -89,7 +103,7 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
 }
 
 /// Whether some part of the cluster does not serve at the end of a run.
-fn is_stuck(report: &SeedReport) -> bool {
+pub(super) fn is_stuck(report: &SeedReport) -> bool {
     let answers_again = Check::from(Promise::AnswersAgain);
     report.failures.iter().any(Failure::is_of_stuck_cluster)
         || report

@@ -3,7 +3,7 @@
 //! The results depend on the seeds alone: reports are sorted by seed, and the speed of threads has
 //! no effect.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -14,9 +14,9 @@ use super::second_run;
 use crate::error::Error;
 use crate::output::run_dir::{self, Reproduction};
 use crate::run::backend::Backend;
-use crate::run::result::{RunResult, SeedReport};
+use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{Batch, check_not_aborted, run_seed};
-use crate::run::survey;
+use crate::run::{stacks, survey};
 use crate::spec::scenario::Scenario;
 
 /// Config of the runner.
@@ -62,7 +62,10 @@ pub fn run_all(
     let worker = || {
         while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
             let scenario = &survey::drawn(backend, &batches[*batch].scenario, *seed);
-            match run_and_keep(backend, config, scenario, *seed) {
+
+            // The cores of a hundred seeds could fill the disk.
+            let cores_in = config.out.as_deref().filter(|_| batches[*batch].seeds[0] == *seed);
+            match run_and_keep(backend, config, scenario, *seed, cores_in) {
                 Ok(report) => {
                     done(scenario, &report);
                     results.lock()[*batch].push(report);
@@ -98,11 +101,33 @@ fn run_and_keep(
     config: &RunnerConfig,
     scenario: &Arc<Scenario>,
     seed: u64,
+    cores_in: Option<&Path>,
 ) -> Result<SeedReport, Error> {
-    let (mut report, result) = run_seed(backend, scenario, seed);
+    let (mut report, mut result) = run_seed(backend, scenario, seed);
+    if backend.is_real_time() {
+        report.stacks.extend(stacks::advice_in_real_time(&report));
+    } else if let [Failure::NeedsRealTime { what }] = &mut report.failures[..]
+        && result.incidents.as_ref().is_some_and(|incidents| incidents.has_stuck_program)
+    {
+        *what += &format!("\nfor its stack, run: {}", run_dir::replay_command(scenario, seed));
+    }
+
     let kept = check_not_aborted(&report).and_then(|()| {
-        if report.is_worth_keeping() {
-            report.divergence = second_run::divergence(backend, scenario, seed, &result)?;
+        match &config.out {
+            _ if !report.is_worth_keeping() => {}
+            None => report.divergence = second_run::divergence(backend, scenario, seed, &result)?,
+            Some(out) => {
+                second_run::confirm_with_stacks(
+                    backend,
+                    scenario,
+                    &mut report,
+                    &mut result,
+                    cores_in,
+                )?;
+                if let Some(stacks) = &result.stacks {
+                    report.stacks = stacks::directions(stacks, &run_dir::path(out, scenario, seed));
+                }
+            }
         }
         keep(config, scenario, &report, &result)
     });

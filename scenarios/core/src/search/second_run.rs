@@ -1,13 +1,15 @@
 //! Runs a seed again before any output promises that it can be replayed.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::Error;
 use crate::output::run_dir::command;
 use crate::run::backend::Backend;
 use crate::run::repeat::{self, suspects::Suspects};
-use crate::run::result::RunResult;
+use crate::run::result::{RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, run_seed};
+use crate::run::stacks;
 use crate::spec::scenario::Scenario;
 
 /// Returns where and why a second run differs, as the end of "a second run …". Only a run with
@@ -18,10 +20,39 @@ pub(super) fn divergence(
     seed: u64,
     first: &RunResult,
 ) -> Result<Option<String>, Error> {
+    compare(scenario, seed, first, || run_seed(backend, &Arc::new(scenario.clone()), seed))
+}
+
+/// Notes in a report where a second run differs. That run also [adds the stacks](stacks::add).
+pub(super) fn confirm_with_stacks(
+    backend: &dyn Backend,
+    scenario: &Arc<Scenario>,
+    report: &mut SeedReport,
+    first: &mut RunResult,
+    cores_in: Option<&Path>,
+) -> Result<(), Error> {
+    let mut taken = None;
+    report.divergence = compare(scenario, report.seed, first, || {
+        let (report, mut second) = stacks::run_again(backend, scenario, report, first, cores_in)
+            .unwrap_or_else(|| run_seed(backend, scenario, report.seed));
+        taken = second.stacks.take();
+        (report, second)
+    })?;
+
+    stacks::adopt(taken, report, first);
+    Ok(())
+}
+
+fn compare(
+    scenario: &Scenario,
+    seed: u64,
+    first: &RunResult,
+    run_again: impl FnOnce() -> (SeedReport, RunResult),
+) -> Result<Option<String>, Error> {
     let Some(inputs) = &first.inputs else { return Ok(None) };
     let suspects = Suspects::new(&inputs.files);
 
-    let (report, second) = run_seed(backend, &Arc::new(scenario.clone()), seed);
+    let (report, second) = run_again();
     second.discard_data();
     check_not_aborted(&report)?;
 

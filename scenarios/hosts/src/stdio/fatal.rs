@@ -6,6 +6,7 @@ use std::io;
 use std::process::ExitStatus;
 
 use checker::text::shortened;
+use testbed::run::result::Failure;
 use testbed::units::ByteSize;
 use testbed::workload::protocol::ReplyError;
 
@@ -114,7 +115,7 @@ impl Fatal {
             Self::WrongMessage { .. } | Self::Unterminated { .. } => "a wrong message",
             Self::WrongReply { .. } => "a wrong reply",
             Self::SetupUnread { .. } | Self::SetupUnanswered { .. } | Self::InputUnread { .. } => {
-                "a node hangs"
+                Failure::NODE_HANGS
             }
             Self::Deadlock => "a node is in a deadlock",
             Self::Storm { .. } => "a storm of messages",
@@ -128,6 +129,7 @@ impl Fatal {
                 tracer::Error::System { .. }
                 | tracer::Error::Unsupported(_)
                 | tracer::Error::Denied { .. }
+                | tracer::Error::Breakpoint { .. }
                 | tracer::Error::Interrupted
                 | tracer::Error::Outside(_)
                 | tracer::Error::Storm => return None,

@@ -15,7 +15,9 @@ use testbed::cluster::messages::LogLine;
 use testbed::cluster::wire::Wire;
 use testbed::interrupt;
 use testbed::problem::listed;
+use testbed::run::result::stacks::Incidents;
 use testbed::run::result::{Claim, ClaimSource, Failure};
+use testbed::spec::pattern::Pattern;
 use testbed::units::nanoseconds;
 use tracer::{Command, Error, LoopKind, Streams, TraceeError, TraceeId, Tracer};
 
@@ -37,8 +39,25 @@ const REACTION: Duration = Duration::from_micros(20);
 
 /// Maximum length of a command in a message.
 const COMMAND_CHARS_MAX: usize = 60;
+/// Maximum length of a line of a log in a message.
+const LINE_CHARS_MAX: usize = 300;
 /// Maximum number of addresses in a message.
 const ADDRESSES_SHOWN: usize = 10;
+
+/// The program at which a run has ended.
+pub(super) struct Culprit {
+    pub(super) program: TraceeId,
+    /// The id of its thread, if it is a single one.
+    pub(super) thread: Option<i32>,
+    pub(super) deed: Deed,
+}
+
+pub(super) enum Deed {
+    Loops,
+    Deadlocks,
+    /// It has written this line, at which the run was to stop.
+    Logs(String),
+}
 
 /// The tracer, its programs and its time.
 pub(super) struct Driver {
@@ -63,6 +82,9 @@ pub(super) struct Driver {
     pub(super) forking: Option<Forking>,
     /// Why the run cannot continue.
     pub(super) failure: Option<Failure>,
+    pub(super) culprit: Option<Culprit>,
+    /// The line of a server's log at which the run stops.
+    pub(super) until_line: Option<Pattern>,
     /// Whether time has stopped for good.
     is_over: bool,
     printed: Lines,
@@ -88,6 +110,8 @@ impl Driver {
             origin: None,
             forking: None,
             failure: None,
+            culprit: None,
+            until_line: None,
             is_over: false,
             printed: Lines::default(),
             authors: BTreeMap::new(),
@@ -197,6 +221,13 @@ impl Driver {
                 }
                 None => self.tracer.is_deadlocked(program).then_some(End::Deadlock),
             };
+            if matches!(end, Some(End::Deadlock)) {
+                self.culprit.get_or_insert(Culprit {
+                    program,
+                    thread: None,
+                    deed: Deed::Deadlocks,
+                });
+            }
 
             let Streams { stdout, stderr, .. } = self.tracer.streams(program);
             relay.accept(self.now, node, Output { stdout, stderr, end });
@@ -207,6 +238,18 @@ impl Driver {
 
     /// Ends the run because the tracer has stopped a program.
     fn report(&mut self, stopped: TraceeError) {
+        let culprit =
+            |thread, deed| Culprit { program: stopped.tracee, thread: Some(thread), deed };
+        match stopped.error {
+            Error::Breakpoint { line, thread_id } => {
+                self.culprit = Some(culprit(thread_id, Deed::Logs(line)));
+                self.end();
+                return self.waker.wake_by_ref();
+            }
+            Error::Loop { thread_id, .. } => self.culprit = Some(culprit(thread_id, Deed::Loops)),
+            _ => {}
+        }
+
         let node = self.jobs[&stopped.tracee].relayed_node();
         let Some((relay, node)) = self.relay().zip(node) else {
             return self.fail(self.explain(stopped.tracee, &stopped.error));
@@ -308,6 +351,37 @@ impl Driver {
             return Wire::default();
         };
         wire::collect(self.tracer.network().journal().take(), &self.authors, layout, origin)
+    }
+
+    /// Describes the line at which the run has stopped, if it has.
+    pub(super) fn reached_line(&self) -> Option<String> {
+        let Some(Culprit { program, deed: Deed::Logs(line), .. }) = &self.culprit else {
+            return None;
+        };
+        let host = self.jobs.get(program).map_or("a node".to_owned(), Job::title);
+        let line = shortened(line, LINE_CHARS_MAX);
+        Some(format!("{}, where {host} logs: {line}", self.when(self.now)))
+    }
+
+    /// What a second run could look into.
+    pub(super) fn incidents(&mut self) -> Incidents {
+        let servers = self.programs(Job::is_server);
+        Incidents {
+            crashes: self.tracer.crashes().ids(),
+            has_stuck_program: matches!(
+                self.culprit,
+                Some(Culprit { deed: Deed::Loops | Deed::Deadlocks, .. })
+            ),
+            has_exited_server: servers.iter().any(|server| self.tracer.status(*server).is_some()),
+        }
+    }
+
+    /// A time as the timeline counts it, with its preposition.
+    pub(super) fn when(&self, time: Duration) -> String {
+        match self.origin.and_then(|origin| time.checked_sub(origin)) {
+            Some(time) => format!("at {}", seconds(nanoseconds(time))),
+            None => format!("at {} of the start-up", seconds(nanoseconds(time))),
+        }
     }
 
     /// The present time, for a message.

@@ -16,7 +16,7 @@ use testbed::seed::stream;
 use testbed::spec::scenario::{MachineFault, Point};
 use testbed::units::nanoseconds;
 use tokio::sync::oneshot;
-use tracer::{Config, Machine, Tracer, UPTIME};
+use tracer::{Breakpoint, Config, Machine, Tracer, UPTIME};
 use world::{Clock, Network};
 
 use super::clock::ClockHistory;
@@ -170,6 +170,12 @@ impl Machines {
         }
 
         let mut driver = self.driver.get();
+        if let Some(pattern) = driver.until_line.clone().filter(|_| job.is_server()) {
+            // The directory of a node on pipes has its data, and no logs.
+            let logs = job.relayed_node().is_none().then(|| self.layout.seen_dir(at));
+            command.breakpoint = Some(Breakpoint::new(move |line| pattern.matches(line), logs));
+        }
+
         let id = driver.spawn(host.machine, &command, job)?;
         driver.change().set_paused(id, host.is_suspended);
         Ok(TracedProcess { driver: self.driver.clone(), id })

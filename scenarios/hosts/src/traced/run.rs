@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use testbed::run::cost::CallCounts;
 use testbed::run::repeat::Inputs;
+use testbed::run::result::stacks::StackRequest;
 use testbed::run::result::{Failure, RunResult};
+use testbed::run::until::Until;
 use testbed::spec::scenario::Scenario;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
@@ -16,6 +18,7 @@ use tracer::Config;
 
 use super::fork::Forking;
 use super::machines::Machines;
+use super::stacks::Dumps;
 use super::view::{View, seen_sandbox};
 use super::{Virtual, setup};
 use crate::cluster::phases::Phases;
@@ -43,12 +46,14 @@ pub(super) fn run<C: Phases>(
 
     // The paused clock jumps to the next timer whenever all tasks wait.
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("timers need no resources").block_on(run_cluster(
-        backend,
-        Arc::new(layout),
-        progress,
-        new_cluster,
-    ))
+    let run = run_cluster(backend, Arc::new(layout), progress, new_cluster);
+    let (mut result, dumps) = runtime.expect("timers need no resources").block_on(run)?;
+
+    if let Some((dumps, request)) = dumps.zip(backend.stacks.as_ref()) {
+        progress.update("reading the stacks".to_owned());
+        result.stacks = dumps.read(request);
+    }
+    Ok(result)
 }
 
 /// Creates the directories and the files of all hosts.
@@ -65,7 +70,7 @@ async fn run_cluster<C: Phases>(
     layout: Arc<Layout>,
     progress: &Arc<Progress>,
     new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
-) -> Result<RunResult, Failure> {
+) -> Result<(RunResult, Option<Dumps>), Failure> {
     let view = View::of(&layout)?;
     let call_log = backend.call_log.as_deref().map(create).transpose()?;
     let done = setup::ahead(&layout, &view, progress).await?;
@@ -74,6 +79,12 @@ async fn run_cluster<C: Phases>(
     let machines = Machines::create(&layout, &view, layout.seed(), recording, progress)?;
     if let Some(path) = &backend.pcap {
         machines.driver.get().tracer.capture(create(path)?).map_err(unusable(path))?;
+    }
+    if let Some(Until::Line(pattern)) = &backend.until {
+        machines.driver.get().until_line = Some(pattern.clone());
+    }
+    if let Some(StackRequest { crashes, dir, .. }) = backend.stacks.clone() {
+        machines.driver.get().tracer.crashes().dump_at(crashes, dir);
     }
 
     let cluster = Arc::new(new_cluster(machines.clone(), machines.clone()));
@@ -84,11 +95,15 @@ async fn run_cluster<C: Phases>(
         let stop = async {
             tokio::select! {
                 biased;
-                () = time_workload(&machines, backend.until) => {}
+                () = time_workload(&machines, backend.until.as_ref()) => {}
                 () = ask_leaders(&*cluster, backend.asks_leaders_at) => {}
             }
         };
-        cluster.run(setup, stop).await
+        tokio::select! {
+            biased;
+            stopped = stop_in_start_up(&machines) => stopped,
+            result = cluster.run(setup, stop) => result,
+        }
     };
     let mut result = machines.driver.drive(phases).await.unwrap_or_else(RunResult::failed);
 
@@ -96,9 +111,12 @@ async fn run_cluster<C: Phases>(
         Inputs { command: view.command_line, environment: view.environment, ..Inputs::default() };
     inputs.files.extend(done.into_iter().flat_map(|done| done.opened));
     add_records(backend, &machines, inputs, &mut result);
+    let dumps =
+        backend.stacks.as_ref().map(|request| Dumps::take(&mut machines.driver.get(), request));
+
     cluster.complete(&mut result);
     machines.disks.complete(&mut result);
-    Ok(result)
+    Ok((result, dumps))
 }
 
 /// Creates a file for a record of the tracer.
@@ -107,8 +125,17 @@ fn create(path: &Path) -> Result<Box<dyn Write + Send>, Error> {
     Ok(Box::new(BufWriter::new(file)))
 }
 
+/// Ends a run that reaches its line before the workload begins.
+async fn stop_in_start_up(machines: &Machines) -> RunResult {
+    machines.driver.line_reached().await;
+    if machines.driver.get().origin.is_some() {
+        return std::future::pending().await;
+    }
+    RunResult { stopped_at: Some(Duration::ZERO), ..RunResult::default() }
+}
+
 /// Notes that the workload begins, and waits until the run is to stop.
-async fn time_workload(machines: &Machines, until: Option<Duration>) {
+async fn time_workload(machines: &Machines, until: Option<&Until>) {
     let now = machines.now();
     machines.driver.get().origin = Some(now);
     machines.disks.begin(now);
@@ -119,7 +146,8 @@ async fn time_workload(machines: &Machines, until: Option<Duration>) {
     }
 
     match until {
-        Some(until) => sleep(until).await,
+        Some(Until::Time(time)) => sleep(*time).await,
+        Some(Until::Line(_)) => machines.driver.line_reached().await,
         None => std::future::pending().await,
     }
 }
@@ -141,6 +169,8 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.digests = driver.forking.take().map(|forking| forking.digests).unwrap_or_default();
     result.cost = CallCounts { all: driver.tracer.calls(), of_probes: driver.probe_calls };
     result.calls = machines.points.take_calls();
+    result.incidents = Some(driver.incidents());
+    result.stopped_by = driver.reached_line();
     result.printed = driver.take_printed();
     result.claims.append(&mut driver.exits);
     result.wire = driver.take_wire(machines.layout());

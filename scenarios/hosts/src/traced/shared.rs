@@ -52,6 +52,13 @@ impl SharedDriver {
         driver.failure.clone().map_or(done, Err)
     }
 
+    /// Waits until a server has logged the line at which the run stops. It is only for the work of
+    /// [`drive`](Self::drive), whose task the driver wakes.
+    pub(super) async fn line_reached(&self) {
+        poll_fn(|_| self.driver.lock().reached_line().map_or(Poll::Pending, |_| Poll::Ready(())))
+            .await;
+    }
+
     /// Handles the events of the tracer at their times, until one ends the run.
     async fn handle_events(&self) -> Failure {
         let mut timer = pin!(sleep_until(self.began));

@@ -55,7 +55,7 @@ pub(in crate::cli) fn in_virtual_time(
         )));
     }
 
-    let until = inspection.until.map(|until| until.0);
+    let until = inspection.until.clone();
     let call_log = inspection.calls.clone();
     if selection.program.bin.is_none() {
         Virtual::probe()?;

@@ -13,6 +13,7 @@ use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::summary::Outcome;
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
+use testbed::run::stacks;
 use testbed::search::batch::cores;
 use testbed::search::finding::{self, ORIGINAL, SavedFinding, Subject};
 use testbed::search::regression::{FailedRun, Regression};
@@ -162,13 +163,17 @@ impl FindingTest {
         };
         let result = regression.run();
         bar.finish_and_clear();
-        let result = result?;
+        let mut result = result?;
+
+        let out = flags.run.out.clone().unwrap_or_else(runs_dir);
+        if let Some(FailedRun { scenario, report, result, .. }) = result.failure.as_deref_mut() {
+            stacks::add(backend, scenario, report, result, Some(&out));
+        }
 
         let mut verdict = Verdict::of(&saved, &result);
         let tested = Subject::of(&regression.scenario).words().join(" ");
         verdict.details.extend((!tested.is_empty()).then(|| format!("tested: {tested}")));
         if let Some(failure) = &result.failure {
-            let out = flags.run.out.clone().unwrap_or_else(runs_dir);
             verdict.details.extend(save(backend, failure, &out)?);
         }
         Ok(verdict)
@@ -214,5 +219,6 @@ fn save(backend: &dyn Backend, failure: &FailedRun, out: &Path) -> Result<Vec<St
     let mut lines = vec![format!("page: {}", page.display())];
     lines.extend(repeats.then(|| format!("replay: {}", again.command(scenario, report.seed))));
     lines.extend(report.divergence.iter().map(|how| format!("no replay: a second run {how}")));
+    lines.extend(result.stacks.iter().flat_map(|taken| stacks::directions(taken, &dir)));
     Ok(lines)
 }

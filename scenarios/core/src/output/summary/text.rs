@@ -58,6 +58,7 @@ impl BatchSummary {
         }
 
         self.write_replay(text)?;
+        self.stacks.iter().try_for_each(|line| writeln!(text, "    {line}"))?;
         self.notes
             .iter()
             .try_for_each(|note| writeln!(text, "    note: {}", note.replace('\n', "\n      ")))

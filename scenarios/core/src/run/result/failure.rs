@@ -193,6 +193,9 @@ impl From<&Breakdown> for Failure {
 }
 
 impl Failure {
+    /// The kind of [`Misbehaved`](Self::Misbehaved) of a node that neither reads nor answers.
+    pub const NODE_HANGS: &str = "a node hangs";
+
     /// Whether the run failed only because it tested nothing. Shrinking such a run is pointless.
     #[must_use]
     pub fn is_vacuous(&self) -> bool {

@@ -19,6 +19,7 @@ use crate::run::effect::fired;
 use crate::run::redaction::{Redaction, placeholder};
 use crate::run::repeat::hash;
 use crate::run::result::{RunResult, SeedReport};
+use crate::run::stacks;
 use crate::search::rate::Rate;
 use crate::search::shrink::ShrinkResult;
 use crate::spec::scenario::Scenario;
@@ -112,6 +113,9 @@ impl Draft<'_> {
         if self.repeats() {
             lines.push(format!("replay: {}{unrecorded}", self.command("replay", dir)));
         }
+        if let (_, _, RunResult { stacks: Some(taken), .. }) = self.recorded() {
+            lines.extend(stacks::directions(taken, dir));
+        }
         lines.push(format!("test a fix: {}{unrecorded}", self.command("run", dir)));
         lines
     }
@@ -167,6 +171,10 @@ impl Draft<'_> {
             verdict[name] = json!(self.repeats().then(|| self.command(name, shown)));
         }
         fs::write(path, format!("{verdict:#}\n"))?;
+        if let Some(stacks) = &result.stacks {
+            assert!(stacks.cores.is_none(), "a finding has no core, which holds the environment");
+            stacks.save(dir, &self.command("replay", shown))?;
+        }
 
         let original = Scenario { seed: Some(self.finding.seed), ..self.original.clone() };
         fs::write(dir.join(ORIGINAL), original.to_toml())?;

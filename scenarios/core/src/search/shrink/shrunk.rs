@@ -6,7 +6,9 @@ use checker::text::counted;
 
 use super::Symptom;
 use crate::output::run_dir::command;
+use crate::run::backend::Backend;
 use crate::run::result::{RunResult, SeedReport};
+use crate::run::stacks;
 use crate::search::rate::Rate;
 use crate::spec::scenario::Scenario;
 
@@ -73,6 +75,14 @@ pub struct ShrinkResult {
 }
 
 impl ShrinkResult {
+    /// Adds the stacks of a crash or a hang, without cores.
+    #[must_use]
+    pub fn with_stacks(mut self, backend: &dyn Backend) -> Self {
+        stacks::add(backend, &self.scenario, &mut self.report, &mut self.result, None);
+        self.why = self.symptom.why(&self.report).unwrap_or(self.why);
+        self
+    }
+
     /// Formats the file: its origin, the commands that run it, and the scenario. The commands refer
     /// to the file as `source`.
     #[must_use]

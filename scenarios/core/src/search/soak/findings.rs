@@ -243,7 +243,7 @@ impl Triage<'_> {
             let lines = [draft.finding.why.clone()];
             self.conclude(&Draft { evidence: evidence(self.retry(symptom)), ..draft }, &lines)?
         } else {
-            self.confirm_and_shrink(draft, symptom, result)?
+            self.confirm_and_shrink(draft, symptom, report.clone(), result.clone())?
         };
         self.control.examined();
 
@@ -256,15 +256,25 @@ impl Triage<'_> {
     /// Runs a new failure again, shrinks it if it repeats, and updates its directory.
     fn confirm_and_shrink(
         &self,
-        mut draft: Draft<'_>,
+        draft: Draft<'_>,
         symptom: &Symptom,
-        result: &RunResult,
+        mut report: SeedReport,
+        mut result: RunResult,
     ) -> Result<Diagnosis, Error> {
-        let Trial { scenario, seed, .. } = self.trial;
+        let scenario = &self.trial.scenario;
+        let confirmed =
+            second_run::confirm_with_stacks(self.backend, scenario, &mut report, &mut result, None);
+
+        // The reason of a crash now names its frame.
+        let evidence =
+            Evidence::Original { report: &report, result: &result, rate: Rate::default() };
+        let mut draft = Draft { finding: self.finding(symptom, &report), evidence, ..draft };
         let why = draft.finding.why.clone();
 
-        draft.doubt = match second_run::divergence(self.backend, scenario, *seed, result) {
-            Ok(divergence) => divergence.map(|how| format!("No replay: a second run {how}")),
+        draft.doubt = match confirmed {
+            Ok(()) => {
+                report.divergence.as_ref().map(|how| format!("No replay: a second run {how}"))
+            }
             Err(error) => Some(format!("The seed has run only once: {error}")),
         };
         if let Some(doubt) = draft.doubt.clone() {
@@ -275,7 +285,7 @@ impl Triage<'_> {
         }
 
         let shrunk = match self.shrink(symptom) {
-            Ok(Some(shrunk)) => shrunk,
+            Ok(Some(shrunk)) => shrunk.with_stacks(self.backend),
             Ok(None) => return self.conclude(&draft, &[why]),
             Err(error) => return self.conclude(&draft, &[why, format!("not shrunk: {error}")]),
         };

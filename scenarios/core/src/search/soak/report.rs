@@ -23,6 +23,7 @@ const NAME_MAX: usize = 120;
 /// The labels of those lines about a finding that have its path.
 const PAGE_LABEL: &str = "page: ";
 const REPLAY_LABEL: &str = "replay: ";
+const STACKS_LABEL: &str = "stacks: ";
 const TEST_LABEL: &str = "test a fix: ";
 
 /// How far a soak has come.
@@ -159,7 +160,8 @@ impl Report {
         };
 
         let path = quoted(&dir.to_string_lossy());
-        lines.retain(|line| !line.starts_with(PAGE_LABEL) && !line.starts_with(TEST_LABEL));
+        let outdated = [PAGE_LABEL, STACKS_LABEL, TEST_LABEL];
+        lines.retain(|line| !outdated.iter().any(|label| line.starts_with(label)));
         for line in lines.iter_mut().filter(|line| line.starts_with(REPLAY_LABEL)) {
             *line = format!("{REPLAY_LABEL}{program} replay {path}");
         }
