@@ -16,7 +16,7 @@ nodes = 1
 start_timeout = "2s"
 parameters.ready = "true"
 probe.ready = "sleep 0.1; {ready}"
-client.run = """sed -u 's/"type":"echo"/"type":"echo_ok"/'"""
+client.run = """sed -u 's/"type":"[a-z]*/&_ok/'"""
 client.operations = ["echo"]
 "#;
 
@@ -103,9 +103,9 @@ fn wrappers_handlers_and_the_c_library_do_not_hide_the_faulty_line() {
 #[ignore = "needs virtual time"]
 fn survived_signal_and_kill_are_no_crashes() {
     let program = Program::faulty();
-    program
-        .site
-        .write("short.toml", &format!("{SHORT}[[fault]]\nat = '2s'\nkill = 'n1'\nfor = '1ms'"));
+    let kill = "ops_per_second = 50\n[[fault]]\nat = '1.5s'\nkill = 'any'\nfor = '500ms'";
+    program.site.write("short.toml", &format!("{SHORT}{kill}"));
+
     let ended = program.serve("./faulty survives", "replay --seed 1");
     ended.assert(0, &[]);
     assert!(!ended.text.contains("Stacks") && !ended.text.contains("SIGSEGV"), "{ended:?}");

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use nix::libc;
+use nix::unistd::Pid;
 
 use super::{Job, TraceeId, Tracer};
 use crate::abi::{MILLISECOND, SECOND};
@@ -10,7 +11,7 @@ use crate::cluster::{Cluster, Crashes, Recipient};
 use crate::dump::{Dump, Language};
 use crate::sys;
 use crate::tracee::crash::Traceback;
-use crate::tracee::thread::{Event, Number, Wait};
+use crate::tracee::thread::{Event, Number, Thread, Wait};
 
 /// Programs that only start a server, and wait for it.
 const SHELLS: [&str; 5] = ["sh", "dash", "bash", "zsh", "busybox"];
@@ -56,31 +57,19 @@ impl Tracer {
     ///
     /// The program runs for that, so the tracer must take no step afterwards.
     pub fn traceback(&mut self, tracee: TraceeId, dump: &Dump) -> Option<String> {
-        let (signal, recipient) = match dump.language {
-            // Many servers in Go shut down at `SIGQUIT`. Only its own thread can tell the stack of
-            // a running goroutine.
-            Language::Go => (libc::SIGABRT, dump.marked),
-            Language::Java => (libc::SIGQUIT, None),
-            Language::Python | Language::Native => return None,
-        };
-
         let job = self.jobs.get_mut(&tracee)?;
         let tracee = &mut job.tracee;
         let (&number, process) =
             tracee.processes.iter().find(|(_, process)| process.inner_id == dump.id)?;
 
-        // The threads must still be where the core has them.
-        let release = self.cluster.machines[tracee.machine].time.now() + HEAD_START;
-        let mut recipient_pid = None;
-        for thread in tracee.threads.values_mut() {
-            if Some(thread.inner_id) == recipient {
-                recipient_pid = Some(thread.pid);
-            } else if matches!(thread.awaited(), None | Some(Event::Yield)) {
-                thread.wait = Some(Wait::uninterruptible(Event::CatchUp, Some(release)));
-            }
+        let threads = tracee.threads.values_mut().filter(|thread| thread.process == number);
+        let now = self.cluster.machines[tracee.machine].time.now();
+        match dump.language {
+            Language::Go => ask_go(process.pid, threads.collect(), dump.marked),
+            Language::Java => ask_java(process.pid, threads.collect(), now),
+            Language::Python | Language::Native => return None,
         }
 
-        sys::queue_signal(process.pid, recipient_pid, signal, libc::SI_QUEUE, 0);
         tracee.on_signal(Recipient::Process(dump.id), &mut self.cluster).ok()?;
         tracee.hook = None;
         tracee.breakpoint = None;
@@ -90,6 +79,29 @@ impl Tracer {
         job.run_alone(number, &mut self.cluster);
         job.tracee.traceback.take().map(|traceback| traceback.text)
     }
+}
+
+/// One thread prints all goroutines, so the others stay where the core has them. It must be the
+/// marked one, since only its own thread can tell the stack of a running goroutine.
+fn ask_go(process: Pid, mut threads: Vec<&mut Thread>, marked: Option<i32>) {
+    threads.sort_by_key(|thread| (Some(thread.inner_id) != marked, thread.futex().is_none()));
+    let Some((printer, others)) = threads.split_first_mut() else { return };
+    for thread in others {
+        thread.wait = Some(Wait::uninterruptible(Event::None, None));
+    }
+
+    // Many servers shut down at `SIGQUIT`.
+    sys::queue_signal(process, Some(printer.pid), libc::SIGABRT, libc::SI_QUEUE, 0);
+}
+
+/// All threads must come to a safepoint, so those with work are held only until the JVM asks them.
+fn ask_java(process: Pid, threads: Vec<&mut Thread>, now: u64) {
+    for thread in threads {
+        if matches!(thread.awaited(), None | Some(Event::Yield | Event::Files(_))) {
+            thread.wait = Some(Wait::uninterruptible(Event::CatchUp, Some(now + HEAD_START)));
+        }
+    }
+    sys::kill(process, libc::SIGQUIT);
 }
 
 impl Job {

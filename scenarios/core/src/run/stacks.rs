@@ -3,12 +3,14 @@
 //! They come from a second run of the seed, which knows from the first where to look. So a run
 //! that nobody keeps pays nothing for them, and the run that is kept is not disturbed.
 
+use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use checker::EventKind;
 use checker::text::{printable, quoted};
 use tempfile::TempDir;
 
@@ -48,7 +50,9 @@ pub(crate) fn run_again(
     cores_in: Option<&Path>,
 ) -> Option<(SeedReport, RunResult)> {
     let incidents = first.incidents.as_ref()?;
-    let at_end = first.stopped_at.is_some() || hangs(report, incidents);
+    let at_end = first.stopped_at.is_some()
+        || hangs(report, incidents)
+        || (incidents.has_waited && report.is_worth_keeping() && falls_silent(scenario, first));
     if !at_end && incidents.crashes.is_empty() {
         return None;
     }
@@ -93,11 +97,20 @@ fn private_dir(parent: &Path) -> io::Result<TempDir> {
 /// Whether a run has ended with servers that run, but do not answer.
 fn hangs(report: &SeedReport, incidents: &Incidents) -> bool {
     let is_silent = |failure: &Failure| match failure {
-        Failure::NotReady { .. } | Failure::StartInterrupted { .. } => !incidents.has_exited_server,
+        Failure::NotReady { .. } | Failure::StartInterrupted { .. } => incidents.has_waited,
+        Failure::Stalled { .. } => true,
         Failure::Misbehaved { kind, .. } => *kind == Failure::NODE_HANGS,
         _ => false,
     };
     incidents.has_stuck_program || is_stuck(report) || report.failures.iter().any(is_silent)
+}
+
+/// Whether a client's last request has timed out in a run without faults. Such a run has no check
+/// that the nodes answer again.
+fn falls_silent(scenario: &Scenario, result: &RunResult) -> bool {
+    let completions = result.history.iter().filter(|event| event.kind != EventKind::Invoke);
+    let last: BTreeMap<_, _> = completions.map(|event| (event.session, event.kind)).collect();
+    scenario.faults.is_empty() && last.values().any(|kind| *kind == EventKind::Info)
 }
 
 /// Gives a run the stacks of its second run. The failures of its result stay as they are, since
@@ -168,7 +181,7 @@ pub(crate) fn advice_in_real_time(report: &SeedReport) -> Option<String> {
 
     let how = if report.failures.iter().any(is_crash) {
         "set `ulimit -c unlimited` for a core of the kernel"
-    } else if hangs(report, &Incidents { has_exited_server: true, ..Incidents::default() }) {
+    } else if hangs(report, &Incidents::default()) {
         "run `gdb -p PID` while the node hangs"
     } else {
         return None;

@@ -37,6 +37,9 @@ use crate::host::{denied, traffic};
 /// between.
 const REACTION: Duration = Duration::from_micros(20);
 
+/// A start that fails in less time does not hang.
+const HANG_MIN: Duration = Duration::from_millis(500);
+
 /// Maximum length of a command in a message.
 const COMMAND_CHARS_MAX: usize = 60;
 /// Maximum length of a line of a log in a message.
@@ -372,7 +375,8 @@ impl Driver {
                 self.culprit,
                 Some(Culprit { deed: Deed::Loops | Deed::Deadlocks, .. })
             ),
-            has_exited_server: servers.iter().any(|server| self.tracer.status(*server).is_some()),
+            has_waited: self.now >= HANG_MIN
+                && servers.iter().all(|server| self.tracer.status(*server).is_none()),
         }
     }
 

@@ -26,8 +26,9 @@ pub struct Incidents {
     pub crashes: BTreeSet<u64>,
     /// Whether it has ended at an endless loop, or at a deadlock of all threads of a program.
     pub has_stuck_program: bool,
-    /// Whether a server had exited at its end.
-    pub has_exited_server: bool,
+    /// Whether all servers ran at its end, and it has waited for them. A start that fails at once
+    /// has a mistake in its system file.
+    pub has_waited: bool,
 }
 
 /// The stacks that a run is to take.
