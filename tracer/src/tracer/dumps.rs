@@ -82,10 +82,15 @@ impl Tracer {
 }
 
 /// One thread prints all goroutines, so the others stay where the core has them. It must be the
-/// marked one, since only its own thread can tell the stack of a running goroutine.
+/// marked one or one that spins, since only its own thread can show a running goroutine.
 fn ask_go(process: Pid, mut threads: Vec<&mut Thread>, marked: Option<i32>) {
-    threads.sort_by_key(|thread| (Some(thread.inner_id) != marked, thread.futex().is_none()));
+    threads.sort_by_key(|thread| {
+        (Some(thread.inner_id) != marked, thread.busy_wait.is_none(), thread.futex().is_none())
+    });
     let Some((printer, others)) = threads.split_first_mut() else { return };
+    if printer.busy_wait.take().is_some() {
+        printer.wait = None;
+    }
     for thread in others {
         thread.wait = Some(Wait::uninterruptible(Event::None, None));
     }

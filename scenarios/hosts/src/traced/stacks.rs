@@ -134,9 +134,11 @@ impl DumpedProcess {
             _ => Vec::new(),
         };
         let lacks_marked = dump.marked.is_some() && !threads.iter().any(|thread| thread.is_marked);
+        let lacks_running =
+            traceback.as_ref().is_some_and(|text| text.contains("stack unavailable"));
 
         let mut frame = None;
-        if threads.is_empty() || lacks_marked || dump.signal.is_some() {
+        if threads.is_empty() || lacks_marked || lacks_running || dump.signal.is_some() {
             let native = gdb::unwind(dump, core.as_ref(), request, hints);
             threads.extend(native.threads);
             frame = native.frame;
