@@ -111,8 +111,9 @@ fn rise_is_plotted_on_the_axis_of_the_timeline_with_its_events() {
     browser.run("document.querySelector('#bisection button').click()");
     let shown = browser.run(SHOWN);
     assert!(number(&shown, "from") > 2e9 && number(&shown, "to") < 5e9, "{shown}");
+    assert_eq!(browser.errors("file:"), [&Value::Null; 0]);
 
-    // Only the interval of a plateau is opaque.
+    // Only the interval of a plateau is opaque. Reading pixels causes a warning, so it comes last.
     for (time, chance, is_covered) in
         [(2.95e9, 0.1, true), (2.95e9, 0.9, false), (4.05e9, 0.9, true)]
     {
@@ -120,7 +121,6 @@ fn rise_is_plotted_on_the_axis_of_the_timeline_with_its_events() {
         let alpha = format!("chancesCanvas.getContext('2d').getImageData({place}, 1, 1).data[3]");
         assert_eq!(browser.run(&alpha) == 255, is_covered, "{chance} at {time}");
     }
-    assert_eq!(browser.errors("file:"), [&Value::Null; 0]);
 }
 
 /// Regression test: a step read "280.000 msprocess 2".

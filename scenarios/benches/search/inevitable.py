@@ -49,7 +49,8 @@ def measure(flags, more, name):
 
     run = (directory / output.read_text().partition("Page: ")[2].strip()).parent
     lines = map(json.loads, (run / "stderr.jsonl").read_text().splitlines())
-    steps = sorted({round(line["time"] / 1e9, 3) for line in lines if "FAULTY STEP" in line["text"]})
+    marks = [line["time"] for line in lines if "FAULTY STEP" in line["text"]]
+    steps = sorted({round(time / 1e9, 3) for time in marks})
     rises = json.loads((run / "bisection.json").read_text())["rises"]
     rises = [(rise["from"] / 1e9, rise["to"] / 1e9) for rise in rises]
 

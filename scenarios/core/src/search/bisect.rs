@@ -297,8 +297,8 @@ impl<'a> Forks<'a> {
     }
 }
 
-/// Whether a failure ends a run early or voids its verdicts. Such a fork has not passed: it may well
-/// have been doomed already.
+/// Whether a failure ends a run early or voids its verdicts. Such a fork has not passed: it may
+/// well have been doomed already.
 fn hides_symptoms(failure: &Failure) -> bool {
     use Failure::{BadHistory, Broken, Misbehaved, NeedsRealTime, NodeStopped, Panicked};
     matches!(

@@ -207,11 +207,9 @@ mod tests {
     #[test]
     fn two_rises_are_told_apart() {
         let chance = |at| 0.5 * f64::from(at > 7000) + 0.5 * f64::from(at > 19_000);
-        let found = count(
-            30,
-            chance,
-            |rises| matches!(rises, [first, last] if first.contains(&7000) && last.contains(&19_000)),
-        );
+        let found = count(30, chance, |rises| {
+            rises.len() == 2 && rises[0].contains(&7000) && rises[1].contains(&19_000)
+        });
         assert!(found >= SEEDS * 2 / 3, "{found}");
     }
 }
