@@ -21,6 +21,9 @@ const ROUNDS_MAX: usize = 4;
 /// Number of seeds with which a thorough search tries a smaller cluster or load.
 const SCALING_SEEDS: u64 = 4;
 
+/// A reader can follow a scenario with this many faults.
+const READABLE_FAULTS: usize = 4;
+
 impl Shrinker<'_> {
     /// The largest steps come first: they make all later runs cheaper, and the budget may end.
     const PASSES: [fn(&mut Self); 12] = [
@@ -56,6 +59,8 @@ impl Shrinker<'_> {
     /// Repeats the passes until they change nothing, or the budget is spent. If runs are costly, a
     /// pass that has gained little for them gets no second turn.
     pub(super) fn reduce(&mut self) {
+        self.apply(&[Self::start_afresh_again]);
+
         let mut passes = Self::PASSES.to_vec();
         for _ in 0..ROUNDS_MAX {
             let before = self.best.clone();
@@ -136,10 +141,21 @@ impl Shrinker<'_> {
 
     /// Tries short scenarios with only the last few faults.
     fn start_afresh(&mut self) {
+        self.try_last_faults(1);
+    }
+
+    /// If many faults are left, those scenarios are worth more seeds.
+    fn start_afresh_again(&mut self) {
+        if self.may_start_afresh() && self.best.faults.len() > READABLE_FAULTS {
+            self.try_last_faults(3);
+        }
+    }
+
+    fn try_last_faults(&mut self, seeds: u64) {
         for count in 1..=3 {
             if let Some(small) = fresh::rounds(&fresh::busier(&self.best, 1.0), count, 1)
                 && small.faults.len() < self.best.faults.len()
-                && self.attempt(&small)
+                && self.attempt_with(&small, seeds)
             {
                 return;
             }
