@@ -316,7 +316,7 @@ fn operation_step(
     if let Some(node) = last.node {
         let is_read = operation.access == Access::Read || last.is_final || last.f.ends_with("poll");
         text += &match operation.outcome() {
-            EventKind::Ok if is_read => format!(" from n{node}"),
+            EventKind::Ok if is_read => format!(", answered by n{node}"),
             EventKind::Ok => format!(", acknowledged by n{node}"),
             _ => format!(", at n{node}"),
         };
@@ -383,7 +383,14 @@ fn past(run: &Run, index: u32) -> String {
         (Access::Read, _) => format!("read {value} from {key}"),
         (Access::Write, _) => format!("wrote {value} to {key}"),
         (Access::Delete, _) => format!("deleted {key}"),
-        _ => call(),
+        _ => match operation.last().value.as_array().map(Vec::as_slice) {
+            Some([old, new])
+                if &*operation.last().f == "cas" && old.is_number() && new.is_number() =>
+            {
+                format!("changed {key} from {old} to {new}")
+            }
+            _ => call(),
+        },
     }
 }
 

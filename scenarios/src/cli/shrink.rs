@@ -15,8 +15,8 @@ use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::run::survey;
-use testbed::search::finding::{self, Draft, Evidence, Finding, ORIGINAL, SHRUNK};
-use testbed::search::shrink::{Options, ShrinkResult, Symptom, shrink};
+use testbed::search::finding::{self, Draft, Evidence, Finding, LASTING, ORIGINAL, SHRUNK};
+use testbed::search::shrink::{Lasting, Options, ShrinkResult, Symptom, shrink};
 use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use testbed::workload::Check;
 
@@ -115,7 +115,19 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
         ControlFlow::Continue(())
     });
     bar.finish_and_clear();
-    let shrunk = shrunk?.with_stacks(backend);
+    let mut shrunk = shrunk?.with_stacks(backend);
+
+    // What was shrunk before has nothing to spare, so a test made from it would not last.
+    if let Some(saved) = earlier
+        && saved.manifest.test.file == LASTING
+        && saved.manifest.finding.what == shrunk.symptom.name()
+    {
+        let rate = saved.manifest.test.rate;
+        if rate.is_strong(rate.seeds_needed()) {
+            let scenario = saved.scenario(&selected.sut, LASTING)?;
+            shrunk.lasting = Some(Lasting { scenario, rate });
+        }
+    }
 
     // Ctrl-C must not replace a finding by one without a rate.
     let path = match (&flags.out, earlier) {

@@ -102,6 +102,9 @@ fn crash_at_a_numbered_call_outlasts_changes_of_the_program() {
     let faults = shrunk_faults(&site, scenario, &format!("{SERVER} --runs 16"));
     assert!(faults[0]["point"]["matching"].as_str().unwrap().contains("snapshot"), "{faults:?}");
 
+    // Regression: shrinking it again replaced the lasting scenario by the smallest.
+    site.line("shrink finding --runs 2").assert(0, &["lasting.toml"]);
+
     change_harmlessly(&site);
     site.line("run finding").assert(1, &["FileExistsError"]);
 }

@@ -39,7 +39,8 @@ pub const MANIFEST: &str = "finding.json";
 pub const ORIGINAL: &str = "scenario.toml";
 /// Name of the smallest scenario.
 pub const SHRUNK: &str = "shrunk.toml";
-const LASTING: &str = "lasting.toml";
+/// Name of the scenario that fails in many seeds.
+pub const LASTING: &str = "lasting.toml";
 
 /// Number of letters of the commit in the name of a finding's directory.
 const COMMIT_LETTERS: usize = 12;

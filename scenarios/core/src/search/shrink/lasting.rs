@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use super::{Lasting, Shrinker, fresh};
 use crate::search::rate::Rate;
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Expectation, Scenario};
+use crate::workload::limits::PROGRESS;
 
 /// With this many failures, a rate is known well enough. Fewer will do if no seed has passed.
 const FAILURES_WANTED: u32 = 6;
@@ -62,6 +63,18 @@ impl Shrinker<'_> {
         if !self.may_start_afresh() {
             return vec![reduced.clone(), original.clone()];
         }
+
+        // Every seed of a script may fail, and yet none after a small change of the program.
+        let mut unscripted = reduced.clone();
+        if !std::mem::take(&mut unscripted.workload.script).is_empty() {
+            unscripted = fresh::busier(&unscripted, 1.0);
+            unscripted
+                .expect
+                .entry(reduced.variant)
+                .or_default()
+                .insert(PROGRESS, Expectation::Any);
+        }
+        let reduced = &unscripted;
 
         let rounds = self.budget.rounds;
         let proposals = [
