@@ -9,7 +9,7 @@ use crate::{
     run::{RecordedOperation, Run},
 };
 use checker::{
-    Evidence, Level, Verdict, Witness,
+    Evidence, Level, Value, Verdict, Witness,
     history::{Access, EventKind},
     node_events::{NodeEvent, NodeEventKind},
     text::{counted, printable},
@@ -383,14 +383,15 @@ fn past(run: &Run, index: u32) -> String {
         (Access::Read, _) => format!("read {value} from {key}"),
         (Access::Write, _) => format!("wrote {value} to {key}"),
         (Access::Delete, _) => format!("deleted {key}"),
-        _ => match operation.last().value.as_array().map(Vec::as_slice) {
-            Some([old, new])
-                if &*operation.last().f == "cas" && old.is_number() && new.is_number() =>
+        _ => {
+            if let Value::List(pair) = &operation.last().value
+                && let [Value::Int(old), Value::Int(new)] = pair[..]
+                && &*operation.last().f == "cas"
             {
-                format!("changed {key} from {old} to {new}")
+                return format!("changed {key} from {old} to {new}");
             }
-            _ => call(),
-        },
+            call()
+        }
     }
 }
 

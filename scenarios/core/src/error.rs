@@ -176,6 +176,9 @@ pub enum FindingError {
     /// The directory has nothing of a finding.
     #[error("there is no finding in this directory; name one that `soak` or `shrink` has written")]
     Absent,
+    /// A scenario file lies among the findings.
+    #[error("a scenario alone is not a finding; make one of it with `shrink`, or move it away")]
+    LoneScenario,
     /// The command that was writing it has not ended.
     #[error(
         "this finding is incomplete, since its command was killed or still runs; remove it, and \
@@ -184,7 +187,7 @@ pub enum FindingError {
     Unfinished,
     /// It has the files of a run, but no manifest.
     #[error(
-        "this is no complete finding, since finding.json is missing; restore that file, or make a \
+        "this finding is incomplete, since finding.json is missing; restore that file, or make a \
          finding of a saved run with `shrink`"
     )]
     NoManifest,

@@ -100,7 +100,7 @@ pub(super) fn completed(
     Ok(flags)
 }
 
-fn names_system(flags: &Selection) -> bool {
+pub(super) fn names_system(flags: &Selection) -> bool {
     #[cfg(not(madsim))]
     if flags.program.bin.is_some() {
         return true;

@@ -24,7 +24,7 @@ use testbed::run::runner::Batch;
 use testbed::search::batch::{RunnerConfig, cores, run_all};
 use testbed::search::finding;
 use testbed::spec::scenario::suite::Suite;
-use testbed::spec::scenario::{Cost, Expectation};
+use testbed::spec::scenario::{Cost, Expectation, suite};
 
 use self::plan::Plan;
 use super::backend::{Inspection, enter, repeatable};
@@ -95,6 +95,17 @@ pub(super) fn command(host: Host, named: &[String], flags: &Flags) -> Result<Exi
     flags.run.junit.begin()?;
     if named.iter().any(|argument| finding::dir_of(argument).is_some()) {
         return findings::run(host, named, flags);
+    }
+
+    // A finding needs no --system, so a wrong path would be answered by asking for that flag.
+    if host.is_none()
+        && !super::finding::names_system(&flags.selection)
+        && let Some(path) =
+            named.iter().find(|name| suite::find(name).is_none() && !Path::new(name).exists())
+    {
+        return Err(Error::Usage(format!(
+            "{path} is neither a finding nor a scenario; check the path, or see `splitbrain list`"
+        )));
     }
     run(host, named, flags)
 }

@@ -84,6 +84,10 @@ fn moved_finding_fails_until_its_bug_is_fixed() {
     site.line("run tests/bug/shrunk.toml --seed 7").assert(3, &["seeds must pass"]);
     site.line("run tests").assert(0, &["chance of missing it"]);
 
+    for flag in ["--rate-factor 0.5", "--set nodes=2"] {
+        site.line(&format!("run tests --seed 7 {flag}")).assert(3, &["did not count"]);
+    }
+
     shell(&site, "grep -v '^#' tests/bug/shrunk.toml > lone.toml");
     site.line("replay lone.toml --bin ./node.sh").assert(3, &["To test a fix"]);
 }
@@ -112,7 +116,11 @@ fn damaged_finding_gets_one_message_and_no_pass() {
             assert_eq!(ended.text.lines().count(), 1, "{ended:?}");
         }
     }
-    site.line("run tests").assert(2, &["1 passed, 1 NOT TESTED"]);
+
+    // Regression: these were passed over in silence.
+    shell(&site, "cd tests; cp bug/shrunk.toml .x.toml; mkdir .y bug/z; touch .y/finding.json");
+    site.write("tests/bug/z/finding.json", "");
+    site.line("run tests").assert(2, &["1 passed, 4 NOT TESTED"]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use memchr::memmem;
 use serde_json::Value;
 
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Call, CallKind, Scenario};
 
 /// A value of fewer characters occurs by chance, as `1` and `true` do, and so is not replaced.
 const LENGTH_MIN: usize = 8;
@@ -82,6 +82,12 @@ impl Redaction {
             forms.dedup();
             for private in forms.into_iter().filter(|form| form.len() >= length_min) {
                 rules.push(Rule { private, public: placeholder(name), is_dir: false });
+            }
+
+            // The pattern of a point has only the words of a line or a path, and must stay valid.
+            let words = CallKind::of(Call::Log, value).pattern;
+            if words.contains(".*") && words.len() >= LENGTH_MIN && !value.starts_with('/') {
+                rules.push(Rule { private: words, public: ".*".to_owned(), is_dir: false });
             }
         }
 
@@ -267,6 +273,13 @@ mod tests {
         ] {
             assert_eq!(redaction().text(private), public);
         }
+    }
+
+    #[test]
+    fn pattern_of_a_point_loses_the_words_of_a_value() {
+        let redaction = Redaction::new(Vec::new(), &[("LOGIN".into(), "correct-horse".into())]);
+        let kind = CallKind::of(Call::Log, "opens correct-horse.aof");
+        assert_eq!(redaction.text(&kind.pattern), "opens.*.*.*aof");
     }
 
     #[test]

@@ -137,6 +137,35 @@ pub struct Test {
     pub needed_faults: Vec<usize>,
     /// Whether an operation has succeeded in the recorded run.
     pub needs_ok: bool,
+    /// Number of nodes with which the rate was measured.
+    pub nodes: u16,
+    /// The same for the disk model, if a fault cuts the power.
+    pub disk_model: Option<DiskModel>,
+    /// The `log_failures` of the system file, if the recorded run has violated `assertions`.
+    pub log_failures: Vec<String>,
+}
+
+impl Test {
+    /// How a flag or the system file has changed the scenario so that the rate does not apply.
+    pub(super) fn weakening(&self, scenario: &Scenario) -> Option<String> {
+        if scenario.sut.rate_factor.is_some_and(|factor| factor < 1.0) {
+            return Some("--rate-factor lowers the load".to_owned());
+        }
+        if scenario.cluster.nodes != self.nodes {
+            return Some(format!("the bug was measured with nodes = {}", self.nodes));
+        }
+        if let Some(model) = self.disk_model.filter(|model| scenario.disk_model() < *model) {
+            return Some(format!("the bug was measured under the disk model {model}"));
+        }
+
+        let present = log_failures(scenario);
+        let removed = self.log_failures.iter().find(|pattern| !present.contains(pattern))?;
+        Some(format!("log_failures no longer has the pattern {removed}"))
+    }
+}
+
+fn log_failures(scenario: &Scenario) -> Vec<String> {
+    scenario.variant().log_failures.iter().map(ToString::to_string).collect()
 }
 
 /// The checksum of a manifest. It leaves out the flags, which users edit when their program moves.

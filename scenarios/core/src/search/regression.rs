@@ -176,6 +176,9 @@ impl Regression<'_> {
     /// Why a run that has passed could not have shown the bug, if that is so.
     fn gap(&self, scenario: &Scenario, report: &SeedReport, result: &RunResult) -> Option<String> {
         let Manifest { finding, test, .. } = self.manifest;
+        if let Some(why) = test.weakening(scenario) {
+            return Some(why);
+        }
         if test.needs_ok && report.ok() == 0 {
             return Some("no operation succeeded".to_owned());
         }

@@ -79,7 +79,7 @@ fn discover(named: &[String]) -> Result<Vec<(&str, PathBuf)>, Error> {
     for argument in named {
         let Some(parent) = finding::dir_of(argument) else {
             return Err(Error::Usage(format!(
-                "{argument} is no finding, unlike other arguments; check its path, or run \
+                "{argument} is not a finding, unlike the other arguments; check its path, or run \
                  scenarios with a command of their own"
             )));
         };
@@ -190,8 +190,8 @@ fn real_backend(
 
     let only_in = |time: &str| {
         Err(Error::Usage(format!(
-            "this finding was measured in {time} time; remove the flag that asks for another, or \
-             run a copy of its scenario"
+            "this finding was measured in {time} time, and can be tested only there; remove \
+             --real-time, --virtual-time or --backend, or run a copy of its scenario"
         )))
     };
     match (&saved.manifest.real_time, requested_time(selection)?) {

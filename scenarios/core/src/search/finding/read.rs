@@ -44,18 +44,21 @@ pub fn dir_of(argument: &str) -> Option<PathBuf> {
 #[must_use]
 pub fn discover(dir: &Path) -> Vec<PathBuf> {
     if is_unfinished(dir) || has_own_file(dir) {
-        return vec![dir.to_owned()];
+        // `cp -r` puts one finding into another if its target exists.
+        let nested = entries(dir).into_iter().filter(|path| path.join(MANIFEST).exists());
+        return [dir.to_owned()]
+            .into_iter()
+            .chain(nested.flat_map(|path| discover(&path)))
+            .collect();
     }
 
     let is_of_soak = dir.join("version.json").exists();
     let parent = if is_of_soak { dir.join("found") } else { dir.to_owned() };
-    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-    let mut inner: Vec<_> = entries
-        .filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
-        .map(|entry| entry.path())
-        .filter(|path| !path.is_file())
-        .collect();
-    inner.sort();
+    let mut inner = entries(&parent);
+    inner.retain(|path| {
+        let is_hidden = path.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b".");
+        if path.is_file() { is_seeded_scenario(path) } else { !is_hidden || has_own_file(path) }
+    });
 
     // A killed soak may have been about to replace a finding that is complete.
     inner.retain(|path| {
@@ -65,6 +68,21 @@ pub fn discover(dir: &Path) -> Vec<PathBuf> {
         return vec![dir.to_owned()];
     }
     inner.iter().flat_map(|path| discover(path)).collect()
+}
+
+/// The paths in a directory, sorted.
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut paths: Vec<_> = entries.map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}
+
+/// Whether a file is a saved failure on its own, which its owner takes for a test.
+fn is_seeded_scenario(path: &Path) -> bool {
+    let table = || fs::read_to_string(path).ok()?.parse::<toml::Table>().ok();
+    path.extension().is_some_and(|end| end == "toml")
+        && table().is_some_and(|table| table.contains_key("seed"))
 }
 
 fn has_own_file(dir: &Path) -> bool {
@@ -176,6 +194,9 @@ fn damaged(file: &str, how: &str) -> FindingError {
 fn read_manifest(dir: &Path) -> Result<Manifest, FindingError> {
     if is_unfinished(dir) {
         return Err(FindingError::Unfinished);
+    }
+    if dir.is_file() {
+        return Err(FindingError::LoneScenario);
     }
     let bytes = match read_file(dir, MANIFEST) {
         Err(FindingError::Missing(_)) if has_own_file(dir) => Err(FindingError::NoManifest),

@@ -95,12 +95,13 @@ impl Draft<'_> {
     /// Lines that tell the user how often the finding in `dir` fails, and what to do with it.
     #[must_use]
     pub fn next_steps(&self, dir: &Path) -> Vec<String> {
+        // The page of a soak keeps these lines. The shell fills in a value, or asks for it.
         let redaction = Redaction::of(self.original);
         let mut unrecorded = String::new();
         for (name, value) in Subject::of(self.original).env {
             let is_hidden = redaction.text(&value) == placeholder(&name);
             if is_hidden && std::env::var(&name).as_ref() != Ok(&value) {
-                unrecorded += &format!(" --env {name}={}", quoted(&value));
+                unrecorded += &format!(" --env {name}=\"${{{name}?}}\"");
             }
         }
 
@@ -150,11 +151,16 @@ impl Draft<'_> {
         let fired = fired(recorded, &result.events);
         let is_needed =
             |index: &usize| fired.iter().any(|fault| fault.is_like(&scenario.faults[*index]));
+        let cuts_power = scenario.faults.iter().any(|scheduled| scheduled.fault.cuts_power());
+        let has_asserted = report.assertions.failed().next().is_some();
         Test {
             file: file.to_owned(),
             rate,
             needed_faults: (0..scenario.faults.len()).filter(is_needed).collect(),
             needs_ok: report.ok() > 0,
+            nodes: scenario.cluster.nodes,
+            disk_model: cuts_power.then(|| scenario.disk_model()),
+            log_failures: if has_asserted { super::log_failures(scenario) } else { Vec::new() },
         }
     }
 
@@ -257,7 +263,7 @@ pub fn check_replaceable(dir: &Path) -> Result<(), Error> {
     }
 
     let dir = dir.display();
-    Err(Error::Usage(format!("{dir} exists and is no finding; name a new directory with --out")))
+    Err(Error::Usage(format!("{dir} exists and is not a finding; name a new directory with --out")))
 }
 
 /// Gives a complete directory its final name. What the user has added to an earlier one stays.

@@ -96,8 +96,7 @@ impl ShrinkResult {
     /// Formats the file with these commands.
     pub(crate) fn file_with(&self, commands: &str) -> String {
         let Self { origin, before, after, symptom, .. } = self;
-        let why = self.why.replace('\n', " ");
-        let why = why.trim_end_matches('.');
+        let why = self.why.trim_end_matches('.');
         let rate = match self.rate {
             Rate { runs: 0, .. } => String::new(),
             rate => format!("Besides its own seed, it has failed in {rate}.\n"),

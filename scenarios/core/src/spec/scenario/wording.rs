@@ -13,6 +13,7 @@ use super::point::{Call, Point};
 use super::schedule::{End, ScheduledFault, Start};
 use super::subject::{ALL_NODES, Subject};
 use super::target::{Group, Target};
+use crate::spec::system::LEADER_OR_ANY;
 use crate::units::HumanDuration;
 
 /// Chooses the words for the faults of a scenario.
@@ -215,7 +216,8 @@ impl Wording<'_> {
             hosts.iter().copied().filter(|host| taken.insert(*host)).map(Subject::from).collect();
 
         // Any other target says no more than the names do.
-        let is_role = target.needs_leader() || matches!(target, Target::Role(..));
+        let is_role = target.needs_leader()
+            || matches!(target, Target::Role(name, _) if name != LEADER_OR_ANY);
         if is_role && names.len() == 1 {
             return vec![Subject::all_of(names).in_role(&self.role(target))];
         }
@@ -242,7 +244,11 @@ impl Wording<'_> {
                 let nth = ordinal(u32::from(index) + 1);
                 Subject::singular(format!("the {nth} {follower}{}", of(shard)))
             }
+            Target::Role(name, _) if name == LEADER_OR_ANY => {
+                Subject::singular("the leader (or any node, if none leads)".to_owned())
+            }
             Target::Role(name, shard) => {
+                let name = name.replace('_', " ");
                 Subject::singular(format!("the {name}{}", shard.map(of).unwrap_or_default()))
             }
             Target::Shard(shard) => Subject::plural(format!("{ALL_NODES}{}", of(shard))),

@@ -44,7 +44,7 @@ impl Verdict {
         } else {
             details.extend((rate.failed > 0 && passes > 0).then(|| strength(rate, passes)));
             details.push(remedy(&saved.manifest, result));
-            (Outcome::Unknown, format!("{passed}, which does not show that the bug is gone"))
+            (Outcome::Unknown, format!("nothing failed, but the bug may still be there ({passed})"))
         };
 
         for (why, seeds) in result.uncounted.iter().filter(|_| result.failure.is_none()) {
@@ -121,6 +121,8 @@ fn remedy(manifest: &Manifest, result: &TestResult) -> String {
         format!("it is not known how often the bug shows; {measure}")
     } else if !rate.is_strong(needed) {
         format!("the bug showed in {rate}, which is too rare for a test; {measure}")
+    } else if result.passes == 0 && !result.uncounted.is_empty() {
+        "no seed could have shown the bug; remove the cause below, or soak the program".to_owned()
     } else if result.uncounted.is_empty() {
         format!("{needed} seeds must pass; remove --seed or --seeds")
     } else {
