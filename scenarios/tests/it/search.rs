@@ -96,7 +96,7 @@ fn finds_a_crash_between_two_calls() {
 fn crash_at_a_numbered_call_outlasts_changes_of_the_program() {
     // With one client, each of the 40 writes before the snapshot has a sync of its own.
     let scenario = "
-        workload = { clients = 1, ops_per_second = 30, mix = { set = 1 }, duration = '2s' }
+        workload = { clients = 1, ops_per_second = 30, mix = { get = 1, set = 99 }, duration = '2s' }
         fault = [{ point = { after = 'sync', nth = 41 }, kill = 'node(1)' }]";
     let site = with_bug("trips-over-temporary-file");
     let faults = shrunk_faults(&site, scenario, &format!("{SERVER} --runs 16"));

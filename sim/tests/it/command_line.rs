@@ -69,7 +69,7 @@ fn unknown_scenario_error_lists_the_known_ones() {
         refusal(&["run", "no/such.toml"])
             .starts_with("error: cannot read no/such.toml: No such file")
     );
-    assert!(refusal(&["run", "."]).starts_with("error: there is no scenario \".\""));
+    assert!(refusal(&["run", "src"]).starts_with("error: src: there is no finding"));
 }
 
 #[test]

@@ -64,10 +64,11 @@ pub fn discover(dir: &Path) -> Vec<PathBuf> {
     inner.retain(|path| {
         !is_unfinished(path) || !path.with_extension("").with_extension("").exists()
     });
-    if inner.is_empty() {
-        return vec![dir.to_owned()];
-    }
-    inner.iter().flat_map(|path| discover(path)).collect()
+
+    // A wrong directory gets one message, and not one for each directory in it.
+    let all: Vec<_> = inner.iter().flat_map(|path| discover(path)).collect();
+    let has_finding = all.iter().any(|path| is_unfinished(path) || has_own_file(path));
+    if has_finding { all } else { vec![dir.to_owned()] }
 }
 
 /// The paths in a directory, sorted.
