@@ -253,7 +253,7 @@ mod tests {
     #[test]
     fn one_version_for_two_values_is_found() {
         let other_value = history(&[ok("write", "a", 1), ok("read", "a", 2)]);
-        assert!(why(&other_value).unwrap().contains("claimed for 1 and for 2"));
+        assert!(why(&other_value).unwrap().contains("appears with 1 and with 2"));
 
         let second_write = history(&[ok("write", "a", 1), ok("write", "a", 1)]);
         assert!(why(&second_write).is_some());

@@ -149,7 +149,7 @@ struct Writes<'a, 'e> {
 impl<'a, 'e> Writes<'a, 'e> {
     fn new(history: &'a History, records: &'a NodeEventIndex<'e>) -> Self {
         let probed = |key: KeyId| {
-            let probe = records.probes.iter().find(|(_, probe)| history.is_key(key, &probe.key));
+            let probe = records.probes.iter().find(|(_, probe)| history.is_key(key, probe.key));
             probe.map(|(shard, _)| *shard)
         };
         let has_moves = records.configured().any(|shard| {

@@ -109,7 +109,7 @@ impl Attempts<'_, '_> {
         let (Session::Named(session) | Session::Process(session)) = operation.session();
         operation.is_write()
             && session == self.probe.session
-            && self.history.is_key(operation.key, &self.probe.key)
+            && self.history.is_key(operation.key, self.probe.key)
             && operation.shard().is_none_or(|shard| shard == self.shard)
             && operation.invocation.index > Some(self.healed.index)
     }

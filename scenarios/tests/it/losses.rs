@@ -189,6 +189,7 @@ fn optional_action_may_fail_only_beside_another_fault() {
     site.write("alone.toml", alone);
     site.write("beside.toml", &format!("{alone}[[fault]]\nat = '1s'\npause = 'all'\nfor = '1s'"));
 
-    site.line("run alone.toml --system server.toml").assert(1, &["`demote` runs on n1: exit code 1"]);
+    site.line("run alone.toml --system server.toml")
+        .assert(1, &["`demote` runs on n1: exit code 1"]);
     site.line("run beside.toml --system server.toml").assert(0, &[]);
 }

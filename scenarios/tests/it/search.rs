@@ -97,9 +97,18 @@ fn crash_at_a_numbered_call_outlasts_changes_of_the_program() {
     // With one client, each of the 40 writes before the snapshot has a sync of its own.
     let scenario = "
         workload = { clients = 1, ops_per_second = 30, mix = { get = 1, set = 99 }, duration = '2s' }
-        fault = [{ point = { after = 'sync', nth = 41 }, kill = 'node(1)' }]";
+        fault = [{ point = { after = 'sync', nth = NTH }, kill = 'node(1)' }]";
     let site = with_bug("trips-over-temporary-file");
-    let faults = shrunk_faults(&site, scenario, &format!("{SERVER} --runs 16"));
+
+    // A few of these writes precede the workload.
+    let fails = |scenario: &String| {
+        site.write("x.toml", &format!("name = 'x'\n{scenario}"));
+        site.line(&format!("run x.toml {SERVER} --seed 1")).text.contains("FileExistsError")
+    };
+    let mut crashes = (30..=41).rev().map(|nth| scenario.replace("NTH", &nth.to_string()));
+    let scenario = crashes.find(fails).expect("one sync is that of the snapshot");
+
+    let faults = shrunk_faults(&site, &scenario, &format!("{SERVER} --seed 1 --runs 16"));
     assert!(faults[0]["point"]["matching"].as_str().unwrap().contains("snapshot"), "{faults:?}");
 
     // Regression: shrinking it again replaced the lasting scenario by the smallest.
