@@ -21,6 +21,19 @@ pub(crate) struct Fault {
     pub(crate) text: String,
     #[serde(skip)]
     number: Option<u64>,
+    /// What the event of its end calls it, such as "the pause of n1".
+    #[serde(skip)]
+    name: Option<String>,
+}
+
+impl Fault {
+    /// The sentence for its end.
+    pub(crate) fn ending(&self) -> String {
+        match &self.name {
+            Some(name) if *name != self.text => format!("{name} is over"),
+            _ => format!("this is over: {}", self.text),
+        }
+    }
 }
 
 /// Collects the injected faults. If the run does not name them, they are the changes of nodes and
@@ -35,7 +48,7 @@ pub(crate) fn faults(run: &Run) -> Vec<Fault> {
         // A service has no lane that could show its losses.
         if kind == "disk_loss" && event.node.is_none() {
             let text = text::shortened(&event.kind.sentence(false).unwrap_or_default(), TEXT_MAX);
-            faults.push(Fault { from: at, to: at, text, number: None });
+            faults.push(Fault { from: at, to: at, text, number: None, name: None });
         }
         if kind != "fault" {
             continue;
@@ -45,9 +58,12 @@ pub(crate) fn faults(run: &Run) -> Vec<Fault> {
         let known = faults.iter_mut().rfind(|fault| number.is_some() && fault.number == number);
         match (fields.get("phase").and_then(Value::as_str), known) {
             (Some("begin") | None, _) | (_, None) => {
-                faults.push(Fault { from: at, to: at, text: text(fields), number })
+                faults.push(Fault { from: at, to: at, text: text(fields), number, name: None })
             }
-            (_, Some(fault)) => fault.to = at,
+            (phase, Some(fault)) => {
+                fault.to = at;
+                fault.name = (phase == Some("end")).then(|| text(fields));
+            }
         }
     }
 
@@ -113,7 +129,13 @@ fn nemesis(run: &Run) -> Vec<Fault> {
         if lasts && open.len() < OPEN_MAX {
             open.push(OpenFault { action, index: faults.len() });
         }
-        faults.push(Fault { from: at, to: if lasts { end } else { at }, text, number: None });
+        faults.push(Fault {
+            from: at,
+            to: if lasts { end } else { at },
+            text,
+            number: None,
+            name: None,
+        });
     }
     faults
 }
@@ -153,7 +175,13 @@ fn links(run: &Run) -> Vec<Fault> {
         parts.extend(cut.iter().map(|(from, to)| format!("n{from} cannot reach n{to}")));
         is_open = !parts.is_empty();
         if is_open {
-            faults.push(Fault { from: at, to: run.end(), text: parts.join(", "), number: None });
+            faults.push(Fault {
+                from: at,
+                to: run.end(),
+                text: parts.join(", "),
+                number: None,
+                name: None,
+            });
         }
     }
     faults

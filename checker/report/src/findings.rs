@@ -262,7 +262,7 @@ fn fault_steps(faults: &[Fault], first: u64, last: u64) -> Vec<Step> {
     for fault in causes.into_iter().take(FAULTS_MAX) {
         steps.push(step(fault.from, fault.text.clone()));
         if fault.from < fault.to && fault.to <= last {
-            steps.push(step(fault.to, format!("ends: {}", fault.text)));
+            steps.push(step(fault.to, fault.ending()));
         }
     }
     steps

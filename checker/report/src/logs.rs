@@ -112,7 +112,7 @@ fn rows(lines: &[&LogLine], faults: &[Fault], findings: &[Finding]) -> Vec<Row> 
     for fault in faults {
         add_mark(Mark::Fault, fault.from, "nemesis", fault.text.clone());
         if fault.to > fault.from {
-            add_mark(Mark::Fault, fault.to, "nemesis", format!("ends: {}", fault.text));
+            add_mark(Mark::Fault, fault.to, "nemesis", fault.ending());
         }
     }
     let steps = findings.iter().take(1).flat_map(|finding| &finding.steps);

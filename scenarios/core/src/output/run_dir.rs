@@ -366,11 +366,10 @@ impl Counts {
                 .filter(|event| event.kind == kind && scenario.is_of_workload(event.process))
                 .count()
         };
-        let counts = Self {
-            ok: count(EventKind::Ok),
-            fail: count(EventKind::Fail),
-            info: count(EventKind::Info),
-        };
+
+        // A crash of a node can end the run while operations are open.
+        let (ok, fail) = (count(EventKind::Ok), count(EventKind::Fail));
+        let counts = Self { ok, fail, info: count(EventKind::Invoke).saturating_sub(ok + fail) };
 
         let summarized =
             report.statistics.as_ref().map_or(report.ok() as usize, |statistics| statistics.ok);

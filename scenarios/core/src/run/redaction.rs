@@ -246,6 +246,11 @@ fn escaped(text: &str) -> String {
     quoted[1..quoted.len() - 1].to_owned()
 }
 
+/// The argument of `--env` for a hidden value. The shell fills it in, or says that it is not set.
+pub(crate) fn from_shell(name: &str) -> String {
+    format!("{name}=\"${{{name}?}}\"")
+}
+
 /// What stands for the value of a variable.
 pub(crate) fn placeholder(name: &str) -> String {
     format!("${{{name}}}")

@@ -16,7 +16,7 @@ use crate::output::run_dir::{self, PAGE, Reproduction};
 use crate::problem::listed;
 use crate::run::backend::Backend;
 use crate::run::effect::fired;
-use crate::run::redaction::{Redaction, placeholder};
+use crate::run::redaction::{Redaction, from_shell, placeholder};
 use crate::run::repeat::hash;
 use crate::run::result::{RunResult, SeedReport};
 use crate::run::stacks;
@@ -95,13 +95,13 @@ impl Draft<'_> {
     /// Lines that tell the user how often the finding in `dir` fails, and what to do with it.
     #[must_use]
     pub fn next_steps(&self, dir: &Path) -> Vec<String> {
-        // The page of a soak keeps these lines. The shell fills in a value, or asks for it.
+        // The page of a soak keeps these lines.
         let redaction = Redaction::of(self.original);
         let mut unrecorded = String::new();
         for (name, value) in Subject::of(self.original).env {
             let is_hidden = redaction.text(&value) == placeholder(&name);
             if is_hidden && std::env::var(&name).as_ref() != Ok(&value) {
-                unrecorded += &format!(" --env {name}=\"${{{name}?}}\"");
+                unrecorded += &format!(" --env {}", from_shell(&name));
             }
         }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use checker::Verdict;
 use checker::maelstrom::Promise;
-use checker::text::counted;
+use checker::text::{counted, quoted};
 use clap::ValueEnum;
 use parking_lot::Mutex;
 
@@ -20,10 +20,10 @@ use crate::error::Error;
 use crate::output::run_dir::{self, command, replay_command};
 use crate::run::backend::Backend;
 use crate::run::effect::fired;
-use crate::run::redaction::Redaction;
+use crate::run::redaction::{Redaction, from_shell, placeholder};
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::run_seed;
-use crate::search::finding::{Draft, Evidence, Finding};
+use crate::search::finding::{Draft, Evidence, Finding, Subject};
 use crate::search::rate::Rate;
 use crate::search::second_run;
 use crate::search::shrink::{self, ShrinkResult, Symptom, shrink};
@@ -178,7 +178,16 @@ impl Triage<'_> {
         let with_seed =
             Scenario { seed: Some(self.trial.seed), ..Scenario::clone(&self.trial.scenario) };
         run_dir::write_file(&path, &with_seed.to_toml())?;
-        Ok(vec![finding.why, self.again(&self.trial.scenario, self.trial.seed, &path)])
+
+        // The page of the soak keeps these lines.
+        let redaction = Redaction::of(&self.trial.scenario);
+        let mut again = self.again(&self.trial.scenario, self.trial.seed, &path);
+        for (name, value) in Subject::of(&self.trial.scenario).env {
+            if redaction.text(&value) == placeholder(&name) {
+                again = again.replace(&*quoted(&format!("{name}={value}")), &from_shell(&name));
+            }
+        }
+        Ok(vec![redaction.text(&finding.why), again])
     }
 
     /// Counts a failing run, and writes a finding if its failure is new.
