@@ -368,7 +368,8 @@ impl Counts {
         };
 
         // A crash of a node can end the run while operations are open.
-        let (ok, fail) = (count(EventKind::Ok), count(EventKind::Fail));
+        let ok = count(EventKind::Ok);
+        let fail = count(EventKind::Fail);
         let counts = Self { ok, fail, info: count(EventKind::Invoke).saturating_sub(ok + fail) };
 
         let summarized =

@@ -100,6 +100,11 @@ impl Redaction {
         self.rules.iter().fold(text.to_owned(), |text, rule| rule.apply(&text))
     }
 
+    /// Whether the value of a variable is replaced by its name.
+    pub(crate) fn hides(&self, name: &str, value: &str) -> bool {
+        self.text(value) == placeholder(name)
+    }
+
     /// The content of a file without private values, or `None` if it has none.
     pub(crate) fn file(&self, path: &Path, bytes: &[u8]) -> Option<String> {
         let needed = self.needed_for(bytes)?;

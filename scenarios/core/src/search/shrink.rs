@@ -273,6 +273,9 @@ impl Shrinker<'_> {
 
     /// Like [`attempt`](Self::attempt), with this number of seeds.
     fn attempt_with(&mut self, candidate: &Scenario, seeds: u64) -> bool {
+        if self.is_over() {
+            return false;
+        }
         let Some(candidate) = read_back(candidate) else { return false };
 
         // Without any step, the clients would draw their operations again.
@@ -324,7 +327,7 @@ impl Shrinker<'_> {
 
     /// Runs a seed, and reports the progress. Returns `None` if shrinking has to end instead.
     fn run(&mut self, scenario: &Arc<Scenario>, seed: u64) -> Option<(SeedReport, RunResult)> {
-        if self.runs >= self.runs_max || self.is_stopped {
+        if self.is_over() {
             return None;
         }
 
@@ -340,6 +343,11 @@ impl Shrinker<'_> {
         let progress = Progress { runs: self.runs, size: self.size() };
         self.is_stopped |= is_interrupted || (self.progress)(progress).is_break();
         (!is_interrupted).then_some((report, result))
+    }
+
+    /// Whether no more runs are allowed.
+    fn is_over(&self) -> bool {
+        self.runs >= self.runs_max || self.is_stopped
     }
 
     /// A seed for the next run that no earlier one has had, except by chance.

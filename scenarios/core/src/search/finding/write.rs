@@ -16,7 +16,7 @@ use crate::output::run_dir::{self, PAGE, Reproduction};
 use crate::problem::listed;
 use crate::run::backend::Backend;
 use crate::run::effect::fired;
-use crate::run::redaction::{Redaction, from_shell, placeholder};
+use crate::run::redaction::{Redaction, from_shell};
 use crate::run::repeat::hash;
 use crate::run::result::{RunResult, SeedReport};
 use crate::run::stacks;
@@ -99,7 +99,7 @@ impl Draft<'_> {
         let redaction = Redaction::of(self.original);
         let mut unrecorded = String::new();
         for (name, value) in Subject::of(self.original).env {
-            let is_hidden = redaction.text(&value) == placeholder(&name);
+            let is_hidden = redaction.hides(&name, &value);
             if is_hidden && std::env::var(&name).as_ref() != Ok(&value) {
                 unrecorded += &format!(" --env {}", from_shell(&name));
             }

@@ -48,7 +48,8 @@ impl Shrinker<'_> {
         let mut crashes =
             beginnings.filter(|event| fresh::is_crash(&self.best.faults[event.index].fault));
         let Some(event) = crashes.next_back() else { return };
-        let (index, time) = (event.index, Duration::from_nanos(event.time));
+        let index = event.index;
+        let time = Duration::from_nanos(event.time);
 
         let crash = self.best.faults[index].clone();
         let has_kind = crash.point.as_ref().is_some_and(|point| point.matching.is_some());

@@ -65,7 +65,8 @@ pub(super) fn is_background(scheduled: &ScheduledFault) -> bool {
 /// The last crash of a scenario alone, for all nodes at once. Replicas hide what one of them loses,
 /// so a drawn run needs many faults to show what this one does.
 pub(super) fn crash_of_all(scenario: &Scenario) -> Option<Scenario> {
-    let crashes = scenario.faults.iter().map(|scheduled| &scheduled.fault).filter(|f| is_crash(f));
+    let crashes =
+        scenario.faults.iter().map(|scheduled| &scheduled.fault).filter(|fault| is_crash(fault));
     let harshest = crashes.max_by_key(|fault| fault.cuts_power())?;
     let fault = harshest.clone().map(|group| {
         if group.0.iter().all(|target| target.is_node()) { Target::All.into() } else { group }

@@ -46,8 +46,9 @@ impl Shrinker<'_> {
         // The other half of the runs is for making the scenario small.
         let hope = |rate: Rate| f64::from(rate.failed + 1) / f64::from(rate.runs + 1);
         for _ in 0..(self.runs_max / 2).min(RUNS_MAX) {
-            let (scenario, rate) =
-                arms.iter_mut().min_by(|a, b| hope(b.1).total_cmp(&hope(a.1)))?;
+            let (scenario, rate) = arms
+                .iter_mut()
+                .min_by(|(_, one), (_, other)| hope(*other).total_cmp(&hope(*one)))?;
             if !self.sample(scenario, rate) || is_known(*rate) {
                 break;
             }

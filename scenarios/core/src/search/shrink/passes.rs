@@ -65,7 +65,8 @@ impl Shrinker<'_> {
         for _ in 0..ROUNDS_MAX {
             let before = self.best.clone();
             passes.retain(|pass| {
-                let (runs, size) = (self.runs, self.size());
+                let runs = self.runs;
+                let size = self.size();
                 self.apply(&[*pass]);
                 self.budget.is_thorough || self.runs == runs || self.size().is_well_below(size)
             });

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::output::run_dir::{self, command, replay_command};
 use crate::run::backend::Backend;
 use crate::run::effect::fired;
-use crate::run::redaction::{Redaction, from_shell, placeholder};
+use crate::run::redaction::{Redaction, from_shell};
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::run_seed;
 use crate::search::finding::{Draft, Evidence, Finding, Subject};
@@ -183,7 +183,7 @@ impl Triage<'_> {
         let redaction = Redaction::of(&self.trial.scenario);
         let mut again = self.again(&self.trial.scenario, self.trial.seed, &path);
         for (name, value) in Subject::of(&self.trial.scenario).env {
-            if redaction.text(&value) == placeholder(&name) {
+            if redaction.hides(&name, &value) {
                 again = again.replace(&*quoted(&format!("{name}={value}")), &from_shell(&name));
             }
         }
