@@ -231,7 +231,8 @@ impl Triage<'_> {
         let index = begun.unwrap_or(tally.distinct.len());
         if begun.is_none() {
             let what = symptom.name();
-            let lines = vec![finding.why.clone(), format!("in {}", dir.display())];
+            let why = Redaction::of(&self.trial.scenario).text(&finding.why);
+            let lines = vec![why, format!("in {}", dir.display())];
             tally.distinct.push(FailureGroup { what, dir: name, needs: None, count: 1, lines });
         }
         drop(tally); // The other workers go on meanwhile.
