@@ -150,7 +150,7 @@ enum Command {
                       nothing failed in a replay that has diverged from its record."
     )]
     Replay(replay::ReplayFlags),
-    /// Reduce a failing run to a small scenario, and save it as a finding
+    /// Reduce a failing run to a small scenario, and save a finding
     ///
     /// Example: splitbrain shrink leader-isolated --system redis --seed 3
     #[command(

@@ -45,6 +45,11 @@ const TOOLS: &[Tool] = &[
         probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && python3 -c ''",
     },
     Tool {
+        name: "virtual time and Chromium",
+        probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && \
+                python3 -c '' && test -x /usr/bin/chromium",
+    },
+    Tool {
         name: "Go and Node.js and Java",
         probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && \
                 command -v go && command -v node && command -v javac",
