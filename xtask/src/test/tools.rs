@@ -60,6 +60,13 @@ const TOOLS: &[Tool] = &[
                 test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpfn true",
     },
     Tool {
+        // A web application in Python, with its databases and its tests.
+        name: "applications",
+        probe: "ls /usr/lib/postgresql/*/bin/initdb && command -v redis-server && \
+                python3 -c 'import flask, psycopg2, pytest, redis' && \
+                test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpfn true",
+    },
+    Tool {
         name: "engines",
         probe: "cd /usr/include && ls jansson.h sqlite3.h lmdb.h leveldb/c.h rocksdb/c.h && \
                 test -d /usr/share/gocode/src/go.etcd.io/bbolt && command -v go && \
