@@ -233,8 +233,13 @@ fn default_suite(host: Host) -> Suite {
 }
 
 fn list(host: Host, suite: Option<Suite>, json: bool) -> Result<ExitCode, Error> {
-    let names = suite.unwrap_or(default_suite(host)).names();
-    let titles = names.map(|name| (name, suite::title(name).unwrap_or_default()));
+    let mut names: Vec<_> = suite.unwrap_or(default_suite(host)).names().collect();
+    if suite.is_none() && host.is_none() {
+        let is_own = |name: &&str| Suite::Common.names().all(|common| common != *name);
+        names.extend(Suite::Upgrade.names().filter(is_own));
+    }
+
+    let titles = names.into_iter().map(|name| (name, suite::title(name).unwrap_or_default()));
     if json {
         let all: Vec<_> =
             titles.map(|(name, title)| json!({ "name": name, "title": title })).collect();

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 pub use self::fault::{ResolvedFault, Unsupported};
 pub use crate::spec::scenario::Endpoint;
-use crate::spec::scenario::{DiskFault, Point, Target};
+use crate::spec::scenario::{DiskFault, Parameters, Point, Target};
 use crate::workload::Client;
 
 /// Maximum time to wait for a process that was asked to stop.
@@ -81,6 +81,14 @@ pub trait Cluster: Send + Sync {
 
     /// Heals a fault.
     async fn heal(&self, fault: &ResolvedFault) -> Result<(), Unsupported>;
+
+    /// Lets a host that is down start with these values in place of the scenario's, from now on.
+    ///
+    /// # Errors
+    /// If the backend cannot upgrade hosts.
+    fn set_parameters(&self, _host: Endpoint, _changed: &Parameters) -> Result<(), Unsupported> {
+        Err(Unsupported)
+    }
 
     /// Probes a service once. Returns why it does not answer, or `None` if it does.
     async fn why_not_ready(&self, _service: Endpoint) -> Option<String> {

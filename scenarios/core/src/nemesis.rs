@@ -16,6 +16,7 @@
 //! | `loss.rs` | faults that never end |
 //! | `clients.rs` | faults of the clients |
 //! | `services.rs` | the wait for a service that has been started again |
+//! | `upgrade.rs` | restarts with other parameters |
 //! | `start_up.rs` | crashes before the workload |
 //! | `health.rs` | the faulty nodes and links, for the checker |
 //! | `effect.rs` | faults that came late, or that the backend has refused |
@@ -31,6 +32,7 @@ mod resolve;
 mod services;
 pub mod start_up;
 mod targets;
+mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +48,7 @@ use self::clients::ClientFaults;
 use self::effect::Findings;
 use self::resolve::{Plan, resolve};
 use self::targets::ResolvedTargets;
+use self::upgrade::Changes;
 use crate::cluster::record::RunRecorder;
 use crate::cluster::{Cluster, Endpoint, ResolvedFault};
 use crate::fault_event::Phase;
@@ -67,6 +70,7 @@ pub struct Nemesis {
     actions: Arc<dyn Actions>,
     clients: Arc<ClientFaults>,
     findings: Findings,
+    changes: parking_lot::Mutex<Changes>,
 }
 
 /// Performs the faults that a system defines.
@@ -128,6 +132,7 @@ impl Nemesis {
             actions,
             clients: Arc::default(),
             findings: Findings::default(),
+            changes: parking_lot::Mutex::default(),
         })
     }
 
@@ -186,6 +191,9 @@ impl Nemesis {
         {
             return self.lose(index, faults, &targets).await;
         }
+
+        let groups = scheduled.fault.targets();
+        self.announce_change(index, groups.iter().flat_map(|group| targets.endpoints(group)));
 
         self.note(Phase::Begin, index, &targets);
         let result = match plan {

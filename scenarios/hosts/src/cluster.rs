@@ -34,7 +34,7 @@ use rand::rngs::StdRng;
 use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Roles, Unsupported};
 use testbed::problem::listed;
 use testbed::run::result::Failure;
-use testbed::spec::scenario::{DiskFault, Fault, Point, Target};
+use testbed::spec::scenario::{DiskFault, Fault, Parameters, Point, Target};
 use testbed::spec::system::Serves;
 use testbed::workload::Client;
 use tokio::time::sleep;
@@ -192,6 +192,10 @@ impl ServerCluster {
                 continue;
             }
 
+            if state.lacks_program && self.layout.has_changed(host) {
+                let what = format!("{host} cannot run the program of its new parameters: {why}");
+                return Some(Failure::Broken { what });
+            }
             if !self.disks().is_some_and(|disks| disks.excuses_exit(host)) {
                 let why = why + &diagnosis::of_exited(&*self.hosts, host);
                 return Some(Failure::NodeStopped { node: host, why });
@@ -301,6 +305,20 @@ impl Cluster for ServerCluster {
 
     async fn heal(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
         self.change(fault, false).await
+    }
+
+    fn set_parameters(&self, host: Endpoint, changed: &Parameters) -> Result<(), Unsupported> {
+        let began = self.now();
+        let done = self.layout.set_parameters(host, changed, |file| {
+            // Otherwise a power loss could mix old content into the new file.
+            if let Some(disks) = self.disks() {
+                disks.of(host).release(file);
+            }
+        });
+
+        let what = format!("change: the parameters of {host}");
+        self.fault_log.note(what, began, self.now(), done.as_ref().err());
+        Ok(())
     }
 
     async fn why_not_ready(&self, service: Endpoint) -> Option<String> {

@@ -186,6 +186,8 @@ pub(crate) struct State {
     pub(crate) ended: Option<String>,
     /// Whether it has ended with success, as a server does that goes to the background.
     pub(crate) has_detached: bool,
+    /// Whether its shell has not found a program, or could not run it.
+    pub(crate) lacks_program: bool,
 }
 
 impl State {
@@ -193,15 +195,22 @@ impl State {
     pub(crate) fn of(layout: &Layout, host: Endpoint, programs: &mut [impl Process]) -> Self {
         let mut servers = layout.servers(host).into_iter();
         let mut has_detached = false;
+        let mut lacks_program = false;
         let ended = programs.iter_mut().find_map(|program| {
             let name = servers.next().and_then(|server| server.name);
             has_detached = program.ended()?.success();
+            lacks_program = matches!(program.ended()?.code(), Some(126 | 127));
             let hint = if has_detached { "it must stay in the foreground; " } else { "" };
             let name = name.map_or(String::new(), |name| format!("{name}: "));
             Some(format!("{name}{hint}{}", program.exit_summary()?))
         });
 
-        Self { ended, has_detached, is_alive: programs.iter_mut().any(Process::is_alive) }
+        Self {
+            ended,
+            has_detached,
+            lacks_program,
+            is_alive: programs.iter_mut().any(Process::is_alive),
+        }
     }
 }
 

@@ -86,8 +86,11 @@ impl Backend for RealBackend {
                 Capability::ClientProcesses,
                 Capability::FullDisks,
                 Capability::DataDirectories,
+                Capability::Upgrades,
             ],
-            Self::Plain => vec![Capability::ClientProcesses, Capability::DataDirectories],
+            Self::Plain => {
+                vec![Capability::ClientProcesses, Capability::DataDirectories, Capability::Upgrades]
+            }
             Self::Docker if docker::can_cut() => {
                 vec![Capability::Cuts, Capability::ClientProcesses]
             }

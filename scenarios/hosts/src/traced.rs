@@ -154,6 +154,7 @@ impl Backend for Virtual {
             Capability::DiskModel,
             Capability::FullDisks,
             Capability::DataDirectories,
+            Capability::Upgrades,
             Capability::FilePatterns,
         ]
     }

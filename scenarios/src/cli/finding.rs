@@ -83,6 +83,7 @@ pub(super) fn completed(
     let invalid = |error: &dyn std::fmt::Display| Error::Usage(error.to_string());
     flags.system.extend(rest.system);
     flags.set.extend(rest.set);
+    flags.upgrade.extend(rest.upgrade);
     if let Some(file) = rest.workload {
         let workload = WorkloadKind::load(&file, Path::new(""));
         flags.workload = Some(workload.map_err(|error| invalid(&error))?);
@@ -116,6 +117,9 @@ fn not_overridden(mut recorded: Subject, flags: &Selection) -> Subject {
     }
     if flags.workload.is_some() {
         recorded.workload = None;
+    }
+    for (name, _) in &flags.upgrade {
+        recorded.upgrade.remove(name);
     }
     for (name, _) in &flags.set {
         recorded.set.remove(name);

@@ -35,6 +35,9 @@ pub(super) struct Selection {
     /// Set a parameter of the system, or `nodes`; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub(super) set: Vec<(String, String)>,
+    /// Test an upgrade, after which a parameter has this value; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = setting, hide = cfg!(madsim))]
+    pub(super) upgrade: Vec<(String, String)>,
     /// Run this workload, or that of a file *.toml, instead of the scenario's
     #[arg(short, long, value_name = "KIND")]
     pub(super) workload: Option<WorkloadKind>,
@@ -130,6 +133,7 @@ impl Selection {
             backend: None,
             variant: Vec::new(),
             set: Vec::new(),
+            upgrade: Vec::new(),
             workload,
             rate_factor: None,
             arguments,
@@ -154,6 +158,9 @@ impl Selection {
         }
         self.check_variants(&systems)?;
         self.set_parameters(&mut systems)?;
+        for (name, value) in &self.upgrade {
+            systems.iter_mut().try_for_each(|named| named.system.set_upgrade(name, value))?;
+        }
 
         if host.is_some() && output.keeps_data {
             return Err(Error::Usage(

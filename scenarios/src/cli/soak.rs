@@ -238,7 +238,10 @@ fn hash_of(system: &System) -> String {
             let environment: Vec<_> = program.environment.iter().map(hint).collect();
             hash((files, &program.arguments, environment))
         }
-        None => hash((files, &system.text, json!(system.settings).to_string())),
+        None => {
+            let values = [&system.settings, &system.upgrade];
+            hash((files, &system.text, json!(values).to_string()))
+        }
     }
 }
 

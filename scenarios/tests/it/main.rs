@@ -41,6 +41,7 @@ mod systems;
 mod tickets;
 mod traced;
 mod tried;
+mod upgrades;
 mod wording;
 mod workloads;
 

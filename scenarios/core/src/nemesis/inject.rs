@@ -58,6 +58,7 @@ impl Nemesis {
     pub(super) async fn start(&self, host: Endpoint, active: &mut ActiveFaults) {
         active.killed.remove(&host);
         active.expect_answer(host);
+        self.apply_changes(host);
         self.undo(&ResolvedFault::Kill(host)).await;
         if active.is_paused(host) {
             self.apply(&ResolvedFault::Pause(host)).await;

@@ -419,7 +419,7 @@ impl<'a> VerdictFile<'a> {
             ok_writes: report.ok_writes,
             counts: Counts::of_workload(scenario, report, &result.history),
             failures: report.failures.iter().map(ToString::to_string).collect(),
-            notes: report.notes.clone(),
+            notes: report.notes.iter().cloned().chain(scenario.describe_upgrade()).collect(),
             guarantees: report.verdicts.iter().map(entry).collect(),
             not_checked: scenario.unchecked_promises(),
             longest_gap: report.longest_gap.as_ref(),
@@ -506,6 +506,9 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     }
     for (setting, value) in &system.settings {
         words.push(format!("--set {}", quoted(&format!("{setting}={}", text(value)))));
+    }
+    for (name, value) in &system.upgrade {
+        words.push(format!("--upgrade {}", quoted(&format!("{name}={}", text(value)))));
     }
     if let Some(model) = scenario.sut.disk_model {
         words.push(format!("--disk-model {model}"));

@@ -265,6 +265,7 @@ impl BatchSummary {
             stacks: shown.map(|report| report.stacks.clone()).unwrap_or_default(),
             notes: [
                 notes(shown.into_iter().chain(reports)),
+                Vec::from_iter(scenario.describe_upgrade()),
                 unmet_assertions(reports),
                 note_on_cost(reports),
                 Vec::from_iter(is_weak_pass.then(|| WEAK_PASS.to_owned())),

@@ -202,6 +202,9 @@ impl TimelineWriter {
     fn head(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
         let text = &mut self.text;
         writeln!(text, "{}: {}", scenario.id, scenario.title)?;
+        if let Some(upgrade) = scenario.describe_upgrade() {
+            writeln!(text, "{upgrade}")?;
+        }
 
         let seed = report.seed;
         let cluster = scenario.sut.hooks.describe(scenario);

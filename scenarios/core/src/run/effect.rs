@@ -32,7 +32,7 @@ pub(super) fn failures(
     for (index, result) in results.into_iter().enumerate() {
         let fault = index + 1;
         let what = nemesis.describe(index);
-        failures.push(match result {
+        failures.push(match nemesis.with_effect_of_change(index, result) {
             FaultResult::Fired | FaultResult::Skipped => continue,
             FaultResult::Failed(why) => Failure::Operator { what: format!("{what}: {why}") },
             FaultResult::NotRecovered(what) => Failure::Unfinished { what },

@@ -4,8 +4,8 @@
 use super::backend::Backend;
 use crate::error::Error;
 use crate::name::Name;
-use crate::problem::listed;
-use crate::spec::scenario::{Capability, Fault, FaultKind, Need, Random, Scenario};
+use crate::problem::{Problem, listed};
+use crate::spec::scenario::{Capability, Change, Fault, FaultKind, Need, Random, Scenario};
 use crate::units::ByteSize;
 
 /// Default memory limit of one run.
@@ -36,6 +36,7 @@ pub fn fit(
     if let Some(limits) = scenario.random.clone() {
         scenario.random = Some(fit_random(backend, &scenario, limits)?);
     }
+    check_changes(backend, &scenario)?;
     check_promises(&scenario)?;
 
     let needed = memory(&scenario).saturating_add(backend.memory(&scenario));
@@ -105,6 +106,41 @@ fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error>
     Ok(())
 }
 
+/// Checks that hosts can start with their new parameters, and that `--upgrade` is obeyed.
+fn check_changes(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error> {
+    let changes: Vec<_> = scenario.faults.iter().flat_map(|scheduled| &scheduled.change).collect();
+    if (scenario.must_upgrade() || !changes.is_empty())
+        && let Some(need) = Need::of_upgrades(&backend.capabilities())
+    {
+        return Err(refused_cluster(backend, scenario, need.to_string()));
+    }
+
+    let usage = |problem: Problem| Error::Usage(problem.to_string());
+    if scenario.must_upgrade() && !scenario.may_upgrade() {
+        scenario.check_upgrade().map_err(usage)?;
+
+        // Shrinking may have shown that a failure needs no upgrade.
+        if !scenario.seed.is_some_and(|seed| scenario.is_shrunk_for(seed)) {
+            return Err(Error::Usage(format!(
+                "{} upgrades nothing; run rolling-upgrade, add parameters = \"new\" to a restart, \
+                 or remove --upgrade",
+                scenario.id
+            )));
+        }
+    }
+
+    if scenario.may_upgrade() {
+        scenario.check_upgrade().map_err(usage)?;
+        scenario.check_installed_with(&scenario.upgrade()).map_err(usage)?;
+    }
+    for change in changes {
+        if let Change::Set(values) = change {
+            scenario.check_installed_with(values).map_err(usage)?;
+        }
+    }
+    Ok(())
+}
+
 /// Restricts the faults of `random` to those that the backend supports.
 fn fit_random(
     backend: &dyn Backend,
@@ -114,13 +150,14 @@ fn fit_random(
     limits.survey = Default::default(); // Each backend and each variant has its own.
 
     let capabilities = backend.capabilities();
+    limits.without_upgrades = Need::of_upgrades(&capabilities).is_some();
     let mut lacking = scenario.drawn_disk_faults(&limits);
     lacking.retain(|fault| fault.unmet_need(&capabilities).is_some());
     limits.without_disk.extend(lacking);
 
     let lacks = |kind: &FaultKind| kind.unmet_need(&capabilities).is_some();
     limits.without = scenario.drawn_kinds(&limits).into_iter().filter(lacks).collect();
-    if scenario.drawn_kinds(&limits).is_empty() {
+    if scenario.drawn_names(&limits).is_empty() {
         let reason = match &limits.kinds {
             Some(kinds) => format!("none of these faults is possible in it: {}", listed(kinds)),
             None => "it supports none of the faults that the system tolerates".to_owned(),

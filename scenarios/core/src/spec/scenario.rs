@@ -11,6 +11,7 @@
 //! into a scenario. `write.rs` writes a scenario back as a file, so that the directory of a run can
 //! be run again by itself.
 
+mod change;
 mod checks;
 mod crash_state;
 mod endpoint;
@@ -30,12 +31,14 @@ mod subject;
 pub mod suite;
 mod sut;
 mod target;
+mod upgrade;
 mod validate;
 mod wording;
 mod write;
 
 use std::collections::BTreeMap;
 
+pub use self::change::{Change, Parameters};
 pub use self::crash_state::CrashState;
 pub use self::endpoint::Endpoint;
 pub use self::error::ScenarioError;
@@ -206,8 +209,13 @@ impl Scenario {
     pub fn untolerated(&self) -> Option<String> {
         // A lost node need not recover. Whether the others can do without it is up to `can_lose`.
         let mut healed = self.faults.iter().filter(|scheduled| !scheduled.is_loss());
-        healed.find_map(|ScheduledFault { fault, .. }| {
-            let name = fault.name();
+        healed.find_map(|ScheduledFault { fault, change, .. }| {
+            let name = match change {
+                Some(rollback @ Change::Rollback) => rollback.name().to_owned(),
+                // To give an upgrade is to claim that a host can be stopped for it.
+                Some(_) if fault.kind() == FaultKind::Stop => return None,
+                _ => fault.name(),
+            };
 
             // A link between a node and a service counts as the service's.
             let mut targets: Vec<_> =

@@ -66,6 +66,8 @@ pub struct System {
     pub dir: Option<PathBuf>,
     /// Values of `--set`. They override the defaults and the scenario.
     pub settings: BTreeMap<String, toml::Value>,
+    /// Values of `--upgrade`. They override `[upgrade]`.
+    pub upgrade: BTreeMap<String, toml::Value>,
     /// The program of the nodes, if they communicate over stdin and stdout.
     pub node_command: Option<NodeCommand>,
     /// The text of its file, which the directory of a run keeps.
@@ -125,6 +127,14 @@ pub enum SystemError {
         /// Reason, and what to do.
         why: NotRunnable,
     },
+    /// A value of `--upgrade` is invalid.
+    #[error("--upgrade for {system}: {problem}")]
+    Upgrade {
+        /// The system.
+        system: String,
+        /// The error.
+        problem: Problem,
+    },
     /// A value of `--set` is invalid.
     #[error("--set for {system}: {problem}")]
     Setting {
@@ -162,6 +172,7 @@ impl System {
             source: source.to_owned(),
             dir: None,
             settings: BTreeMap::new(),
+            upgrade: BTreeMap::new(),
             node_command: None,
             text: None,
             variants,
@@ -177,6 +188,24 @@ impl System {
             .parse_setting(name, value)
             .map_err(|problem| SystemError::Setting { system: self.name.clone(), problem })?;
         self.settings.insert(name.to_owned(), value);
+        Ok(())
+    }
+
+    /// Sets the value that a parameter has after an upgrade.
+    ///
+    /// # Errors
+    /// If the system has no such parameter, or the value is not allowed.
+    pub fn set_upgrade(&mut self, name: &str, value: &str) -> Result<(), SystemError> {
+        let invalid = |problem| SystemError::Upgrade { system: self.name.clone(), problem };
+        if self.node_command.is_some() {
+            let why = "only the servers of a system file can be upgraded; use --system";
+            return Err(invalid(Problem::invalid(why)));
+        }
+
+        let parameter = self.base().changeable(name).map_err(invalid)?;
+        let value = parameter.parse(value);
+        parameter.check(name, &value).map_err(invalid)?;
+        self.upgrade.insert(name.to_owned(), value);
         Ok(())
     }
 
@@ -258,7 +287,9 @@ impl System {
             // Any word of a command or of a setting may be a script or a program.
             let dir = self.dir.clone().unwrap_or_default();
             let own_text = self.text.clone().filter(|_| self.dir.is_some());
-            for text in self.settings.values().map(text).chain(own_text) {
+            for text in
+                self.settings.values().chain(self.upgrade.values()).map(text).chain(own_text)
+            {
                 paths.extend(possible_paths(&text).map(|word| dir.join(word)));
             }
         }
@@ -288,6 +319,14 @@ impl Description {
     #[must_use]
     pub fn client(&self) -> &Client {
         self.client.get_ref()
+    }
+
+    /// The parameter that an upgrade or a fault names.
+    pub(crate) fn changeable(&self, name: &str) -> Result<&Parameter, Problem> {
+        self.parameters.get(name).ok_or_else(|| {
+            let known = listed(self.parameters.names());
+            Problem::Invalid(format!("`{name}` is not in [parameters], which has: {known}"))
+        })
     }
 
     /// Time within which a new cluster, or a service that starts again, must be ready.

@@ -52,6 +52,11 @@ impl Listing {
         Self(files)
     }
 
+    /// Takes over the state of one file from a later listing.
+    pub(crate) fn update(&mut self, name: &Path, mut later: Self) {
+        self.0.extend(later.0.remove_entry(name));
+    }
+
     /// Whether any file is not empty.
     pub(crate) fn has_content(&self) -> bool {
         self.0.values().any(|version| matches!(version, Version::File { size: 1.., .. }))

@@ -7,6 +7,8 @@
 //! SUBNET.254        the clients      SANDBOX/clients/ {shared}; logs of clients and observers
 //! ```
 
+mod upgrade;
+
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io::{self, Write as _};
@@ -20,7 +22,7 @@ use nix::unistd::{getgid, getuid};
 use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
-use testbed::spec::scenario::{Scenario, search_path};
+use testbed::spec::scenario::{Parameters, Scenario, search_path};
 use testbed::spec::system::{NodeCommand, OrderedTable, Probe, Template, Variant, text};
 
 use super::data::Listing;
@@ -59,6 +61,8 @@ pub struct Layout {
     pub(super) assertions: Mutex<Assertions>,
     /// What each host had beside its data before its first start.
     given: Mutex<BTreeMap<Endpoint, Listing>>,
+    /// The parameters in which each host differs from its first start.
+    changed: Mutex<BTreeMap<Endpoint, Parameters>>,
     scenario: Arc<Scenario>,
     subnet: [u8; 3],
     seed: u64,
@@ -104,6 +108,7 @@ impl Layout {
             user: None,
             assertions: Mutex::default(),
             given: Mutex::default(),
+            changed: Mutex::default(),
         };
         layout.create_dirs()?;
         Ok(layout)
@@ -263,7 +268,7 @@ impl Layout {
     ) -> String {
         template.render(|name| match more.iter().find(|(placeholder, _)| *placeholder == name) {
             Some((_, value)) => Some(value.clone()),
-            None => self.value(name, host),
+            None => self.value(name, host, more),
         })
     }
 
@@ -274,11 +279,11 @@ impl Layout {
         host: Endpoint,
         escape: fn(&str) -> String,
     ) -> String {
-        template.render(|name| Some(escape(&self.value(name, host)?)))
+        template.render(|name| Some(escape(&self.value(name, host, &[])?)))
     }
 
-    /// The value of a placeholder for a host, if it has one.
-    fn value(&self, name: &str, host: Endpoint) -> Option<String> {
+    /// The value of a placeholder for a host, if it has one. `more` applies within lists.
+    fn value(&self, name: &str, host: Endpoint, more: &[(&str, String)]) -> Option<String> {
         let service = || {
             self.services().find(|service| name.strip_suffix("_ip") == Some(&service.to_string()))
         };
@@ -306,7 +311,7 @@ impl Layout {
                 let is_listed =
                     |node: &Endpoint| !list.of_group || self.group_of(*node) == self.group_of(host);
                 let each =
-                    self.nodes().filter(is_listed).map(|node| self.render(&list.each, node, &[]));
+                    self.nodes().filter(is_listed).map(|node| self.render(&list.each, node, more));
                 each.collect::<Vec<_>>().join(&list.join)
             }
             _ => text(self.scenario.parameter(name)?),
@@ -395,7 +400,7 @@ impl Layout {
             }
 
             let mut file = self.sandbox.append(&path).map_err(unusable(&path))?;
-            file.write_all(self.render(template, host, &[]).as_bytes()).map_err(unusable(&path))?;
+            file.write_all(self.render_own(template, host).as_bytes()).map_err(unusable(&path))?;
         }
         Ok(())
     }

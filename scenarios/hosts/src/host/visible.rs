@@ -25,6 +25,8 @@ const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 pub(crate) fn sources(layout: &Layout, working_dir: &Path) -> Vec<Vec<u8>> {
     let scenario = layout.scenario();
     let values = layout.system().parameters.names().filter_map(|name| scenario.parameter(name));
+    let upgrade = scenario.upgrade();
+    let values = values.chain(upgrade.values());
     with_scripts(values.map(text).chain(scenario.system().text.clone()).collect(), working_dir)
 }
 

@@ -12,6 +12,7 @@ use testbed::run::runner::Batch;
 use testbed::spec::scenario::{
     Cost, Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError,
 };
+use testbed::spec::system::Suite;
 
 use super::Flags;
 use crate::cli::selection::SelectedSystem;
@@ -58,7 +59,15 @@ impl<'a> Plan<'a> {
             plan.add(name, systems)?;
         }
         if is_suite {
-            for name in flags.suite.unwrap_or(default_suite(host)).names() {
+            let upgrades = systems.iter().any(|selected| !selected.sut.system.upgrade.is_empty());
+            let default = if upgrades { Suite::Upgrade } else { default_suite(host) };
+            let suite = flags.suite.unwrap_or(default);
+
+            // An upgrade that cannot run is an error, and no reason to leave scenarios out.
+            for selected in systems.iter().filter(|_| suite == Suite::Upgrade) {
+                plan.batch(selected.sut.find("rolling-upgrade")?)?;
+            }
+            for name in suite.names() {
                 plan.add(name, systems)?;
             }
         }

@@ -44,6 +44,9 @@ pub(super) fn choose(
             [name] => read(name)?,
             _ => return Err(usage("--crash-points takes one scenario; name one")),
         };
+        if scenario.must_upgrade() && scenario.random.is_some() {
+            return Err(usage("--crash-points with --upgrade needs a scenario; name one"));
+        }
         return Ok(SoakScenarios { scenarios: Vec::new(), crash_points: Some(scenario) });
     }
 
@@ -67,7 +70,10 @@ pub(super) fn choose(
             .flat_map(read)
             .filter(|scenario| replaces_data(scenario) && scenario.untolerated().is_none()),
     );
-    let has_points = backend.capabilities().contains(&Capability::SystemCalls);
+
+    // Crash points would test only the old version.
+    let has_points =
+        backend.capabilities().contains(&Capability::SystemCalls) && !random.must_upgrade();
     Ok(SoakScenarios { scenarios, crash_points: has_points.then_some(random) })
 }
 

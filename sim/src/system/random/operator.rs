@@ -78,6 +78,7 @@ impl Draw<'_> {
         ScheduledFault {
             start: Start::At(Duration::from_millis(at_ms)),
             point: None,
+            change: None,
             start_by: Some(Duration::from_millis((at_ms + RETRIES_MS).min(self.latest_ms))),
             fault,
             end: End::WithTheWorkload,
@@ -99,6 +100,7 @@ impl Draw<'_> {
         Some(ScheduledFault {
             start: Start::At(start),
             point: None,
+            change: None,
             start_by: None,
             fault,
             end: End::Until(end),

@@ -375,6 +375,7 @@ impl Draw<'_> {
         ScheduledFault {
             start,
             point: None,
+            change: None,
             start_by,
             fault,
             end: End::For(Duration::from_millis(lasts_ms)),
@@ -388,5 +389,5 @@ fn at_ms(time: u64) -> Start {
 
 fn during(fault: Fault, from_ms: u64, until_ms: u64) -> ScheduledFault {
     let end = End::Until(Duration::from_millis(until_ms));
-    ScheduledFault { start: at_ms(from_ms), point: None, start_by: None, fault, end }
+    ScheduledFault { start: at_ms(from_ms), point: None, change: None, start_by: None, fault, end }
 }

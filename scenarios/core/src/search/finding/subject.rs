@@ -29,6 +29,9 @@ pub struct Subject {
     pub workload: Option<String>,
     /// `--set`.
     pub set: BTreeMap<String, String>,
+    /// `--upgrade`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub upgrade: BTreeMap<String, String>,
     /// `--env`.
     pub env: BTreeMap<String, String>,
     /// `--scratch`.
@@ -43,6 +46,7 @@ impl Subject {
         let mut subject = Self {
             workload: scenario.workload.kind.file().map(normalized),
             set: system.settings.iter().map(|(name, value)| (name.clone(), text(value))).collect(),
+            upgrade: system.upgrade.iter().map(|(name, new)| (name.clone(), text(new))).collect(),
             ..Self::default()
         };
 
@@ -68,6 +72,9 @@ impl Subject {
         for (name, value) in &self.set {
             words.push(format!("--set {name}={}", quoted(value)));
         }
+        for (name, value) in &self.upgrade {
+            words.push(format!("--upgrade {name}={}", quoted(value)));
+        }
 
         if !self.arguments.is_empty() {
             words.push("--".to_owned());
@@ -83,6 +90,7 @@ impl Subject {
             .flatten()
             .chain(&mut self.arguments)
             .chain(self.set.values_mut())
+            .chain(self.upgrade.values_mut())
             .chain(self.env.values_mut())
             .chain(&mut self.scratch)
     }

@@ -126,6 +126,7 @@ fn at_call(crash: &ScheduledFault, calls: &[CallRecord], side: Side) -> Schedule
         point: Some(Point { node: peers.into(), ..call.kind.point(side, nth) }),
         start_by: None,
         fault: crash.fault.clone().map(to_caller),
+        change: crash.change.clone(),
         end: match crash.end {
             End::Until(end) => End::For(end.saturating_sub(crash.due())),
             end => end,

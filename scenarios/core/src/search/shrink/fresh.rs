@@ -37,7 +37,10 @@ pub(super) fn may_rearrange(scenario: &Scenario) -> bool {
         let heals = is_crash(&scheduled.fault)
             || is_background(scheduled)
             || matches!(scheduled.fault.kind(), Partition | Pause | Suspend);
-        heals && !scheduled.is_loss() && matches!(scheduled.start, Start::At(_))
+
+        // In another order, upgrades and rollbacks may be ones that the system does not support.
+        let is_temporary = !scheduled.is_loss() && scheduled.change.is_none();
+        heals && is_temporary && matches!(scheduled.start, Start::At(_))
     };
 
     scenario.faults.iter().all(is_routine)
@@ -74,8 +77,14 @@ pub(super) fn crash_of_all(scenario: &Scenario) -> Option<Scenario> {
 
     // The nodes stay down, so that no later write covers a loss.
     let start = Start::At(LEAD_IN);
-    let crash =
-        ScheduledFault { start, point: None, start_by: None, fault, end: End::WithTheWorkload };
+    let crash = ScheduledFault {
+        start,
+        point: None,
+        change: None,
+        start_by: None,
+        fault,
+        end: End::WithTheWorkload,
+    };
     let mut small = Scenario { faults: vec![crash], ..busier(scenario, 1.0) };
     set_duration(&mut small, LEAD_IN + Duration::from_secs(1));
     may_rearrange(&small).then_some(small)

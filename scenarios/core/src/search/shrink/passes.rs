@@ -43,7 +43,7 @@ impl Shrinker<'_> {
 
     /// Finds the faults that matter, and leaves the operations as they are.
     pub(super) fn reduce_faults(&mut self) {
-        self.apply(&[Self::aim_faults, Self::drop_faults_early]);
+        self.apply(&[Self::aim_faults, Self::drop_changes, Self::drop_faults_early]);
         if self.may_start_afresh() && !self.crash_all() {
             self.apply(&[
                 Self::cut_end,
@@ -110,6 +110,17 @@ impl Shrinker<'_> {
         // Another seed gives the nodes other parts.
         if self.budget.seeds == 1 && self.best.faults.len() > 1 {
             self.attempt(&candidates::aimed(&self.best, &self.result));
+        }
+    }
+
+    /// Tries the same restarts without upgrades, so that these get no blame for an older bug.
+    fn drop_changes(&mut self) {
+        let mut candidate = self.best.clone();
+        for scheduled in &mut candidate.faults {
+            scheduled.change = None;
+        }
+        if candidate != self.best {
+            self.attempt(&candidate);
         }
     }
 

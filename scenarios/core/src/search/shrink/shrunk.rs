@@ -10,7 +10,7 @@ use crate::run::backend::Backend;
 use crate::run::result::{RunResult, SeedReport};
 use crate::run::stacks;
 use crate::search::rate::Rate;
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Scenario, ScheduledFault};
 
 /// Size of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl ShrinkResult {
     /// have the same cause.
     #[must_use]
     pub fn fault_names(&self) -> BTreeSet<String> {
-        self.scenario.faults.iter().map(|scheduled| scheduled.fault.name()).collect()
+        self.scenario.faults.iter().flat_map(ScheduledFault::names).collect()
     }
 }
 

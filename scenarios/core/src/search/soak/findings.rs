@@ -199,7 +199,7 @@ impl Triage<'_> {
     ) -> Result<(), Error> {
         let faults: BTreeSet<String> = fired(&self.trial.scenario, &result.events)
             .iter()
-            .map(|scheduled| scheduled.fault.name())
+            .flat_map(|scheduled| scheduled.names())
             .collect();
 
         let mut tally = self.tally.lock();

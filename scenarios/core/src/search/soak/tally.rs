@@ -22,7 +22,7 @@ use crate::spec::system::DiskModel;
 const INCONCLUSIVE_ONE_IN: u64 = 4;
 
 /// No other faults show what these do, so a soak that may draw them does not pass without them.
-const ESSENTIAL: [&str; 2] = ["power_loss", "partition"];
+const ESSENTIAL: [&str; 3] = ["power_loss", "partition", "upgrade"];
 
 /// The results of a soak so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,7 +162,9 @@ impl Tally {
         }
 
         for scheduled in fired(&trial.scenario, &result.events) {
-            *self.faults.entry(scheduled.fault.name()).or_default() += 1;
+            for name in scheduled.names() {
+                *self.faults.entry(name).or_default() += 1;
+            }
             self.faults_at_points += u64::from(scheduled.point.is_some());
         }
 

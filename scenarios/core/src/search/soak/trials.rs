@@ -10,6 +10,7 @@ use super::{Control, Plan, Trial};
 use crate::error::Error;
 use crate::run::backend::Backend;
 use crate::run::survey::survey;
+use crate::spec::scenario::ScheduledFault;
 
 /// One in this many trials is a crash point, as long as some are left.
 const CRASH_POINT_ONE_IN: u64 = 4;
@@ -42,7 +43,7 @@ impl<'a> Trials<'a> {
 
             // So a kind that never fires is listed, too.
             let drawn = scenario.random.iter().flat_map(|limits| scenario.drawn_names(limits));
-            let scripted = scenario.faults.iter().map(|scheduled| scheduled.fault.name());
+            let scripted = scenario.faults.iter().flat_map(ScheduledFault::names);
             for name in drawn.chain(scripted) {
                 tally.faults.entry(name).or_default();
             }

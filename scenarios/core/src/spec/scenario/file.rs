@@ -28,6 +28,8 @@ pub(super) struct File {
     pub(super) random: Option<Spanned<Random>>,
     /// Faults that come and go, drawn from the seed.
     pub(super) nemesis: Option<Spanned<WrittenPeriodic>>,
+    /// Upgrades one host after the other.
+    pub(super) rolling: Option<Spanned<Rolling>>,
     /// The model of the disks; default that of the system.
     pub(super) disk_model: Option<DiskModel>,
     /// What a power loss leaves of the unsynced changes.
@@ -57,6 +59,17 @@ pub(super) struct Random {
     pub(super) vary: Vec<Dimension>,
     /// The faults to draw from, by their names in `tolerates`; default those that are tolerated.
     pub(super) kinds: Option<Vec<String>>,
+}
+
+/// `rolling = {…}`: a rolling upgrade.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Rolling {
+    /// Time between two restarts; default 15 s and the system's `settle`.
+    pub(super) interval: Option<HumanDuration>,
+    /// Whether all hosts then return to the old version; default false.
+    #[serde(default)]
+    pub(super) rollback: bool,
 }
 
 /// `nemesis = {…}`: faults that recur.

@@ -32,6 +32,8 @@ pub use self::generator::{Generator, Rhythm};
 use self::services::Aim;
 pub use self::settings::Dimension;
 use self::style::Composer;
+use super::change::{ROLLBACK, UPGRADE};
+use super::upgrade::rollout;
 use super::{Action, CallKind, CrashState, DiskFault, FaultKind, Scenario, ScheduledFault, Target};
 use crate::name::Name;
 use crate::problem::{Problem, listed};
@@ -56,6 +58,8 @@ pub struct Random {
     pub without: Vec<FaultKind>,
     /// The same of the faults of disks.
     pub without_disk: Vec<DiskFault>,
+    /// Whether the backend cannot upgrade a host.
+    pub without_upgrades: bool,
     /// What a first run has shown, once there has been one.
     pub survey: Arc<OnceLock<Survey>>,
 }
@@ -238,7 +242,9 @@ impl Scenario {
     /// The names of all that `random` may draw, as `tolerates` has them.
     #[must_use]
     pub fn drawn_names(&self, limits: &Random) -> Vec<String> {
-        names(self.drawn_kinds(limits), &self.drawn_disk_faults(limits))
+        let mut names = names(self.drawn_kinds(limits), &self.drawn_disk_faults(limits));
+        names.extend(self.drawn_changes(limits).into_iter().map(str::to_owned));
+        names
     }
 
     /// The common faults, and the actions that take nodes. A simulator has its own way to draw
@@ -264,7 +270,12 @@ impl Scenario {
             return Err(Problem::Invalid(why.to_owned()));
         }
 
-        let known = names(self.drawable_kinds(), &DiskFault::drawable());
+        let mut known = names(self.drawable_kinds(), &DiskFault::drawable());
+        if kinds.iter().any(|kind| kind == UPGRADE || kind == ROLLBACK) {
+            self.check_upgrade()?;
+        }
+        known.extend([UPGRADE, ROLLBACK].map(str::to_owned));
+
         if let Some(unknown) = kinds.iter().find(|kind| !known.contains(kind)) {
             let allowed = listed(&known);
             let message = format!("the fault \"{unknown}\" cannot be drawn; allowed: {allowed}");
@@ -292,6 +303,7 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     let mut rng = stream(seed, "scenario", 0);
     let mut faults: Vec<_> =
         aims.into_iter().flat_map(|aim| faults(&scenario, limits, aim, &mut rng)).collect();
+    rollout::draw(&scenario, limits, &mut faults, &mut stream(seed, "rollout", 0));
     faults.sort_by_key(ScheduledFault::due);
 
     // A file with two equal faults is refused, and this scenario must be valid as a file.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+use super::change::Change;
 use super::fault::Fault;
 use super::point::Point;
 use crate::problem::{Problem, listed};
@@ -25,18 +26,26 @@ pub struct ScheduledFault {
     pub start_by: Option<Duration>,
     /// Fault to inject.
     pub fault: Fault,
+    /// The parameters with which its hosts start again.
+    pub change: Option<Change>,
     /// End condition. A fault that is still active when the workload ends is healed then,
     /// unless it never ends.
     pub end: End,
 }
 
 impl ScheduledFault {
+    /// The name of its fault, and that of its change if it has one.
+    pub(crate) fn names(&self) -> impl Iterator<Item = String> + use<> {
+        let of_change = self.change.as_ref().map(|change| change.name().to_owned());
+        [self.fault.name()].into_iter().chain(of_change)
+    }
+
     /// Whether both have the same name, and wait for the same kind of call if any.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let awaited = |scheduled: &Self| {
             scheduled.point.as_ref().map(|point| (point.call, point.matching.clone()))
         };
-        self.fault.name() == other.fault.name() && awaited(self) == awaited(other)
+        self.names().eq(other.names()) && awaited(self) == awaited(other)
     }
 
     /// The earliest time at which the fault can fire.
@@ -56,7 +65,7 @@ impl ScheduledFault {
     /// skipped.
     pub(crate) fn within(fault: Fault, at: Duration, until: Duration) -> Self {
         let end = if fault.is_instantaneous() { End::WithTheWorkload } else { End::Until(until) };
-        Self { start: Start::At(at), point: None, start_by: Some(until), fault, end }
+        Self { start: Start::At(at), point: None, change: None, start_by: Some(until), fault, end }
     }
 }
 

@@ -6,6 +6,7 @@ mod expect;
 mod faults;
 mod script;
 mod trust;
+mod upgrade;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -76,12 +77,15 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
     // Each part is checked against those before it.
     cluster::read(&mut scenario, written.cluster)?;
 
-    let has_faults = !written.fault.is_empty();
+    let has_faults = !written.fault.is_empty() || written.rolling.is_some();
     let gets_faults = has_faults || written.random.is_some() || written.nemesis.is_some();
     let is_replaced = workload::is_replaced(&scenario, written.workload.as_ref());
     let rest = workload::RestOfFile { has_sections, gets_faults, is_replaced };
     scenario.workload = workload::read(&scenario, written.workload, rest)?;
 
+    if let Some(written) = written.rolling {
+        scenario.faults = upgrade::rolling(&mut scenario, written)?;
+    }
     if let Some(written) = written.random {
         scenario.random = Some(random(written, has_faults, &scenario)?);
     }

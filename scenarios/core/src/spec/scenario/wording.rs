@@ -61,8 +61,12 @@ impl Wording<'_> {
     /// What a fault does, at which point, and whether it is for good.
     #[must_use]
     pub fn scheduled(&self, scheduled: &ScheduledFault) -> String {
-        let for_good = if scheduled.is_loss() { " for good" } else { "" };
-        let Some(point) = &scheduled.point else { return self.fault(&scheduled.fault) + for_good };
+        let outcome = match &scheduled.change {
+            Some(change) => format!(" {}", change.purpose()),
+            None if scheduled.is_loss() => " for good".to_owned(),
+            None => String::new(),
+        };
+        let Some(point) = &scheduled.point else { return self.fault(&scheduled.fault) + &outcome };
 
         // If the point watches a single host, that host is the caller.
         let watched = self.only_host(&point.node);
@@ -79,7 +83,7 @@ impl Wording<'_> {
             Start::After(count) => format!(", counting after {count}"),
             Start::StartUp => " during start-up".to_owned(),
         };
-        format!("{}{for_good}, {}{since}", self.fault(&fault), self.point(point, is_own))
+        format!("{}{outcome}, {}{since}", self.fault(&fault), self.point(point, is_own))
     }
 
     /// The same with its times: "at 1s, for 2s: the leader is paused".

@@ -202,6 +202,9 @@ fn fault(text: &mut String, fault: &ScheduledFault) -> fmt::Result {
 
     let value = fault.fault.to_toml();
     writeln!(text, "{} = {value}", fault.fault.kind())?;
+    if let Some(change) = &fault.change {
+        writeln!(text, "parameters = {}", change.to_toml())?;
+    }
     match fault.end {
         End::Until(end) => writeln!(text, "until = \"{}\"", HumanDuration(end)),
         End::For(lasting) => writeln!(text, "for = \"{}\"", HumanDuration(lasting)),

@@ -59,6 +59,9 @@ pub struct Description {
     /// Values that a scenario or `--set` can change.
     #[serde(default)]
     pub parameters: OrderedTable<Parameter>,
+    /// The values that parameters have after an upgrade. `--upgrade` overrides them.
+    #[serde(default)]
+    pub upgrade: OrderedTable<toml::Value>,
     /// Placeholders that stand for all nodes.
     #[serde(default)]
     pub lists: OrderedTable<List>,
@@ -336,12 +339,14 @@ pub struct Container {
     pub volumes: Vec<Template>,
 }
 
-/// A collection of shipped scenarios. Both end with `random`.
+/// A collection of shipped scenarios. Each ends with `random`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Suite {
     /// Scenarios for every system
     Common,
+    /// Scenarios that need --upgrade, or an upgrade in the system file
+    Upgrade,
     /// Scenarios that need the roles, events or disks of the store kv
     Kv,
 }

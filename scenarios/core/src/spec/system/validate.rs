@@ -19,7 +19,7 @@ pub(super) const OF_GROUP: [&str; 2] = ["group", "group_first_ip"];
 
 /// Words that scenario files use as targets and as fields of a fault, besides its kinds.
 const RESERVED: &str = "follower writer replica shard majority minority any node idle all clients \
-    at when after start_by until for point caller";
+    at when after start_by until for point caller parameters";
 
 /// What a system file must know of the faults that every system has.
 pub(crate) struct FaultNames {
@@ -51,6 +51,7 @@ pub(super) fn check(system: &Description, variants: &[String], faults: &FaultNam
     isolation(system)?;
     scenario_defaults(system, faults)?;
     promises(system)?;
+    upgrade(system)?;
     sharding(system)?;
     actions(system, variants)?;
     triggers(system)?;
@@ -283,6 +284,15 @@ fn promises(system: &Description) -> Located<()> {
         let why =
             "serves = \"leader\" needs the role `leader`; add it to [roles], or remove serves";
         return invalid(system.client.span(), why);
+    }
+    Ok(())
+}
+
+fn upgrade(system: &Description) -> Located<()> {
+    for (name, value) in system.upgrade.iter() {
+        let parameter = system.changeable(name.get_ref());
+        let checked = parameter.and_then(|parameter| parameter.check(name.get_ref(), value));
+        checked.map_err(|problem| (name.span(), problem))?;
     }
     Ok(())
 }

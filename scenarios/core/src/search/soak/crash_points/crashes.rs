@@ -155,6 +155,7 @@ impl Crash {
             point: Some(self.step.point(self.side)),
             start_by: Some(duration),
             fault: self.fault(),
+            change: None,
             end: End::WithTheWorkload,
         });
         scenario

@@ -25,6 +25,8 @@ pub enum Capability {
     FullDisks,
     /// Replaces the data of a machine.
     DataDirectories,
+    /// Starts a host again with other parameters.
+    Upgrades,
     /// Selects files by their names.
     FilePatterns,
     /// Knows the roles of the files of a store, and what it is doing.
@@ -50,6 +52,7 @@ impl Capability {
             Self::DiskModel => "all its processes share one disk, whose cache survives them",
             Self::FullDisks => "it cannot limit the size of a disk",
             Self::DataDirectories => "it does not manage the data of its nodes",
+            Self::Upgrades => "it cannot start a node with other parameters",
             Self::FilePatterns => "it selects files by their roles",
             Self::StoreInternals => "only the simulator knows enough of a store for this",
             Self::BuiltInActions => "the action has no command",
@@ -70,6 +73,12 @@ pub struct Need {
 }
 
 impl Need {
+    /// What a backend with these capabilities lacks to change the parameters of a host.
+    pub(crate) fn of_upgrades(capabilities: &[Capability]) -> Option<Self> {
+        let need = Capability::Upgrades.or("use the backend virtual, local or plain");
+        Self::first_unmet(&[need], capabilities)
+    }
+
     /// The first of some needs that a backend with these capabilities does not meet.
     pub(super) fn first_unmet(needs: &[Self], capabilities: &[Capability]) -> Option<Self> {
         needs.iter().copied().find(|need| !capabilities.contains(&need.capability))

@@ -7,6 +7,7 @@ use super::read::{self, Field, WrittenFault};
 use super::row::{Row, Targets, Tolerated};
 use super::table::{DISK_FAULTS, FAULTS, needs_of_values};
 use crate::problem::Located;
+use crate::spec::scenario::change::ROLLBACK;
 use crate::spec::scenario::{DiskFault, Fault, FaultKind, Generator, Scenario, Target};
 use crate::spec::system::{Description, FaultNames, Service};
 
@@ -16,6 +17,7 @@ fn tolerable() -> impl Iterator<Item = (String, Tolerated)> {
     let of_disks = DISK_FAULTS.iter().map(|row| (row.fault.full_name(), row.tolerated));
     kinds
         .chain(of_disks)
+        .chain([(ROLLBACK.to_owned(), Tolerated::IfListed)])
         .filter(|(_, when)| !matches!(when, Tolerated::Never | Tolerated::PerDiskFault))
 }
 

@@ -54,6 +54,8 @@ pub(crate) struct FaultFields {
     /// End: after this time since the start.
     #[serde(rename = "for")]
     pub(crate) lasting: Option<Spanned<HumanDuration>>,
+    /// The parameters with which its hosts start again: "new", "old", or a table of values.
+    pub(crate) parameters: Option<Spanned<toml::Value>>,
 }
 
 impl FaultFields {

@@ -7,7 +7,7 @@ mod times;
 use toml::Spanned;
 
 pub(super) use self::kind::{take_kinds, with_kinds};
-use super::trust;
+use super::{trust, upgrade};
 use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::fault::read::Field;
 use crate::spec::scenario::file::fault::{self as file, FaultFields};
@@ -22,7 +22,7 @@ pub(super) fn all(
     written: Vec<Spanned<FaultFields>>,
     kinds: Vec<Vec<Field<'_>>>,
 ) -> Located<Vec<ScheduledFault>> {
-    let mut faults: Vec<ScheduledFault> = Vec::new();
+    let mut faults = scenario.faults.clone(); // Those of `rolling` come first.
     for (written, kinds) in written.into_iter().zip(kinds) {
         let span = written.span();
         let fault = scheduled_fault(scenario, written, kinds)?;
@@ -55,7 +55,11 @@ fn scheduled_fault(
     let start = times::start(scenario, &written, table_at)?;
     let start_by = times::start_by(&written, &start)?;
     let end = times::end(scenario, &written, &start, &fault)?;
-    let scheduled = ScheduledFault { start, point, start_by, fault, end };
+    let mut scheduled = ScheduledFault { start, point, start_by, fault, change: None, end };
+    if let Some(parameters) = &written.parameters {
+        let change = upgrade::change(scenario, &scheduled, parameters.get_ref());
+        scheduled.change = Some(change.map_err(|problem| (parameters.span(), problem))?);
+    }
 
     if scheduled.start == Start::StartUp {
         check_start_up(&scheduled).map_err(at_fault)?;

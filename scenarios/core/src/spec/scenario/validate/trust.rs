@@ -19,17 +19,8 @@ const ARGUMENT_SIGNS: &str = "._,:+-";
 
 /// Refuses a value of `[cluster]` that is free text.
 pub(super) fn check_parameter(system: &System, name: &str, value: &Value) -> Result<(), Problem> {
-    let Some(text) = value.as_str() else { return Ok(()) };
-
     // A saved scenario repeats the values of `--set`, which override it.
-    let is_overridden = system.settings.contains_key(name);
-    let mut declared = system.variants().iter().filter_map(|variant| variant.parameters.get(name));
-    let allows = |parameter: &Parameter| {
-        // Where the default is free text, such as a program, even `5s` would be a name.
-        let default = parameter.default_value().and_then(Value::as_str);
-        parameter.lists(value) || (is_quantity(text) && default.is_none_or(is_quantity))
-    };
-    if is_overridden || declared.any(allows) {
+    if system.settings.contains_key(name) || is_harmless(system, name, value) {
         return Ok(());
     }
 
@@ -38,6 +29,31 @@ pub(super) fn check_parameter(system: &System, name: &str, value: &Value) -> Res
          with --set {name}=VALUE, or list it in the parameter's `values` in the system file"
     );
     Err(Problem::contradiction(name, why))
+}
+
+/// The same for a value in the `parameters` of a fault, which `--set` does not override.
+pub(super) fn check_change(system: &System, name: &str, value: &Value) -> Result<(), Problem> {
+    if is_harmless(system, name, value) {
+        return Ok(());
+    }
+
+    let why = format!(
+        "is free text, with which a scenario could run commands; if you trust the value, write \
+         parameters = \"new\", and pass it with --upgrade {name}=VALUE"
+    );
+    Err(Problem::contradiction(name, why))
+}
+
+/// Whether the value of a parameter is no free text, or one that the system file lists.
+fn is_harmless(system: &System, name: &str, value: &Value) -> bool {
+    let Some(text) = value.as_str() else { return true };
+
+    let mut declared = system.variants().iter().filter_map(|variant| variant.parameters.get(name));
+    declared.any(|parameter: &Parameter| {
+        // Where the default is free text, such as a program, even `5s` would be a name.
+        let default = parameter.default_value().and_then(Value::as_str);
+        parameter.lists(value) || (is_quantity(text) && default.is_none_or(is_quantity))
+    })
 }
 
 /// Whether a text is a number, a duration or a size.

@@ -62,6 +62,7 @@ fn trigger(scenario: &Scenario, text: &str) -> Result<Trigger, Problem> {
         let kill = ScheduledFault {
             start: Start::When(trigger.clone()),
             point: None,
+            change: None,
             start_by: None,
             fault: Fault::Kill(Target::Role(Name::new(role), trigger.shard).into()),
             end: End::WithTheWorkload,

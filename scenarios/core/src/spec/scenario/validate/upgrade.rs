@@ -1,0 +1,64 @@
+//! Validates `rolling`, and the field `parameters` of a fault.
+
+use toml::{Spanned, Value};
+
+use super::trust;
+use crate::problem::{Located, Problem};
+use crate::spec::scenario::upgrade::rollout::{DOWNTIME, Rolling};
+use crate::spec::scenario::{Change, Fault, Scenario, ScheduledFault, Start, Target, file};
+use crate::units::HumanDuration;
+
+/// Returns the faults of `rolling`, and extends the workload to their end.
+pub(super) fn rolling(
+    scenario: &mut Scenario,
+    written: Spanned<file::Rolling>,
+) -> Located<Vec<ScheduledFault>> {
+    let span = written.span();
+    let file::Rolling { interval, rollback } = written.into_inner();
+    if let Some(interval) = interval.filter(|interval| interval.0 <= DOWNTIME) {
+        let allowed = format!("more than {}", HumanDuration(DOWNTIME));
+        return Err((span, Problem::range("interval", interval, allowed)));
+    }
+    scenario.check_upgrade().map_err(|problem| (span, problem))?;
+
+    let rolling = Rolling::of(scenario, interval.map(|interval| interval.0), rollback);
+    scenario.workload.duration = scenario.workload.duration.max(rolling.end);
+    Ok(rolling.faults)
+}
+
+/// Reads the field `parameters` of a fault.
+pub(super) fn change(
+    scenario: &Scenario,
+    scheduled: &ScheduledFault,
+    written: &Value,
+) -> Result<Change, Problem> {
+    let restarts = match &scheduled.fault {
+        Fault::Restart(hit) | Fault::Stop(hit) | Fault::Kill(hit) | Fault::PowerLoss(hit) => {
+            !hit.0.contains(&Target::Clients)
+        }
+        _ => false,
+    };
+    if !restarts || scheduled.is_loss() || scheduled.start == Start::StartUp {
+        let why = "apply when a node or a service starts again after the start-up; use `restart`, \
+                   or a `stop`, `kill` or `power_loss` that ends";
+        return Err(Problem::contradiction("parameters", why));
+    }
+
+    match written {
+        Value::String(word) if word == "new" => scenario.check_upgrade().map(|()| Change::Upgrade),
+        Value::String(word) if word == "old" => Ok(Change::Rollback),
+        Value::Table(values) if !values.is_empty() => {
+            for (name, value) in values {
+                check_value(scenario, name, value)?;
+            }
+            Ok(Change::Set(values.clone().into_iter().collect()))
+        }
+        _ => Err(Problem::range("parameters", written, "\"new\", \"old\", or { NAME = VALUE }")),
+    }
+}
+
+fn check_value(scenario: &Scenario, name: &str, value: &Value) -> Result<(), Problem> {
+    scenario.variant().changeable(name)?.check(name, value)?;
+    trust::check_change(scenario.system(), name, value)?;
+    scenario.why_fixed(name).map_or(Ok(()), |why| Err(Problem::contradiction(name, why)))
+}
