@@ -440,6 +440,7 @@ impl testbed::cluster::Cluster for SimCluster {
             ResolvedFault::Kill(Endpoint::Clients)
             | ResolvedFault::Pause(Endpoint::Clients)
             | ResolvedFault::Network { .. }
+            | ResolvedFault::Connection(..)
             | ResolvedFault::Stop(_)
             | ResolvedFault::PowerLoss(_)
             | ResolvedFault::Machine(..)
@@ -495,6 +496,7 @@ impl testbed::cluster::Cluster for SimCluster {
             ResolvedFault::Kill(Endpoint::Clients)
             | ResolvedFault::Pause(Endpoint::Clients)
             | ResolvedFault::Network { .. }
+            | ResolvedFault::Connection(..)
             | ResolvedFault::Stop(_)
             | ResolvedFault::PowerLoss(_)
             | ResolvedFault::Machine(..)

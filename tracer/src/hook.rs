@@ -3,6 +3,8 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+use world::network::Exchange;
+
 /// The effect of a call that others can see, or that outlasts the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -22,16 +24,31 @@ pub enum Effect {
     Unlink,
 }
 
+/// A call, as a [`Hook`] is told of it.
+#[derive(Debug)]
+pub struct CallEffect {
+    /// What it does.
+    pub effect: Effect,
+    /// The first 4 KiB of the bytes, or the path of the file within its disk. That of a rename is
+    /// the new path.
+    pub subject: Vec<u8>,
+    /// Its connection, if it sends over TCP.
+    pub exchange: Option<Exchange>,
+}
+
+impl CallEffect {
+    pub(crate) fn new(effect: Effect, subject: Vec<u8>) -> Self {
+        Self { effect, subject, exchange: None }
+    }
+}
+
 /// Follows the calls of a program.
-///
-/// The `subject` of an effect is the first 4 KiB of the bytes, or the path of the file within its
-/// disk. That of a rename is the new path.
 pub trait Hook: Debug + Send + Sync {
     /// A call is about to be made, at this time of the run.
-    fn before(&self, effect: Effect, subject: &[u8], now: Duration);
+    fn before(&self, call: &CallEffect, now: Duration);
 
     /// A call has had its effect, and its thread has not run since.
-    fn after(&self, effect: Effect, subject: &[u8], now: Duration);
+    fn after(&self, call: &CallEffect, now: Duration);
 
     /// While this holds, no thread of the program runs. When it ends, take a step of the tracer.
     fn is_halted(&self) -> bool;

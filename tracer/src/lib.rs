@@ -95,7 +95,7 @@ pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Out
 pub use self::dump::{Dump, DumpedThread, Language, Module};
 pub use self::error::{Error, LoopKind};
 pub use self::footprint::{Access, Footprint};
-pub use self::hook::{Effect, Hook};
+pub use self::hook::{CallEffect, Effect, Hook};
 pub use self::launch::{
     Isolation, MOUNT_POINT, PRIVATE_DIRECTORIES, dedicate_thread, seen_directory,
 };

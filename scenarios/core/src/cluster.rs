@@ -19,7 +19,7 @@ use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-pub use self::fault::{ResolvedFault, Unsupported};
+pub use self::fault::{Connection, ResolvedFault, Unsupported};
 pub use crate::spec::scenario::Endpoint;
 use crate::spec::scenario::{DiskFault, Parameters, Point, Target};
 use crate::workload::Client;
@@ -107,18 +107,39 @@ pub trait Cluster: Send + Sync {
     /// Repairs a disk, also after [`break_disk`](Self::break_disk) was cancelled.
     async fn repair_disk(&self, host: Endpoint, fault: DiskFault);
 
-    /// Waits until one of these hosts reaches a point, and returns it. All hosts are then paused
-    /// for a millisecond, in which the caller injects its fault.
-    async fn reach(
-        &self,
-        _point: &Point,
-        _hosts: BTreeSet<Endpoint>,
-    ) -> Result<Endpoint, Unsupported> {
+    /// Waits until a host reaches a point. All hosts are then paused for a millisecond, in which
+    /// the caller injects its fault.
+    async fn reach(&self, _point: ResolvedPoint) -> Result<Reached, Unsupported> {
         Err(Unsupported)
+    }
+
+    /// The open TCP connections of a machine with others.
+    fn connections(&self, _host: Endpoint) -> Vec<Connection> {
+        Vec::new()
     }
 
     /// Hosts that stopped by themselves, with the reasons.
     async fn exited(&self) -> BTreeMap<Endpoint, String>;
+}
+
+/// A point, with the hosts that its targets stand for.
+#[derive(Clone, Debug)]
+pub struct ResolvedPoint {
+    /// The point.
+    pub point: Point,
+    /// The hosts whose calls count.
+    pub callers: BTreeSet<Endpoint>,
+    /// If set, only messages count that go to one of these over TCP.
+    pub receivers: Option<BTreeSet<Endpoint>>,
+}
+
+/// The call at which a point was reached.
+#[derive(Clone, Copy, Debug)]
+pub struct Reached {
+    /// The host that makes it.
+    pub caller: Endpoint,
+    /// The connection of its message, if the point has receivers.
+    pub connection: Option<Connection>,
 }
 
 /// The roles in a cluster at one moment. Nodes are named by their ids.

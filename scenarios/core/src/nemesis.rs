@@ -34,6 +34,7 @@ pub mod start_up;
 mod targets;
 mod upgrade;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,15 +51,21 @@ use self::resolve::{Plan, resolve};
 use self::targets::ResolvedTargets;
 use self::upgrade::Changes;
 use crate::cluster::record::RunRecorder;
-use crate::cluster::{Cluster, Endpoint, ResolvedFault};
+use crate::cluster::{Cluster, Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint};
 use crate::fault_event::Phase;
-use crate::spec::scenario::{Action, End, Omitted, Point, Scenario, ScheduledFault, Start, Target};
+use crate::spec::scenario::{
+    Action, End, Fault, Omitted, Point, Scenario, ScheduledFault, Start, Target,
+};
 use crate::units::nanoseconds;
 
 /// Poll interval for events that a fault waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Poll interval for the roles of a system file. An election takes only a few round trips.
+/// Poll interval for the roles of a system file, and for connections. An election or a request
+/// takes only a few round trips.
 const ROLE_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+const NO_CONNECTION: &str = "no connection was found open; to hit a short one, use the target \
+                             `connection` with a `point`";
 
 /// The nemesis of one run.
 pub struct Nemesis {
@@ -109,8 +116,8 @@ pub enum FaultResult {
 
 /// The targets of a fault, and the nodes that its point watches.
 fn wanted(scheduled: &ScheduledFault) -> Vec<Target> {
-    let watched = scheduled.point.iter().map(|point| point.node.clone());
-    scheduled.fault.targets().into_iter().chain(watched).flat_map(|group| group.0).collect()
+    let watched = scheduled.point.iter().flat_map(Point::targets);
+    scheduled.fault.targets().into_iter().flat_map(|group| group.0).chain(watched).collect()
 }
 
 impl Nemesis {
@@ -165,8 +172,12 @@ impl Nemesis {
 
             if let Some(point) = &scheduled.point {
                 miss = FaultResult::Never;
-                let caller = self.wait_for_point(point, &targets).await;
+                let caller = self.wait_for_point(targets.point(point, &scheduled.fault)).await;
                 targets.set_caller(caller, &scheduled.fault);
+            }
+            if let Fault::Connections(Some(hosts), _) = &scheduled.fault {
+                miss = FaultResult::NoEffect(NO_CONNECTION.to_owned());
+                targets.connections = self.connections(index, &targets.endpoints(hosts)).await;
             }
             targets
         };
@@ -200,6 +211,12 @@ impl Nemesis {
             Plan::Hold(faults) => {
                 self.hold(index, &faults, scheduled.end).await;
                 if faults.is_empty() { FaultResult::Skipped } else { FaultResult::Fired }
+            }
+            Plan::Inject(faults) => {
+                for fault in &faults {
+                    self.apply(fault).await;
+                }
+                return FaultResult::Fired;
             }
             Plan::Perform(actions) => {
                 let result = self.actions.perform(&self, index, actions).await;
@@ -288,12 +305,26 @@ impl Nemesis {
         }
     }
 
-    /// Returns the host that has reached a point.
-    async fn wait_for_point(&self, point: &Point, targets: &ResolvedTargets) -> Endpoint {
-        match self.cluster.reach(point, targets.endpoints(&point.node)).await {
-            Ok(host) => host,
+    /// The open connections of some machines. Waits while there is none.
+    async fn connections(&self, index: usize, hosts: &BTreeSet<Endpoint>) -> Vec<Connection> {
+        let due = self.record.now();
+        loop {
+            let open: Vec<_> =
+                hosts.iter().flat_map(|host| self.cluster.connections(*host)).collect();
+            if !open.is_empty() {
+                self.note_if_late(index, due, "no connection was open");
+                return open;
+            }
+            sleep(ROLE_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn wait_for_point(&self, point: ResolvedPoint) -> Reached {
+        let call = point.point.call;
+        match self.cluster.reach(point).await {
+            Ok(reached) => reached,
             Err(error) => {
-                self.findings.refuse(format!("a fault at a `{}` call: {error}", point.call));
+                self.findings.refuse(format!("a fault at a `{call}` call: {error}"));
                 std::future::pending().await // The start timeout of the fault ends the wait.
             }
         }

@@ -31,10 +31,12 @@ use async_trait::async_trait;
 use checker::NodeEvent;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
-use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Roles, Unsupported};
+use testbed::cluster::{
+    Cluster, Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, Unsupported,
+};
 use testbed::problem::listed;
 use testbed::run::result::Failure;
-use testbed::spec::scenario::{DiskFault, Fault, Parameters, Point, Target};
+use testbed::spec::scenario::{DiskFault, Fault, Parameters, Target};
 use testbed::spec::system::Serves;
 use testbed::workload::Client;
 use tokio::time::sleep;
@@ -372,13 +374,13 @@ impl Cluster for ServerCluster {
         self.fault_log.note(what, began, self.now(), None);
     }
 
-    async fn reach(
-        &self,
-        point: &Point,
-        hosts: BTreeSet<Endpoint>,
-    ) -> Result<Endpoint, Unsupported> {
-        let reached = self.hosts.hardware().ok_or(Unsupported)?.reach(point, hosts);
+    async fn reach(&self, point: ResolvedPoint) -> Result<Reached, Unsupported> {
+        let reached = self.hosts.hardware().ok_or(Unsupported)?.reach(point);
         Ok(reached.await.expect("the hosts keep a watch while it is awaited"))
+    }
+
+    fn connections(&self, host: Endpoint) -> Vec<Connection> {
+        self.hosts.hardware().map(|hardware| hardware.connections(host)).unwrap_or_default()
     }
 
     async fn exited(&self) -> BTreeMap<Endpoint, String> {

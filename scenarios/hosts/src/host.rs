@@ -52,8 +52,8 @@ use std::net::SocketAddrV4;
 use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
-use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
-use testbed::spec::scenario::{LinkConditions, Point};
+use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Unsupported};
+use testbed::spec::scenario::LinkConditions;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
@@ -174,7 +174,10 @@ pub(crate) trait Hardware: Sync {
     fn end_start_up(&self, host: Endpoint);
 
     /// Watches for a point. The receiver gets the host that reaches it.
-    fn reach(&self, point: &Point, hosts: BTreeSet<Endpoint>) -> oneshot::Receiver<Endpoint>;
+    fn reach(&self, point: ResolvedPoint) -> oneshot::Receiver<Reached>;
+
+    /// The open TCP connections of a machine with others.
+    fn connections(&self, host: Endpoint) -> Vec<Connection>;
 }
 
 /// State of a host.

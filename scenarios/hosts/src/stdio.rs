@@ -132,6 +132,7 @@ impl Backend for Stdio {
                 Capability::ClientProcesses,
             ]
         };
+        capabilities.retain(|capability| *capability != Capability::Connections);
         capabilities.push(Capability::BuiltInActions);
         capabilities
     }

@@ -149,6 +149,7 @@ impl Backend for Virtual {
             Capability::LinkConditions,
             Capability::ReorderDelay,
             Capability::ClientProcesses,
+            Capability::Connections,
             Capability::Clocks,
             Capability::SystemCalls,
             Capability::DiskModel,

@@ -372,6 +372,7 @@ mod tests {
         let store = store();
         let actions = store.system.base().actions.names().map(Name::new).map(FaultKind::Action);
         assert!(kinds.insert(FaultKind::SlowThreads), "simulated nodes have no threads");
+        assert!(kinds.insert(FaultKind::Reset) && kinds.insert(FaultKind::Hold), "nor TCP");
         assert_eq!(kinds, FaultKind::COMMON.into_iter().chain(actions).collect());
         for word in [
             "when = ",

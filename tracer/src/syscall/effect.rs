@@ -11,11 +11,11 @@ use super::socket::Header;
 use crate::abi::{Fd, IoVec, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::files::seen_path;
-use crate::hook::{Effect, Hook};
+use crate::hook::{CallEffect, Effect, Hook};
 use crate::sys;
 use crate::tracee::descriptor::Description;
 use crate::tracee::stdio::Output;
-use crate::tracee::thread::{Announcement, CallEffect, Wait};
+use crate::tracee::thread::{Announcement, Wait};
 
 /// Maximum length of a subject in bytes.
 const SUBJECT_MAX: usize = 4096;
@@ -41,8 +41,8 @@ pub(super) fn before(call: &mut Call, hook: &dyn Hook) -> bool {
 
     call.attempt.announcement = Announcement::Done;
     call.attempt.announced = classify(call);
-    if let Some(CallEffect { effect, subject }) = &call.attempt.announced {
-        hook.before(*effect, subject, call.cluster.now);
+    if let Some(announced) = &call.attempt.announced {
+        hook.before(announced, call.cluster.now);
     }
     !hook.is_halted()
 }
@@ -54,7 +54,7 @@ pub(super) fn after(call: &mut Call, hook: &dyn Hook, handled: Handled) -> Handl
     }
 
     match &call.attempt.announced {
-        Some(CallEffect { effect, subject }) => hook.after(*effect, subject, call.cluster.now),
+        Some(announced) => hook.after(announced, call.cluster.now),
         None if matches!(name(call), Some(Sysno::read | Sysno::recvfrom)) => {}
         None => return handled,
     }
@@ -108,7 +108,7 @@ fn classify(call: &mut Call) -> Option<CallEffect> {
         openat => of_open(call, fd, second, third as i32),
 
         fsync | fdatasync => of_file(call, Effect::Sync, fd),
-        sync | syncfs | msync => Some(CallEffect { effect: Effect::Sync, subject: Vec::new() }),
+        sync | syncfs | msync => Some(CallEffect::new(Effect::Sync, Vec::new())),
 
         rename => of_name(call, Effect::Rename, libc::AT_FDCWD, second),
         renameat | renameat2 => of_name(call, Effect::Rename, third as Fd, fourth),
@@ -120,8 +120,10 @@ fn classify(call: &mut Call) -> Option<CallEffect> {
 
 /// The effect of a call that writes to any kind of descriptor.
 fn of_output(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Option<CallEffect> {
-    if let Some(Description::Socket(_)) = call.description(fd) {
-        return Some(of_bytes(call, Effect::Send, buffers));
+    if let Some(Description::Socket(socket)) = call.description(fd) {
+        let socket = *socket;
+        let exchange = call.cluster.network.as_ref().and_then(|network| network.exchange(socket));
+        return Some(CallEffect { exchange, ..of_bytes(call, Effect::Send, buffers) });
     }
 
     let file = call.examine(fd).ok()?;
@@ -160,7 +162,7 @@ fn of_name(call: &mut Call, effect: Effect, directory: Fd, path: u64) -> Option<
 /// An effect on a path. Only those on a disk count.
 fn of_path(call: &Call, effect: Effect, path: &Path) -> Option<CallEffect> {
     let place = call.cluster.files.place(path)?;
-    Some(CallEffect { effect, subject: place.path.into_os_string().into_vec() })
+    Some(CallEffect::new(effect, place.path.into_os_string().into_vec()))
 }
 
 /// An effect whose subject is the start of some buffers.
@@ -171,5 +173,5 @@ fn of_bytes(call: &Call, effect: Effect, buffers: &[IoVec]) -> CallEffect {
         bytes.resize(start + buffer.length.min(SUBJECT_MAX - start), 0);
         sys::read_bytes(call.pid, buffer.base, &mut bytes[start..]);
     }
-    CallEffect { effect, subject: bytes }
+    CallEffect::new(effect, bytes)
 }

@@ -15,10 +15,11 @@ use rustix::event::PollFlags;
 pub(crate) use self::ring::{IoEvent, Ring};
 use super::Tracee;
 use super::descriptor::Watch;
-use super::thread::{CallEffect, Event, Number, WakeReason};
+use super::thread::{Event, Number, WakeReason};
 use crate::abi::MILLISECOND;
 use crate::cluster::Cluster;
 use crate::disk::SyncResult;
+use crate::hook::CallEffect;
 use crate::sys;
 
 /// Poll interval of a sync that is late, because its disk has stalled or the clock drifts.
@@ -152,7 +153,7 @@ impl Tracee {
 
     fn complete(&mut self, request: &Request, result: Result<i64, Errno>, cluster: &Cluster) {
         if let (Some(hook), Some(announced), Ok(_)) = (&self.hook, &request.announced, result) {
-            hook.after(announced.effect, &announced.subject, cluster.now);
+            hook.after(announced, cluster.now);
         }
 
         // A program that has unmapped its ring gets no events.

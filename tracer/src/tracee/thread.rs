@@ -13,7 +13,7 @@ use crate::abi::{Ptr, SignalSet};
 use crate::clock::Clock;
 use crate::disk::PendingSync;
 use crate::error::{Error, LoopKind};
-use crate::hook::Effect;
+use crate::hook::CallEffect;
 use crate::symbol::Location;
 use crate::sys::{self, Registers};
 
@@ -63,12 +63,6 @@ pub(crate) struct Attempt {
     pub(crate) announcement: Announcement,
     /// What the hook of the program has heard of it, if anything.
     pub(crate) announced: Option<CallEffect>,
-}
-
-/// The effect of a call, as a [`Hook`](crate::Hook) is told of it.
-pub(crate) struct CallEffect {
-    pub(crate) effect: Effect,
-    pub(crate) subject: Vec<u8>,
 }
 
 /// Whether the hook of the program has heard of a call.

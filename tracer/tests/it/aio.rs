@@ -5,7 +5,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use splitbrain_tracer::{Command, DiskConfig, DiskFailure, Effect, Hook, probe, seen_directory};
+use splitbrain_tracer::{
+    CallEffect, Command, DiskConfig, DiskFailure, Hook, probe, seen_directory,
+};
 
 use crate::files::Site;
 use crate::harness::{Execution, compile, native, start, traced};
@@ -97,11 +99,11 @@ fn torn_write_does_not_complete() {
 struct EveryPoint(Mutex<Option<String>>);
 
 impl Hook for EveryPoint {
-    fn before(&self, effect: Effect, subject: &[u8], _now: Duration) {
+    fn before(&self, CallEffect { effect, subject, .. }: &CallEffect, _now: Duration) {
         *self.0.lock() = Some(format!("before {effect:?} {}", subject.escape_ascii()));
     }
 
-    fn after(&self, effect: Effect, subject: &[u8], _now: Duration) {
+    fn after(&self, CallEffect { effect, subject, .. }: &CallEffect, _now: Duration) {
         *self.0.lock() = Some(format!("after {effect:?} {}", subject.escape_ascii()));
     }
 

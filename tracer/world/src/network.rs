@@ -12,6 +12,7 @@
 //! | `connection.rs`, `mailbox.rs` | one end of a TCP connection; the queue of a UDP socket |
 //! | `host.rs`, `route.rs`, `packet.rs` | addresses and ports; when a packet arrives |
 //! | `journal.rs` | what was sent, and what became of it |
+//! | `middlebox.rs` | resets and holds of single connections |
 //! | `table.rs` | the list of a host's sockets |
 //! | `storm.rs` | the limit on the rate of messages |
 
@@ -20,6 +21,7 @@ mod delivery;
 mod host;
 pub mod journal;
 mod mailbox;
+mod middlebox;
 mod options;
 mod packet;
 mod route;
@@ -42,6 +44,8 @@ use self::host::Host;
 pub use self::host::{NETMASK, broadcast_address};
 use self::journal::{EntryId, Journal, Obstacle, Path};
 pub use self::mailbox::Received;
+pub use self::middlebox::Exchange;
+use self::middlebox::Hold;
 pub use self::options::Options;
 pub use self::packet::{Body, MSS, Packet, Segment};
 use self::route::Route;
@@ -83,6 +87,7 @@ pub struct Network {
     is_reacting: bool,
     storms: StormDetector,
     flows: Flows<Ipv4Addr>,
+    holds: Vec<Hold>,
     journal: Journal,
     captured: Option<Vec<(Duration, Packet)>>,
 }
@@ -119,7 +124,7 @@ impl Network {
             self.now = self.now.max(time);
             self.version += 1;
             match event {
-                Event::Arrival(packet, entry) => self.deliver(packet, entry),
+                Event::Arrival(packet, entry) => self.arrive(packet, entry),
                 Event::Timer(id) => {
                     self.socket_mut(id).timer = None;
                     self.drive(id, Connection::on_timer);

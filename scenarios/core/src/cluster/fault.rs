@@ -3,11 +3,25 @@
 //! A backend gets only those that its capabilities allow, and answers [`Unsupported`] to others.
 
 use std::fmt;
+use std::net::SocketAddr;
 
 use super::Endpoint;
-use crate::spec::scenario::{Action, Fault, LinkConditions, MachineFault};
+use crate::spec::scenario::{Action, ConnectionFault, Fault, LinkConditions, MachineFault};
 
-/// A fault of one host or one link.
+/// A TCP connection, as one of its ends sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Connection {
+    /// The machine of this end.
+    pub host: Endpoint,
+    /// The machine of the other end.
+    pub peer: Endpoint,
+    /// The address of this end.
+    pub local: SocketAddr,
+    /// The address of the other end.
+    pub remote: SocketAddr,
+}
+
+/// A fault of one host, one link or one connection.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ResolvedFault {
     /// No message passes in this direction. Every partition consists of such cuts.
@@ -26,6 +40,8 @@ pub enum ResolvedFault {
         /// The conditions.
         conditions: LinkConditions,
     },
+    /// A connection is reset or held up. A reset needs no healing.
+    Connection(Connection, ConnectionFault),
     /// The process is killed. Healing starts a process that is down for any reason.
     Kill(Endpoint),
     /// The process is paused.
@@ -58,6 +74,10 @@ impl ResolvedFault {
     /// Whether both faults have the same type and the same targets, whatever their values.
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {
+        if let Self::Connection(..) = self {
+            return self == other;
+        }
+
         let this = self.in_scenario();
         let other = other.in_scenario();
         this.kind() == other.kind() && this.targets() == other.targets()
@@ -70,6 +90,7 @@ impl ResolvedFault {
             Self::Network { from, to, conditions } => {
                 Fault::Network { conditions, from: Some(from), to: Some(to) }
             }
+            Self::Connection(_, fault) => Fault::Connections(None, fault),
             Self::Kill(process) => Fault::Kill(process),
             Self::Pause(process) => Fault::Pause(process),
             Self::Stop(node) => Fault::Stop(node),
@@ -82,6 +103,13 @@ impl ResolvedFault {
 
 impl fmt::Display for ResolvedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Self::Connection(Connection { host, peer, local, remote }, fault) = self {
+            let done = fault.participle();
+            return write!(
+                f,
+                "the connection of {host} ({local}) with {peer} ({remote}) is {done}"
+            );
+        }
         self.in_scenario().fmt(f)
     }
 }

@@ -23,6 +23,8 @@ pub struct Transfer {
     pub message: Message,
     /// The process that has sent it, if its node has several.
     pub process: Option<Name>,
+    /// Whether it is data from the side that has opened its TCP connection.
+    pub is_request: bool,
     /// Its first bytes.
     pub head: Vec<u8>,
     /// The number of all its bytes.

@@ -9,7 +9,7 @@ use checker::limits::LINK_GRACE_NS;
 
 use super::Nemesis;
 use super::active::ActiveFaults;
-use crate::cluster::{Endpoint, ResolvedFault};
+use crate::cluster::{Connection, Endpoint, ResolvedFault};
 use crate::name::Name;
 use crate::spec::scenario::{Action, DiskFault, MachineFault, Scenario};
 
@@ -97,6 +97,9 @@ impl Health {
             }
             ResolvedFault::Cut { from, to } => {
                 self.cut.insert((from, to));
+            }
+            ResolvedFault::Connection(Connection { host, peer, .. }, _) => {
+                self.slow_links.extend([(host, peer), (peer, host)]);
             }
             ResolvedFault::Action(Action { ref rule, target, .. }) => {
                 if let Some(service) = &rule.isolates

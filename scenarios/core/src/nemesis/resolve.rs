@@ -14,6 +14,8 @@ type Link = (Endpoint, Endpoint);
 pub(super) enum Plan {
     /// Injects these faults, and heals them at the end.
     Hold(Vec<ResolvedFault>),
+    /// Injects these faults, which need no healing.
+    Inject(Vec<ResolvedFault>),
     /// Kills these processes, and starts them again.
     Restart(Vec<Endpoint>),
     /// Breaks the disks of these hosts.
@@ -26,7 +28,7 @@ impl Plan {
     /// Whether it affects nothing.
     pub(super) fn is_empty(&self) -> bool {
         match self {
-            Self::Hold(faults) => faults.is_empty(),
+            Self::Hold(faults) | Self::Inject(faults) => faults.is_empty(),
             Self::Restart(processes) => processes.is_empty(),
             Self::BreakDisks(_, hosts) => hosts.is_empty(),
             Self::Perform(actions) => actions.is_empty(),
@@ -53,6 +55,14 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
         Fault::Ring(group) => cuts(ring(&endpoints(group), targets)),
         Fault::Network { conditions, from, to } => {
             network(*conditions, from.as_ref(), to.as_ref(), targets)
+        }
+        Fault::Connections(_, change) => {
+            let hit = |&connection| ResolvedFault::Connection(connection, *change);
+            let faults = targets.connections.iter().map(hit).collect();
+            if fault.is_instantaneous() {
+                return Plan::Inject(faults);
+            }
+            faults
         }
 
         Fault::Kill(group) => hosts(group).map(ResolvedFault::Kill).collect(),

@@ -42,7 +42,7 @@ async fn crash(
     let wanted = wanted(scheduled);
     let mut targets = ResolvedTargets::find(&wanted, scenario, &Roles::default(), seed, index)?;
 
-    let caller = cluster.reach(point, targets.endpoints(&point.node)).await.ok()?;
+    let caller = cluster.reach(targets.point(point, &scheduled.fault)).await.ok()?;
     targets.set_caller(caller, &scheduled.fault);
     let Plan::Hold(faults) = resolve(&scheduled.fault, &targets) else { return None };
 

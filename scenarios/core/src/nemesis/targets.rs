@@ -6,9 +6,9 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use crate::cluster::{Endpoint, Roles, Shard};
+use crate::cluster::{Connection, Endpoint, Reached, ResolvedPoint, Roles, Shard};
 use crate::seed::stream;
-use crate::spec::scenario::{Fault, Group, Scenario, Target, Wording};
+use crate::spec::scenario::{Fault, Group, Point, Scenario, Target, Wording};
 
 /// Endpoints that the targets of one fault stand for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +22,10 @@ pub(super) struct ResolvedTargets {
     pub(super) nodes: Vec<Endpoint>,
     /// All services.
     pub(super) services: Vec<Endpoint>,
+    /// The connections that a fault of connections hits.
+    pub(super) connections: Vec<Connection>,
+    /// The receiver of the message at the point.
+    receiver: Option<Endpoint>,
 }
 
 impl ResolvedTargets {
@@ -110,11 +114,30 @@ impl ResolvedTargets {
         })
     }
 
+    /// Resolves the point of a fault.
+    pub(super) fn point(&self, point: &Point, fault: &Fault) -> ResolvedPoint {
+        let receivers = match &point.to {
+            Some(to) => Some(self.endpoints(to)),
+            None if point.needs_connection() || fault.hits_one_connection() => {
+                let hosts = self.nodes.iter().chain(&self.services).copied();
+                Some(hosts.chain([Endpoint::Clients]).collect())
+            }
+            None => None,
+        };
+        ResolvedPoint { point: point.clone(), callers: self.endpoints(&point.node), receivers }
+    }
+
     /// Notes which host has reached the point of a fault, and sets aside the hosts that were only
     /// watched.
-    pub(super) fn set_caller(&mut self, host: Endpoint, fault: &Fault) {
-        self.endpoints.insert(Target::Caller, [host].into());
-        let groups = fault.targets();
+    pub(super) fn set_caller(&mut self, reached: Reached, fault: &Fault) {
+        self.endpoints.insert(Target::Caller, [reached.caller].into());
+        self.receiver = reached.connection.map(|connection| connection.peer);
+
+        let mut groups = fault.targets();
+        if fault.hits_one_connection() {
+            self.connections.extend(reached.connection);
+            groups.push(Target::Caller.into());
+        }
         (self.endpoints, self.watched) = std::mem::take(&mut self.endpoints)
             .into_iter()
             .partition(|(target, _)| groups.iter().any(|group| group.0.contains(target)));
@@ -122,7 +145,11 @@ impl ResolvedTargets {
 
     /// The words for the fault, with the names of its hosts.
     pub(super) fn wording<'a>(&self, scenario: &'a Scenario) -> Wording<'a> {
-        scenario.wording().with(self.endpoints.clone()).with(self.watched.clone())
+        scenario
+            .wording()
+            .with(self.endpoints.clone())
+            .with(self.watched.clone())
+            .with_receiver(self.receiver)
     }
 
     /// Endpoints of a group.

@@ -5,7 +5,7 @@ use super::backend::Backend;
 use crate::error::Error;
 use crate::name::Name;
 use crate::problem::{Problem, listed};
-use crate::spec::scenario::{Capability, Change, Fault, FaultKind, Need, Random, Scenario};
+use crate::spec::scenario::{Capability, Change, Fault, FaultKind, Need, Point, Random, Scenario};
 use crate::units::ByteSize;
 
 /// Default memory limit of one run.
@@ -103,6 +103,16 @@ fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error>
                       with `at` or `when` alone";
         return Err(refused_cluster(backend, scenario, reason.to_owned()));
     }
+
+    let mut points = scenario.faults.iter().flat_map(|scheduled| &scheduled.point);
+    let aims_at_steps = scenario.random.as_ref().is_some_and(|limits| limits.at_steps.is_some());
+    if (aims_at_steps || points.any(Point::needs_connection))
+        && !capabilities.contains(&Capability::Connections)
+    {
+        let reason = "its faults wait for messages on TCP connections (`to`, `reply_to` or \
+                      `at_steps`); use servers on the backend virtual";
+        return Err(refused_cluster(backend, scenario, reason.to_owned()));
+    }
     Ok(())
 }
 
@@ -148,6 +158,10 @@ fn fit_random(
     mut limits: Random,
 ) -> Result<Random, Error> {
     limits.survey = Default::default(); // Each backend and each variant has its own.
+    if let Some(reason) = limits.at_steps.and_then(|fault| fault.why_impossible(scenario, &limits))
+    {
+        return Err(refused_cluster(backend, scenario, reason));
+    }
 
     let capabilities = backend.capabilities();
     limits.without_upgrades = Need::of_upgrades(&capabilities).is_some();

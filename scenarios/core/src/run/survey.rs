@@ -9,6 +9,8 @@
 //! programs. The logs of stdio nodes are ignored, so that a debug print changes nothing. Those of
 //! servers are needed, since nothing else tells the steps of a binary protocol apart.
 
+mod steps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -41,6 +43,9 @@ const DEADLINE: Duration = Duration::from_millis(500);
 /// A time at which the system has started, and no fault has come.
 const STEADY: Range<Duration> = Duration::from_millis(1_500)..CALM;
 
+/// The time in which an application shows its steps. Before it, pools open their connections.
+const STEPS: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(6);
+
 /// Number of nodes that fail in turn, if it is unknown which one leads.
 const VICTIMS_MAX: usize = 3;
 
@@ -70,7 +75,16 @@ pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a S
 
         let of_services =
             scenario.drawn_services().map(|service| (service, observe(&first, &result, service)));
-        Survey { of_services: of_services.collect(), ..observe(&first, &result, Target::All) }
+        let steps = if scenario.is_application() {
+            steps::find(scenario, &result.wire, &STEPS)
+        } else {
+            Vec::new()
+        };
+        Survey {
+            steps,
+            of_services: of_services.collect(),
+            ..observe(&first, &result, Target::All)
+        }
     }))
 }
 
@@ -80,6 +94,8 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
         Vec::new()
     } else if scenario.variant().always_shows_leader() {
         vec![Target::Writer(0)]
+    } else if scenario.is_application() {
+        Vec::new() // Its nodes have no failovers to watch.
     } else {
         scenario.nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect()
     };
@@ -87,6 +103,11 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
     let mut first = Scenario { id: "survey".to_owned(), random: None, ..scenario.clone() };
     // A node that is alone gets time for its rare steps, such as a snapshot.
     let mut at = if victims.is_empty() { 10 * CALM } else { CALM };
+    if scenario.is_application() {
+        at = STEPS.end;
+        // Some steps, such as filling a cache, need a key that has been written.
+        first.workload.keys = first.workload.keys.min(3);
+    }
 
     // Only faults that `random` may draw are allowed, so each step has alternatives.
     let mut add = |target, choices: &[Fault], lasts| {
@@ -167,6 +188,7 @@ fn observe(scenario: &Scenario, result: &RunResult, target: Target) -> Survey {
         acknowledgements: acknowledgements(&calls, &writes),
         knows_leaders: scenario.variant().always_shows_leader()
             || result.events.iter().any(|event| event.kind.has_name("leader")),
+        steps: Vec::new(),
         of_services: BTreeMap::new(),
     }
 }

@@ -44,10 +44,11 @@ pub use self::endpoint::Endpoint;
 pub use self::error::ScenarioError;
 pub use self::expect::{Expectation, Expectations, SEEDS_TO_SHOW_VIOLATION};
 pub use self::fault::capability::{Capability, Need};
+pub use self::fault::connection::ConnectionFault;
 pub use self::fault::disk::{
     BitFlipTarget, DiskFault, FilePattern, InvalidFilePattern, UnknownDiskFault,
 };
-pub(crate) use self::fault::lookup::fault_names;
+pub(crate) use self::fault::lookup::{DEFAULT_FAULTS, fault_names};
 pub use self::fault::machine::{Holds, MachineFault};
 pub use self::fault::table::FaultKind;
 pub use self::fault::{Action, Fault, LinkConditions};
@@ -56,7 +57,9 @@ pub use self::installed::{NotInstalled, search_path};
 pub use self::periodic::{Periodic, PeriodicFault};
 pub use self::point::{Call, CallKind, Point, Side};
 pub use self::profile::{Cost, Profile, Transport};
-pub use self::random::{Dimension, GeneratedFaults, Generator, Random, Rhythm, Survey};
+pub use self::random::{
+    Dimension, GeneratedFaults, Generator, Random, Rhythm, Step, StepFault, Survey,
+};
 pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, GroupTarget, ShortTarget, Target};
@@ -209,7 +212,7 @@ impl Scenario {
     pub fn untolerated(&self) -> Option<String> {
         // A lost node need not recover. Whether the others can do without it is up to `can_lose`.
         let mut healed = self.faults.iter().filter(|scheduled| !scheduled.is_loss());
-        healed.find_map(|ScheduledFault { fault, change, .. }| {
+        healed.find_map(|ScheduledFault { fault, change, point, .. }| {
             let name = match change {
                 Some(rollback @ Change::Rollback) => rollback.name().to_owned(),
                 // To give an upgrade is to claim that a host can be stopped for it.
@@ -220,7 +223,13 @@ impl Scenario {
             // A link between a node and a service counts as the service's.
             let mut targets: Vec<_> =
                 fault.targets().into_iter().flat_map(|group| group.0).collect();
-            if matches!(fault.kind(), FaultKind::Partition | FaultKind::Network) {
+            if let Some(point) = point.as_ref().filter(|_| fault.hits_one_connection()) {
+                targets.extend(point.targets());
+            }
+            if matches!(
+                fault.kind(),
+                FaultKind::Partition | FaultKind::Network | FaultKind::Reset | FaultKind::Hold
+            ) {
                 targets.retain(|target| matches!(target, Target::Service(_)));
             }
             if targets.is_empty() {

@@ -68,6 +68,7 @@ impl ServerCluster {
                 }
                 Ok(change_hardware()?)
             }
+            ResolvedFault::Connection(..) => Ok(change_hardware()?),
             ResolvedFault::Action(_) => return Err(Unsupported),
         };
 

@@ -5,6 +5,7 @@
 //! point, all hosts are halted until the nemesis has had its turn.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,11 +13,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use testbed::cluster::Endpoint;
 use testbed::cluster::calls::{Calls, SeenCall};
-use testbed::spec::scenario::{Holds, Point, Side};
+use testbed::cluster::{Connection, Endpoint, Reached, ResolvedPoint};
+use testbed::spec::scenario::{Holds, Side};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
+use world::network::Exchange;
+use world::network::journal::Path;
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod hook;
@@ -29,6 +32,7 @@ const INJECTION_TIME: Duration = Duration::from_millis(1);
 pub(crate) struct Points {
     /// Number of points that have been reached, and whose faults are not injected yet.
     halts: AtomicUsize,
+    machines: BTreeMap<Ipv4Addr, Endpoint>,
     state: Mutex<State>,
 }
 
@@ -47,12 +51,11 @@ struct State {
 /// A point that a fault waits for.
 #[derive(Debug)]
 struct Watch {
-    point: Point,
-    hosts: BTreeSet<Endpoint>,
+    point: ResolvedPoint,
     /// Number of the calls that have counted so far.
     count: u32,
     /// Gets the host that reaches it.
-    caller: oneshot::Sender<Endpoint>,
+    caller: oneshot::Sender<Reached>,
     /// Ends the halt.
     release: oneshot::Sender<()>,
 }
@@ -66,8 +69,19 @@ struct SlowThreads {
 }
 
 impl Points {
-    pub(crate) fn new(seed: u64) -> Arc<Self> {
-        Arc::new(Self { state: Mutex::new(State { seed, ..State::default() }), ..Self::default() })
+    pub(crate) fn new(seed: u64, machines: BTreeMap<Ipv4Addr, Endpoint>) -> Arc<Self> {
+        let state = Mutex::new(State { seed, ..State::default() });
+        Arc::new(Self { machines, state, ..Self::default() })
+    }
+
+    /// Names the machines at the ends of a connection.
+    pub(crate) fn connection(&self, path: Path) -> Option<Connection> {
+        Some(Connection {
+            host: *self.machines.get(&path.from)?,
+            peer: *self.machines.get(&path.to)?,
+            local: path.source,
+            remote: path.destination,
+        })
     }
 
     /// Mixes random bits into all further draws.
@@ -96,13 +110,12 @@ impl Points {
     /// to the present time, and then plan a turn for each.
     pub(crate) fn reach(
         self: &Arc<Self>,
-        point: &Point,
-        hosts: BTreeSet<Endpoint>,
+        point: ResolvedPoint,
         wake: impl FnOnce() + Send + 'static,
-    ) -> oneshot::Receiver<Endpoint> {
+    ) -> oneshot::Receiver<Reached> {
         let (caller, reached) = oneshot::channel();
         let (release, halted) = oneshot::channel();
-        let watch = Watch { point: point.clone(), hosts, count: 0, caller, release };
+        let watch = Watch { point, count: 0, caller, release };
         self.state.lock().watches.push(watch);
 
         // This is a task of its own, since the fault may give up at the very moment of its point.
@@ -139,7 +152,14 @@ impl Points {
     }
 
     /// Counts one side of a call, and halts the hosts if a fault has waited for it.
-    fn pass(&self, host: Endpoint, side: Side, seen: SeenCall<'_>, now: Duration) {
+    fn pass(
+        &self,
+        host: Endpoint,
+        side: Side,
+        seen: SeenCall<'_>,
+        exchange: Option<&Exchange>,
+        now: Duration,
+    ) {
         let state = &mut *self.state.lock();
         if state.waiting.contains(&host) {
             return;
@@ -150,17 +170,29 @@ impl Points {
 
         // A fault that has given up must not halt the hosts.
         state.watches.retain(|watch| !watch.caller.is_closed());
-        let reached = state.watches.extract_if(.., |Watch { point, hosts, count, .. }| {
+
+        let connection = exchange.and_then(|exchange| self.connection(exchange.path));
+        let request = exchange.map(|exchange| &exchange.request).filter(|bytes| !bytes.is_empty());
+        let reached = state.watches.extract_if(.., |Watch { point, count, .. }| {
+            let ResolvedPoint { point, callers, receivers } = point;
             let counts = point.side == side
                 && point.call == seen.call
-                && hosts.contains(&host)
+                && callers.contains(&host)
+                && receivers.as_ref().is_none_or(|receivers| {
+                    connection.is_some_and(|connection| receivers.contains(&connection.peer))
+                })
+                && point.reply_to.as_ref().is_none_or(|pattern| {
+                    request.is_some_and(|bytes| pattern.matches(&String::from_utf8_lossy(bytes)))
+                })
                 && point.matching.as_ref().is_none_or(|pattern| pattern.matches(seen.subject));
             *count += u32::from(counts);
             *count == point.nth
         });
 
         for watch in reached {
-            if watch.caller.send(host).is_ok() && watch.release.send(()).is_ok() {
+            let connection = connection.filter(|_| watch.point.receivers.is_some());
+            let reached = Reached { caller: host, connection };
+            if watch.caller.send(reached).is_ok() && watch.release.send(()).is_ok() {
                 self.halts.fetch_add(1, Ordering::Relaxed);
             }
         }

@@ -10,12 +10,14 @@ use async_trait::async_trait;
 use checker::NodeEvent;
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Roles, Shard, Unsupported};
+use testbed::cluster::{
+    Cluster, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, Shard, Unsupported,
+};
 use testbed::name::Name;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::seed::stream;
-use testbed::spec::scenario::{DiskFault, Point, Scenario, Target};
+use testbed::spec::scenario::{DiskFault, Scenario, Target};
 use testbed::spec::system::LEADER_OR_ANY;
 use testbed::units::nanoseconds;
 use testbed::workload::Client;
@@ -189,12 +191,8 @@ impl Cluster for StdioCluster {
         self.servers.repair_disk(host, fault).await;
     }
 
-    async fn reach(
-        &self,
-        point: &Point,
-        hosts: BTreeSet<Endpoint>,
-    ) -> Result<Endpoint, Unsupported> {
-        self.servers.reach(point, hosts).await
+    async fn reach(&self, point: ResolvedPoint) -> Result<Reached, Unsupported> {
+        self.servers.reach(point).await
     }
 
     async fn exited(&self) -> BTreeMap<Endpoint, String> {

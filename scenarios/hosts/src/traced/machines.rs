@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
-use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
+use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Unsupported};
 use testbed::interrupt;
 use testbed::run::assertions::VARIABLE;
 use testbed::run::result::Failure;
 use testbed::seed::stream;
-use testbed::spec::scenario::{MachineFault, Point};
+use testbed::spec::scenario::{ConnectionFault, MachineFault};
 use testbed::units::nanoseconds;
 use tokio::sync::oneshot;
 use tracer::{Breakpoint, Config, Machine, Tracer, UPTIME};
+use world::network::journal::Path;
 use world::{Clock, Network};
 
 use super::clock::ClockHistory;
@@ -109,7 +110,8 @@ impl Machines {
         config.network =
             view.is_connected.then(|| Network::new(stream(seed, "network", 0).random()));
 
-        let points = Points::new(seed);
+        let machines = layout.hosts().chain([Endpoint::Clients]);
+        let points = Points::new(seed, machines.map(|host| (layout.ip(host), host)).collect());
         let disks =
             Disks::new(layout.scenario(), seed, points.clone(), |host| dirs_of(layout, host));
         let mut hosts = BTreeMap::new();
@@ -346,6 +348,15 @@ impl Hardware for Machines {
             ResolvedFault::Machine(node, MachineFault::SlowThreads(holds)) => {
                 self.points.set_holds(node, is_active.then_some(holds));
             }
+            ResolvedFault::Connection(Connection { host, peer, local, remote }, fault) => {
+                let [from, to] = [host, peer].map(|end| self.layout.ip(end));
+                let path = Path { from, to, source: local, destination: remote };
+                self.change_network(|network| match fault {
+                    ConnectionFault::Reset => network.reset(path),
+                    ConnectionFault::Hold if is_active => network.hold(path),
+                    ConnectionFault::Hold => network.release(path),
+                });
+            }
             _ => return Err(Unsupported),
         }
         Ok(())
@@ -369,9 +380,15 @@ impl Hardware for Machines {
         self.points.end_start_up(host);
     }
 
-    fn reach(&self, point: &Point, hosts: BTreeSet<Endpoint>) -> oneshot::Receiver<Endpoint> {
+    fn connections(&self, host: Endpoint) -> Vec<Connection> {
+        let mut driver = self.driver.get();
+        let paths = driver.tracer.network().connections(self.layout.ip(host));
+        paths.filter_map(|path| self.points.connection(path)).collect()
+    }
+
+    fn reach(&self, point: ResolvedPoint) -> oneshot::Receiver<Reached> {
         let driver = self.driver.clone();
-        self.points.reach(point, hosts, move || {
+        self.points.reach(point, move || {
             // This plans a step, in which the halted programs continue.
             driver.get().change();
         })

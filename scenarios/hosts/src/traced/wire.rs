@@ -1,6 +1,6 @@
 //! Turns the journal of the network into the traffic of a run, between nodes, services and clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -45,6 +45,7 @@ pub(super) fn collect(
 
     // All clients share a machine. A port belongs to the one that has last sent from it.
     let mut sessions: BTreeMap<SocketAddr, u64> = BTreeMap::new();
+    let mut opened = BTreeSet::new();
     let mut transfers = Vec::new();
     for entry in entries {
         let Path { from, to, source, destination } = entry.path;
@@ -56,6 +57,12 @@ pub(super) fn collect(
             None => {}
         }
 
+        if entry.content == Content::Connect {
+            opened.insert((source, destination));
+        }
+        let is_request = matches!(entry.content, Content::Data { .. })
+            && opened.contains(&(source, destination));
+
         let party = |host, socket| {
             let client = || Some(Party::Client { client: *sessions.get(&socket)? });
             hosts.get(&host).cloned().or_else(client)
@@ -64,7 +71,7 @@ pub(super) fn collect(
             && let Some(from) = party(from, source)
             && let Some(to) = party(to, destination)
         {
-            transfers.push(Transfer { process, ..transfer(entry, from, to, origin) });
+            transfers.push(Transfer { process, is_request, ..transfer(entry, from, to, origin) });
         }
     }
     Wire(transfers)
@@ -89,7 +96,9 @@ fn transfer(entry: Entry, from: Party, to: Party, origin: Duration) -> Transfer 
     };
 
     let text = match entry.content {
-        Content::Data { head, length } => return Transfer { message, head, length, process: None },
+        Content::Data { head, length } => {
+            return Transfer { message, head, length, ..Transfer::default() };
+        }
         Content::Connect => format!("connects to port {}", entry.path.destination.port()).into(),
         Content::Refusal => format!("port {} is closed", entry.path.source.port()).into(),
         Content::Reset => "resets the connection".into(),

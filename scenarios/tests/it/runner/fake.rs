@@ -72,7 +72,7 @@ impl Backend for FakeBackend {
     }
 
     fn capabilities(&self) -> Vec<Capability> {
-        let lacking = [Capability::Clocks, Capability::SystemCalls];
+        let lacking = [Capability::Clocks, Capability::SystemCalls, Capability::Connections];
         Capability::ALL.iter().copied().filter(|capability| !lacking.contains(capability)).collect()
     }
 
@@ -261,6 +261,7 @@ fn unreachable(fault: &ResolvedFault) -> Option<u64> {
         ResolvedFault::PowerLoss(host) => host.node(),
         ResolvedFault::Cut { from, to } => from.node().filter(|_| to == COORDINATION),
         ResolvedFault::Network { .. }
+        | ResolvedFault::Connection(..)
         | ResolvedFault::Stop(_)
         | ResolvedFault::Machine(..)
         | ResolvedFault::Action(_) => None,

@@ -15,8 +15,9 @@ use self::operation::Iocb;
 use crate::abi::{Fd, Ptr, SignalSet, TimeSpec};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::files::seen_path;
+use crate::hook::CallEffect;
 use crate::tracee::aio::{Counter, IoEvent, Request, Ring};
-use crate::tracee::thread::{CallEffect, Event, OnSignal, Wait};
+use crate::tracee::thread::{Event, OnSignal, Wait};
 
 /// Maximum number of requests of a context: the default of `fs.aio-max-nr`.
 const REQUESTS_MAX: u32 = 65_536;
@@ -138,8 +139,9 @@ fn announce(call: &Call, iocb: &Iocb) -> Option<CallEffect> {
     let place = call.cluster.files.place(&seen_path(&call.copy(iocb.fd).ok()?))?;
 
     let subject = place.path.into_os_string().into_vec();
-    hook.before(effect, &subject, call.cluster.now);
-    Some(CallEffect { effect, subject })
+    let announced = CallEffect::new(effect, subject);
+    hook.before(&announced, call.cluster.now);
+    Some(announced)
 }
 
 /// The counter of a descriptor, which must be an eventfd.

@@ -245,6 +245,12 @@ impl Connection {
         self.state == TcpState::Closed
     }
 
+    /// The sequence number that comes next from the peer, while the connection is open.
+    pub(super) fn next_expected(&self) -> Option<u64> {
+        let is_open = !matches!(self.state, TcpState::SynSent | TcpState::Closed);
+        is_open.then(|| self.incoming.received_until())
+    }
+
     fn is_in_handshake(&self) -> bool {
         matches!(self.state, TcpState::SynSent | TcpState::SynReceived)
     }

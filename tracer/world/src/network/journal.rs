@@ -36,7 +36,7 @@ pub struct Entry {
 }
 
 /// The hosts and the sockets between which something travels.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Path {
     /// The host that sends.
     pub from: Ipv4Addr,

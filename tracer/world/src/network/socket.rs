@@ -96,6 +96,8 @@ pub(super) struct Socket {
     /// Whether `connect` has started a handshake, and has not yet returned its outcome.
     pub(super) is_connecting: bool,
     pub(super) has_sent: bool,
+    /// The start of what the program has read from its connection since its last write.
+    pub(super) request: Vec<u8>,
     pub(super) timer: Option<Ticket>,
     pub(super) wakeups: u64,
     pub(super) inode: u64,
@@ -116,6 +118,7 @@ impl Socket {
             peer: None,
             is_connecting: false,
             has_sent: false,
+            request: Vec::new(),
             timer: None,
             wakeups: 0,
             inode: 0,

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use super::Network;
 use super::mailbox::Received;
+use super::middlebox::REQUEST_MAX;
 use super::packet::{Body, Packet};
 use super::setup::destination;
 use super::socket::{Protocol, SocketId, State};
@@ -65,7 +66,9 @@ impl Network {
                 .unwrap_or(Err(SocketError::BrokenPipe)),
         }?;
 
-        let has_sent = mem::replace(&mut self.socket_mut(id).has_sent, true);
+        let socket = self.socket_mut(id);
+        socket.request.clear();
+        let has_sent = mem::replace(&mut socket.has_sent, true);
         self.storms.count(sent, !has_sent && self.protocol(id) == Protocol::Tcp, self.now);
         if let Some(peer) = to.map(destination).or(self.sockets[&id].peer) {
             self.count_flow(id, peer);
@@ -142,6 +145,11 @@ impl Network {
         let bytes = self
             .drive(id, |connection, context| connection.read(limit, peeks, context))
             .unwrap_or(Err(SocketError::NotConnected))?;
+
+        if !peeks && let Some(socket) = self.sockets.get_mut(&id) {
+            let room = REQUEST_MAX - socket.request.len();
+            socket.request.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        }
         Ok(Received { bytes, ..Received::default() })
     }
 }

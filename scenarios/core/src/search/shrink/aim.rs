@@ -52,7 +52,10 @@ impl Shrinker<'_> {
         let time = Duration::from_nanos(event.time);
 
         let crash = self.best.faults[index].clone();
-        let has_kind = crash.point.as_ref().is_some_and(|point| point.matching.is_some());
+        let has_kind = crash
+            .point
+            .as_ref()
+            .is_some_and(|point| point.matching.is_some() || point.needs_connection());
         if has_kind || crash.is_loss() || !matches!(crash.start, Start::At(_)) {
             return;
         }

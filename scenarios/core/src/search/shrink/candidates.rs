@@ -140,6 +140,7 @@ pub(super) fn retargeted(
     changed.fault = changed.fault.map(&change);
     if let Some(point) = &mut changed.point {
         point.node = change(point.node.clone());
+        point.to = point.to.take().map(&change);
     }
     changed
 }

@@ -33,10 +33,10 @@ const BUSY_RATE: f64 = 16.0;
 /// Otherwise a new scenario might fail for good reasons, even after the fix.
 pub(super) fn may_rearrange(scenario: &Scenario) -> bool {
     let is_routine = |scheduled: &ScheduledFault| {
-        use FaultKind::{Partition, Pause, Suspend};
+        use FaultKind::{Hold, Partition, Pause, Reset, Suspend};
         let heals = is_crash(&scheduled.fault)
             || is_background(scheduled)
-            || matches!(scheduled.fault.kind(), Partition | Pause | Suspend);
+            || matches!(scheduled.fault.kind(), Partition | Pause | Suspend | Reset | Hold);
 
         // In another order, upgrades and rollbacks may be ones that the system does not support.
         let is_temporary = !scheduled.is_loss() && scheduled.change.is_none();
@@ -188,6 +188,7 @@ fn length(scheduled: &ScheduledFault, scenario: &Scenario) -> Duration {
         End::For(length) => length,
         End::Until(end) => end.saturating_sub(scheduled.due()),
         _ if is_crash(&scheduled.fault) => DOWNTIME,
+        _ if scheduled.fault.is_instantaneous() => Duration::ZERO,
         _ => scenario.workload.duration.saturating_sub(scheduled.due()),
     }
 }

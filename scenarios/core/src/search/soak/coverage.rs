@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::Endpoint;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::problem::listed;
-use crate::spec::scenario::{Scenario, ScheduledFault, Target};
+use crate::spec::scenario::{DEFAULT_FAULTS, Scenario, ScheduledFault, Target};
 
 /// The part of a tally from which the summary says what was never drawn.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +39,7 @@ impl Coverage {
         let of_services = system.services.entries().flat_map(|(_, service)| &service.tolerates);
         let tolerated = system.tolerates.iter().chain(of_services).flatten();
         self.declared.extend(tolerated.map(|name| name.get_ref().clone()));
+        self.declared.remove(DEFAULT_FAULTS);
         if scenario.profile().has_system_file {
             self.declared.extend(system.actions.names().map(str::to_owned));
         }

@@ -4,6 +4,7 @@
 //! nemesis resolves it to [`ResolvedFault`](crate::cluster::ResolvedFault)s for the backend.
 
 pub(super) mod capability;
+pub(super) mod connection;
 pub(super) mod disk;
 pub(super) mod lookup;
 pub(super) mod machine;
@@ -16,6 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::connection::ConnectionFault;
 use self::disk::DiskFault;
 use self::machine::MachineFault;
 use self::table::FaultKind;
@@ -60,6 +62,9 @@ pub enum Fault<T = Group> {
         /// The receivers. Default: all nodes.
         to: Option<T>,
     },
+    /// Hits the open TCP connections of these machines. Without any, it hits only the connection on
+    /// which the message of its point is about to be sent.
+    Connections(Option<T>, ConnectionFault),
     /// Cuts the power. Data that was not synced is lost. Power returns and the node starts again at
     /// the end.
     PowerLoss(T),
@@ -165,6 +170,7 @@ impl<T> Fault<T> {
             | Self::Bridge(_)
             | Self::Ring(_) => FaultKind::Partition,
             Self::Network { .. } => FaultKind::Network,
+            Self::Connections(_, fault) => fault.kind(),
             Self::PowerLoss(_) => FaultKind::PowerLoss,
             Self::Kill(_) => FaultKind::Kill,
             Self::Restart(_) => FaultKind::Restart,
@@ -199,10 +205,16 @@ impl<T> Fault<T> {
     #[must_use]
     pub fn is_instantaneous(&self) -> bool {
         match self {
-            Self::Restart(_) => true,
+            Self::Restart(_) | Self::Connections(_, ConnectionFault::Reset) => true,
             Self::Action(action) => !action.rule.has_end(),
             _ => false,
         }
+    }
+
+    /// Whether the fault hits only the connection of its point.
+    #[must_use]
+    pub fn hits_one_connection(&self) -> bool {
+        matches!(self, Self::Connections(None, _))
     }
 
     /// Whether the fault is an operator's command.
@@ -225,6 +237,7 @@ impl<T> Fault<T> {
             Self::Network { conditions, from, to } => {
                 Fault::Network { conditions, from: from.map(&mut change), to: to.map(change) }
             }
+            Self::Connections(hosts, fault) => Fault::Connections(hosts.map(change), fault),
             Self::PowerLoss(target) => Fault::PowerLoss(change(target)),
             Self::Kill(target) => Fault::Kill(change(target)),
             Self::Restart(target) => Fault::Restart(change(target)),

@@ -59,6 +59,8 @@ pub(super) struct Random {
     pub(super) vary: Vec<Dimension>,
     /// The faults to draw from, by their names in `tolerates`; default those that are tolerated.
     pub(super) kinds: Option<Vec<String>>,
+    /// The one fault to draw, for each kind of request between the machines of an application.
+    pub(super) at_steps: Option<super::StepFault>,
 }
 
 /// `rolling = {…}`: a rolling upgrade.

@@ -23,6 +23,28 @@ pub struct Point {
     pub nth: u32,
     /// The nodes and services whose calls count, together.
     pub node: Group,
+    /// If set, only messages count that go to one of these over TCP.
+    pub to: Option<Group>,
+    /// If set, only a message counts before which its sender has read something from the same
+    /// connection that matches, and has not answered yet.
+    pub reply_to: Option<Pattern>,
+}
+
+impl Point {
+    /// A point at a call of some hosts, whatever its subject is.
+    pub(crate) fn new(side: Side, call: Call, nth: u32, node: Group) -> Self {
+        Self { side, call, matching: None, nth, node, to: None, reply_to: None }
+    }
+
+    /// The callers and the receivers that it names.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = Target> {
+        self.node.0.iter().chain(self.to.iter().flat_map(|to| &to.0)).copied()
+    }
+
+    /// Whether it selects messages by their connection.
+    pub(crate) fn needs_connection(&self) -> bool {
+        self.to.is_some() || self.reply_to.is_some()
+    }
 }
 
 /// The two points of a call.
@@ -85,7 +107,7 @@ impl CallKind {
     pub(crate) fn point(&self, side: Side, nth: u32) -> Point {
         let Self { call, pattern } = self;
         let matching = if pattern.is_empty() { None } else { pattern.clone().try_into().ok() };
-        Point { side, call: *call, matching, nth, node: Target::All.into() }
+        Point { matching, ..Point::new(side, *call, nth, Target::All.into()) }
     }
 }
 

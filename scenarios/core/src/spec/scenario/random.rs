@@ -13,11 +13,13 @@
 //! | `style.rs` | the faults that belong together, and their points |
 //! | `style/absence.rs` | nodes that stay away for long, or for good |
 //! | `services.rs` | the seeds that aim at a service, and the links that they hit |
+//! | `steps.rs` | the seeds that aim at the requests of an application |
 //! | `settings.rs` | the cluster and the workload |
 
 mod generator;
 pub(super) mod services;
 mod settings;
+mod steps;
 mod style;
 
 use std::collections::BTreeMap;
@@ -31,7 +33,9 @@ use serde_json::json;
 pub use self::generator::{Generator, Rhythm};
 use self::services::Aim;
 pub use self::settings::Dimension;
-use self::style::Composer;
+use self::steps::StepComposer;
+pub use self::steps::{Step, StepFault};
+use self::style::{Composer, Style};
 use super::change::{ROLLBACK, UPGRADE};
 use super::upgrade::rollout;
 use super::{Action, CallKind, CrashState, DiskFault, FaultKind, Scenario, ScheduledFault, Target};
@@ -54,6 +58,8 @@ pub struct Random {
     pub vary: Vec<Dimension>,
     /// The names of the faults to draw from, in place of those that the system tolerates.
     pub kinds: Option<Vec<String>>,
+    /// If set, each seed draws only this fault, for all steps of an application.
+    pub at_steps: Option<StepFault>,
     /// The types that the backend does not support.
     pub without: Vec<FaultKind>,
     /// The same of the faults of disks.
@@ -81,6 +87,8 @@ pub struct Survey {
     pub acknowledgements: Vec<CallKind>,
     /// Whether a fault can find out which node leads.
     pub knows_leaders: bool,
+    /// The requests between the machines of an application.
+    pub steps: Vec<Step>,
     /// The same for each service. The calls above are those of the nodes.
     pub of_services: BTreeMap<Target, Self>,
 }
@@ -95,6 +103,9 @@ impl Random {
         }
         if let Some(kinds) = &self.kinds {
             fields += &format!(", kinds = {}", json!(kinds));
+        }
+        if let Some(fault) = self.at_steps {
+            fields += &format!(", at_steps = {}", json!(fault));
         }
         format!("random = {{ {fields} }}")
     }
@@ -152,6 +163,11 @@ impl Scenario {
         Arc::new(drawn)
     }
 
+    /// Whether the system keeps its data in services. One with shards is a store itself.
+    pub(crate) fn is_application(&self) -> bool {
+        self.drawn_services().next().is_some() && self.variant().sharding.is_none()
+    }
+
     /// The services that drawn faults may hit.
     pub(crate) fn drawn_services(&self) -> impl Iterator<Item = Target> + use<> {
         let has_machines = !self.sut.hooks.models_services();
@@ -199,9 +215,17 @@ impl Scenario {
     /// The types of faults that `random` may draw for the nodes, or for a service.
     pub(crate) fn kinds_at(&self, limits: &Random, target: Target) -> Vec<FaultKind> {
         let is_alone = target.is_node() && self.cluster.nodes < 2;
+        let is_named = |kind: &FaultKind| {
+            let mut listed = self.variant().tolerates.iter().flatten();
+            limits.kinds.is_some() || listed.any(|name| name.get_ref() == kind.name())
+        };
         let is_possible = |kind: &FaultKind| match kind {
             FaultKind::Disk => !self.disk_faults_at(limits, target).is_empty(),
             FaultKind::Partition | FaultKind::Network if is_alone => false,
+            // A store meets both in its partitions, so it gets them only by name.
+            FaultKind::Reset | FaultKind::Hold if !self.is_application() && !is_named(kind) => {
+                false
+            }
             FaultKind::Action(_) if !target.is_node() => false,
             FaultKind::Action(name)
                 if !self.profile().is_built_in
@@ -228,7 +252,10 @@ impl Scenario {
     pub fn drawn_disk_faults(&self, limits: &Random) -> Vec<DiskFault> {
         let drawn: Vec<_> =
             self.drawn_targets().flat_map(|target| self.disk_faults_at(limits, target)).collect();
-        DiskFault::drawable().into_iter().filter(|fault| drawn.contains(fault)).collect()
+        DiskFault::drawable()
+            .into_iter()
+            .filter(|fault| drawn.contains(fault) && limits.at_steps.is_none())
+            .collect()
     }
 
     /// The types of faults that `random` may draw for some target.
@@ -236,7 +263,8 @@ impl Scenario {
     pub fn drawn_kinds(&self, limits: &Random) -> Vec<FaultKind> {
         let drawn: Vec<_> =
             self.drawn_targets().flat_map(|target| self.kinds_at(limits, target)).collect();
-        self.drawable_kinds().filter(|kind| drawn.contains(kind)).collect()
+        let is_wanted = |kind: &_| limits.at_steps.is_none_or(|fault| fault.kind() == *kind);
+        self.drawable_kinds().filter(|kind| drawn.contains(kind) && is_wanted(kind)).collect()
     }
 
     /// The names of all that `random` may draw, as `tolerates` has them.
@@ -297,12 +325,19 @@ fn names(kinds: impl IntoIterator<Item = FaultKind>, of_disks: &[DiskFault]) -> 
 /// Draws the scenario of a seed for real programs.
 pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
     let aims = services::aims(&scenario, limits, seed);
-    settings::draw(&mut scenario, limits, aims[0].style, &mut stream(seed, "settings", 0));
+    let aims_at_steps = steps::has_turn(&scenario, limits, seed);
+
+    // A late request does harm only if others overtake it on the same data.
+    let style = if aims_at_steps { Style::Races } else { aims[0].style };
+    settings::draw(&mut scenario, limits, style, &mut stream(seed, "settings", 0));
     scenario.generated = GeneratedFaults::after(&scenario);
 
     let mut rng = stream(seed, "scenario", 0);
-    let mut faults: Vec<_> =
-        aims.into_iter().flat_map(|aim| faults(&scenario, limits, aim, &mut rng)).collect();
+    let mut faults: Vec<_> = if aims_at_steps {
+        StepComposer { generator: Generator::new(&scenario, limits, &mut rng), limits }.faults()
+    } else {
+        aims.into_iter().flat_map(|aim| faults(&scenario, limits, aim, &mut rng)).collect()
+    };
     rollout::draw(&scenario, limits, &mut faults, &mut stream(seed, "rollout", 0));
     faults.sort_by_key(ScheduledFault::due);
 

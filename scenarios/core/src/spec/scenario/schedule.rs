@@ -43,7 +43,10 @@ impl ScheduledFault {
     /// Whether both have the same name, and wait for the same kind of call if any.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let awaited = |scheduled: &Self| {
-            scheduled.point.as_ref().map(|point| (point.call, point.matching.clone()))
+            scheduled
+                .point
+                .as_ref()
+                .map(|point| (point.call, point.matching.clone(), point.reply_to.clone()))
         };
         self.names().eq(other.names()) && awaited(self) == awaited(other)
     }

@@ -39,6 +39,14 @@ const COMMON: &[(&str, &str)] = suite!["common":
 /// The same for a system with an upgrade.
 const UPGRADE: &[(&str, &str)] = suite!["upgrade": "rolling-upgrade", "rolling-rollback"];
 
+/// The same for systems with services.
+const APPLICATION: &[(&str, &str)] = suite!["application":
+    "lost-reply",
+    "connection-reset",
+    "held-request",
+    "worker-killed",
+];
+
 /// The same for the store. The first fifteen cover every part of it, so that most mistakes show
 /// soon.
 const KV: &[(&str, &str)] = suite!["kv":
@@ -161,6 +169,7 @@ impl Suite {
         let (files, last) = match self {
             Self::Common => (COMMON, None),
             Self::Upgrade => (UPGRADE, Some(RANDOM)),
+            Self::Application => (APPLICATION, None),
             Self::Kv => (KV, Some(RANDOM)),
         };
         files.iter().map(|(name, _)| *name).chain(last)
@@ -179,7 +188,9 @@ pub struct ShippedScenario {
 /// The shipped scenario of a name.
 #[must_use]
 pub fn find(name: &str) -> Option<ShippedScenario> {
-    for (dir, files) in [("common", COMMON), ("upgrade", UPGRADE), ("kv", KV)] {
+    for (dir, files) in
+        [("common", COMMON), ("upgrade", UPGRADE), ("application", APPLICATION), ("kv", KV)]
+    {
         if let Some((_, text)) = files.iter().find(|(id, _)| *id == name) {
             return Some(ShippedScenario { dir, text });
         }
@@ -202,7 +213,9 @@ mod tests {
 
     #[test]
     fn every_file_is_in_its_suite_under_a_name_of_its_own() {
-        for (dir, files) in [("common", COMMON), ("upgrade", UPGRADE), ("kv", KV)] {
+        for (dir, files) in
+            [("common", COMMON), ("upgrade", UPGRADE), ("application", APPLICATION), ("kv", KV)]
+        {
             let path = format!("{}/../suite/{dir}", env!("CARGO_MANIFEST_DIR"));
             let stems: BTreeSet<String> = std::fs::read_dir(path)
                 .unwrap()

@@ -184,7 +184,9 @@ impl SystemUnderTest {
     /// Names of the shipped scenarios that are written for this system, its own first.
     fn names(&self) -> String {
         let mut names = Vec::new();
-        if let Some(own) = self.system.base().suite.filter(|own| *own != suite::Suite::Common) {
+        let base = self.system.base();
+        let of_services = base.services.names().next().map(|_| suite::Suite::Application);
+        if let Some(own) = base.suite.or(of_services).filter(|own| *own != suite::Suite::Common) {
             names.extend(own.names().filter(|name| *name != suite::RANDOM));
         }
         names.extend(suite::Suite::Common.names());

@@ -113,7 +113,7 @@ fn random(
 ) -> Located<Random> {
     let workload = &scenario.workload;
     let span = written.span();
-    let file::Random { faults, quiet_period, vary, kinds } = written.into_inner();
+    let file::Random { faults, quiet_period, vary, kinds, at_steps } = written.into_inner();
     let refuse = |problem| Err((span, problem));
 
     if has_faults || !workload.script.is_empty() {
@@ -136,7 +136,7 @@ fn random(
     {
         return refuse(problem);
     }
-    Ok(Random { faults, quiet_period: quiet_period.0, vary, kinds, ..Random::default() })
+    Ok(Random { faults, quiet_period: quiet_period.0, vary, kinds, at_steps, ..Random::default() })
 }
 
 fn nemesis(written: Spanned<WrittenPeriodic>, scenario: &Scenario) -> Located<Periodic> {

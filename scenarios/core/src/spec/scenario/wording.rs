@@ -22,6 +22,8 @@ pub struct Wording<'a> {
     scenario: &'a Scenario,
     /// What the targets stand for, as far as that is known.
     hosts: BTreeMap<Target, BTreeSet<Endpoint>>,
+    /// The receiver of the message at the point, once that has been reached.
+    receiver: Option<Endpoint>,
 }
 
 impl Scenario {
@@ -34,7 +36,7 @@ impl Scenario {
                 hosts.insert(target, self.nodes().map(Endpoint::Node).collect());
             }
         }
-        Wording { scenario: self, hosts }
+        Wording { scenario: self, hosts, receiver: None }
     }
 }
 
@@ -44,6 +46,11 @@ impl Wording<'_> {
     pub fn with(mut self, hosts: impl IntoIterator<Item = (Target, BTreeSet<Endpoint>)>) -> Self {
         self.hosts.extend(hosts.into_iter().filter(|(_, hosts)| !hosts.is_empty()));
         self
+    }
+
+    /// Adds the receiver of the message at the point.
+    pub(crate) fn with_receiver(self, receiver: Option<Endpoint>) -> Self {
+        Self { receiver, ..self }
     }
 
     /// What a fault does: "the leader is paused".
@@ -135,7 +142,27 @@ impl Wording<'_> {
     }
 
     /// "just before the 3rd sync by n1". `is_own` says that the sentence is about that host anyway.
-    fn point(&self, Point { side, call, matching, nth, node }: &Point, is_own: bool) -> String {
+    fn point(&self, point: &Point, is_own: bool) -> String {
+        let receivers = match self.receiver {
+            Some(host) => Some(Subject::from(host).to_string()),
+            None => point.to.as_ref().map(|to| self.any_of(to)),
+        };
+
+        let mut text = self.call(point, is_own);
+        text.extend(receivers.map(|receivers| format!(" to {receivers}")));
+        text.extend(point.reply_to.as_ref().map(|request| format!(" in reply to `{request}`")));
+        text
+    }
+
+    /// "any node or db".
+    fn any_of(&self, group: &Group) -> String {
+        let any: Vec<_> =
+            group.0.iter().map(|target| self.role(*target).one_by_one("any")).collect();
+        any.join(" or ")
+    }
+
+    /// The part of a point that names the call and the caller.
+    fn call(&self, Point { side, call, matching, nth, node, .. }: &Point, is_own: bool) -> String {
         let (noun, by) = match call {
             Call::Send => ("message", "from"),
             Call::Log => ("log line", "from"),
@@ -155,11 +182,9 @@ impl Wording<'_> {
             return format!("just {side} the {call} {by} {}", self.group(node));
         }
 
-        let any: Vec<_> =
-            node.0.iter().map(|target| self.role(*target).one_by_one("any")).collect();
         let caller = self.hosts.get(&Target::Caller).and_then(BTreeSet::first);
         let here = caller.map(|host| format!(" (here {host})")).unwrap_or_default();
-        format!("just {side} the {call} {by} {}{here}", any.join(" or "))
+        format!("just {side} the {call} {by} {}{here}", self.any_of(node))
     }
 
     /// Replaces the targets by their words. No host is named on both sides of a cut.

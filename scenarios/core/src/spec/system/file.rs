@@ -339,7 +339,7 @@ pub struct Container {
     pub volumes: Vec<Template>,
 }
 
-/// A collection of shipped scenarios. Each ends with `random`.
+/// A collection of shipped scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Suite {
@@ -349,4 +349,6 @@ pub enum Suite {
     Upgrade,
     /// Scenarios that need the roles, events or disks of the store kv
     Kv,
+    /// Faults between an application and its services
+    Application,
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::cluster::calls::SeenCall;
 use testbed::spec::scenario::{Call, Side};
-use tracer::{Effect, Hook};
+use tracer::{CallEffect, Effect, Hook};
 
 use super::Points;
 
@@ -31,7 +31,8 @@ impl Points {
 }
 
 impl HostHook {
-    fn pass(&self, side: Side, effect: Effect, subject: &[u8], now: Duration) {
+    fn pass(&self, side: Side, call: &CallEffect, now: Duration) {
+        let CallEffect { effect, subject, exchange } = call;
         let subject = String::from_utf8_lossy(subject);
         let call = match effect {
             Effect::Log => return self.pass_lines(side, &subject, now),
@@ -41,8 +42,8 @@ impl HostHook {
             Effect::Rename => Call::Rename,
             Effect::Unlink => Call::Unlink,
         };
-        let seen = SeenCall { call, subject: &subject, is_resize: effect == Effect::Resize };
-        self.points.pass(self.host, side, seen, now);
+        let seen = SeenCall { call, subject: &subject, is_resize: *effect == Effect::Resize };
+        self.points.pass(self.host, side, seen, exchange.as_ref(), now);
     }
 
     /// Counts each line that a write to the log completes as one call.
@@ -55,7 +56,7 @@ impl HostHook {
 
         let (lines, rest) = text.rsplit_once('\n').unwrap_or(("", &text));
         for line in lines.lines() {
-            self.points.pass(self.host, side, SeenCall::line(line), now);
+            self.points.pass(self.host, side, SeenCall::line(line), None, now);
         }
 
         // Both sides of a call get the same text, so only the second one may consume it.
@@ -66,12 +67,12 @@ impl HostHook {
 }
 
 impl Hook for HostHook {
-    fn before(&self, effect: Effect, subject: &[u8], now: Duration) {
-        self.pass(Side::Before, effect, subject, now);
+    fn before(&self, call: &CallEffect, now: Duration) {
+        self.pass(Side::Before, call, now);
     }
 
-    fn after(&self, effect: Effect, subject: &[u8], now: Duration) {
-        self.pass(Side::After, effect, subject, now);
+    fn after(&self, call: &CallEffect, now: Duration) {
+        self.pass(Side::After, call, now);
     }
 
     fn is_halted(&self) -> bool {

@@ -44,7 +44,7 @@ struct Shape {
 impl Step {
     pub(super) fn point(&self, side: Side) -> Point {
         let node = Target::from(self.made.host).into();
-        Point { side, call: self.made.kind.call, matching: None, nth: self.nth, node }
+        Point::new(side, self.made.kind.call, self.nth, node)
     }
 
     /// Whether it writes bytes, which a power loss can tear.

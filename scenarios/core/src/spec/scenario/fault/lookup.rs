@@ -11,6 +11,9 @@ use crate::spec::scenario::change::ROLLBACK;
 use crate::spec::scenario::{DiskFault, Fault, FaultKind, Generator, Scenario, Target};
 use crate::spec::system::{Description, FaultNames, Service};
 
+/// Stands in `tolerates` for the faults that a system without that field tolerates.
+pub(crate) const DEFAULT_FAULTS: &str = "default";
+
 /// The names that `tolerates` may list besides actions, with their column.
 fn tolerable() -> impl Iterator<Item = (String, Tolerated)> {
     let kinds = FAULTS.iter().map(|row| (row.kind.to_string(), row.tolerated));
@@ -25,18 +28,19 @@ fn tolerable() -> impl Iterator<Item = (String, Tolerated)> {
 pub(crate) fn fault_names() -> FaultNames {
     FaultNames {
         kinds: FaultKind::COMMON.iter().map(FaultKind::to_string).collect(),
-        tolerable: tolerable().map(|(name, _)| name).collect(),
+        tolerable: tolerable().map(|(name, _)| name).chain([DEFAULT_FAULTS.to_owned()]).collect(),
     }
 }
 
 /// Whether a system with this `tolerates`, or without one, claims to survive a fault.
 fn is_tolerated(fault: &str, listed: Option<&[toml::Spanned<String>]>) -> bool {
-    if listed.into_iter().flatten().any(|name| name.get_ref() == fault) {
+    let lists = |wanted: &str| listed.into_iter().flatten().any(|name| name.get_ref() == wanted);
+    if lists(fault) {
         return true;
     }
 
     match tolerable().find(|(name, _)| name == fault) {
-        Some((_, Tolerated::ByDefault)) => listed.is_none(),
+        Some((_, Tolerated::ByDefault)) => listed.is_none() || lists(DEFAULT_FAULTS),
         Some((_, Tolerated::With(other))) => is_tolerated(other.name(), listed),
         _ => false,
     }

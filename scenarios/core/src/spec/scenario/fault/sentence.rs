@@ -47,6 +47,7 @@ pub(in crate::spec::scenario) fn beginning(fault: &Fault<Subject>) -> String {
         Fault::Restart(hosts) => passive(hosts, "killed and restarted"),
         Fault::Stop(hosts) => passive(hosts, "asked to stop"),
         Fault::Pause(hosts) => passive(hosts, "paused"),
+        Fault::Connections(hosts, fault) => fault.describe(hosts.as_ref()),
         Fault::Machine(hosts, fault) => fault.describe(hosts),
         Fault::Disk { node, fault } => fault.describe(node),
         Fault::Action(action) => performed(action),
@@ -70,6 +71,7 @@ pub(in crate::spec::scenario) fn condition(fault: &Fault<Subject>) -> String {
             format!("the downtime of {hosts}")
         }
         Fault::Pause(hosts) => format!("the pause of {hosts}"),
+        Fault::Connections(hosts, fault) => fault.condition(hosts.as_ref()),
         Fault::Machine(hosts, fault) => format!("{} {hosts}", fault.condition()),
         Fault::Disk { node, .. } => format!("the disk fault on {node}"),
         Fault::Action(Action { name, target: Some(hosts), .. }) => {

@@ -4,6 +4,7 @@
 //! Messages list the faults in the order of the rows, and seeds depend on it, so append new ones.
 
 use super::capability::{Capability, Need};
+use super::connection::ConnectionFault;
 use super::disk::{BitFlipTarget, COPY_AGE, DiskFault};
 use super::machine::{self, MachineFault};
 use super::row::{DiskRow, Row, Targets, Tolerated};
@@ -41,6 +42,10 @@ pub enum FaultKind {
     SlowThreads,
     /// Makes a disk fail.
     Disk,
+    /// Resets connections.
+    Reset,
+    /// Holds up connections.
+    Hold,
     /// The system's action of this name.
     Action(Name),
 }
@@ -50,6 +55,8 @@ const USE_LOCAL: &str = "for servers, use the backend local; or use virtual time
 
 const CUTS: Need = Capability::Cuts
     .or("use the backend local, or docker as root after `apt-get install iptables util-linux`");
+const CONNECTIONS: Need =
+    Capability::Connections.or("use `partition`, or servers on the backend virtual");
 const FAILING_DISK: Need = Capability::DiskModel
     .or("use virtual time (the backend virtual); servers also have `full`, `replaced`, `old-copy`");
 
@@ -159,6 +166,23 @@ pub(super) const FAULTS: &[Row] = &[
         tolerated: Tolerated::With(FaultKind::Pause),
         read: |field, _| machine::read_slow_threads(field.parse()?),
         draw: |draw| Fault::Machine(draw.group(), MachineFault::SlowThreads(draw.holds())),
+    },
+    // A partition, too, delays the messages of a connection, and ends it if it lasts.
+    Row {
+        kind: FaultKind::Reset,
+        needs: &[CONNECTIONS],
+        targets: Targets::Machines,
+        tolerated: Tolerated::With(FaultKind::Partition),
+        read: |field, scenario| ConnectionFault::Reset.read(field, scenario),
+        draw: |draw| Fault::Connections(Some(draw.group()), ConnectionFault::Reset),
+    },
+    Row {
+        kind: FaultKind::Hold,
+        needs: &[CONNECTIONS],
+        targets: Targets::Machines,
+        tolerated: Tolerated::With(FaultKind::Partition),
+        read: |field, scenario| ConnectionFault::Hold.read(field, scenario),
+        draw: |draw| Fault::Connections(Some(draw.group()), ConnectionFault::Hold),
     },
 ];
 

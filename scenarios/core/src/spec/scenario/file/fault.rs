@@ -7,7 +7,8 @@ use toml::Spanned;
 use super::inline;
 use crate::spec::pattern::Pattern;
 use crate::spec::scenario::{
-    self, BitFlipTarget, Call, Count, DiskFault, Fault, FilePattern, Group, LinkConditions, Side,
+    self, BitFlipTarget, Call, ConnectionFault, Count, DiskFault, Fault, FilePattern, Group,
+    LinkConditions, Side,
 };
 use crate::units::{Bandwidth, HumanDuration};
 
@@ -91,6 +92,10 @@ pub(crate) struct Point {
     pub(crate) matching: Option<Pattern>,
     pub(crate) nth: Option<u32>,
     pub(crate) node: Option<Names>,
+    /// For `send`: the receivers whose messages count.
+    pub(crate) to: Option<Names>,
+    /// For `send`: a regular expression for the request that the message answers.
+    pub(crate) reply_to: Option<Pattern>,
 }
 
 /// `partition = {…}`: `isolate` (with or without `from`), or `split`, or `one_way`, or `bridge`, or
@@ -156,6 +161,8 @@ impl scenario::Point {
             matching: self.matching.clone(),
             nth: Some(self.nth),
             node: Some(Names::of(&self.node)),
+            to: self.to.as_ref().map(Names::of),
+            reply_to: self.reply_to.clone(),
         })
     }
 }
@@ -181,7 +188,9 @@ impl Fault {
             | Fault::Kill(group)
             | Fault::Restart(group)
             | Fault::Stop(group)
-            | Fault::Pause(group) => inline(&group),
+            | Fault::Pause(group)
+            | Fault::Connections(Some(group), _) => inline(&group),
+            Fault::Connections(None, _) => inline(&ConnectionFault::OF_POINT),
 
             Fault::Machine(node, fault) => fault.to_toml(node),
             Fault::Disk { node, fault } => disk_to_toml(node, fault),

@@ -12,7 +12,8 @@ use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::fault::read::Field;
 use crate::spec::scenario::file::fault::{self as file, FaultFields};
 use crate::spec::scenario::{
-    DiskFault, End, Fault, Group, Point, Scenario, ScheduledFault, Side, Start, Target,
+    Call, ConnectionFault, DiskFault, End, Fault, Group, Point, Scenario, ScheduledFault, Side,
+    Start, Target,
 };
 
 /// Validates the faults and refuses duplicates. Faults may overlap. An effect that two of them have
@@ -88,6 +89,10 @@ fn check_start_up(scheduled: &ScheduledFault) -> Result<(), Problem> {
         return refuse("ends at once; remove its end");
     }
 
+    if point.to.is_some() {
+        return refuse("cannot select messages by their receivers; replace `to` by `matching`");
+    }
+
     // No role is taken yet, and the services start before the nodes.
     let named = || hit.0.iter().chain(&point.node.0).filter(|target| **target != Target::Caller);
     if named().all(|target| matches!(target, Target::All | Target::Any | Target::Node(_)))
@@ -107,13 +112,21 @@ fn point(
 ) -> Located<Option<Point>> {
     let is_caller = |group: &Group| group.0.contains(&Target::Caller);
     let hits_caller = fault.targets().iter().any(is_caller);
+    let precedes_message =
+        written.point.as_ref().is_some_and(|point| point.get_ref().before == Some(Call::Send));
+    if fault.hits_one_connection() && !precedes_message {
+        let why = "is that of a message which is about to be sent; use a `point` with before = \
+                   \"send\" (and `reply_to` for a reply), or name a target";
+        return Err((span.clone(), Problem::contradiction(ConnectionFault::OF_POINT, why)));
+    }
+
     let Some(point) = &written.point else {
         let why = "is the node that reaches a point; add `point`, or name another target";
         let problem = Problem::contradiction("caller", why);
         return if hits_caller { Err((span.clone(), problem)) } else { Ok(None) };
     };
 
-    let file::Point { before, after, matching, nth, node } = point.get_ref();
+    let file::Point { before, after, matching, nth, node, to, reply_to } = point.get_ref();
     let refuse = |problem| Err((point.span(), problem));
 
     let (side, call) = match (*before, *after) {
@@ -150,9 +163,28 @@ fn point(
         let of_watched = fault.clone().map(|_| node.clone());
         targets::check_types(scenario, &of_watched).map_err(|problem| (point.span(), problem))?;
     }
-    for target in &node.0 {
-        target.check(scenario).map_err(|problem| (point.span(), problem))?;
+
+    let at_point = |problem| (point.span(), problem);
+    let to =
+        to.as_ref().map(|names| targets::group(scenario, names)).transpose().map_err(at_point)?;
+    if to.as_ref().is_some_and(|to| to.0.is_empty() || is_caller(to)) {
+        let why = "selects the receivers of a message; name nodes, services or `clients`";
+        return refuse(Problem::contradiction("to", why));
     }
 
-    Ok(Some(Point { side, call, matching: matching.clone(), nth: nth.unwrap_or(1), node }))
+    let point = Point {
+        side,
+        call,
+        matching: matching.clone(),
+        nth: nth.unwrap_or(1),
+        node,
+        to,
+        reply_to: reply_to.clone(),
+    };
+    if point.needs_connection() && call != Call::Send {
+        let why = format!("has `to` or `reply_to`, but a {call} is no message; use \"send\"");
+        return refuse(Problem::contradiction("point", why));
+    }
+    point.targets().try_for_each(|target| target.check(scenario)).map_err(at_point)?;
+    Ok(Some(point))
 }

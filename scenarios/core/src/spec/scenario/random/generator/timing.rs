@@ -47,7 +47,7 @@ pub(crate) fn is_certain(scheduled: &ScheduledFault) -> bool {
     let fault = &scheduled.fault;
     let always_exists = fault.targets().contains(&Target::Role(LEADER_OR_ANY, None).into());
     scheduled.point.is_none()
-        && fault.kind() != FaultKind::Disk
+        && !matches!(fault, Fault::Disk { .. } | Fault::Connections(..))
         && (always_exists || finds_targets(fault, true))
 }
 
