@@ -41,6 +41,7 @@ pub fn usual_port(builtin: Builtin, options: &Options) -> u16 {
         Builtin::Postgres => 5432,
         Builtin::Mysql => 3306,
         Builtin::Nats => 4222,
+        Builtin::Http => 80,
     }
 }
 
@@ -134,6 +135,7 @@ async fn connect(builtin: Builtin, config: &Config) -> anyhow::Result<Box<dyn Co
         Builtin::Zookeeper => Box::new(zookeeper::ZooKeeper::connect(config).await?),
         Builtin::Postgres => Box::new(sql::Sql::<sql::Postgres>::connect(config).await?),
         Builtin::Mysql => Box::new(sql::Sql::<sql::Mysql>::connect(config).await?),
+        Builtin::Http => unreachable!("the runner sends these requests over its own sockets"),
         Builtin::Nats => Box::new(nats::Nats::connect(config).await?),
     })
 }

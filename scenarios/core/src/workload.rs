@@ -95,6 +95,11 @@ pub trait Workload: Send + Sync {
         None
     }
 
+    /// The name of the built-in workload to which it only adds checks.
+    fn extends(&self) -> Option<&str> {
+        None
+    }
+
     /// What the clients do, in one line without a full stop.
     fn summary(&self) -> &str;
 

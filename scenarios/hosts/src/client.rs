@@ -1,6 +1,7 @@
-//! The client of a session with real servers: one of the crate `clients`, or any program that
-//! speaks JSON (`client/process.rs`).
+//! The client of a session with real servers: one of the crate `clients`, that for HTTP
+//! (`client/http.rs`), or any program that speaks JSON (`client/process.rs`).
 
+mod http;
 mod process;
 mod questions;
 
@@ -8,8 +9,12 @@ use std::sync::{Arc, OnceLock};
 
 use clients::{Config, Options};
 use testbed::cluster::Endpoint;
+use testbed::run::result::Failure;
+use testbed::spec::scenario::Scenario;
 use testbed::workload::Client;
 
+pub(crate) use self::http::rehearse;
+use self::http::{HttpClient, Ledger};
 use self::process::{ClientProcess, Source};
 pub(crate) use self::questions::{NoAnswer, ProbeClients};
 use crate::host::Hosts;
@@ -17,16 +22,25 @@ use crate::host::layout::Layout;
 
 /// The first reason why a run cannot continue, such as a client that prints nonsense.
 #[derive(Clone, Default)]
-pub(crate) struct Alarm(Arc<OnceLock<String>>);
+pub(crate) struct Alarm {
+    reason: Arc<OnceLock<String>>,
+    /// The evidence on the mapping of the HTTP client.
+    http: Arc<Ledger>,
+}
 
 impl Alarm {
     /// Records a reason, unless there is an earlier one.
     pub(crate) fn raise(&self, why: impl ToString) {
-        self.0.get_or_init(|| why.to_string());
+        self.reason.get_or_init(|| why.to_string());
     }
 
     pub(crate) fn reason(&self) -> Option<String> {
-        self.0.get().cloned()
+        self.reason.get().cloned()
+    }
+
+    /// Why no verdict may follow from a run, if its HTTP requests do not fit the server.
+    pub(crate) fn wrong_mapping(&self, scenario: &Scenario, is_complete: bool) -> Option<Failure> {
+        self.http.failure(scenario, is_complete)
     }
 }
 
@@ -37,6 +51,9 @@ pub(crate) fn new(
     node: Endpoint,
     alarm: &Alarm,
 ) -> Box<dyn Client> {
+    if hosts.layout().system().client().is_http() {
+        return Box::new(HttpClient::new(hosts.clone(), session, node, alarm.clone()));
+    }
     let workload = &hosts.layout().scenario().workload.kind;
 
     // In virtual time, the libraries of the clients reach the servers only from a traced process.

@@ -112,6 +112,11 @@ pub(crate) trait Hosts: Send + Sync {
         connect_natively(TcpSocket::new_v4(), to)
     }
 
+    /// Opens a TCP connection of a session's client.
+    fn connect_client(&self, _session: u64, to: SocketAddrV4) -> Connecting {
+        self.connect(Endpoint::Clients, to)
+    }
+
     /// Connects the nodes on pipes to a relay from now on. Containers have no such nodes.
     fn relay_to(self: Arc<Self>, _relay: Weak<dyn Relay>, _clock: Arc<dyn RunClock>) {}
 

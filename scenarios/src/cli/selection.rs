@@ -281,6 +281,34 @@ impl Selection {
 }
 
 impl SelectedSystem {
+    /// The system once for each workload with which a scenario runs.
+    pub(super) fn for_each_workload(&self, name_or_file: &str) -> Result<Vec<Self>, Error> {
+        let all = self.sut.for_each_workload(name_or_file);
+        let all =
+            all.map_err(|error| Error::Usage(format!("{}: {error}", self.sut.system.source)))?;
+        Ok(all.into_iter().map(|sut| Self { sut, variants: self.variants.clone() }).collect())
+    }
+
+    /// Of the workloads that take turns, those that none of these scenarios has.
+    pub(super) fn untested_workloads<'a>(
+        &self,
+        scenarios: impl Iterator<Item = &'a Scenario>,
+    ) -> Vec<WorkloadKind> {
+        // An invalid file has been reported with the scenarios.
+        let mut untested = self.sut.workloads().unwrap_or_default();
+        for scenario in scenarios.filter(|scenario| scenario.sut == self.sut) {
+            untested.retain(|kind| *kind != scenario.workload.kind);
+        }
+        untested
+    }
+
+    pub(super) fn note_untested(&self, workloads: &[WorkloadKind]) {
+        if !workloads.is_empty() {
+            let name = &self.sut.system.name;
+            eprintln!("note: these workloads of {name} are not tested: {}", listed(workloads));
+        }
+    }
+
     /// The variants under which a scenario runs. A simulator runs a shipped one under all.
     pub(super) fn variants_of(&self, scenario: &Scenario) -> Vec<Name> {
         let is_shipped = suite::find(&scenario.source).is_some();

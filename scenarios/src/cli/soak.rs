@@ -165,6 +165,9 @@ fn run_on(
         return Ok(code);
     }
 
+    let scenarios = chosen.scenarios.iter().chain(&chosen.crash_points).map(AsRef::as_ref);
+    selected.note_untested(&selected.untested_workloads(scenarios));
+
     let jobs = if backend.is_real_time() { 1 } else { testbed::search::batch::cores() };
     let tested = || tested_commit(host, &selected.sut.system);
     let plan = Plan {

@@ -182,7 +182,7 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     let own_workload = Some(flags.workload.clone()).filter(|kind| kind.file().is_some());
 
     // The expectations depend on the checks, which only the parsed scenario knows.
-    let mut text = scenario::text(&flags, &system.base().client().capabilities())?;
+    let mut text = scenario::text(&flags, &system.base().client().capabilities(&flags.workload))?;
     let tested = SystemUnderTest { workload: own_workload.clone(), ..SystemUnderTest::new(system) };
     let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?;
     text += &scenario::expectations(&flags, &scenario.checks())?;

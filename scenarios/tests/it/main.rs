@@ -18,6 +18,7 @@ mod engines;
 mod findings;
 mod flaws;
 mod histories;
+mod http;
 mod losses;
 mod nodes;
 mod own_system;

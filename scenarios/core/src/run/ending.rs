@@ -289,7 +289,7 @@ impl FinalPhase<'_> {
         probed: &[String],
     ) -> Result<(), Unreadable> {
         let workload = &self.scenario.workload;
-        let has_rounds = self.scenario.variant().may_be_stale() && !workload.kind.is_eventual();
+        let has_rounds = self.scenario.may_be_stale() && !workload.kind.is_eventual();
         let give_up_at = self.record.now() + workload.recovery_timeout;
         let mut agreement: Option<Agreement> = None;
 

@@ -30,7 +30,7 @@ pub(super) fn check(
     events: &[NodeEvent],
 ) -> Option<Failure> {
     let is_promising = scenario.variant().events.is_none()
-        || scenario.variant().is_promised(Guarantee::Availability.into());
+        || scenario.is_promised_by_name(Guarantee::Availability.into());
     if !is_promising || scenario.faults.iter().any(|scheduled| scheduled.fault.is_command()) {
         return None;
     }

@@ -60,8 +60,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Plan {
     /// Scenarios, each with its variant. They take turns.
     pub scenarios: Vec<Arc<Scenario>>,
-    /// A scenario whose crash points are tried, in between the others.
-    pub crash_points: Option<Arc<Scenario>>,
+    /// For each workload, a scenario whose crash points are tried in between the others.
+    pub crash_points: Vec<Arc<Scenario>>,
     /// Index of this slice of the seeds, and number of slices.
     pub slice: (u64, u64),
     /// Maximum number of further runs. `None` means no limit.
@@ -222,7 +222,7 @@ impl Soak<'_> {
 
         // A system that does not start is an error only in the first run, and later the outcome of
         // one trial. With crash points, the first run was the one that listed them.
-        if self.plan.crash_points.is_none() && self.tally.lock().runs == 0 {
+        if self.plan.crash_points.is_empty() && self.tally.lock().runs_like(&trial.scenario) == 0 {
             check_works(&trial.scenario, &report)?;
         }
 
@@ -268,7 +268,7 @@ mod tests {
         let out = tempfile::tempdir().unwrap();
         let plan = Plan {
             scenarios: Vec::new(),
-            crash_points: None,
+            crash_points: Vec::new(),
             slice: (0, 1),
             runs_max: None,
             jobs: 1,

@@ -303,7 +303,7 @@ impl Scenario {
     /// What the system's client can do.
     #[must_use]
     pub fn client_capabilities(&self) -> ClientCapabilities {
-        self.variant().client().capabilities()
+        self.variant().client().capabilities(&self.workload.kind)
     }
 
     /// Value of a parameter that counts shards or members: at least 1.

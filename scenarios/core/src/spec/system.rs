@@ -6,6 +6,7 @@
 
 mod client;
 mod file;
+pub mod http;
 mod node_command;
 mod parameter;
 mod probe;
@@ -13,6 +14,7 @@ mod scratch;
 mod template;
 mod validate;
 mod variants;
+mod workloads;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,6 +29,7 @@ pub use self::probe::{Probe, Request, Role};
 pub use self::scratch::{InvalidScratch, Scratch};
 pub use self::template::Template;
 pub(crate) use self::validate::FaultNames;
+pub use self::workloads::{Promises, Workloads};
 use crate::name::Name;
 pub use crate::ordered_table::OrderedTable;
 use crate::problem::{LineError, Problem, listed};
@@ -335,36 +338,12 @@ impl Description {
         self.start_timeout.map_or(Duration::from_secs(30), |timeout| timeout.0)
     }
 
-    /// Whether the system promises that a check holds.
-    #[must_use]
-    pub fn is_promised(&self, check: Check) -> bool {
-        self.promises.is_none() || self.named_promises().any(|promise| promise == check)
-    }
-
-    /// The promises that the file lists. A file without the list promises everything.
-    pub fn named_promises(&self) -> impl Iterator<Item = Check> {
-        self.promises.iter().flatten().map(|promise| *promise.get_ref())
-    }
-
-    /// Whether the file lists a promise under which no read is stale.
-    #[must_use]
-    pub fn names_real_time_order(&self) -> bool {
-        self.named_promises()
-            .any(|promise| matches!(promise.name(), "linearizable" | "strict-serializable"))
-    }
-
     /// The nodes that must answer the final reads.
     #[must_use]
     pub fn serves(&self) -> Serves {
         // The events show what the other members have.
         let default = if self.events.is_some() { Serves::Leader } else { Serves::All };
         self.client().serves.unwrap_or(default)
-    }
-
-    /// Whether a final read may lack data that the node is about to get.
-    #[must_use]
-    pub fn may_be_stale(&self) -> bool {
-        self.client().stale.unwrap_or(self.events.is_none() && !self.names_real_time_order())
     }
 
     /// Number of groups. A system without `groups` is one group.

@@ -173,6 +173,10 @@ impl Workload for Custom {
         Some(&self.path)
     }
 
+    fn extends(&self) -> Option<&str> {
+        matches!(self.operations, WorkloadKind::Builtin(_)).then(|| self.operations.name())
+    }
+
     fn checks(&self, claims: &Claims) -> Vec<Judge> {
         let own = self.checks.iter().map(|(check, script)| {
             let script = script.clone();

@@ -41,6 +41,11 @@ impl ProbeClients {
         node: Endpoint,
         request: &Template,
     ) -> Result<String, NoAnswer> {
+        if hosts.layout().system().client().is_http() {
+            let why = "http takes no questions; write the probe as { http = \"IP:PORT/PATH\" }";
+            return Err(NoAnswer::Broken(why.to_owned()));
+        }
+
         let request = hosts.layout().render_escaped(request, node, escape);
         let request = serde_json::from_str(&request).map_err(|_| {
             NoAnswer::Broken("gets no request, since a parameter in it is not set".to_owned())

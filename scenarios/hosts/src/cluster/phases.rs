@@ -119,6 +119,10 @@ impl Phases for ServerCluster {
             () = self.poll_leaders() => None,
         };
 
+        if let Some(failure) = self.alarm.wrong_mapping(&run.scenario, broken.is_none()) {
+            return RunResult::failed(failure);
+        }
+
         // A broken process ends the run immediately. All else would follow from it.
         let exited = match broken {
             Some(failure) => {
@@ -183,6 +187,7 @@ impl ServerCluster {
             let probe = if let Role::Probe(probe) = role { Some(probe) } else { None };
             prober.wait(probe, || self.all_groups_have_leaders()).await?;
         }
+        prober.wait(None, || client::rehearse(&self.hosts, &self.alarm)).await?;
 
         // A server in the background answers its probes, and would then count as crashed.
         for (host, state) in self.hosts.states() {

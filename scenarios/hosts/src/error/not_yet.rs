@@ -16,6 +16,8 @@ pub enum NotYet {
     Probe { host: Endpoint, how: String, lacks_program: bool },
     #[error("no operation through {node} succeeds: {why}")]
     Operation { node: Endpoint, why: String },
+    #[error("[client.requests] {transcript}, but {rule}; check the paths, the bodies and `reply`")]
+    Rehearsal { transcript: String, rule: String },
     /// A client or an observer has raised the alarm.
     #[error("{why}")]
     Broken { why: String },
@@ -51,7 +53,10 @@ impl NotYet {
             | Self::Probe { lacks_program, .. }
             | Self::RoleCommand { lacks_program, .. } => *lacks_program,
             Self::Broken { .. } => true,
-            Self::Operation { .. } | Self::Vacant { .. } | Self::SeveralLeaders { .. } => false,
+            Self::Operation { .. }
+            | Self::Rehearsal { .. }
+            | Self::Vacant { .. }
+            | Self::SeveralLeaders { .. } => false,
         }
     }
 }

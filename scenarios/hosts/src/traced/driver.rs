@@ -299,6 +299,13 @@ impl Driver {
         Ok(program)
     }
 
+    /// The number in the journal of the network for a client that is no program.
+    pub(super) fn author_of_client(&mut self, session: u64) -> u64 {
+        let author = u64::MAX - session; // The programs count upwards.
+        self.authors.insert(author, Author::Client { session });
+        author
+    }
+
     /// Kills a program, and forgets it.
     pub(super) fn remove(&mut self, program: TraceeId) {
         if matches!(self.job(program).purpose, Purpose::Probe { .. }) {

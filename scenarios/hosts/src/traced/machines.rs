@@ -299,7 +299,14 @@ impl Hosts for Machines {
     }
 
     fn connect(&self, from: Endpoint, to: SocketAddrV4) -> Connecting {
-        let socket = Socket::connect(self.driver.clone(), self.layout.ip(from), to.into());
+        let socket = Socket::connect(self.driver.clone(), self.layout.ip(from), to.into(), None);
+        Box::pin(async move { Ok(Box::new(socket.await?) as Box<dyn Stream>) })
+    }
+
+    fn connect_client(&self, session: u64, to: SocketAddrV4) -> Connecting {
+        let author = self.driver.get().author_of_client(session);
+        let from = self.layout.ip(Endpoint::Clients);
+        let socket = Socket::connect(self.driver.clone(), from, to.into(), Some(author));
         Box::pin(async move { Ok(Box::new(socket.await?) as Box<dyn Stream>) })
     }
 

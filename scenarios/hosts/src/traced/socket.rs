@@ -17,6 +17,8 @@ use super::shared::SharedDriver;
 pub(super) struct Socket {
     driver: SharedDriver,
     id: SocketId,
+    /// Its number in the journal of the network, if the page of the run shows its traffic.
+    author: Option<u64>,
 }
 
 impl Socket {
@@ -24,9 +26,10 @@ impl Socket {
         driver: SharedDriver,
         from: Ipv4Addr,
         to: SocketAddr,
+        author: Option<u64>,
     ) -> io::Result<Self> {
         let id = driver.get().change().network().open(from, Family::V4, Protocol::Tcp);
-        let socket = Self { driver, id };
+        let socket = Self { driver, id, author };
         poll_fn(|task| socket.poll(task, |network| network.connect(id, to))).await?;
         Ok(socket)
     }
@@ -40,7 +43,11 @@ impl Socket {
         let mut driver = self.driver.get();
         let now = driver.now;
         driver.tracer.set_time(now);
-        let result = call(driver.tracer.network());
+
+        let network = driver.tracer.network();
+        network.journal().author = self.author;
+        let result = call(network);
+        network.journal().author = None;
 
         // Planning a step wakes the task of the driver, which may be this one. If a call without an
         // effect did so, that task would never rest, and time would stand still.

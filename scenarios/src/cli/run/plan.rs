@@ -78,11 +78,32 @@ impl<'a> Plan<'a> {
             return Err(Error::Usage(format!("no scenario of the suite applies: {why}")));
         }
 
+        for selected in systems {
+            plan.check_workloads(selected)?;
+        }
+
         // A simulator's suite has scenarios for only one variant. They need no notice.
         if host.is_some() && is_suite {
             plan.left_out.clear();
         }
         Ok(plan)
+    }
+
+    /// Refuses a plan in which one of several workloads has been left out of every scenario. If the
+    /// scenarios name other workloads, a note is enough.
+    fn check_workloads(&self, selected: &SelectedSystem) -> Result<(), Error> {
+        let scenarios = self.batches.iter().map(|batch| &*batch.scenario);
+        let untested = selected.untested_workloads(scenarios);
+
+        for kind in &untested {
+            let suffix = format!(".{kind}");
+            let row = self.left_out.iter().find(|row| row.scenario.ends_with(&suffix));
+            if let Some(why) = row.and_then(|row| row.why.as_ref()) {
+                return Err(Error::Usage(format!("cannot run the workload {kind}: {why}")));
+            }
+        }
+        selected.note_untested(&untested);
+        Ok(())
     }
 
     /// Prints what is left out, and which results will say little about their system.
@@ -120,13 +141,19 @@ impl<'a> Plan<'a> {
         let batches_before = self.batches.len();
         let mut first_error = None;
 
+        let mut with_workloads = Vec::new();
         for selected in systems {
+            with_workloads.extend(selected.for_each_workload(name)?);
+        }
+
+        for selected in &with_workloads {
             let scenario = match selected.sut.find(name) {
                 Ok(scenario) => scenario,
                 // A line that is invalid for this system may be valid for another.
                 Err(error @ ScenarioError::Line(_)) => {
                     let error = Error::from(error);
                     let id = Path::new(name).file_stem().unwrap_or_default().to_string_lossy();
+                    let id = selected.sut.scenario_id(&id);
                     self.leave_out(&id, label_of(selected), &error);
                     first_error.get_or_insert(error);
                     continue;

@@ -22,7 +22,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// The fields of a plan with the same names.
 pub(super) struct SoakScenarios {
     pub(super) scenarios: Vec<Arc<Scenario>>,
-    pub(super) crash_points: Option<Arc<Scenario>>,
+    pub(super) crash_points: Vec<Arc<Scenario>>,
 }
 
 /// The scenarios that the flags name, or else the default for this program and backend.
@@ -32,49 +32,56 @@ pub(super) fn choose(
     selected: &SelectedSystem,
     backend: &dyn Backend,
 ) -> Result<SoakScenarios, Error> {
-    let read = |name: &str| read(name, flags, selected, backend).map(Arc::new);
+    let read = |name: &str| -> Result<Vec<_>, Error> {
+        let systems = selected.for_each_workload(name)?;
+        systems.iter().map(|system| read(name, flags, system, backend).map(Arc::new)).collect()
+    };
     let suite = default_suite(host).names();
 
     if flags.crash_points {
         if !backend.capabilities().contains(&Capability::SystemCalls) {
             return Err(usage("--crash-points needs real programs in virtual time; remove it"));
         }
-        let scenario = match &flags.scenarios[..] {
+        let crash_points = match &flags.scenarios[..] {
             [] => read("random")?,
             [name] => read(name)?,
             _ => return Err(usage("--crash-points takes one scenario; name one")),
         };
-        if scenario.must_upgrade() && scenario.random.is_some() {
+        if crash_points.iter().any(|scenario| scenario.must_upgrade() && scenario.random.is_some())
+        {
             return Err(usage("--crash-points with --upgrade needs a scenario; name one"));
         }
-        return Ok(SoakScenarios { scenarios: Vec::new(), crash_points: Some(scenario) });
+        return Ok(SoakScenarios { scenarios: Vec::new(), crash_points });
     }
 
     if !flags.scenarios.is_empty() {
-        let scenarios = flags.scenarios.iter().map(|name| read(name)).collect::<Result<_, _>>()?;
-        return Ok(SoakScenarios { scenarios, crash_points: None });
+        let scenarios =
+            flags.scenarios.iter().map(|name| read(name)).collect::<Result<Vec<_>, _>>()?.concat();
+        return Ok(SoakScenarios { scenarios, crash_points: Vec::new() });
     }
 
     if host.is_some() {
         let applies =
             |read: &_| !matches!(read, Err(Error::Refused { .. } | Error::NeedsVariant { .. }));
-        let scenarios = suite.map(read).filter(applies).collect::<Result<_, _>>()?;
-        return Ok(SoakScenarios { scenarios, crash_points: None });
+        let scenarios = suite.map(read).filter(applies).collect::<Result<Vec<_>, _>>()?.concat();
+        return Ok(SoakScenarios { scenarios, crash_points: Vec::new() });
     }
 
     // A system may survive the loss of a disk only if nothing else fails, so `random` has none.
-    let random = Arc::new(with_short_quiet_period(&*read("random")?));
-    let mut scenarios = vec![random.clone(); TURNS_OF_RANDOM];
+    let random = read("random")?;
+    let random = Vec::from_iter(random.iter().map(|one| Arc::new(with_short_quiet_period(one))));
+    let mut scenarios = vec![random.clone(); TURNS_OF_RANDOM].concat();
     scenarios.extend(
         suite
             .flat_map(read)
+            .flatten()
             .filter(|scenario| replaces_data(scenario) && scenario.untolerated().is_none()),
     );
 
     // Crash points would test only the old version.
     let has_points =
-        backend.capabilities().contains(&Capability::SystemCalls) && !random.must_upgrade();
-    Ok(SoakScenarios { scenarios, crash_points: has_points.then_some(random) })
+        backend.capabilities().contains(&Capability::SystemCalls) && !random[0].must_upgrade();
+    Ok(SoakScenarios { scenarios, crash_points: if has_points { random } else { Vec::new() } })
 }
 
 /// Reads a scenario, applies `--faults`, and fits it to the backend.

@@ -173,7 +173,7 @@ fn interrupted_shrinking_returns_the_smallest_scenario_so_far() {
 fn plan(faults: &str, out: &Path, keep: Keep, runs_max: u64) -> Plan {
     Plan {
         scenarios: vec![scenario(faults)],
-        crash_points: None,
+        crash_points: Vec::new(),
         slice: (1, 2),
         runs_max: Some(runs_max),
         jobs: 1,

@@ -156,6 +156,10 @@ impl Triage<'_> {
         report: &SeedReport,
     ) -> Result<(), Error> {
         let mut tally = self.tally.lock();
+        if let Some(runs) = tally.workloads.get_mut(self.trial.scenario.workload.kind.name()) {
+            runs.inconclusive += 1;
+        }
+
         let runs = tally.inconclusive.entry(symptom.name()).or_default();
         runs.count += 1;
         runs.is_serious = is_serious(symptom);
@@ -209,9 +213,16 @@ impl Triage<'_> {
         let begun = tally.distinct.iter().position(|known| known.dir == name);
         tally.found += u64::from(begun.is_none());
 
+        // A lost order is not a lost payment, but a crash is the same under any workload.
+        let has_several = !tally.workloads.is_empty();
+        let workload = |symptom: &Symptom| {
+            (has_several && matches!(symptom, Symptom::Violated(check) if !check.is_required()))
+                .then(|| self.trial.scenario.workload.kind.to_string())
+        };
         let known = |symptom: &Symptom| {
             tally.distinct.iter().position(|known| {
                 known.what == symptom.name()
+                    && known.workload == workload(symptom)
                     && known.needs.iter().all(|needs| needs.is_subset(&faults))
             })
         };
@@ -233,7 +244,14 @@ impl Triage<'_> {
             let what = symptom.name();
             let why = Redaction::of(&self.trial.scenario).text(&finding.why);
             let lines = vec![why, format!("in {}", dir.display())];
-            tally.distinct.push(FailureGroup { what, dir: name, needs: None, count: 1, lines });
+            tally.distinct.push(FailureGroup {
+                what,
+                workload: workload(symptom),
+                dir: name,
+                needs: None,
+                count: 1,
+                lines,
+            });
         }
         drop(tally); // The other workers go on meanwhile.
 

@@ -71,10 +71,20 @@ impl Tally {
                 format!("{}, without a verdict", counted(self.open.len(), "more run")),
             );
         }
-        row(
-            "ok operations",
-            listed(self.operations.iter().map(|(name, ok)| format!("{ok} {name}"))),
-        );
+        let operations = |prefix: &str| {
+            let all = self.operations.iter();
+            listed(
+                all.filter_map(|(name, ok)| Some(format!("{ok} {}", name.strip_prefix(prefix)?))),
+            )
+        };
+        if self.workloads.is_empty() {
+            row("ok operations", operations(""));
+        }
+        for (index, (name, runs)) in self.workloads.iter().enumerate() {
+            let runs = counted(runs.all as usize, "run");
+            let text = format!("{name}, in {runs}: {}", operations(&format!("{name}.")));
+            row(if index == 0 { "ok operations" } else { "" }, text);
+        }
         if !self.timeouts.is_empty() {
             let timeouts =
                 listed(self.timeouts.iter().map(|timeout| seconds(nanoseconds(*timeout))));
@@ -169,7 +179,11 @@ impl Tally {
             block(format!("inconclusive: {what}"), runs.count, &runs.lines)?;
         }
         for (number, failure) in (1..).zip(&self.distinct) {
-            block(format!("FAILURE {number}: {}", failure.what), failure.count, &failure.lines)?;
+            let mut title = format!("FAILURE {number}: {}", failure.what);
+            if let Some(workload) = &failure.workload {
+                write!(title, " (workload {workload})")?;
+            }
+            block(title, failure.count, &failure.lines)?;
         }
         for failure in &self.stricter {
             write!(text, "\n{failure}")?;

@@ -42,6 +42,9 @@ pub struct Tally {
 
     /// Number of runs, without those that survey, confirm and shrink.
     pub runs: u64,
+    /// The runs of each workload, if several take turns.
+    #[serde(default)]
+    pub(super) workloads: BTreeMap<String, WorkloadRuns>,
     /// Lowest and highest seed so far.
     pub seeds: Option<(u64, u64)>,
     /// The time that the soak has taken.
@@ -93,11 +96,20 @@ pub struct Tally {
     pub(super) error: Option<String>,
 }
 
+/// The runs of one workload.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct WorkloadRuns {
+    pub(super) all: u64,
+    pub(super) inconclusive: u64,
+}
+
 /// Failures that probably have the same cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureGroup {
     /// Violated guarantee, or type of failure.
     pub what: String,
+    /// The workload whose check is violated, if several take turns.
+    pub workload: Option<String>,
     /// Name of its finding's directory in `found/`.
     pub dir: String,
     /// The names of the faults that it needs. `None` unless shrinking has finished.
@@ -145,6 +157,13 @@ impl Tally {
         self.open.remove(&trial.number);
 
         self.runs += 1;
+        let workload = trial.scenario.workload.kind.name();
+        let mut prefix = String::new();
+        if let Some(runs) = self.workloads.get_mut(workload) {
+            runs.all += 1;
+            prefix = format!("{workload}.");
+        }
+
         self.cost = self.cost.plus(result.cost);
         if trial.crash_point.is_some() {
             self.add_crash_point(&trial.scenario, result);
@@ -156,7 +175,7 @@ impl Tally {
         for event in &result.history {
             // A function that never succeeds gets an entry too, which `doubt` looks for.
             if trial.scenario.is_of_workload(event.process) {
-                let ok = self.operations.entry(event.f.to_string()).or_default();
+                let ok = self.operations.entry(format!("{prefix}{}", event.f)).or_default();
                 *ok += u64::from(event.kind == EventKind::Ok);
             }
         }
@@ -176,6 +195,11 @@ impl Tally {
         }
         self.assertions.merge(&result.assertions);
         self.behaviour.add(result, self.elapsed);
+    }
+
+    /// Number of runs; if workloads take turns, of those with the workload of a scenario.
+    pub(super) fn runs_like(&self, scenario: &Scenario) -> u64 {
+        self.workloads.get(scenario.workload.kind.name()).map_or(self.runs, |runs| runs.all)
     }
 
     /// Counts the crash point that is the last fault of a scenario.
@@ -212,6 +236,14 @@ impl Tally {
         if is_serious || inconclusive * INCONCLUSIVE_ONE_IN > self.runs {
             let verb = if inconclusive == 1 { "was" } else { "were" };
             return Some(format!("{inconclusive} of {} {verb} inconclusive", self.counted_runs()));
+        }
+        for (name, runs) in &self.workloads {
+            if runs.all == 0 {
+                return Some(format!("the workload {name} has had no run"));
+            }
+            if runs.inconclusive * 2 > runs.all {
+                return Some(format!("most runs of the workload {name} were inconclusive"));
+            }
         }
         if self.crash_points_missed * INCONCLUSIVE_ONE_IN > self.runs {
             let missed = counted(self.crash_points_missed as usize, "crash point");

@@ -4,13 +4,15 @@
 //! No trial depends on the results of earlier ones. Feedback as in Mallory (Meng et al., CCS 2023)
 //! found planted bugs later, not sooner; `docs/measurements.md` has the figures.
 
+use std::sync::Arc;
+
 use super::crash_points::CrashPoints;
 use super::tally::Tally;
 use super::{Control, Plan, Trial};
 use crate::error::Error;
 use crate::run::backend::Backend;
 use crate::run::survey::survey;
-use crate::spec::scenario::ScheduledFault;
+use crate::spec::scenario::{Scenario, ScheduledFault};
 
 /// One in this many trials is a crash point, as long as some are left.
 const CRASH_POINT_ONE_IN: u64 = 4;
@@ -18,10 +20,17 @@ const CRASH_POINT_ONE_IN: u64 = 4;
 /// The source of a soak's trials.
 pub(super) struct Trials<'a> {
     plan: &'a Plan,
-    crash_points: Option<CrashPoints<'a>>,
+    /// They take turns.
+    lanes: Vec<Lane<'a>>,
     /// The trials that an earlier command has left unfinished.
     interrupted: Vec<u64>,
     runs_left: u64,
+}
+
+/// The trials of one workload. They are the same as in a soak that has only this one.
+struct Lane<'a> {
+    scenarios: Vec<&'a Arc<Scenario>>,
+    crash_points: Option<CrashPoints<'a>>,
 }
 
 impl<'a> Trials<'a> {
@@ -49,15 +58,32 @@ impl<'a> Trials<'a> {
             }
         }
 
-        let crash_points = match &plan.crash_points {
-            Some(scenario) => Some(CrashPoints::find(backend, scenario, tally.start, plan)?),
-            None => None,
-        };
-        tally.crash_points = crash_points.as_ref().map_or(0, CrashPoints::count);
+        let mut workloads = Vec::new();
+        for scenario in plan.scenarios.iter().chain(&plan.crash_points) {
+            if !workloads.contains(&&scenario.sut.workload) {
+                workloads.push(&scenario.sut.workload);
+            }
+        }
+        if workloads.len() > 1 {
+            for kind in workloads.iter().copied().flatten() {
+                tally.workloads.entry(kind.to_string()).or_default();
+            }
+        }
+
+        let mut lanes = Vec::new();
+        for workload in workloads {
+            let has_it = |scenario: &&Arc<Scenario>| scenario.sut.workload == *workload;
+            let find = |scenario| CrashPoints::find(backend, scenario, tally.start, plan);
+            lanes.push(Lane {
+                scenarios: plan.scenarios.iter().filter(has_it).collect(),
+                crash_points: plan.crash_points.iter().find(has_it).map(find).transpose()?,
+            });
+        }
+        tally.crash_points = lanes.iter().map(Lane::point_count).sum();
 
         Ok(Self {
             plan,
-            crash_points,
+            lanes,
             interrupted: tally.open.iter().copied().collect(),
             runs_left: plan.runs_max.unwrap_or(u64::MAX),
         })
@@ -74,27 +100,42 @@ impl<'a> Trials<'a> {
     ) -> Result<Option<Trial>, Error> {
         let Some(runs_left) = self.runs_left.checked_sub(1) else { return Ok(None) };
         self.runs_left = runs_left;
-        let number = self.interrupted.pop().unwrap_or(tally.begun);
+        let first = self.interrupted.pop().unwrap_or(tally.begun);
 
-        let index = number / self.crash_point_one_in();
-        if let Some(points) = &mut self.crash_points {
-            points.list_up_to(index, control).inspect_err(|_| self.runs_left = 0)?;
-            tally.crash_points = points.count();
+        // A lane that has run out of crash points passes its turn on.
+        let lanes = self.lanes.len() as u64;
+        for number in first..first + lanes {
+            let lane = &mut self.lanes[(number % lanes) as usize];
+            let index = number / lanes / lane.crash_point_one_in();
+            if let Some(points) = &mut lane.crash_points {
+                points.list_up_to(index, control).inspect_err(|_| self.runs_left = 0)?;
+            }
+            let trial = lane.trial(self.plan, number / lanes, tally.start);
+            tally.crash_points = self.lanes.iter().map(Lane::point_count).sum();
+
+            if let Some(trial) = trial {
+                tally.begun = tally.begun.max(number + 1);
+                tally.open.insert(number);
+                return Ok(Some(Trial { number, ..trial }));
+            }
         }
-        let Some(trial) = self.trial(number, tally.start) else { return Ok(None) };
+        Ok(None)
+    }
+}
 
-        tally.begun = tally.begun.max(number + 1);
-        tally.open.insert(number);
-        Ok(Some(trial))
+impl Lane<'_> {
+    fn point_count(&self) -> u64 {
+        self.crash_points.as_ref().map_or(0, CrashPoints::count)
     }
 
     fn crash_point_one_in(&self) -> u64 {
-        if self.plan.scenarios.is_empty() { 1 } else { CRASH_POINT_ONE_IN }
+        if self.scenarios.is_empty() { 1 } else { CRASH_POINT_ONE_IN }
     }
 
-    /// The trial of a number. `None` if the plan has only crash points, and none is left.
-    fn trial(&self, number: u64, start: u64) -> Option<Trial> {
-        let Plan { scenarios, slice: (slice, slices), .. } = self.plan;
+    /// The trial of a number in this lane. `None` if it has only crash points, and none is left.
+    fn trial(&self, plan: &Plan, number: u64, start: u64) -> Option<Trial> {
+        let scenarios = &self.scenarios;
+        let (slice, slices) = &plan.slice;
         let one_in = self.crash_point_one_in();
         if (number + 1).is_multiple_of(one_in)
             && let Some(points) = &self.crash_points
@@ -105,8 +146,7 @@ impl<'a> Trials<'a> {
         }
 
         // The crash points so far have used neither a turn nor a seed.
-        let points = self.crash_points.as_ref().map_or(0, CrashPoints::count);
-        let turn = number - points.min(number / one_in);
+        let turn = number - self.point_count().min(number / one_in);
         let scenario = &scenarios[turn.checked_rem(scenarios.len() as u64)? as usize];
         let seed = start.wrapping_add(turn.wrapping_mul(*slices)).wrapping_add(*slice);
         Some(Trial { number, scenario: scenario.drawn(seed), seed, crash_point: None })

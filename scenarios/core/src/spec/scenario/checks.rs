@@ -95,10 +95,10 @@ impl Scenario {
         let stated = self.expect.get(&self.variant).into_iter().flat_map(|stated| stated.keys());
         let stronger =
             |one: Consistency, other: Consistency| if other.implies(one) { other } else { one };
-        let promised = system.named_promises().filter_map(Check::level).reduce(stronger);
+        let promised = self.named_promises().filter_map(Check::level).reduce(stronger);
         let level = stated.copied().find_map(Check::level).or(promised).unwrap_or_default();
 
-        let promises_real_time_order = system.promises.is_none() || system.names_real_time_order();
+        let promises_real_time_order = self.promises_everything() || self.names_real_time_order();
         let drifts = self.faults.iter().map(|scheduled| match scheduled.fault {
             Fault::Machine(_, MachineFault::Clock { drift_ppm, .. }) => drift_ppm,
             _ => 0,
@@ -146,13 +146,13 @@ impl Scenario {
     pub fn unchecked_promises(&self) -> Vec<Check> {
         let checks = self.checks();
         let is_checked = |promise: &Check| checks.iter().any(|check| check.covers(*promise));
-        self.variant().named_promises().filter(|promise| !is_checked(promise)).collect()
+        self.named_promises().filter(|promise| !is_checked(promise)).collect()
     }
 
     /// The promises in the system file, if neither they nor the scenario ask for any check of the
     /// workload. Such a run could not fail.
     pub(crate) fn uncheckable_promises(&self) -> Option<Vec<Check>> {
-        let promises: Vec<Check> = self.variant().named_promises().collect();
+        let promises: Vec<Check> = self.named_promises().collect();
         let counts = |judge: &Judge| !judge.check.is_required() && self.is_promised(judge.check);
         let can_fail = self.expect.contains_key(&self.variant) || self.judges().iter().any(counts);
 
@@ -173,7 +173,35 @@ impl Scenario {
 
         check.is_required()
             || check.is_custom()
-            || system.is_promised(check)
-            || system.named_promises().any(|promise| promise.implies(check))
+            || self.is_promised_by_name(check)
+            || self.named_promises().any(|promise| promise.implies(check))
+    }
+
+    /// Whether the system promises a check itself, and not only a stronger one.
+    pub(crate) fn is_promised_by_name(&self, check: Check) -> bool {
+        self.promises_everything() || self.named_promises().any(|promise| promise == check)
+    }
+
+    /// Whether the system file has no list of promises for the workload.
+    fn promises_everything(&self) -> bool {
+        self.variant().promises.iter().all(|promises| promises.of(&self.workload.kind).is_none())
+    }
+
+    /// The promises that the system file lists for the workload.
+    fn named_promises(&self) -> impl Iterator<Item = Check> {
+        let list = self.variant().promises.as_ref().and_then(|all| all.of(&self.workload.kind));
+        list.into_iter().flatten().map(|promise| *promise.get_ref())
+    }
+
+    /// Whether it lists a promise under which no read is stale.
+    fn names_real_time_order(&self) -> bool {
+        self.named_promises()
+            .any(|promise| matches!(promise.name(), "linearizable" | "strict-serializable"))
+    }
+
+    /// Whether a final read may lack data that the node is about to get.
+    pub(crate) fn may_be_stale(&self) -> bool {
+        let system = self.variant();
+        system.client().stale.unwrap_or(system.events.is_none() && !self.names_real_time_order())
     }
 }

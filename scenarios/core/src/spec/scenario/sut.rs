@@ -10,7 +10,7 @@ use checker::Event;
 use super::{Fault, Random, Scenario, ScenarioError, ScheduledFault, random, suite, validate};
 use crate::problem::{Located, Problem, listed};
 use crate::spec::system::{DiskModel, System};
-use crate::workload::WorkloadKind;
+use crate::workload::{WorkloadError, WorkloadKind};
 
 /// The system for which a scenario is parsed, with the settings of the command that tests it.
 #[derive(Clone)]
@@ -159,6 +159,42 @@ impl SystemUnderTest {
         Ok(self.overridden(self.find_as_written(name_or_file)?))
     }
 
+    /// The id of a scenario with this name. It includes a workload that has been selected.
+    #[must_use]
+    pub fn scenario_id(&self, name: &str) -> String {
+        self.workload.as_ref().map_or_else(|| name.to_owned(), |kind| format!("{name}.{kind}"))
+    }
+
+    /// The workloads that take turns. There are none if the system file has only one, or if one has
+    /// been selected.
+    ///
+    /// # Errors
+    /// If the file of a workload is invalid.
+    pub fn workloads(&self) -> Result<Vec<WorkloadKind>, WorkloadError> {
+        let sources = self.system.base().workloads();
+        if self.workload.is_some() || sources.len() < 2 {
+            return Ok(Vec::new());
+        }
+
+        let dir = self.system.dir.clone().unwrap_or_default();
+        sources.iter().map(|source| WorkloadKind::load(source, &dir)).collect()
+    }
+
+    /// The system once for each workload with which a scenario runs.
+    ///
+    /// # Errors
+    /// As [`SystemUnderTest::workloads`].
+    pub fn for_each_workload(&self, name_or_file: &str) -> Result<Vec<Self>, WorkloadError> {
+        let workloads = self.workloads()?;
+        if workloads.is_empty() || leaves_workload_open(name_or_file) != Some(true) {
+            return Ok(vec![self.clone()]);
+        }
+        Ok(workloads
+            .into_iter()
+            .map(|kind| Self { workload: Some(kind), ..self.clone() })
+            .collect())
+    }
+
     /// Applies the factor of the rate, and the disk model.
     pub(crate) fn overridden(&self, mut scenario: Scenario) -> Scenario {
         scenario.workload.ops_per_second *= self.rate_factor.unwrap_or(1.0);
@@ -192,6 +228,17 @@ impl SystemUnderTest {
         names.extend(suite::Suite::Common.names());
         listed(names)
     }
+}
+
+/// Whether a scenario has neither a kind of workload nor a script. `None` if it is unreadable,
+/// which [`SystemUnderTest::find`] reports.
+fn leaves_workload_open(name_or_file: &str) -> Option<bool> {
+    let file: toml::Table = match suite::find(name_or_file) {
+        Some(shipped) => shipped.text.parse().ok()?,
+        None => std::fs::read_to_string(name_or_file).ok()?.parse().ok()?,
+    };
+    let field = |name: &str| file.get("workload")?.get(name);
+    Some(field("kind").is_none() && field("script").is_none())
 }
 
 impl PartialEq for SystemUnderTest {

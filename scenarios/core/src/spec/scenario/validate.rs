@@ -56,7 +56,7 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
     let mut scenario = Scenario {
         sut: sut.clone(),
         variant: sut.system.base().name,
-        id: sut.workload.as_ref().map_or_else(|| id.to_owned(), |kind| format!("{id}.{kind}")),
+        id: sut.scenario_id(id),
         source: source.to_owned(),
         title: written.name.into_inner(),
         seed: written.seed,

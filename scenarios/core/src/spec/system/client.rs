@@ -1,13 +1,16 @@
 //! `[client]` in a system file: how a session reaches the system, and which requests it can send.
 
+use std::collections::BTreeMap;
+
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
-use super::Template;
+use super::http::{Routes, Statuses};
+use super::{OrderedTable, Template};
 use crate::problem::listed;
 use crate::workload::protocol::Message;
 use crate::workload::settings::{ClientCapabilities, Levels};
-use crate::workload::{Function, request_types};
+use crate::workload::{WorkloadKind, request_types};
 
 /// `[client]`. It has `builtin` or `run`.
 #[derive(Debug, Deserialize)]
@@ -65,6 +68,15 @@ pub struct Client {
     pub database: Option<Template>,
     /// SQL: addresses, with commas between them. Writes go to the one that is not read-only.
     pub primaries: Option<Template>,
+    /// HTTP: the request of each operation, as `WORKLOAD.OPERATION`.
+    #[serde(default)]
+    pub requests: OrderedTable<Routes>,
+    /// HTTP: the headers of all requests.
+    #[serde(default)]
+    pub headers: BTreeMap<String, Template>,
+    /// HTTP: what statuses mean, unless a request says otherwise.
+    #[serde(default)]
+    pub statuses: Statuses,
 }
 
 /// The nodes that must answer the final reads.
@@ -100,17 +112,38 @@ fn requests<'de, D: Deserializer<'de>>(
 /// The field of Maelstrom's counters. The built-in clients have their request `add` only for sets.
 const DELTA: &str = "delta";
 
+/// The workloads that can do with the HTTP requests of `register`.
+const ON_REGISTERS: [&str; 3] = ["set", "counter", "lin-kv"];
+
 impl Client {
-    /// Whether it obeys `value_bytes`. Without a client in between, a node gets values as they are.
-    pub(crate) fn pads_values(&self) -> bool {
-        self.builtin.is_some() || self.run.is_some()
+    /// Whether it is the built-in HTTP client.
+    #[must_use]
+    pub fn is_http(&self) -> bool {
+        self.builtin == Some(Builtin::Http)
     }
 
-    /// What the client can do.
+    /// The HTTP requests of a workload, with the name under which the file lists them.
     #[must_use]
-    pub fn capabilities(&self) -> ClientCapabilities {
+    pub fn routes(&self, kind: &WorkloadKind) -> Option<(&str, &Routes)> {
+        let built_in = if kind.file().is_some() { kind.extends() } else { Some(kind.name()) };
+        let fallback = built_in.filter(|name| ON_REGISTERS.contains(name)).and(Some("register"));
+
+        let mut names = [Some(kind.name()), built_in, fallback].into_iter().flatten();
+        names.find_map(|name| self.requests.entries().find(|(listed, _)| *listed == name))
+    }
+
+    /// Whether it obeys `value_bytes`. Without a client in between, a node gets values as they are.
+    pub(crate) fn pads_values(&self) -> bool {
+        !self.is_http() && (self.builtin.is_some() || self.run.is_some())
+    }
+
+    /// What the client can do in a workload.
+    #[must_use]
+    pub fn capabilities(&self, kind: &WorkloadKind) -> ClientCapabilities {
         let requests = if let Some(operations) = &self.operations {
             operations.clone()
+        } else if let Some((_, routes)) = self.routes(kind) {
+            request_types().into_iter().filter(|name| routes.get(name).is_some()).collect()
         } else if let Some(builtin) = self.builtin {
             builtin.requests()
         } else if self.run.is_some() {
@@ -127,16 +160,26 @@ impl Client {
         }
     }
 
-    /// Whether the client supports an operation.
-    #[must_use]
-    pub fn has(&self, function: Function) -> bool {
-        self.capabilities().has(function)
-    }
+    /// The requests of a workload that the client does not know.
+    pub(crate) fn lacking<'w>(&self, kind: &'w WorkloadKind) -> Vec<&'w str> {
+        let capabilities = self.capabilities(kind);
+        let required = kind.required(&capabilities).iter();
+        let name = |message: &'w Message| message.function.request_type();
 
-    /// Whether the client can send a message.
-    #[must_use]
-    pub fn knows(&self, message: &Message) -> bool {
-        self.has(message.function) && (self.builtin.is_none() || !message.fields.contains(&DELTA))
+        if self.is_http() {
+            // It cannot pass on the requests of a user's workload as they are.
+            let own = kind.messages().iter().filter(|message| message.is_verbatim);
+            let route = |name: &str| self.routes(kind)?.1.get(name);
+            return required.chain(own).map(name).filter(|name| route(name).is_none()).collect();
+        }
+
+        // `operations` can list only the requests of the built-in workloads.
+        let listable = request_types();
+        let is_unknown = |message: &&Message| {
+            !capabilities.has(message.function)
+                || (self.builtin.is_some() && message.fields.contains(&DELTA))
+        };
+        required.filter(is_unknown).map(name).filter(|name| listable.contains(name)).collect()
     }
 
     /// Whether `ops_per_second` counts from one request to the next.
@@ -162,6 +205,9 @@ pub enum Builtin {
     Mysql,
     /// NATS JetStream.
     Nats,
+    /// Any HTTP API, with the mapping in `requests`.
+    #[value(skip)]
+    Http,
 }
 
 impl Builtin {
@@ -176,6 +222,7 @@ impl Builtin {
         match self {
             Self::Etcd => [STORE, LOCKS, &["watch"]].concat(),
             Self::Redis => [STORE, LOCKS, QUEUE, LOG].concat(),
+            Self::Http => Vec::new(), // Its file lists them.
             Self::Zookeeper => STORE.to_vec(),
             Self::Postgres | Self::Mysql => [STORE, &["txn", "transfer"]].concat(),
             Self::Nats => [&["read", "write", "cas"], QUEUE, LOG].concat(),

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::{Client, OrderedTable, Parameter, Probe, Role, Scratch, Template};
+use super::{Client, OrderedTable, Parameter, Probe, Promises, Role, Scratch, Template, Workloads};
 use crate::spec::pattern::Pattern;
 use crate::units::{ByteSize, HumanDuration};
-use crate::workload::Check;
 
 /// A system under one of its variants.
 #[derive(Debug, Deserialize)]
@@ -21,8 +20,9 @@ pub struct Description {
     pub sizes: Vec<Spanned<u16>>,
     /// The number of processors of each machine in virtual time. Default: the seed draws 1 or 2.
     pub cpus: Option<Spanned<u16>>,
-    /// The workload of the scenarios that name none. Default: the first that the client can run.
-    pub workload: Option<Spanned<String>>,
+    /// The workloads of the scenarios that name none. Default: all that the HTTP client maps, or
+    /// the first that another client can run.
+    pub workload: Option<Spanned<Workloads>>,
     /// The shipped scenarios that are written for this system, besides the common ones.
     pub suite: Option<Suite>,
     /// How to find out whether the servers are installed.
@@ -31,7 +31,7 @@ pub struct Description {
     #[serde(default)]
     pub log_failures: Vec<Pattern>,
     /// The checks that must hold unless a scenario says otherwise. Default: all.
-    pub promises: Option<Vec<Spanned<Check>>>,
+    pub promises: Option<Promises>,
     /// The faults that the suite and `random` use. Default: those of networks and processes, and
     /// power losses.
     pub tolerates: Option<Vec<Spanned<String>>>,

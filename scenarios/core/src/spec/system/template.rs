@@ -51,7 +51,9 @@ fn is_word(text: &str) -> bool {
 }
 
 impl Template {
-    pub(super) fn new(span: Span, text: &str) -> Self {
+    /// A text from this position of its file.
+    #[must_use]
+    pub fn new(span: Span, text: &str) -> Self {
         Self(Spanned::new(span, text.to_owned()))
     }
 
@@ -73,9 +75,19 @@ impl Template {
 
     /// Refuses placeholders that are not known.
     pub(super) fn check(&self, known: &[String]) -> Located<()> {
+        self.check_with_suffixes(known, &[])
+    }
+
+    /// The same, if a known name may have one of these suffixes.
+    pub(super) fn check_with_suffixes(&self, known: &[String], suffixes: &[&str]) -> Located<()> {
+        let is_known = |name: &str| {
+            let mut rests = known.iter().filter_map(|known| name.strip_prefix(known));
+            rests.any(|rest| rest.is_empty() || suffixes.contains(&rest))
+        };
+
         for part in parts(self.text()) {
             if let Part::Placeholder(name) = part
-                && !known.iter().any(|other| other == name)
+                && !is_known(name)
             {
                 let message = format!(
                     "unknown placeholder {{{name}}}; write {{{{{name}}}}} for the text itself, or \
@@ -86,6 +98,24 @@ impl Template {
             }
         }
         Ok(())
+    }
+
+    /// The name of the placeholder, if the text has nothing else.
+    #[must_use]
+    pub fn as_placeholder(&self) -> Option<&str> {
+        self.text().strip_prefix('{')?.strip_suffix('}').filter(|name| is_word(name))
+    }
+
+    /// Replaces the placeholders, all of which must have a value.
+    ///
+    /// # Errors
+    /// The first error of `value`.
+    pub fn try_render<E>(&self, value: impl Fn(&str) -> Result<String, E>) -> Result<String, E> {
+        let render = |part| match part {
+            Part::Text(text) => Ok(text.to_owned()),
+            Part::Placeholder(name) => value(name),
+        };
+        parts(self.text()).into_iter().map(render).collect()
     }
 
     /// Replaces the placeholders. A line with a placeholder that has no value is left out.

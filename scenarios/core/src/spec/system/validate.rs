@@ -3,7 +3,8 @@
 use toml::Spanned;
 
 use super::{
-    ArgumentKind, Builtin, Client, Description, OrderedTable, Probe, Role, Serves, Template,
+    ArgumentKind, Builtin, Client, Description, OrderedTable, Probe, Promises, Role, Serves,
+    Template, http,
 };
 use crate::name::Name;
 use crate::problem::{Located, Problem, Span, listed, out_of_range};
@@ -95,11 +96,8 @@ fn client(system: &Description) -> Located<()> {
         return invalid(span, format!("{field} does not apply to this client; remove it"));
     }
 
-    let capabilities = client.capabilities();
-    let has_workload = workload::ALL
-        .iter()
-        .any(|kind| kind.required(&capabilities).iter().all(|message| client.knows(message)));
-    if !has_workload {
+    let has_workload = workload::ALL.iter().any(|kind| client.lacking(kind).is_empty());
+    if !has_workload && !client.is_http() {
         let why = "operations fit no workload; list all requests of one, such as read and write, \
                    read and add, or txn";
         return invalid(span, why);
@@ -113,10 +111,14 @@ fn misplaced_field(client: &Client) -> Option<&'static str> {
     let is_sql = is(Builtin::Postgres) || is(Builtin::Mysql);
     let known = client.builtin.map(Builtin::requests).unwrap_or_default();
     let foreign =
-        client.capabilities().requests.into_iter().find(|request| !known.contains(request));
+        client.operations.iter().flatten().copied().find(|request| !known.contains(request));
 
     let fields = [
         ("address", client.address.is_some() && client.run.is_some()),
+        ("operations", client.operations.is_some() && client.is_http()),
+        ("requests", !client.requests.is_empty() && !client.is_http()),
+        ("headers", !client.headers.is_empty() && !client.is_http()),
+        ("statuses", !client.statuses.is_empty() && !client.is_http()),
         ("levels", client.levels.is_some() && client.builtin.is_some()),
         (foreign.unwrap_or_default(), foreign.is_some() && client.builtin.is_some()),
         ("serializable", client.serializable && !is(Builtin::Etcd)),
@@ -239,12 +241,7 @@ fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
         }
     }
 
-    // The file of a user's workload is read with the scenario.
-    if let Some(name) = &system.workload
-        && !name.get_ref().ends_with(".toml")
-    {
-        among(name, "workload", workload::ALL.iter().map(|kind| kind.name()).collect())?;
-    }
+    system.check_workloads()?;
 
     let members = system.nodes.as_ref().map_or(3, |nodes| nodes.get_ref() / system.group_count());
     if let Some(can_lose) = &system.can_lose
@@ -274,7 +271,7 @@ fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
 
 /// Checks that the runner can observe what the promises and the final reads need.
 fn promises(system: &Description) -> Located<()> {
-    for promise in system.promises.iter().flatten() {
+    for promise in system.promises.iter().flat_map(Promises::all) {
         if promise.get_ref().needs_events() && system.events.is_none() {
             return invalid(promise.span(), system.needs_events(*promise.get_ref()));
         }
@@ -428,6 +425,9 @@ fn placeholders(system: &Description) -> Located<()> {
         }
     }
 
+    if system.client().is_http() {
+        http::validate::check(system, &at_node)?;
+    }
     node_templates(system).into_iter().try_for_each(|template| template.check(&at_node))
 }
 

@@ -106,6 +106,7 @@ fn check_changes(base: &DeTable<'_>, changes: &DeTable<'_>) -> Located<()> {
                 "parameters" | "roles" | "actions" | "services" => {
                     base.get(name).and_then(|known| known.get_ref().get(entry)).is_none()
                 }
+                "client" if entry == "requests" => adds_requests(base, changes),
                 "client" => SHARED_OF_CLIENT.contains(&entry),
                 _ => false,
             };
@@ -115,6 +116,24 @@ fn check_changes(base: &DeTable<'_>, changes: &DeTable<'_>) -> Located<()> {
         }
     }
     Ok(())
+}
+
+/// Whether a variant maps an operation that the HTTP client of the others lacks.
+fn adds_requests(base: &DeTable<'_>, changes: &DeTable<'_>) -> bool {
+    let operations = |file: &DeTable<'_>| {
+        let requests = file.get("client").and_then(|client| client.get_ref().get("requests"));
+        let mut names = Vec::new();
+        for (workload, routes) in
+            requests.iter().filter_map(|all| all.get_ref().as_table()).flatten()
+        {
+            let routes = routes.get_ref().as_table().into_iter().flatten();
+            names.extend(routes.map(|(operation, _)| format!("{workload}.{operation}")));
+        }
+        names
+    };
+
+    let known = operations(base);
+    operations(changes).iter().any(|name| !known.contains(name))
 }
 
 /// Merges tables field by field. Any other value replaces the old one, or the default of a

@@ -77,7 +77,7 @@ fn step(written: file::Step, workload: &WorkloadSettings, client: &Client) -> Lo
     }
 
     let (function, key) = operation(&written)?;
-    if !client.has(function) {
+    if !client.capabilities(&workload.kind).has(function) {
         let why = "is not an operation of the system's client; remove the step";
         return Err(contradiction(key, function.name(), why));
     }

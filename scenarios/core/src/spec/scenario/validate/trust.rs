@@ -92,11 +92,9 @@ pub(super) fn check_argument(system: &System, action: &Action) -> Result<(), Pro
 pub(super) fn check_workload(scenario: &Scenario, kind: &WorkloadKind) -> Result<(), Problem> {
     let Some(file) = kind.file() else { return Ok(()) };
 
-    let of_system = scenario.variant().workload.as_ref();
+    let of_system = scenario.variant().workloads();
     let dir = scenario.system().dir.as_deref();
-    if scenario.sut.workload.is_some()
-        || of_system.is_some_and(|name| is_in_file(kind, dir, name.get_ref()))
-    {
+    if scenario.sut.workload.is_some() || of_system.iter().any(|name| is_in_file(kind, dir, name)) {
         return Ok(());
     }
 

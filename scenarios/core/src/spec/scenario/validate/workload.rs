@@ -11,10 +11,12 @@ use toml::Spanned;
 use super::{exercise, script, trust};
 use crate::problem::{Located, Problem, Span, contradiction, out_of_range};
 use crate::spec::scenario::{CountUnit, Scenario, Transport, file};
-use crate::spec::system::{Client, text};
+use crate::spec::system::{Builtin, Client, text};
 use crate::units::{ByteSize, HumanDuration};
-use crate::workload::settings::{Levels, Mix, Setting, Values, WorkloadSettings};
-use crate::workload::{ALL, Function, WorkloadKind, request_types};
+use crate::workload::settings::{
+    ClientCapabilities, Levels, Mix, Setting, Values, WorkloadSettings,
+};
+use crate::workload::{ALL, Function, WorkloadKind};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -117,7 +119,12 @@ fn runnable_kind(
         }
     }
 
-    let lacking = lacking(&kind, client);
+    if let Some(size) = written.value_bytes.as_ref().filter(|_| client.is_http()) {
+        let why = "needs a client that pads values, and the HTTP client does not; remove it";
+        return Err(contradiction(size, "value_bytes", why));
+    }
+
+    let lacking = client.lacking(&kind);
     if lacking.is_empty() {
         return Ok(kind);
     }
@@ -125,6 +132,10 @@ fn runnable_kind(
     let requests = lacking.join(" and ");
     let name = &scenario.system().name;
     let why = match client.builtin {
+        Some(Builtin::Http) => format!(
+            "{kind} needs {requests}; add {kind}.{} to [client.requests] of {name}",
+            lacking[0]
+        ),
         Some(_) => format!(
             "{kind} needs a request {requests} that the built-in client of {name} does not have"
         ),
@@ -151,24 +162,11 @@ fn chosen_kind(
         Ok(Some(kind))
     } else if let Some(name) = stated {
         load(name.get_ref(), Path::new(&scenario.source).parent(), name.span())
-    } else if let Some(name) = &scenario.variant().workload {
-        load(name.get_ref(), scenario.system().dir.as_deref(), 0..0)
+    } else if let Some(name) = scenario.variant().workloads().first() {
+        load(name, scenario.system().dir.as_deref(), 0..0)
     } else {
         Ok(None)
     }
-}
-
-/// The requests of a workload that a client does not know.
-fn lacking<'w>(kind: &'w WorkloadKind, client: &Client) -> Vec<&'w str> {
-    // A system file can list only the requests of the built-in workloads.
-    let listable = request_types();
-
-    kind.required(&client.capabilities())
-        .iter()
-        .filter(|message| !client.knows(message))
-        .map(|message| message.function.request_type())
-        .filter(|name| listable.contains(name))
-        .collect()
 }
 
 /// Refuses the settings that the workload would not obey. If `--workload` has replaced the one of
@@ -232,6 +230,7 @@ fn settings(
     default: &WorkloadSettings,
 ) -> Located<WorkloadSettings> {
     let client = scenario.variant().client();
+    let capabilities = client.capabilities(kind);
     let value_bytes = written.value_bytes.as_ref().map_or(Ok(0), value_bytes)?;
     let deadline =
         time_in(&written.deadline, "deadline", MILLISECOND..=MINUTE)?.unwrap_or(default.deadline);
@@ -260,7 +259,10 @@ fn settings(
         burst: number_in(&written.burst, "burst", 1..=1000)?.unwrap_or(default.burst),
         values: written.values.as_ref().map_or(default.values, |values| *values.get_ref()),
         value_bytes,
-        mix: written.mix.as_ref().map_or(Ok(default.mix), |given| mix(given, client))?,
+        mix: written
+            .mix
+            .as_ref()
+            .map_or(Ok(default_mix(&capabilities)), |given| mix(given, &capabilities))?,
         levels: written
             .levels
             .as_ref()
@@ -327,7 +329,7 @@ fn value_bytes(written: &Spanned<ByteSize>) -> Located<u64> {
     Ok(size.0)
 }
 
-fn mix(written: &Spanned<Mix>, client: &Client) -> Located<Mix> {
+fn mix(written: &Spanned<Mix>, client: &ClientCapabilities) -> Located<Mix> {
     let Mix { get, set, delete, cas, scan } = *written.get_ref();
     if get == 0 || set == 0 || get.max(set).max(delete).max(cas).max(scan) > 1000 {
         let given = format!("get {get}, set {set}, delete {delete}, cas {cas}, scan {scan}");
@@ -348,6 +350,13 @@ fn mix(written: &Spanned<Mix>, client: &Client) -> Located<Mix> {
         }
     }
     Ok(*written.get_ref())
+}
+
+fn default_mix(client: &ClientCapabilities) -> Mix {
+    let share = |function, share| if client.has(function) { share } else { 0 };
+    let delete = share(Function::DELETE, 10);
+    let cas = share(Function::CAS, 20);
+    Mix { get: 50, set: 40, delete, cas, scan: 0 }
 }
 
 fn levels(written: &Spanned<Levels>, client: &Client) -> Located<Levels> {
@@ -383,10 +392,7 @@ impl WorkloadSettings {
     /// The default workload for a client.
     #[must_use]
     pub fn default_of(client: &Client) -> Self {
-        let first = ALL.iter().find(|kind| lacking(kind, client).is_empty()).cloned();
-        let share = |function, share| if client.has(function) { share } else { 0 };
-        let delete = share(Function::DELETE, 10);
-        let cas = share(Function::CAS, 20);
+        let first = ALL.iter().find(|kind| client.lacking(kind).is_empty()).cloned();
 
         Self {
             kind: first.unwrap_or(WorkloadKind::REGISTER),
@@ -400,7 +406,7 @@ impl WorkloadSettings {
             burst: 1,
             values: Values::Unique,
             value_bytes: 0,
-            mix: Mix { get: 50, set: 40, delete, cas, scan: 0 },
+            mix: default_mix(&client.capabilities(&WorkloadKind::REGISTER)),
             levels: client.levels.unwrap_or_default(),
             duration: Duration::from_secs(30),
             min_duration: None,
