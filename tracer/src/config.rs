@@ -59,6 +59,8 @@ pub struct Machine {
     pub name: String,
     /// Its address in the network.
     pub address: Ipv4Addr,
+    /// The names in its `/etc/hosts`. By default they are those of all machines.
+    pub known_hosts: Option<Vec<(String, Ipv4Addr)>>,
     /// Its time, as a function of the time of the run.
     pub clock: world::Clock,
     /// Number of processors that its programs see, 1 to 32. They still run one thread at a time.
@@ -83,6 +85,7 @@ impl Machine {
         Self {
             name: name.into(),
             address,
+            known_hosts: None,
             clock: world::Clock::default(),
             cpus: 2,
             disk: None,

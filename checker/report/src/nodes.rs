@@ -17,6 +17,9 @@ use checker::{
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct NodeLane {
     pub(crate) node: u64,
+    /// Its kind, such as `worker`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) kind: Option<String>,
     /// Shard of which the node is a member.
     pub(crate) shard: Option<u32>,
     /// Times as the writer of a shard. Two nodes may have the role at the same time.
@@ -100,6 +103,9 @@ pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
         lanes.entry(node).or_default().events.extend(lines);
     }
 
+    for (node, kind) in (1..).zip(&run.about.kinds) {
+        lanes.entry(node).or_default().kind = Some(kind.clone());
+    }
     for (node, lane) in &mut lanes {
         lane.node = *node;
         lane.is_program = run.has_unknown_protocol;

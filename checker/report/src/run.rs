@@ -85,6 +85,8 @@ pub(crate) struct Metadata {
     pub(crate) title: Option<String>,
     pub(crate) system: Option<String>,
     pub(crate) variant: Option<String>,
+    /// The kind of each node, from n1 on, if the system has several.
+    pub(crate) kinds: Vec<String>,
     /// Whether the run has failed in such a way that it shows no guarantee to hold.
     pub(crate) inconclusive: bool,
     /// Whether the system is to blame for that, and not the test.

@@ -147,7 +147,8 @@ pub struct Reached {
 pub struct Roles {
     /// The shards that exist. A system without shards is shard 0.
     pub shards: BTreeMap<u16, Shard>,
-    /// The nodes that have a [`Target::Role`]. A vacant role has no entry.
+    /// The nodes that have a [`Target::Role`], and the numbers of the members that have a role in
+    /// a service. A vacant role has no entry.
     pub named: BTreeMap<Target, BTreeSet<u64>>,
 }
 

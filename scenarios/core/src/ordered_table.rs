@@ -22,6 +22,15 @@ impl<T> OrderedTable<T> {
         self.0.iter().map(|(name, entry)| (name.get_ref().as_str(), entry))
     }
 
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.0.iter_mut().map(|(_, entry)| entry)
+    }
+
+    /// Adds an entry that is not in the file.
+    pub(crate) fn push(&mut self, name: String, entry: T) {
+        self.0.push((Spanned::new(0..0, name), entry));
+    }
+
     /// The names.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.entries().map(|(name, _)| name)

@@ -13,10 +13,10 @@ use testbed::run::result::Failure;
 use testbed::spec::scenario::Scenario;
 use testbed::workload::Client;
 
-pub(crate) use self::http::rehearse;
 use self::http::{HttpClient, Ledger};
+pub(crate) use self::http::{address as http_address, rehearse};
 use self::process::{ClientProcess, Source};
-pub(crate) use self::questions::{NoAnswer, ProbeClients};
+pub(crate) use self::questions::{NoAnswer, ProbeClients, ask_once};
 use crate::host::Hosts;
 use crate::host::layout::Layout;
 
@@ -70,7 +70,7 @@ pub(crate) fn new(
 
 /// The client that the system file describes, for a node.
 fn source(layout: &Layout, node: Endpoint) -> Source {
-    let section = layout.system().client();
+    let section = layout.scope(node).variant.client();
     let Some(builtin) = section.builtin else {
         return Source::Command(section.run.clone().expect("the file is valid"));
     };
@@ -91,7 +91,7 @@ fn source(layout: &Layout, node: Endpoint) -> Source {
         primaries: render(&section.primaries),
     };
     let address = match &section.address {
-        Some(address) => layout.render(address, node, &[]),
+        Some(address) => layout.resolve(node, &layout.render(address, node, &[])),
         None => format!("{}:{}", layout.ip(node), clients::usual_port(builtin, &options)),
     };
 
@@ -99,7 +99,7 @@ fn source(layout: &Layout, node: Endpoint) -> Source {
     let config = Config {
         address,
         node: node.node(),
-        nodes: layout.nodes().count(),
+        nodes: layout.scope(node).serving().len(),
         options,
         deadline: workload.deadline,
         value_bytes: workload.value_bytes as usize,

@@ -275,11 +275,12 @@ impl Cluster for ServerCluster {
         let group = session.checked_sub(scenario.workload.clients.into());
         let leader = group
             .filter(|_| scenario.variant().serves() == Serves::Leader)
-            .and_then(|group| *self.state().last_leaders.get(group as usize)?);
+            .and_then(|group| *self.state().last_leaders.get(group as usize)?)
+            .filter(|leader| *leader <= scenario.serving_nodes().into());
 
         // If the leader is unknown, any node that is left has to find it.
         let lost = self.state().lost.clone();
-        let mut in_turn = (session..).map(|turn| turn % u64::from(scenario.cluster.nodes) + 1);
+        let mut in_turn = (session..).map(|turn| turn % u64::from(scenario.serving_nodes()) + 1);
         let node =
             leader.or_else(|| in_turn.find(|node| !lost.contains(node))).expect("a node is left");
         client::new(&self.hosts, session, Endpoint::Node(node), &self.alarm)

@@ -70,6 +70,8 @@ pub enum Error {
     Start { name: String, error: io::Error },
     #[error("`setup` of {host} fails: {how}")]
     Setup { host: Endpoint, how: String },
+    #[error("`{field}` of {service} fails: {how}")]
+    Init { field: &'static str, service: String, how: String },
     #[error("{host} has exited: {how}")]
     Exited { host: Endpoint, how: String },
     /// The cluster is not ready, and waiting would not help.

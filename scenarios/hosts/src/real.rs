@@ -104,9 +104,19 @@ impl Backend for RealBackend {
         }
 
         let system = scenario.variant();
-        let lacks_commands = system.process.is_empty()
-            || system.services.entries().any(|(_, service)| service.run.is_none());
+        let parts = scenario.parts();
+        let lacks_commands = scenario.scopes().iter().any(|scope| !scope.variant.has_processes())
+            || parts.iter().any(|part| {
+                part.section.system.is_none() && part.section.commands().next().is_none()
+            });
+        let is_composed = !system.kinds.is_empty()
+            || parts.iter().any(|part| part.section.system.is_some() || part.hosts.len() > 1);
+
         let why = match self {
+            Self::Docker if is_composed => {
+                "it has no containers for kinds, or for services with `system` or `nodes`; use \
+                 the backend local"
+            }
             Self::Docker if system.docker.is_none() => {
                 "the system file has no [docker]; add it, or use the backend local"
             }
@@ -179,7 +189,7 @@ impl RealBackend {
         interrupt::listen();
 
         // Only servers listen on addresses, which the number of a sandbox keeps apart.
-        let listens = self != Self::Plain || !scenario.variant().process.is_empty();
+        let listens = self != Self::Plain || scenario.variant().has_processes();
         let sandbox = if listens { Sandbox::claim(None)? } else { Sandbox::private()? };
         let subnet = match self {
             _ if !listens => OWN_SUBNET,

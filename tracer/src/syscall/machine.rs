@@ -112,8 +112,12 @@ fn substitute(call: &mut Call, path: &Path) -> Option<String> {
         }
         ["etc", "hosts"] => {
             let mut hosts = "127.0.0.1 localhost\n::1 ip6-localhost\n".to_owned();
-            for machine in &call.cluster.machines {
-                hosts += &format!("{} {}\n", machine.address, machine.name);
+            let known = call.machine().known_hosts.clone().unwrap_or_else(|| {
+                let machines = call.cluster.machines.iter();
+                machines.map(|machine| (machine.name.clone(), machine.address)).collect()
+            });
+            for (name, address) in known {
+                hosts += &format!("{address} {name}\n");
             }
             hosts
         }

@@ -299,7 +299,8 @@ function drawNames(context) {
   if (run.faults.length) context.fillText("faults", 8, AXIS_HEIGHT + FAULT_HEIGHT / 2);
   run.nodes.forEach((node, lane) => {
     const shard = node.shard === null ? "" : ` shard ${node.shard}`;
-    const name = fitted(context, `n${node.node}${shard}`, GUTTER - 10);
+    const kind = node.kind ? ` ${node.kind}` : "";
+    const name = fitted(context, `n${node.node}${kind}${shard}`, GUTTER - 10);
     context.fillText(name, 8, NODES_TOP + lane * NODE_HEIGHT + ROLE_HEIGHT / 2);
   });
 

@@ -10,7 +10,6 @@ use checker::limits::LINK_GRACE_NS;
 use super::Nemesis;
 use super::active::ActiveFaults;
 use crate::cluster::{Connection, Endpoint, ResolvedFault};
-use crate::name::Name;
 use crate::spec::scenario::{Action, DiskFault, MachineFault, Scenario};
 
 /// Delay of a disk or a link above which it counts as failed. The bound of `availability` includes
@@ -40,7 +39,7 @@ impl Nemesis {
     fn health(&self, active: &ActiveFaults) -> Health {
         let mut health = Health { down: active.starting.clone(), ..Health::default() };
         for fault in active.faults() {
-            health.add(fault);
+            health.add(fault, &self.scenario);
         }
 
         // A node that is stopping may still serve, but need not, like one with a slow disk.
@@ -88,7 +87,7 @@ struct Health {
 }
 
 impl Health {
-    fn add(&mut self, fault: &ResolvedFault) {
+    fn add(&mut self, fault: &ResolvedFault, scenario: &Scenario) {
         self.down.extend(fault.takes_down());
 
         match *fault {
@@ -105,10 +104,11 @@ impl Health {
                 if let Some(service) = &rule.isolates
                     && let Some(target) = target
                 {
-                    self.cut.insert((target, Endpoint::Service(Name::new(service.get_ref()))));
+                    let hosts = scenario.hosts_of(service.get_ref());
+                    self.cut.extend(hosts.into_iter().map(|host| (target, host)));
                 }
                 if let Some(service) = &rule.disables {
-                    self.down.insert(Endpoint::Service(Name::new(service.get_ref())));
+                    self.down.extend(scenario.hosts_of(service.get_ref()));
                 }
             }
             ResolvedFault::Machine(host, fault) if fault.degrades(host.node().is_none(), SLOW) => {

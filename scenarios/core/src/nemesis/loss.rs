@@ -55,6 +55,12 @@ impl Nemesis {
             }
         }
 
+        for kind in self.scenario.scope().kinds() {
+            if kind.hosts.iter().all(|node| lost.contains(node)) {
+                return Err(format!("no node of the kind {} would be left", kind.name));
+            }
+        }
+
         self.record.lose(lost.into_iter().filter_map(Endpoint::node).collect());
         Ok(())
     }

@@ -167,8 +167,16 @@ fn split(groups: &[BTreeSet<Endpoint>]) -> Vec<Link> {
 /// Splits the members outside of the bridge into two sides, shard by shard. Returns the links
 /// between the sides.
 fn bridge(bridge: &BTreeSet<Endpoint>, targets: &ResolvedTargets) -> Vec<Link> {
+    // A member of a replicated service is a bridge between its peers.
+    let services: BTreeSet<_> = bridge.iter().filter_map(|host| host.service()).collect();
+    let mut divided: Vec<_> = services.iter().map(|name| &targets.parts[name]).collect();
+    divided.retain(|members| members.len() > 1);
+    if divided.is_empty() {
+        divided.extend(targets.members.values());
+    }
+
     let mut sides = [BTreeSet::new(), BTreeSet::new()];
-    for members in targets.members.values() {
+    for members in divided {
         let others = members.iter().filter(|member| !bridge.contains(*member));
         for (index, member) in others.enumerate() {
             sides[index % 2].insert(*member);

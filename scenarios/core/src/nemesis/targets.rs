@@ -7,8 +7,9 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
 use crate::cluster::{Connection, Endpoint, Reached, ResolvedPoint, Roles, Shard};
+use crate::name::Name;
 use crate::seed::stream;
-use crate::spec::scenario::{Fault, Group, Point, Scenario, Target, Wording};
+use crate::spec::scenario::{Fault, Group, Pick, Point, Scenario, Target, Wording};
 
 /// Endpoints that the targets of one fault stand for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,12 +21,14 @@ pub(super) struct ResolvedTargets {
     pub(super) members: BTreeMap<u16, Vec<Endpoint>>,
     /// All nodes, in an order drawn from the seed.
     pub(super) nodes: Vec<Endpoint>,
-    /// All services.
+    /// The hosts of all services.
     pub(super) services: Vec<Endpoint>,
     /// The connections that a fault of connections hits.
     pub(super) connections: Vec<Connection>,
     /// The receiver of the message at the point.
     receiver: Option<Endpoint>,
+    /// The hosts of each kind and each service, in an order drawn from the seed.
+    pub(super) parts: BTreeMap<Name, Vec<Endpoint>>,
 }
 
 impl ResolvedTargets {
@@ -50,6 +53,15 @@ impl ResolvedTargets {
             let mut members: Vec<Endpoint> = members.iter().copied().map(Endpoint::Node).collect();
             members.shuffle(&mut rng);
             targets.members.insert(*shard, members);
+        }
+
+        for mut part in scenario.parts() {
+            part.hosts.shuffle(&mut stream(
+                seed,
+                &format!("roles {}", part.name),
+                fault_index as u64,
+            ));
+            targets.parts.insert(part.name, part.hosts);
         }
 
         // A target that is named twice is drawn once, so that both mean the same nodes.
@@ -109,7 +121,10 @@ impl ResolvedTargets {
                 all(idle.get(..usize::from(count))?)
             }
             Target::All => all(&self.nodes),
-            Target::Service(name) => [Endpoint::Service(name)].into(),
+            Target::Service(name) => all(self.parts.get(&name)?),
+            Target::Kind(name, pick) | Target::Members(name, pick) => {
+                picked(self.parts.get(&name)?, pick, roles.named.get(&target))?
+            }
             Target::Clients => [Endpoint::Clients].into(),
         })
     }
@@ -166,9 +181,31 @@ impl ResolvedTargets {
     pub(super) fn roles(&self) -> impl Iterator<Item = (String, &BTreeSet<Endpoint>)> {
         self.endpoints
             .iter()
-            .filter(|(target, hosts)| target.is_node() && !hosts.is_empty())
+            .filter(|(target, _)| !matches!(target, Target::Service(_) | Target::Clients))
+            .filter(|(_, hosts)| !hosts.is_empty())
             .map(|(target, hosts)| (target.to_string(), hosts))
     }
+}
+
+/// Picks from the shuffled hosts of a part. `holders` has the numbers of those with the role.
+fn picked(
+    hosts: &[Endpoint],
+    pick: Pick,
+    holders: Option<&BTreeSet<u64>>,
+) -> Option<BTreeSet<Endpoint>> {
+    let first = hosts.iter().map(|host| host.number()).min()?;
+    let majority = hosts.len() / 2 + 1;
+    let is_picked = |(place, host): &(usize, Endpoint)| match pick {
+        Pick::All => true,
+        Pick::Any => *place == 0,
+        Pick::Majority => *place < majority,
+        Pick::Minority => *place >= majority,
+        Pick::Node(number) => host.number() - first + 1 == u64::from(number),
+        Pick::Role(..) => holders.is_some_and(|holders| holders.contains(&host.number())),
+    };
+
+    let picked = hosts.iter().copied().enumerate().filter(is_picked).map(|(_, host)| host);
+    Some(BTreeSet::from_iter(picked)).filter(|picked| !picked.is_empty())
 }
 
 #[cfg(test)]

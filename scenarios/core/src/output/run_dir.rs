@@ -229,8 +229,10 @@ pub(crate) fn fill(
     let with_seed = Scenario { seed: Some(report.seed), ..scenario.clone() };
     fs::write(dir.join("scenario.toml"), with_seed.to_toml())?;
 
-    if let Some(text) = &scenario.system().text {
-        fs::write(dir.join("system.toml"), text)?;
+    for scope in scenario.scopes() {
+        if let Some(text) = &scope.system.text {
+            fs::write(dir.join(scope.saved_name()), text)?;
+        }
     }
     if let Some(data) = &result.data {
         fs::rename(data, dir.join("data"))?;
@@ -312,6 +314,9 @@ struct VerdictFile<'a> {
     title: &'a str,
     system: &'a str,
     variant: Name,
+    /// The kind of each node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    kinds: Vec<Name>,
     /// Whether the failures leave no guarantee shown.
     inconclusive: bool,
     /// Whether one of them is a defect of the system.
@@ -399,11 +404,13 @@ impl<'a> VerdictFile<'a> {
             verdict,
         };
 
+        let kinds = scenario.scope().kinds();
         Self {
             scenario: &scenario.id,
             title: &scenario.title,
             system: &scenario.system().name,
             variant: scenario.variant,
+            kinds: kinds.iter().flat_map(|kind| vec![kind.name; kind.hosts.len()]).collect(),
             statistics: report
                 .statistics
                 .iter()

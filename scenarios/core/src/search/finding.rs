@@ -165,7 +165,8 @@ impl Test {
 }
 
 fn log_failures(scenario: &Scenario) -> Vec<String> {
-    scenario.variant().log_failures.iter().map(ToString::to_string).collect()
+    let patterns = scenario.scopes().into_iter().flat_map(|scope| &scope.variant.log_failures);
+    patterns.map(ToString::to_string).collect()
 }
 
 /// The checksum of a manifest. It leaves out the flags, which users edit when their program moves.

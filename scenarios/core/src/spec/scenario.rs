@@ -22,6 +22,7 @@ mod file;
 mod fork;
 mod installed;
 mod periodic;
+mod pick;
 mod point;
 mod profile;
 mod random;
@@ -31,6 +32,7 @@ mod subject;
 pub mod suite;
 mod sut;
 mod target;
+mod topology;
 mod upgrade;
 mod validate;
 mod wording;
@@ -55,6 +57,7 @@ pub use self::fault::{Action, Fault, LinkConditions};
 pub use self::fork::{Fork, Omitted};
 pub use self::installed::{NotInstalled, search_path};
 pub use self::periodic::{Periodic, PeriodicFault};
+pub use self::pick::Pick;
 pub use self::point::{Call, CallKind, Point, Side};
 pub use self::profile::{Cost, Profile, Transport};
 pub use self::random::{
@@ -63,6 +66,7 @@ pub use self::random::{
 pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, GroupTarget, ShortTarget, Target};
+pub use self::topology::{Part, Scope};
 pub use self::wording::Wording;
 use crate::name::Name;
 use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
@@ -201,12 +205,6 @@ impl Scenario {
         self.cluster.parameters.get(name).or_else(default)
     }
 
-    /// The services of the system.
-    pub fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
-        let names = Vec::from_iter(self.variant().services.names().map(Name::new));
-        names.into_iter().map(Endpoint::Service)
-    }
-
     /// A fault of the scenario that its system does not claim to survive.
     #[must_use]
     pub fn untolerated(&self) -> Option<String> {
@@ -230,16 +228,16 @@ impl Scenario {
                 fault.kind(),
                 FaultKind::Partition | FaultKind::Network | FaultKind::Reset | FaultKind::Hold
             ) {
-                targets.retain(|target| matches!(target, Target::Service(_)));
+                targets.retain(|target| target.service().is_some());
             }
             if targets.is_empty() {
                 targets.push(Target::All);
             }
 
             targets.retain(|target| !self.variant().tolerates(&name, *target));
-            Some(match targets.first()? {
-                Target::Service(service) => format!("{name} of {service}"),
-                _ => name,
+            Some(match targets.first()?.service() {
+                Some(service) => format!("{name} of {service}"),
+                None => name,
             })
         })
     }
@@ -283,7 +281,7 @@ impl Scenario {
     pub fn sessions(&self) -> u64 {
         let system = self.variant();
         let serving = match system.serves() {
-            Serves::All => self.cluster.nodes,
+            Serves::All => self.serving_nodes(),
             Serves::Leader => system.group_count(),
         };
         u64::from(self.workload.clients) + u64::from(serving)
@@ -292,7 +290,7 @@ impl Scenario {
     /// The id of the node that a session asks. Sessions are bound to the nodes in turn, except for
     /// final ones that ask a leader.
     pub(crate) fn node_of(&self, session: u64) -> u64 {
-        self.nodes().start() + session % u64::from(self.cluster.nodes)
+        self.nodes().start() + session % u64::from(self.serving_nodes())
     }
 
     /// Whether a process of the history is a client of the workload, and not of the final checks.

@@ -7,8 +7,10 @@
 mod client;
 mod file;
 pub mod http;
+mod include;
 mod node_command;
 mod parameter;
+mod part;
 mod probe;
 mod scratch;
 mod template;
@@ -18,13 +20,15 @@ mod workloads;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use self::client::{Builtin, Client, Isolation, Serves};
 pub use self::file::*;
 pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};
 pub use self::parameter::{Parameter, text};
+pub use self::part::{Included, PartSection};
+pub(crate) use self::part::{NESTING, SERVICE_HOSTS_MAX, nested_name, split_member};
 pub use self::probe::{Probe, Request, Role};
 pub use self::scratch::{InvalidScratch, Scratch};
 pub use self::template::Template;
@@ -297,8 +301,19 @@ impl System {
             }
         }
 
+        for included in self.variants.iter().flat_map(|variant| variant.included()) {
+            paths.extend(included.system.file());
+            paths.extend(included.system.named_files());
+        }
+
         paths.retain(|path| path.is_file());
         paths
+    }
+
+    /// The path of its file. A shipped system has none.
+    #[must_use]
+    pub fn file(&self) -> Option<PathBuf> {
+        Some(self.dir.as_ref()?.join(Path::new(&self.source).file_name()?))
     }
 
     /// The text of a file to which a shipped system refers.
@@ -335,7 +350,16 @@ impl Description {
     /// Time within which a new cluster, or a service that starts again, must be ready.
     #[must_use]
     pub fn start_timeout(&self) -> Duration {
-        self.start_timeout.map_or(Duration::from_secs(30), |timeout| timeout.0)
+        let of_services = self.included().map(|included| included.variant().start_timeout());
+        let default = of_services.fold(Duration::from_secs(30), Duration::max);
+        self.start_timeout.map_or(default, |timeout| timeout.0)
+    }
+
+    /// Time that the nodes and the services get to catch up after the faults.
+    #[must_use]
+    pub fn settle_time(&self) -> Duration {
+        let of_services = self.included().map(|included| included.variant().settle_time());
+        of_services.fold(self.settle.0, Duration::max)
     }
 
     /// The nodes that must answer the final reads.

@@ -36,10 +36,11 @@ use self::reply::Reader;
 use self::request::Placeholders;
 use super::Alarm;
 use crate::host::Hosts;
+use crate::host::layout::Layout;
 
 /// How a mapping does not fit its server or its workload.
 #[derive(Debug, thiserror::Error)]
-enum Mistake {
+pub(crate) enum Mistake {
     #[error("`{0}` is no address of this system; write HOST:PORT without TLS, such as {{ip}}:8000")]
     Address(String),
     #[error("{{{name}}} has no value in the operation {operation}; correct the placeholder")]
@@ -115,7 +116,7 @@ impl HttpClient {
         self.transcript = format!("{workload}.{operation}");
         self.status = None;
 
-        let (host, address) = self.address()?;
+        let (host, address) = address(&layout, self.node)?;
         let uuid = self.alarm.http.next_uuid(layout.seed());
         let placeholders = Placeholders { fields, creates, uuid, layout: &layout, node: self.node };
         let request = placeholders.request(route, &host)?;
@@ -134,26 +135,6 @@ impl HttpClient {
             self.alarm.http.note_reply(message, reading.is_blank, &self.transcript);
         }
         Ok(reading.completion)
-    }
-
-    /// The value of the header `Host`, and the address that it stands for.
-    fn address(&self) -> Result<(String, SocketAddrV4), Mistake> {
-        let layout = self.hosts.layout();
-        let written = match &layout.system().client().address {
-            Some(address) => layout.render(address, self.node, &[]),
-            None => layout.ip(self.node).to_string(),
-        };
-        let authority = written.trim_start_matches("http://").trim_end_matches('/');
-        let (name, port) = authority.split_once(':').unwrap_or((authority, "80"));
-
-        let is_named =
-            |host: &Endpoint| host.to_string() == name || layout.ip(*host).to_string() == name;
-        match (layout.hosts().find(is_named), port.parse()) {
-            (Some(host), Ok(port)) => {
-                Ok((authority.to_owned(), SocketAddrV4::new(layout.ip(host), port)))
-            }
-            _ => Err(Mistake::Address(written)),
-        }
     }
 
     /// Sends a request once, and waits for its reply until the deadline.
@@ -196,5 +177,22 @@ impl Client for HttpClient {
             self.alarm.http.note_write();
         }
         Completion { node: self.node.node(), ..completion }
+    }
+}
+
+/// The value of the header `Host` for a node, and the address that it stands for.
+pub(crate) fn address(layout: &Layout, node: Endpoint) -> Result<(String, SocketAddrV4), Mistake> {
+    let written = match &layout.scope(node).variant.client().address {
+        Some(address) => layout.render(address, node, &[]),
+        None => layout.ip(node).to_string(),
+    };
+    let authority = written.trim_start_matches("http://").trim_end_matches('/');
+    let (name, port) = authority.split_once(':').unwrap_or((authority, "80"));
+
+    match layout.resolve(node, &format!("{name}:{port}")).parse::<SocketAddrV4>() {
+        Ok(address) if layout.hosts().any(|host| layout.ip(host) == *address.ip()) => {
+            Ok((authority.to_owned(), address))
+        }
+        _ => Err(Mistake::Address(written)),
     }
 }

@@ -89,6 +89,8 @@ pub(super) struct ClientProcess {
     session: Option<u64>,
     node: Endpoint,
     alarm: Alarm,
+    /// Time within which it must reply.
+    pub(super) deadline: Duration,
     /// `None` before the first operation, and after the process has hung or failed.
     running: Option<Box<dyn Process>>,
     /// Id of the last request.
@@ -104,7 +106,8 @@ impl ClientProcess {
         alarm: Alarm,
     ) -> Self {
         let layout = hosts.layout().clone();
-        Self { source, hosts, layout, session, node, alarm, running: None, msg_id: 0 }
+        let deadline = layout.scenario().workload.deadline;
+        Self { source, hosts, layout, session, node, alarm, deadline, running: None, msg_id: 0 }
     }
 
     fn start(&self) -> io::Result<Box<dyn Process>> {
@@ -112,7 +115,8 @@ impl ClientProcess {
             Source::Command(run) => {
                 let number = self.session.unwrap_or(u64::MAX);
                 let seed = stream(self.layout.seed(), "client", number).random::<u32>();
-                self.layout.render(run, self.node, &[("seed", seed.to_string())])
+                let script = self.layout.render(run, self.node, &[("seed", seed.to_string())]);
+                self.layout.in_dir_of(self.layout.scope(self.node), script)
             }
             Source::Builtin(builtin, config) => {
                 format!("exec {}", clients::program::command(*builtin, config)?)
@@ -173,11 +177,13 @@ impl ClientProcess {
         self.running = Some(self.start().map_err(ClientError::Start)?);
 
         let workload = &self.layout.scenario().workload;
+        let name = |node: Endpoint| Endpoint::Node(node.number()).to_string();
+        let serving = self.layout.scope(self.node).serving();
         let request = json!({
             "type": "init",
-            "node_id": self.node.to_string(),
-            "node_ids": self.layout.nodes().map(|node| node.to_string()).collect::<Vec<_>>(),
-            "timeout_ms": workload.deadline.as_millis(),
+            "node_id": name(self.node),
+            "node_ids": serving.into_iter().map(name).collect::<Vec<_>>(),
+            "timeout_ms": self.deadline.as_millis(),
             "value_bytes": workload.value_bytes,
         });
 
@@ -193,7 +199,7 @@ impl ClientProcess {
         &mut self,
         request: serde_json::Value,
     ) -> Result<Option<serde_json::Value>, ClientError> {
-        let time_limit = self.layout.scenario().workload.deadline + GRACE;
+        let time_limit = self.deadline + GRACE;
         let convert = |reply: &Value| match protocol::error_code(reply) {
             Some(NOT_SUPPORTED | MALFORMED) => Err(BadReply::UnknownQuestion),
             _ => Ok(json!(reply)),
@@ -264,7 +270,7 @@ impl Client for ClientProcess {
 
         let workload = &self.layout.scenario().workload;
         let kind = &workload.kind.clone();
-        let deadline = workload.deadline;
+        let deadline = self.deadline;
         let is_builtin = matches!(self.source, Source::Builtin(..));
         let convert = |reply: &Value| match protocol::error_code(reply) {
             Some(NOT_SUPPORTED | MALFORMED) => Err(BadReply::NotImplemented),

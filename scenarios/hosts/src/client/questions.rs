@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
@@ -29,6 +30,16 @@ pub(crate) enum NoAnswer {
     Broken(String),
 }
 
+impl NoAnswer {
+    /// The text of an error reply, or else the message.
+    pub(crate) fn reason(&self) -> String {
+        match self {
+            Self::Error(reply) if let Some(text) = reply["text"].as_str() => text.to_owned(),
+            _ => self.to_string(),
+        }
+    }
+}
+
 /// The idle clients, by their nodes.
 #[derive(Default)]
 pub(crate) struct ProbeClients(Mutex<BTreeMap<Endpoint, ClientProcess>>);
@@ -51,20 +62,48 @@ impl ProbeClients {
             NoAnswer::Broken("gets no request, since a parameter in it is not set".to_owned())
         })?;
 
+        self.send(hosts, node, &request).await
+    }
+
+    /// Ends the client of a node. An open connection can keep a server from stopping.
+    pub(crate) fn close(&self, node: Endpoint) {
+        self.0.lock().remove(&node);
+    }
+
+    /// As [`ask`](Self::ask), for a request without placeholders.
+    pub(crate) async fn send(
+        &self,
+        hosts: &Arc<dyn Hosts>,
+        node: Endpoint,
+        request: &serde_json::Value,
+    ) -> Result<String, NoAnswer> {
         // If this call is cancelled, the client ends with it, and so does its late reply.
         let idle = self.0.lock().remove(&node);
         let is_new = idle.is_none();
         let mut client = idle.unwrap_or_else(|| new_client(hosts, node));
 
         // A fault since the last question may have ended the client, or its connection.
-        let mut reply = answer(&mut client, &request).await;
+        let mut reply = answer(&mut client, request).await;
         if !is_new && matches!(reply, Err(NoAnswer::Error(_) | NoAnswer::Gone(_))) {
-            reply = answer(&mut client, &request).await;
+            reply = answer(&mut client, request).await;
         }
 
         self.0.lock().insert(node, client);
         reply
     }
+}
+
+/// Sends a request that must not be repeated, and may take long, through a new built-in client.
+pub(crate) async fn ask_once(
+    hosts: &Arc<dyn Hosts>,
+    node: Endpoint,
+    request: &serde_json::Value,
+    deadline: Duration,
+) -> Result<String, NoAnswer> {
+    let source = source(hosts.layout(), node);
+    let mut client = ClientProcess::new(hosts.clone(), source, None, node, Alarm::default());
+    client.deadline = deadline;
+    answer(&mut client, request).await
 }
 
 fn new_client(hosts: &Arc<dyn Hosts>, node: Endpoint) -> ClientProcess {

@@ -53,7 +53,11 @@ impl ServerCluster {
             None if output.is_ok() => {
                 let printed = String::from_utf8_lossy(&output.stdout);
                 for node in self.layout.nodes().filter_map(Endpoint::node) {
-                    answers.add(node, self.is_named(Endpoint::Node(node), &printed), source);
+                    answers.add(
+                        node,
+                        self.prober().is_named(Endpoint::Node(node), &printed),
+                        source,
+                    );
                 }
             }
             _ => {}
@@ -63,13 +67,13 @@ impl ServerCluster {
     /// Asks all nodes at the same time whether they lead.
     pub(super) async fn ask_all(&self, source: ClaimSource) {
         let Some(Role::Probe(probe)) = self.layout.system().roles.get("leader") else { return };
-        let nodes: Vec<Endpoint> = self.layout.nodes().collect();
+        let scope = self.layout.scenario().scope();
 
         let ask = |host| async move {
             let output = self.prober().ask(probe, &[], host, ANSWER_TIMEOUT).await;
             self.note_answer(host, &output, source);
         };
-        join_all(self.hosts_to_ask(probe, &nodes).await.into_iter().map(ask)).await;
+        join_all(self.hosts_to_ask(scope, probe, scope.nodes()).await.into_iter().map(ask)).await;
     }
 
     /// Keeps asking during a run in real time, which cannot be asked later. Only a request of the

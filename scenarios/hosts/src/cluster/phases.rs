@@ -24,19 +24,22 @@ use crate::client::{self, Alarm};
 use crate::error::{Error, NotYet, cannot_start, of_host};
 use crate::host::clock::number_from_one;
 use crate::host::launch::{Launch, Process, Purpose};
+use crate::host::layout::Layout;
 use crate::host::{Hosts, assertions, data};
 
 /// Waits until the probe `ready` succeeds, or else an operation through each node that should
 /// serve.
 pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result<(), Error> {
+    let scope = prober.layout.scenario().scope();
+    prober.wait_for_kinds(scope).await?;
+
     match &prober.layout.system().probe.ready {
         Some(ready) => {
-            prober
-                .wait(Some(ready), || prober.is_ready(ready, prober.layout.hosts_of_probe(ready)))
-                .await
+            let hosts = Layout::hosts_of_probe(scope, ready, scope.serving());
+            prober.wait(Some(ready), || prober.is_ready(ready, hosts.clone())).await
         }
         None => {
-            let waiting = Mutex::new(prober.layout.nodes().collect());
+            let waiting = Mutex::new(scope.serving());
             prober.wait(None, || serves(prober.hosts, &alarm, &waiting)).await
         }
     }
@@ -68,7 +71,8 @@ async fn serves(
     if layout.system().client().serves == Some(Serves::Leader) {
         let silent: Vec<Endpoint> = failed.iter().map(|(node, _)| *node).collect();
         for group in 0..layout.system().group_count() {
-            if layout.members(group).any(|member| !silent.contains(&member)) {
+            let mut asked = layout.members(group).take(scenario.serving_nodes().into());
+            if asked.any(|member| !silent.contains(&member)) {
                 failed.retain(|(node, _)| layout.members(group).all(|member| member != *node));
             }
         }
@@ -261,7 +265,8 @@ impl ServerCluster {
         probe: Option<&Probe>,
     ) -> (Vec<NodeEvent>, Option<Failure>) {
         let Some(probe) = probe else { return (Vec::new(), None) };
-        let mut hosts = self.layout().hosts_of_probe(probe);
+        let scope = self.layout().scenario().scope();
+        let mut hosts = Layout::hosts_of_probe(scope, probe, scope.serving());
         hosts.retain(|host| !host.node().is_some_and(|node| self.state().lost.contains(&node)));
         let outputs =
             join_all(hosts.iter().map(|host| self.prober().ask_at_end(probe, *host))).await;
@@ -295,7 +300,7 @@ impl Ending for ServerCluster {
         let system = self.layout().system();
         let scenario = self.layout().scenario();
         if !scenario.faults.is_empty() {
-            sleep(system.settle.0).await;
+            sleep(system.settle_time()).await;
         }
 
         let (events, failure) =

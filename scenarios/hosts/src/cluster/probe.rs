@@ -2,6 +2,8 @@
 
 mod output;
 mod request;
+mod role;
+mod services;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,7 +15,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use testbed::cluster::Endpoint;
-use testbed::spec::scenario::Start;
+use testbed::spec::scenario::{Part, Scope};
 use testbed::spec::system::Probe;
 use testbed::units::HumanDuration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -43,8 +45,8 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(400);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setup {
     Due,
-    /// That of the services is done. That of the nodes needs them running.
-    DueForNodes,
+    /// It is left for the nodes, and for the services that depend on others.
+    DueForDependents,
     Done,
 }
 
@@ -99,6 +101,7 @@ impl Prober<'_> {
         match probe {
             Probe::Command(command) => {
                 let script = self.layout.render(command, host, more);
+                let script = self.layout.in_dir_of(self.layout.scope(host), script);
                 self.run_as(script, |stdout| Purpose::Probe { stdout }, host, timeout).await
             }
             Probe::Request { request, expect } => {
@@ -200,9 +203,17 @@ impl Prober<'_> {
     where
         F: Future<Output = Result<(), NotYet>>,
     {
-        let deadline = Instant::now() + self.start_timeout();
         let pause_max =
             if probe.is_none_or(Probe::is_command) { VIRTUAL_RETRY_MAX } else { REQUEST_RETRY_MAX };
+        self.retry(pause_max, attempt).await
+    }
+
+    /// The same with a limit for the pauses in virtual time.
+    async fn retry<F>(self, pause_max: Duration, attempt: impl Fn() -> F) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), NotYet>>,
+    {
+        let deadline = Instant::now() + self.start_timeout();
         let mut pause = RETRY_AFTER;
         loop {
             let Err(reason) = attempt().await else { return Ok(()) };
@@ -239,60 +250,56 @@ impl Prober<'_> {
         Ok(())
     }
 
-    /// Runs the `ready` probe of a service once, if it has one.
-    pub(super) async fn is_service_ready(self, host: Endpoint) -> Result<(), NotYet> {
-        match self.layout.system().service(host.into()).and_then(|service| service.ready.as_ref()) {
-            Some(ready) => self.is_ready(ready, vec![host]).await,
-            None => Ok(()),
-        }
-    }
-
     /// Starts the services, waits for them, starts the nodes, and runs `bootstrap`.
     pub(crate) async fn start_hosts(self, setup: Setup) -> Result<(), Error> {
-        if setup == Setup::Due {
-            self.set_up(self.layout.services()).await?;
-        }
-
-        for service in self.layout.services() {
-            self.layout.note_given_files(service);
-            self.hosts.start(service)?;
-        }
-        for service in self.layout.services() {
-            self.wait_for_first_start(service).await?;
-        }
+        self.start_services(setup).await?;
 
         if setup != Setup::Done {
             self.set_up(self.layout.nodes()).await?;
         }
 
         self.layout.note_given_files(Endpoint::Clients);
-        for node in self.layout.nodes() {
-            self.layout.note_given_files(node);
-            self.hosts.start(node)?;
-        }
-        self.bootstrap().await
+        self.start_nodes(self.layout.scenario().scope()).await?;
+        self.bootstrap(self.layout.scenario().scope()).await
     }
 
-    /// Waits until a service is ready, and ends its start-up: the nodes and their `setup` may rely
-    /// on a service that has answered its probe.
-    async fn wait_for_first_start(self, service: Endpoint) -> Result<(), Error> {
-        let definition = self.layout.system().service(service.into());
-        let probe = definition.and_then(|service| service.ready.as_ref());
-        self.wait(probe, || self.is_service_ready(service)).await?;
+    /// Starts hosts for the first time.
+    fn start_all(self, hosts: &[Endpoint]) -> Result<(), Error> {
+        hosts.iter().try_for_each(|&host| {
+            self.layout.note_given_files(host);
+            self.hosts.start(host)
+        })
+    }
 
-        let Some(hardware) = self.hosts.hardware().filter(|_| probe.is_some()) else {
-            return Ok(());
+    /// Starts the nodes of a file. A kind waits for those on which it depends.
+    async fn start_nodes(self, scope: Scope<'_>) -> Result<(), Error> {
+        let kinds = scope.kinds();
+        if kinds.is_empty() {
+            return self.start_all(&scope.nodes());
+        }
+
+        let needs = |kind: &Part<'_>, other: &Part<'_>| {
+            scope.variant.dependencies(kind.own_name).contains(&other.own_name)
         };
-        hardware.end_start_up(service);
+        for kind in rounds(kinds.clone(), needs).into_iter().flatten() {
+            for other in kinds.iter().filter(|other| needs(&kind, other)) {
+                self.wait_for_probe(other).await?;
+            }
+            self.start_all(&kind.hosts)?;
+        }
+        Ok(())
+    }
 
-        // It may have reached a point right after its answer.
-        let may_have_crashed = self.layout.scenario().faults.iter().any(|fault| {
-            let mut watched = fault.point.iter().flat_map(|point| &point.node.0);
-            fault.start == Start::StartUp && watched.any(|target| *target == service.into())
-        });
-        if may_have_crashed {
-            sleep(RETRY_AFTER).await;
-            self.wait(probe, || self.is_service_ready(service)).await?;
+    /// Waits until the `ready` probe of a kind or a service succeeds on its hosts, if it has one.
+    async fn wait_for_probe(self, part: &Part<'_>) -> Result<(), Error> {
+        let Some(ready) = &part.section.ready else { return Ok(()) };
+        self.wait(Some(ready), || self.is_ready(ready, part.hosts.clone())).await
+    }
+
+    /// The same for each kind of a file.
+    pub(super) async fn wait_for_kinds(self, scope: Scope<'_>) -> Result<(), Error> {
+        for kind in scope.kinds() {
+            self.wait_for_probe(&kind).await?;
         }
         Ok(())
     }
@@ -302,6 +309,7 @@ impl Prober<'_> {
         for host in hosts {
             let Some(setup) = self.layout.setup(host) else { continue };
             let script = self.layout.render(setup, host, &[]);
+            let script = self.layout.in_dir_of(self.layout.scope(host), script);
             let purpose = |stdout| Purpose::Setup { stdout };
             let output = self.run_as(script, purpose, host, self.start_timeout()).await;
             if !output.is_ok() {
@@ -314,15 +322,17 @@ impl Prober<'_> {
 
     /// Runs `bootstrap` until it succeeds: for the cluster, or for the first node of each group if
     /// it has a placeholder of a node.
-    async fn bootstrap(self) -> Result<(), Error> {
-        let system = self.layout.system();
-        let Some(command) = &system.bootstrap else { return Ok(()) };
+    async fn bootstrap(self, scope: Scope<'_>) -> Result<(), Error> {
+        let Some(command) = &scope.variant.bootstrap else { return Ok(()) };
 
-        let hosts = self.layout.hosts_of(command);
-        let group_size = (hosts.len() / usize::from(system.group_count())).max(1);
-        for host in hosts.into_iter().step_by(group_size) {
+        let mut hosts: Vec<_> = scope.groups().iter().map(|group| group[0]).collect();
+        if !scope.variant.node_placeholders().iter().any(|name| command.uses(name)) {
+            hosts = vec![if scope.service.is_some() { hosts[0] } else { Endpoint::Clients }];
+        }
+
+        for host in hosts {
             let attempt = || async move {
-                let script = self.layout.render(command, host, &[]);
+                let script = self.layout.in_dir_of(scope, self.layout.render(command, host, &[]));
                 let output = self.run(script, host, self.start_timeout()).await;
                 if output.is_ok() {
                     return Ok(());
@@ -335,4 +345,21 @@ impl Prober<'_> {
         }
         Ok(())
     }
+}
+
+/// Sorts parts into rounds, so that each needs only those of earlier rounds.
+fn rounds<'a>(
+    mut waiting: Vec<Part<'a>>,
+    needs: impl Fn(&Part<'a>, &Part<'a>) -> bool,
+) -> Vec<Vec<Part<'a>>> {
+    let mut rounds = Vec::new();
+    while !waiting.is_empty() {
+        let is_free = |part: &Part<'a>| !waiting.iter().any(|other| needs(part, other));
+        let (free, rest): (Vec<_>, Vec<_>) = waiting.iter().cloned().partition(is_free);
+        assert!(!free.is_empty(), "the parts of a valid file have no cycle");
+
+        rounds.push(free);
+        waiting = rest;
+    }
+    rounds
 }

@@ -102,7 +102,7 @@ fn sort_out<'a>(
             continue;
         }
 
-        let mut patterns = layout.system().disk.scratch.iter();
+        let mut patterns = layout.scope(host).variant.disk.scratch.iter();
         let is_scratch = patterns
             .any(|pattern| pattern.covers(if pattern.is_absolute() { file } else { &name }));
         let kind = if is_scratch { &mut names.scratch } else { &mut names.data };
@@ -115,8 +115,8 @@ fn sort_out<'a>(
 fn name_of(layout: &Layout, host: Endpoint, file: &Path) -> PathBuf {
     let bases = [
         ("{dir}", Some(layout.seen_dir(host))),
-        ("{shared}", Some(layout.seen_dir(Endpoint::Clients))),
-        (".", layout.working_dir().canonicalize().ok()),
+        ("{shared}", Some(layout.seen_shared(layout.scope(host)))),
+        (".", layout.scope(host).dir().canonicalize().ok()),
     ];
     bases
         .into_iter()

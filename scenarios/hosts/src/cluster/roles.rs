@@ -5,21 +5,20 @@ use std::time::Duration;
 
 use checker::NodeEventKind;
 use checker::node_events::{Configuration, Transition};
-use checker::text::shortened;
+use parking_lot::{MappedMutexGuard, MutexGuard};
 use testbed::cluster::{Cluster as _, Endpoint, Roles, Shard};
+use testbed::name::Name;
 use testbed::run::result::ClaimSource;
-use testbed::spec::scenario::Target;
+use testbed::spec::scenario::{Pick, Scope, Target};
 use testbed::spec::system::{Probe, Role};
 use tokio::time::sleep;
 
 use super::ServerCluster;
+use super::events::EventTail;
 use crate::cluster::probe::{Output, RETRY_AFTER};
 use crate::error::NotYet;
+use crate::host::layout::Layout;
 
-/// Time within which the probe of a role must end. A node that does not answer has no role.
-const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum length of what a message shows of a probe's answer.
-const ANSWER_CHARS_MAX: usize = 300;
 /// In virtual time, the longest pause between two runs of the probe of a vacant role.
 const VACANCY_PAUSE_MAX: Duration = Duration::from_millis(800);
 
@@ -34,6 +33,10 @@ pub(super) struct KnownRoles {
     pub(super) vacancy: Option<NotYet>,
     /// In virtual time, the vacant roles by their names and their groups.
     backoffs: BTreeMap<(String, u16), Backoff>,
+    /// The same for each service that is a system.
+    of_services: BTreeMap<Name, Self>,
+    /// The event files of the members of a service. They serve only to find its roles.
+    tails: Vec<EventTail>,
 }
 
 impl KnownRoles {
@@ -79,8 +82,9 @@ impl Backoff {
 impl ServerCluster {
     /// The present roles, as far as these targets need them.
     pub(super) async fn find_roles(&self, wanted: &[Target]) -> Roles {
-        let system = self.layout.system();
-        let mut roles = Roles { shards: self.shards(), ..Roles::default() };
+        let scope = self.layout.scenario().scope();
+        let system = scope.variant;
+        let mut roles = Roles { shards: self.shards(scope), ..Roles::default() };
 
         if system.roles.get("leader").is_some() && wanted.iter().any(|target| target.needs_leader())
         {
@@ -90,36 +94,94 @@ impl ServerCluster {
                     target.in_full().shard_mut().is_some_and(|named| *named == number)
                 };
                 if system.groups.is_none() || wanted.iter().any(is_in_shard) {
-                    let leaders = self.holders_for_fault("leader", number).await;
+                    let leaders = self.holders_for_fault(scope, "leader", number).await;
                     shard.leader = leaders.and_then(|leaders| leaders.first().copied());
                 }
             }
         }
 
-        for target in wanted {
-            if let Target::Role(name, shard) = *target
-                && let Some(holders) = self.holders_for_fault(&name, shard.unwrap_or(0)).await
-            {
-                roles.named.insert(*target, holders);
-            }
+        for &target in wanted {
+            let holders = match target {
+                Target::Role(name, shard) => {
+                    self.holders_for_fault(scope, &name, shard.unwrap_or(0)).await
+                }
+                Target::Members(service, Pick::Role(name, shard)) => {
+                    self.members_with_role(service, name, shard).await
+                }
+                _ => None,
+            };
+            roles.named.extend(holders.map(|holders| (target, holders)));
         }
         roles
     }
 
+    /// The numbers of the members of a service that have a role.
+    async fn members_with_role(
+        &self,
+        service: Name,
+        role: Name,
+        shard: u16,
+    ) -> Option<BTreeSet<u64>> {
+        let scope = self.layout.scenario().included(&service)?;
+        if role != Pick::LEADER && role != Pick::FOLLOWER {
+            return self.holders_for_fault(scope, &role, shard).await;
+        }
+
+        let Shard { leader, members } = self.shards(scope).remove(&shard)?;
+        let leader = match scope.variant.roles.get(&Pick::LEADER) {
+            Some(_) => *self.holders_for_fault(scope, &Pick::LEADER, shard).await?.first()?,
+            None => leader?,
+        };
+        let follower = members.into_iter().find(|member| *member != leader);
+        Some([if role == Pick::LEADER { leader } else { follower? }].into())
+    }
+
+    /// What is known of the roles in a file.
+    fn known_roles(&self, scope: Scope<'_>) -> MappedMutexGuard<'_, KnownRoles> {
+        MutexGuard::map(self.state(), |state| match scope.service {
+            Some(service) => state.roles.of_services.entry(service).or_insert_with(|| {
+                let mut known = KnownRoles::default();
+                if let Some(events) = &scope.variant.events {
+                    let tail =
+                        |host| EventTail::new(self.layout.dir(host).join(&events.file), None);
+                    known.tails = scope.nodes().into_iter().map(tail).collect();
+                }
+                known
+            }),
+            None => &mut state.roles,
+        })
+    }
+
+    /// The same after the events that have been written so far.
+    fn refreshed_roles(&self, scope: Scope<'_>) -> MappedMutexGuard<'_, KnownRoles> {
+        drop(self.refreshed_state());
+        let mut known = self.known_roles(scope);
+
+        let mut events = Vec::new();
+        for tail in &mut known.tails {
+            let new = tail.new_events(&*self.clock).inspect_err(|error| self.alarm.raise(error));
+            events.extend(new.unwrap_or_default());
+        }
+        events.sort_by_key(|event| event.index);
+        for event in events {
+            known.observe(&event.kind);
+        }
+        known
+    }
+
     /// The shards that the nodes have reported. Without `sharding`, each group is one.
-    fn shards(&self) -> BTreeMap<u16, Shard> {
+    fn shards(&self, scope: Scope<'_>) -> BTreeMap<u16, Shard> {
         let mut shards = BTreeMap::new();
-        for (&number, record) in &self.refreshed_state().roles.records {
+        for (&number, record) in &self.refreshed_roles(scope).records {
             if let Ok(number) = u16::try_from(number) {
                 let members = record.voters.iter().copied().collect();
                 shards.insert(number, Shard { leader: record.writer, members });
             }
         }
 
-        let system = self.layout.system();
-        if system.sharding.is_none() {
-            for group in 0..system.group_count() {
-                let members = self.layout.members(group).filter_map(Endpoint::node).collect();
+        if scope.variant.sharding.is_none() {
+            for (group, nodes) in (0..).zip(scope.groups()) {
+                let members = nodes.into_iter().map(Endpoint::number).collect();
                 shards.entry(group).or_insert(Shard { leader: None, members });
             }
         }
@@ -127,27 +189,32 @@ impl ServerCluster {
     }
 
     /// As [`holders`](Self::holders), for the nemesis, which asks until there is a node.
-    async fn holders_for_fault(&self, name: &str, shard: u16) -> Option<BTreeSet<u64>> {
+    async fn holders_for_fault(
+        &self,
+        scope: Scope<'_>,
+        name: &str,
+        shard: u16,
+    ) -> Option<BTreeSet<u64>> {
         let role = (name.to_owned(), shard);
-        if let Some(backoff) = self.state().roles.backoffs.get_mut(&role)
+        if let Some(backoff) = self.known_roles(scope).backoffs.get_mut(&role)
             && !backoff.allows(self.now())
         {
             return None;
         }
 
-        match self.holders(name, shard).await {
+        match self.holders_in(scope, name, shard).await {
             Ok(holders) => {
-                self.state().roles.backoffs.remove(&role);
+                self.known_roles(scope).backoffs.remove(&role);
                 return Some(holders);
             }
-            Err(vacancy) => self.state().roles.vacancy = Some(vacancy),
+            Err(vacancy) => self.state().roles.vacancy = Some(vacancy.within(scope)),
         }
 
         // Events are cheap to read again, but each probe is work for the nodes.
-        if matches!(self.layout.system().roles.get(name), Some(Role::Probe(_))) {
+        if matches!(scope.variant.roles.get(name), Some(Role::Probe(_))) {
             if self.hosts.is_virtual() {
                 let backoff = Backoff { until: self.now() + RETRY_AFTER, pause: RETRY_AFTER };
-                self.state().roles.backoffs.entry(role).or_insert(backoff);
+                self.known_roles(scope).backoffs.entry(role).or_insert(backoff);
             }
             sleep(RETRY_AFTER).await;
         }
@@ -156,112 +223,75 @@ impl ServerCluster {
 
     /// The nodes that have a role of the system file: at least one, and exactly one leader.
     pub(crate) async fn holders(&self, name: &str, shard: u16) -> Result<BTreeSet<u64>, NotYet> {
-        let system = self.layout.system();
-        let group = system.groups.is_some().then_some(shard);
-        let mut holders = match system.roles.get(name).expect("the role exists") {
-            Role::Probe(probe) => self.query_role(name, probe, group).await?,
-            Role::Event(kind) => {
-                let state = self.refreshed_state();
-                state.roles.holders.get(&(kind.clone(), shard.into())).cloned().unwrap_or_default()
+        self.holders_in(self.layout.scenario().scope(), name, shard).await
+    }
+
+    /// The same for the nodes of any file.
+    async fn holders_in(
+        &self,
+        scope: Scope<'_>,
+        name: &str,
+        shard: u16,
+    ) -> Result<BTreeSet<u64>, NotYet> {
+        let group = scope.variant.groups.is_some().then_some(shard);
+        let mut holders = match scope.variant.roles.get(name) {
+            // With `sharding`, all nodes are one group, and any of them may have the role.
+            Some(Role::Probe(probe)) => {
+                self.query_role(scope, name, probe, group.unwrap_or(0)).await?
             }
+            Some(Role::Event(kind)) => {
+                let known = self.refreshed_roles(scope);
+                known.holders.get(&(kind.clone(), shard.into())).cloned().unwrap_or_default()
+            }
+            None => BTreeSet::new(), // This variant has another system for the service.
         };
 
         // The others may still name a node that is lost.
-        holders.retain(|node| !self.state().lost.contains(node));
+        holders.retain(|node| scope.service.is_some() || !self.state().lost.contains(node));
 
         if holders.is_empty() {
             return Err(NotYet::Vacant { role: name.to_owned(), group });
         }
         if name == "leader" && holders.len() > 1 {
-            let leaders = holders.into_iter().map(Endpoint::Node).collect();
+            let mut leaders = scope.nodes();
+            leaders.retain(|node| holders.contains(&node.number()));
             return Err(NotYet::SeveralLeaders { group, leaders });
         }
         Ok(holders)
     }
 
-    /// Runs the probe of a role. On a node, it succeeds if that node has the role. On the machine
-    /// of the clients, it names the nodes that have it.
+    /// Runs the probe of a role, and keeps what the nodes say about their leader.
     async fn query_role(
         &self,
+        scope: Scope<'_>,
         name: &str,
         probe: &Probe,
-        group: Option<u16>,
+        group: u16,
     ) -> Result<BTreeSet<u64>, NotYet> {
-        // With `sharding`, all nodes are one group, and any of them may have the role.
-        let members: Vec<Endpoint> = self.layout.members(group.unwrap_or(0)).collect();
-        let hosts = self.hosts_to_ask(probe, &members).await;
+        let members = scope.groups().into_iter().nth(group.into()).unwrap_or_default();
+        let hosts = self.hosts_to_ask(scope, probe, members).await;
         let note = |host, output: &Output| {
-            if name == "leader" {
+            if name == "leader" && scope.service.is_none() {
                 self.note_answer(host, output, ClaimSource::Probe);
             }
         };
-        let outputs = self.prober().until_clear(probe, hosts, ROLE_TIMEOUT, note).await;
-
-        let mut holders = BTreeSet::new();
-        for (host, output) in outputs.iter().filter(|(_, output)| output.is_ok()) {
-            let printed = String::from_utf8_lossy(&output.stdout);
-            for node in &members {
-                if node == host || (*host == Endpoint::Clients && self.is_named(*node, &printed)) {
-                    holders.extend(node.node());
-                }
-            }
-        }
-
-        // The probe fails on every node without the role. Show the failure that says the most.
-        let clearest = outputs.into_iter().max_by_key(|(_, output)| {
-            (output.lacks_program(), output.is_late, output.stderr.len())
-        });
-        if holders.is_empty()
-            && let Some((host, output)) = clearest
-        {
-            return Err(NotYet::RoleCommand {
-                role: name.to_owned(),
-                group,
-                lacks_program: output.lacks_program(),
-                how: why_no_holder(host, &output),
-            });
-        }
-        Ok(holders)
+        self.prober().query_role(scope, (name, probe), group, hosts, note).await
     }
 
     /// The hosts for the probe of a role, without the nodes that a fault keeps from replying.
-    pub(super) async fn hosts_to_ask(&self, probe: &Probe, members: &[Endpoint]) -> Vec<Endpoint> {
+    pub(super) async fn hosts_to_ask(
+        &self,
+        scope: Scope<'_>,
+        probe: &Probe,
+        mut members: Vec<Endpoint>,
+    ) -> Vec<Endpoint> {
         let started = self.call(|hosts| hosts.states()).await;
         let state = self.state();
-        let is_responsive = |host: &Endpoint| {
+        members.retain(|host| {
             started.contains_key(host)
                 && !state.paused.contains(host)
                 && !state.suspended.contains(host)
-        };
-
-        let mut hosts = self.layout.hosts_of_probe(probe);
-        hosts.retain(|host| {
-            *host == Endpoint::Clients || (members.contains(host) && is_responsive(host))
         });
-        hosts
-    }
-
-    /// Whether a word of a text is the name, the id or the address of a node.
-    pub(super) fn is_named(&self, node: Endpoint, text: &str) -> bool {
-        let id = node.node().unwrap_or(0);
-        let names = [node.to_string(), id.to_string(), self.layout.ip(node).to_string()];
-        text.split_whitespace().any(|word| names.iter().any(|name| name == word))
-    }
-}
-
-/// Completes "the probe for that role …" for a probe that has shown no node in the role.
-fn why_no_holder(host: Endpoint, output: &Output) -> String {
-    if output.is_ok() {
-        let printed = String::from_utf8_lossy(output.stdout.trim_ascii());
-        let answer = match &*printed {
-            "" => "is empty".to_owned(),
-            text => format!("is `{}`", shortened(text, ANSWER_CHARS_MAX)),
-        };
-        return format!("must answer with a node's name, id or address, but its answer {answer}");
-    }
-
-    match host {
-        Endpoint::Clients => format!("fails: {}", output.how),
-        _ => format!("succeeds on no node, and fails on {host}: {}", output.how),
+        Layout::hosts_of_probe(scope, probe, members)
     }
 }

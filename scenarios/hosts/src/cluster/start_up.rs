@@ -48,7 +48,8 @@ impl ServerCluster {
         }
 
         // Nothing says that `bootstrap` can be repeated after it has done half of its work.
-        let starts_by_itself = self.layout.system().bootstrap.is_none();
+        let scopes = self.layout.scenario().scopes();
+        let starts_by_itself = scopes.iter().all(|scope| scope.variant.bootstrap.is_none());
         match error {
             Error::Exited { host, how } => Failure::NodeStopped { node: host, why: how },
             Error::StartTimeout { .. } if starts_by_itself => Failure::Unfinished {

@@ -2,6 +2,7 @@
 
 use testbed::cluster::Endpoint;
 use testbed::problem::listed;
+use testbed::spec::scenario::Scope;
 
 /// Why a cluster is not ready, or a role is vacant.
 ///
@@ -18,6 +19,8 @@ pub enum NotYet {
     Operation { node: Endpoint, why: String },
     #[error("[client.requests] {transcript}, but {rule}; check the paths, the bodies and `reply`")]
     Rehearsal { transcript: String, rule: String },
+    #[error("in the service {service}, {why}")]
+    InService { service: String, why: Box<Self> },
     /// A client or an observer has raised the alarm.
     #[error("{why}")]
     Broken { why: String },
@@ -38,6 +41,14 @@ pub enum NotYet {
 }
 
 impl NotYet {
+    /// Names the service whose role is vacant, if it is that of a service.
+    pub(crate) fn within(self, scope: Scope<'_>) -> Self {
+        match scope.service {
+            Some(service) => Self::InService { service: service.to_string(), why: Box::new(self) },
+            None => self,
+        }
+    }
+
     /// The host that has not answered, if that is known.
     pub(crate) fn suspect(&self) -> Option<Endpoint> {
         match self {
@@ -52,6 +63,7 @@ impl NotYet {
             Self::Bootstrap { lacks_program, .. }
             | Self::Probe { lacks_program, .. }
             | Self::RoleCommand { lacks_program, .. } => *lacks_program,
+            Self::InService { why, .. } => why.is_hopeless(),
             Self::Broken { .. } => true,
             Self::Operation { .. }
             | Self::Rehearsal { .. }

@@ -55,7 +55,7 @@ pub(crate) fn search_logs(layout: &Layout, host: Endpoint) {
         return;
     }
 
-    for pattern in &layout.system().log_failures {
+    for pattern in &layout.scope(host).variant.log_failures {
         for log in files(layout, host, ".log").iter().flat_map(File::open) {
             layout.assertions.lock().search_log(&host.to_string(), pattern, BufReader::new(log));
         }

@@ -90,7 +90,7 @@ impl Launch {
         for server in layout.servers(host) {
             let log = layout.log(host, server.name.as_deref());
             launches.push(Self {
-                script: layout.render_own(server.run, host),
+                script: layout.in_dir_of(layout.scope(host), layout.render_own(server.run, host)),
                 log: layout.sandbox().append(&log).map_err(cannot_start(host))?,
                 purpose: Purpose::Server { name: server.name },
             });

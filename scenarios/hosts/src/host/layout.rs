@@ -3,10 +3,11 @@
 //!
 //! ```text
 //! SUBNET.i          node i           SANDBOX/ni/      its files, its logs, and data/
-//! SUBNET.(201 + k)  service k        SANDBOX/NAME/
+//! SUBNET.(201 + k)  service host k   SANDBOX/NAME/
 //! SUBNET.254        the clients      SANDBOX/clients/ {shared}; logs of clients and observers
 //! ```
 
+mod placeholders;
 mod upgrade;
 
 use std::collections::BTreeMap;
@@ -18,12 +19,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use nix::unistd::{getgid, getuid};
+use checker::text::quoted;
+use nix::unistd::getuid;
 use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
-use testbed::spec::scenario::{Parameters, Scenario, search_path};
-use testbed::spec::system::{NodeCommand, OrderedTable, Probe, Template, Variant, text};
+use testbed::spec::scenario::{Parameters, Scenario, Scope, search_path};
+use testbed::spec::system::{NodeCommand, OrderedTable, PartSection, Probe, Template, Variant};
 
 use super::data::Listing;
 use super::sandbox::Sandbox;
@@ -69,8 +71,17 @@ pub struct Layout {
     sandbox: Sandbox,
     /// The path at which programs see the sandbox.
     seen_at: PathBuf,
-    /// The user of the servers, if that is not the one of this program.
-    user: Option<User>,
+    /// The users of the servers by their names, if they are not the one of this program.
+    users: BTreeMap<String, User>,
+    /// The hosts of all services.
+    services: Vec<Endpoint>,
+}
+
+/// The path in the sandbox of the `{shared}` of a file. Each included system has its own.
+fn shared_dir(scope: Scope<'_>) -> PathBuf {
+    let mut dir = PathBuf::from(Endpoint::Clients.to_string());
+    dir.extend(scope.service.map(|service| format!(".{service}")));
+    dir
 }
 
 impl Layout {
@@ -84,9 +95,12 @@ impl Layout {
         let seen_at = sandbox.dir().to_owned();
         let mut layout = Self::mounted(scenario, sandbox, seen_at, subnet, seed)?;
 
-        if let Some(name) = layout.system().user.as_ref().filter(|_| getuid().is_root()) {
-            let shared = layout.dir(Endpoint::Clients);
-            layout.user = Some(User::admit(name, layout.sandbox.dir(), &shared)?);
+        for scope in layout.scenario.scopes() {
+            if let Some(name) = scope.user().filter(|_| getuid().is_root()) {
+                let sandbox = layout.sandbox.dir();
+                let user = User::admit(name, sandbox, &sandbox.join(shared_dir(scope)))?;
+                layout.users.insert(name.to_owned(), user);
+            }
         }
         Ok(layout)
     }
@@ -100,12 +114,13 @@ impl Layout {
         seed: u64,
     ) -> Result<Self, Error> {
         let layout = Self {
+            services: scenario.services().collect(),
             scenario,
             subnet,
             seed,
             sandbox,
             seen_at,
-            user: None,
+            users: BTreeMap::new(),
             assertions: Mutex::default(),
             given: Mutex::default(),
             changed: Mutex::default(),
@@ -117,7 +132,8 @@ impl Layout {
     /// Creates the directories that are missing.
     pub(crate) fn create_dirs(&self) -> Result<(), Error> {
         let data = self.hosts().map(|host| self.data(host));
-        for dir in data.chain([self.dir(Endpoint::Clients)]) {
+        let shared = self.scenario.scopes().into_iter().map(shared_dir);
+        for dir in data.chain(shared.map(|dir| self.sandbox.dir().join(dir))) {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unusable(&dir))?;
         }
         Ok(())
@@ -129,6 +145,23 @@ impl Layout {
 
     pub(crate) fn system(&self) -> &Variant {
         self.scenario.variant()
+    }
+
+    /// The file whose commands a host runs.
+    pub(crate) fn scope(&self, host: Endpoint) -> Scope<'_> {
+        self.scenario.scope_of(host)
+    }
+
+    /// The entry of a host's kind or service in that file, if it has one.
+    pub(crate) fn section(&self, host: Endpoint) -> Option<&PartSection> {
+        let mut parts = self.scope(host).parts().into_iter();
+        parts.find(|part| part.hosts.contains(&host)).map(|part| part.section)
+    }
+
+    /// That file, if the host is one of its nodes.
+    pub(crate) fn system_of_node(&self, host: Endpoint) -> Option<&Variant> {
+        let scope = self.scope(host);
+        (scope.service == host.service()).then_some(scope.variant)
     }
 
     /// The program of the nodes, if it takes the place of the processes of a system file.
@@ -149,19 +182,13 @@ impl Layout {
         self.scenario.nodes().map(Endpoint::Node)
     }
 
-    /// The group of a node. Groups have consecutive nodes, and are numbered from 0.
-    fn group_of(&self, host: Endpoint) -> Option<u16> {
-        let size = self.scenario.cluster.nodes / self.system().group_count();
-        Some(u16::try_from(host.node()? - self.scenario.nodes().start()).ok()? / size)
-    }
-
     /// The nodes of a group.
     pub(crate) fn members(&self, group: u16) -> impl Iterator<Item = Endpoint> {
-        self.nodes().filter(move |node| self.group_of(*node) == Some(group))
+        self.scenario.scope().groups().into_iter().nth(group.into()).into_iter().flatten()
     }
 
     pub(crate) fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
-        self.scenario.services()
+        self.services.clone().into_iter()
     }
 
     /// All hosts, in the order in which they start: the services, and then the nodes.
@@ -191,6 +218,11 @@ impl Layout {
     /// The path at which programs see the directory of a host.
     pub(crate) fn seen_dir(&self, host: Endpoint) -> PathBuf {
         self.seen_at.join(host.to_string())
+    }
+
+    /// The same for the `{shared}` of a file.
+    pub(crate) fn seen_shared(&self, scope: Scope<'_>) -> PathBuf {
+        self.seen_at.join(shared_dir(scope))
     }
 
     /// The data directory of a host.
@@ -241,7 +273,7 @@ impl Layout {
         let servers = self.servers(host);
         let mut files: Vec<_> =
             servers.iter().map(|server| self.log(host, server.name.as_deref())).collect();
-        if let Some(events) = &self.system().events {
+        if let Some(events) = &self.scope(host).variant.events {
             let names = events.messages.iter().chain([&events.file]);
             files.extend(names.map(|name| self.dir(host).join(name)));
         }
@@ -282,53 +314,26 @@ impl Layout {
         template.render(|name| Some(escape(&self.value(name, host, &[])?)))
     }
 
-    /// The value of a placeholder for a host, if it has one. `more` applies within lists.
-    fn value(&self, name: &str, host: Endpoint, more: &[(&str, String)]) -> Option<String> {
-        let service = || {
-            self.services().find(|service| name.strip_suffix("_ip") == Some(&service.to_string()))
-        };
-        let has_groups = self.system().groups.is_some();
-
-        Some(match name {
-            "id" => host.node().unwrap_or(0).to_string(),
-            "name" => host.to_string(),
-            "ip" => self.ip(host).to_string(),
-            "dir" => self.seen_dir(host).display().to_string(),
-            "nodes" => self.scenario.cluster.nodes.to_string(),
-            "nodes_minus_one" => (self.scenario.cluster.nodes - 1).to_string(),
-            "first_ip" => self.ip(Endpoint::Node(1)).to_string(),
-            "shared" => self.seen_dir(Endpoint::Clients).display().to_string(),
-            "variant" => self.scenario.variant.to_string(),
-            "seed" => self.seed.to_string(),
-            "user" => format!("{}:{}", getuid(), getgid()),
-            "timeout_ms" => self.scenario.workload.deadline.as_millis().to_string(),
-            "group" if has_groups => self.group_of(host)?.to_string(),
-            "group_first_ip" if has_groups => {
-                self.ip(self.members(self.group_of(host)?).next()?).to_string()
-            }
-            _ if let Some(service) = service() => self.ip(service).to_string(),
-            _ if let Some(list) = self.system().lists.get(name) => {
-                let is_listed =
-                    |node: &Endpoint| !list.of_group || self.group_of(*node) == self.group_of(host);
-                let each =
-                    self.nodes().filter(is_listed).map(|node| self.render(&list.each, node, more));
-                each.collect::<Vec<_>>().join(&list.join)
-            }
-            _ => text(self.scenario.parameter(name)?),
-        })
+    /// The hosts on which a probe of a file runs: these nodes if it is about each node. Else it
+    /// runs on the machine of the clients, whose host names and links do not fit a service.
+    pub(crate) fn hosts_of_probe(
+        scope: Scope<'_>,
+        probe: &Probe,
+        nodes: Vec<Endpoint>,
+    ) -> Vec<Endpoint> {
+        let is_of_nodes = probe.is_of_nodes(&scope.variant.node_placeholders());
+        if is_of_nodes || scope.service.is_some() { nodes } else { vec![Endpoint::Clients] }
     }
 
-    /// The hosts for which a command runs: each node if it has a placeholder of one, and else the
-    /// machine of the clients.
-    pub(crate) fn hosts_of(&self, command: &Template) -> Vec<Endpoint> {
-        let is_of_nodes = self.system().node_placeholders().iter().any(|name| command.uses(name));
-        if is_of_nodes { self.nodes().collect() } else { vec![Endpoint::Clients] }
-    }
+    /// Lets a command of a file run in the directory of that file.
+    pub(crate) fn in_dir_of(&self, scope: Scope<'_>, script: String) -> String {
+        if scope.dir() == self.working_dir() {
+            return script;
+        }
 
-    /// The same for a probe.
-    pub(crate) fn hosts_of_probe(&self, probe: &Probe) -> Vec<Endpoint> {
-        let is_of_nodes = probe.is_of_nodes(&self.system().node_placeholders());
-        if is_of_nodes { self.nodes().collect() } else { vec![Endpoint::Clients] }
+        // A `user` may be unable to enter it, as with the directory of the outermost file.
+        let dir = scope.dir().canonicalize().unwrap_or_else(|_| scope.dir().to_owned());
+        format!("cd {} 2> /dev/null; {script}", quoted(&dir.to_string_lossy()))
     }
 
     /// The directory in which commands run.
@@ -338,15 +343,15 @@ impl Layout {
 
     /// The processes of a host.
     pub(crate) fn servers(&self, host: Endpoint) -> Vec<Server<'_>> {
-        let system = self.system();
-        if let Endpoint::Service(name) = host {
-            let run = system.services.get(&name).and_then(|service| service.run.as_ref());
-            return Vec::from_iter(run.map(|run| Server { name: None, run }));
-        }
+        let processes = match self.section(host) {
+            Some(PartSection { run: Some(run), .. }) => return vec![Server { name: None, run }],
+            Some(section) => &section.process,
+            None => &self.scope(host).variant.process,
+        };
 
-        let servers = (1_u32..).zip(&system.process).map(|(number, process)| {
+        let servers = (1_u32..).zip(processes).map(|(number, process)| {
             let name = process.name.clone().unwrap_or_else(|| number.to_string());
-            Server { name: (system.process.len() > 1).then_some(name), run: &process.run }
+            Server { name: (processes.len() > 1).then_some(name), run: &process.run }
         });
         servers.collect()
     }
@@ -361,7 +366,8 @@ impl Layout {
     /// The same for a host's server, or its `setup`. With `user`, that user runs it and gets the
     /// directory of the host.
     pub(crate) fn server_shell(&self, script: &str, host: Endpoint) -> io::Result<Command> {
-        let Some(user) = &self.user else { return Ok(self.shell(script)) };
+        let user = self.scope(host).user().and_then(|name| self.users.get(name));
+        let Some(user) = user else { return Ok(self.shell(script)) };
         user.shell(script, self.working_dir(), &self.sandbox, &self.dir(host))
             .map(Self::with_environment)
     }
@@ -374,16 +380,25 @@ impl Layout {
         command
     }
 
-    /// The `setup` of a host.
+    /// The `setup` of a host. That of a kind replaces that of all nodes.
     pub(crate) fn setup(&self, host: Endpoint) -> Option<&Template> {
-        let system = self.system();
-        system.service(host.into()).map_or(&system.setup, |service| &service.setup).as_ref()
+        let own = self.section(host).and_then(|section| section.setup.as_ref());
+        own.or_else(|| self.system_of_node(host)?.setup.as_ref())
     }
 
-    /// The `files` of a host.
-    pub(crate) fn files(&self, host: Endpoint) -> &OrderedTable<Template> {
-        let system = self.system();
-        system.service(host.into()).map_or(&system.files, |service| &service.files)
+    /// Whether the `setup` of a host may rely on running services.
+    pub(crate) fn is_set_up_late(&self, host: Endpoint) -> bool {
+        let Some(service) = host.service().and_then(|name| self.scenario.part(&name)) else {
+            return true;
+        };
+        !service.dependencies().is_empty()
+    }
+
+    /// The `files` of a host by their paths. Those of its kind come before those of all nodes.
+    pub(crate) fn files(&self, host: Endpoint) -> impl Iterator<Item = (&str, &Template)> {
+        let own = self.section(host).map(|section| &section.files);
+        let common = self.system_of_node(host).map(|system| &system.files);
+        own.into_iter().chain(common).flat_map(OrderedTable::entries)
     }
 
     /// Writes the missing files of all hosts.
@@ -393,7 +408,7 @@ impl Layout {
 
     /// Writes those files of a host that it lacks.
     pub(crate) fn write_files(&self, host: Endpoint) -> Result<(), Error> {
-        for (name, template) in self.files(host).entries() {
+        for (name, template) in self.files(host) {
             let path = self.dir(host).join(name);
             if path.exists() {
                 continue;

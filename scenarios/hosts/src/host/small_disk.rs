@@ -25,7 +25,7 @@ const LOG_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether a host needs a small disk. A role may stand for any node, so all nodes are alike.
 pub(crate) fn is_filled(scenario: &Scenario, host: Target) -> bool {
-    let may_be_host = |target: &Target| *target == host || (target.is_node() && host.is_node());
+    let may_be_host = |target: &Target| target.service() == host.service();
     scenario.faults.iter().any(|scheduled| match &scheduled.fault {
         Fault::Disk { node, fault: DiskFault::Full } => node.0.iter().any(may_be_host),
         _ => false,

@@ -40,8 +40,9 @@ impl User {
         // This fails in a user namespace that does not map the user's id.
         let can_switch = lchown(shared, Some(account.uid.as_raw()), None).is_ok();
         if can_switch {
-            let passable = Permissions::from_mode(0o711);
-            fs::set_permissions(sandbox, passable).map_err(unusable(sandbox))?;
+            for dir in shared.ancestors().skip(1).take_while(|dir| dir.starts_with(sandbox)) {
+                fs::set_permissions(dir, Permissions::from_mode(0o711)).map_err(unusable(dir))?;
+            }
         }
         Ok(Self { account, can_switch })
     }

@@ -23,11 +23,25 @@ const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 /// The texts that may name variables and files: the system file with the values of its parameters,
 /// and the scripts that it names.
 pub(crate) fn sources(layout: &Layout, working_dir: &Path) -> Vec<Vec<u8>> {
-    let scenario = layout.scenario();
-    let values = layout.system().parameters.names().filter_map(|name| scenario.parameter(name));
-    let upgrade = scenario.upgrade();
-    let values = values.chain(upgrade.values());
-    with_scripts(values.map(text).chain(scenario.system().text.clone()).collect(), working_dir)
+    let mut sources = Vec::new();
+    for scope in layout.scenario().scopes() {
+        let values = scope.variant.parameters.names().filter_map(|name| scope.parameter(name));
+        let upgrade = layout.scenario().upgrade();
+        let texts =
+            values.chain(upgrade.values().map(text)).chain(scope.system.text.clone()).collect();
+        if scope.dir() == layout.working_dir() {
+            sources.extend(with_scripts(texts, working_dir));
+            continue;
+        }
+
+        // The words of a file in another directory are paths from there.
+        let dir = fs::canonicalize(scope.dir()).unwrap_or_default();
+        let own = with_scripts(texts, &dir);
+        let named = paths(&own, &BTreeMap::new(), &dir);
+        sources.extend(named.into_iter().map(|path| path.into_os_string().into_encoded_bytes()));
+        sources.extend(own);
+    }
+    sources
 }
 
 /// Some texts, and the scripts that they name.

@@ -18,7 +18,8 @@ use crate::host::visible::{self, PRIVATE_DIRECTORIES, RUN};
 
 const HOSTS: &str = "/etc/hosts";
 
-/// The mount, IPC and UTS namespaces of the nodes and the services. Clients use the runner's.
+/// The mount, IPC and UTS namespaces of the nodes and the services. Clients differ from the runner
+/// only in their host names.
 pub(super) struct Isolation {
     namespaces: BTreeMap<Endpoint, Vec<File>>,
 }
@@ -28,16 +29,18 @@ impl Isolation {
     pub(super) fn create(layout: &Layout) -> io::Result<Self> {
         let visible = visible_paths(layout)?;
 
-        // Many servers resolve the name of their host.
-        let mut names = String::new();
-        for host in layout.hosts() {
-            names += &format!("{} {host}\n", layout.ip(host));
-        }
-        names += &fs::read_to_string(HOSTS).unwrap_or_default();
+        let of_machine = fs::read_to_string(HOSTS).unwrap_or_default();
 
         let mut namespaces = BTreeMap::new();
-        for host in layout.hosts() {
-            let create = || enter_new_namespaces(host, &visible, &names);
+        for host in layout.hosts().chain([Endpoint::Clients]) {
+            let known = layout.known_hosts(host).into_iter();
+            let names = String::from_iter(known.map(|(name, ip)| format!("{ip} {name}\n")));
+            let names = names + &of_machine;
+
+            let create = || match host {
+                Endpoint::Clients => enter_with_names(layout, &names),
+                _ => enter_new_namespaces(host, &visible, &names),
+            };
             let created = thread::scope(|scope| scope.spawn(create).join());
             namespaces.insert(host, created.expect("the thread does not panic")?);
         }
@@ -72,6 +75,17 @@ fn visible_paths(layout: &Layout) -> io::Result<BTreeSet<PathBuf>> {
     }
     paths.retain(|path| path.is_dir() || path.is_file());
     Ok(paths)
+}
+
+/// Moves the calling thread into a mount namespace whose `/etc/hosts` is `names`, and returns that.
+fn enter_with_names(layout: &Layout, names: &str) -> io::Result<Vec<File>> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    if Path::new(HOSTS).exists() {
+        let own = layout.sandbox().dir().join(".hosts");
+        fs::write(&own, names)?;
+        bind(&own, Path::new(HOSTS))?;
+    }
+    Ok(vec![File::open("/proc/thread-self/ns/mnt")?])
 }
 
 /// Moves the calling thread into new namespaces, and returns them. `names` is their `/etc/hosts`.

@@ -73,8 +73,8 @@ const CLOCK_SKEW: Duration = Duration::from_millis(1);
 ///
 /// With two, a runtime spreads its tasks over threads, so more orders of them occur. But those
 /// threads keep waking each other, which adds half to the stops of a server in Go.
-fn cpus_of(layout: &Layout, seed: u64, machine: usize) -> u8 {
-    match &layout.system().cpus {
+fn cpus_of(layout: &Layout, seed: u64, host: Endpoint, machine: usize) -> u8 {
+    match layout.scope(host).variant.cpus.as_ref().or(layout.system().cpus.as_ref()) {
         Some(cpus) => *cpus.get_ref() as u8,
         None if layout.node_command().is_some() => 2,
         None if stream(seed, "cpus", machine as u64).random_ratio(1, 4) => 2,
@@ -117,7 +117,8 @@ impl Machines {
         let mut hosts = BTreeMap::new();
         for host in layout.hosts().chain([Endpoint::Clients]) {
             let mut machine = Machine::new(host.to_string(), layout.ip(host));
-            machine.cpus = cpus_of(layout, seed, config.machines.len());
+            machine.cpus = cpus_of(layout, seed, host, config.machines.len());
+            machine.known_hosts = view.is_connected.then(|| layout.known_hosts(host));
             machine.disk = (host != Endpoint::Clients).then(|| disks.of(host).clone());
 
             // Clients and actions may use the directory of any node.
@@ -125,8 +126,9 @@ impl Machines {
             machine.directories = (host != Endpoint::Clients)
                 .then(|| owners.map(|owner| owner.to_string().into()).collect());
 
-            let earlier_nodes = layout.nodes().position(|node| node == host).unwrap_or(0) as u32;
-            machine.clock = Clock::ahead_by(earlier_nodes * CLOCK_SKEW);
+            let mut peers = layout.hosts().filter(|peer| peer.service() == host.service());
+            let earlier_peers = peers.position(|peer| peer == host).unwrap_or(0) as u32;
+            machine.clock = Clock::ahead_by(earlier_peers * CLOCK_SKEW);
 
             let mut state = Host { machine: config.machines.len(), ..Host::default() };
             state.clock.push(Duration::ZERO, machine.clock);

@@ -110,6 +110,9 @@ async fn run_cluster<C: Phases>(
     let mut inputs =
         Inputs { command: view.command_line, environment: view.environment, ..Inputs::default() };
     inputs.files.extend(done.into_iter().flat_map(|done| done.opened));
+    for part in layout.scenario().parts() {
+        inputs.files.extend(part.schema());
+    }
     add_records(backend, &machines, inputs, &mut result);
     let dumps =
         backend.stacks.as_ref().map(|request| Dumps::take(&mut machines.driver.get(), request));

@@ -3,7 +3,8 @@
 //! It gets machines of its own and a fixed seed. All that the run sees of it is the files and the
 //! time that it took. So a run is the same whether these come from the cache or not.
 //!
-//! No service runs meanwhile. So if the nodes' setup needs one, only the services' runs ahead.
+//! No service runs meanwhile. So if the setup of a host that depends on services needs one, only
+//! that of the other hosts runs ahead.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,7 +14,6 @@ use std::time::Duration;
 use testbed::cluster::Endpoint;
 use testbed::run::repeat::hash;
 use testbed::run::result::Failure;
-use testbed::spec::system::Probe;
 use tracer::Config;
 
 use super::cache::Entry;
@@ -43,7 +43,7 @@ pub(super) struct SetupResult {
 impl SetupResult {
     /// What is left for the run to do.
     pub(super) fn rest(&self) -> Setup {
-        if self.has_nodes { Setup::Done } else { Setup::DueForNodes }
+        if self.has_nodes { Setup::Done } else { Setup::DueForDependents }
     }
 }
 
@@ -53,25 +53,26 @@ pub(super) async fn ahead(
     view: &View,
     progress: &Arc<Progress>,
 ) -> Result<Option<SetupResult>, Failure> {
-    if layout.system().setup.is_some()
-        && !may_need_services(layout)
+    let (mut late, early): (Vec<_>, Vec<_>) =
+        layout.hosts().partition(|host| layout.is_set_up_late(*host));
+    late.retain(|host| layout.setup(*host).is_some());
+
+    if !late.is_empty()
+        && !late.iter().any(|host| may_need_services(layout, *host))
         && let Some(result) = set_up(layout, view, progress, layout.hosts().collect()).await?
     {
         return Ok(Some(result));
     }
-    set_up(layout, view, progress, layout.services().collect()).await
+    set_up(layout, view, progress, early).await
 }
 
-/// Whether the system file shows a way from the nodes' setup to a running service: it names the
-/// address of one, or one can use `{shared}`.
-fn may_need_services(layout: &Layout) -> bool {
-    let system = layout.system();
+/// Whether its file shows a way from a host's setup to a running service: it names the address of
+/// one, or one can use `{shared}`.
+fn may_need_services(layout: &Layout, host: Endpoint) -> bool {
+    let system = layout.scope(host).variant;
     system.services.entries().any(|(name, service)| {
-        let files = service.files.entries().map(|(_, file)| file);
-        let ready = service.ready.iter().flat_map(Probe::templates);
-        let mut templates = service.run.iter().chain(&service.setup).chain(ready).chain(files);
-        templates.any(|template| template.uses("shared"))
-            || system.setup.iter().any(|setup| setup.uses(&format!("{name}_ip")))
+        service.templates().iter().any(|template| template.uses("shared"))
+            || layout.setup(host).is_some_and(|setup| system.refers_to(setup, name))
     })
 }
 
@@ -141,13 +142,20 @@ fn key(layout: &Layout, view: &View, wanted: &[Endpoint]) -> Option<String> {
     for host in layout.hosts() {
         let setup = layout.setup(host).filter(|_| wanted.contains(&host));
         let mut of_host = Vec::new();
-        for (name, template) in layout.files(host).entries().chain(setup.map(|setup| ("", setup))) {
+        for (name, template) in layout.files(host).chain(setup.map(|setup| ("", setup))) {
             if template.uses("seed") {
                 return None;
             }
             of_host.push((name, layout.render(template, host, &[])));
         }
-        texts.push((host.to_string(), of_host));
+        let scope = layout.scope(host);
+        texts.push((
+            host.to_string(),
+            scope.dir(),
+            scope.user(),
+            layout.known_hosts(host),
+            of_host,
+        ));
     }
     let cpus = layout.system().cpus.as_ref().map(|cpus| *cpus.get_ref());
     Some(hash((view, texts, cpus, layout.system().start_timeout())))

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::getuid;
-use testbed::spec::scenario::search_path;
+use testbed::spec::scenario::{Scope, search_path};
 use testbed::spec::system::NodeCommand;
 use tracer::{Command, Config, Isolation, MOUNT_POINT, User};
 
@@ -72,8 +72,10 @@ impl View {
 
         let visible = visible::paths(&sources, &environment, &working_dir);
 
-        let name = layout.system().user.as_ref().filter(|_| getuid().is_root());
-        let account = name.map(|name| user::account(name)).transpose()?.map(|user| Account {
+        // All machines have one user. A server only needs that it is not root.
+        let name = layout.scenario().scopes().into_iter().find_map(Scope::user);
+        let name = name.filter(|_| getuid().is_root());
+        let account = name.map(user::account).transpose()?.map(|user| Account {
             name: user.name,
             uid: user.uid.as_raw(),
             gid: user.gid.as_raw(),
@@ -126,6 +128,7 @@ impl View {
         let mut environment = self.environment.clone();
         if let (Some(account), Purpose::Server { .. } | Purpose::Setup { .. }) =
             (&self.account, &job.purpose)
+            && layout.scope(job.host).user().is_some()
         {
             environment.insert("HOME".to_owned(), layout.seen_dir(job.host).display().to_string());
             environment.insert("USER".to_owned(), account.name.clone());

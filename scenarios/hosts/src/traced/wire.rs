@@ -41,7 +41,8 @@ pub(super) fn collect(
 ) -> Wire {
     let hosts: BTreeMap<Ipv4Addr, Party> =
         layout.hosts().map(|host| (layout.ip(host), party_of(host))).collect();
-    let names_processes = layout.system().process.len() > 1;
+    let with_several = layout.hosts().filter(|host| layout.servers(*host).len() > 1);
+    let with_several: Vec<Ipv4Addr> = with_several.map(|host| layout.ip(host)).collect();
 
     // All clients share a machine. A port belongs to the one that has last sent from it.
     let mut sessions: BTreeMap<SocketAddr, u64> = BTreeMap::new();
@@ -51,7 +52,9 @@ pub(super) fn collect(
         let Path { from, to, source, destination } = entry.path;
         let mut process = None;
         match entry.author.and_then(|author| authors.get(&author)) {
-            Some(Author::Server { name }) => process = name.filter(|_| names_processes),
+            Some(Author::Server { name }) => {
+                process = name.filter(|_| with_several.contains(&from))
+            }
             Some(Author::Client { session }) => _ = sessions.insert(source, *session),
             None if entry.content == Content::Connect => _ = sessions.remove(&source),
             None => {}

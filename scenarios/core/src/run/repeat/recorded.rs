@@ -125,9 +125,12 @@ fn changed_inputs(
     if saved(file) != table(scenario.to_toml()) {
         changes.push("the scenario or its flags".to_owned());
     }
-    if saved(&file.with_file_name("system.toml")) != scenario.system().text.clone().and_then(table)
-    {
-        changes.push("the system file".to_owned());
+    for scope in scenario.scopes() {
+        let present = scope.system.text.clone().and_then(table);
+        if saved(&file.with_file_name(scope.saved_name())) != present {
+            let of_service = scope.service.map(|service| format!(" of {service}"));
+            changes.push(format!("the system file{}", of_service.unwrap_or_default()));
+        }
     }
     if let Some(inputs) = &replay.inputs
         && let Some(recorded) = lines::<Fingerprint>(&file.with_file_name(FILE)).pop()

@@ -272,7 +272,7 @@ impl Failure {
             Self::Unreadable { .. } => "not readable",
             Self::Operator { .. } => "a command failed",
             Self::BrokenPromise { .. } => "not available during a fault",
-            Self::NodeStopped { node: Endpoint::Service(name), .. } => {
+            Self::NodeStopped { node, .. } if let Some(name) = node.service() => {
                 return format!("{name} stopped");
             }
             Self::NodeStopped { .. } => "a node stopped",

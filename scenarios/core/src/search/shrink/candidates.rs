@@ -380,7 +380,7 @@ pub(super) fn one_client_per_node(scenario: &Scenario) -> Scenario {
     let mut smaller = renumbered(scenario, Renumber::ClientsAndKeys);
     let script = &mut smaller.workload.script;
     for (step, original) in script.iter_mut().zip(&scenario.workload.script) {
-        step.client = original.client % u32::from(scenario.cluster.nodes);
+        step.client = original.client % u32::from(scenario.serving_nodes());
     }
 
     smaller.workload.clients = script.iter().map(|step| step.client + 1).max().unwrap_or(1);

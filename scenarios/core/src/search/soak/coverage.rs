@@ -111,7 +111,9 @@ fn name(target: Target) -> Option<String> {
     match target.in_full() {
         Target::Writer(_) => Some("leader".to_owned()),
         Target::Replica(..) => Some("follower".to_owned()),
-        Target::Role(name, _) | Target::Service(name) => Some(name.to_string()),
+        Target::Role(name, _) | Target::Service(name) | Target::Members(name, _) => {
+            Some(name.to_string())
+        }
         _ => None,
     }
 }

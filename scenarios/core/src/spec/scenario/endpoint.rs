@@ -5,16 +5,18 @@ use std::fmt;
 use rand::rngs::StdRng;
 use serde::{Serialize, Serializer};
 
+use super::pick::Pick;
 use super::target::Target;
 use crate::name::Name;
 use crate::seed::stream;
+use crate::spec::system::{nested_name, split_member};
 
 /// Endpoint of a network link, and target of a fault. A *host* is a node or a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Endpoint {
     /// The node with this id.
     Node(u64),
-    /// The service of this name.
+    /// A host of a service: `db`, or `db-2` if that has several members.
     Service(Name),
     /// Machines of all clients.
     Clients,
@@ -30,10 +32,34 @@ impl Endpoint {
         }
     }
 
-    /// The target of all endpoints that run the same programs: `all` for a node.
+    /// One of several members of a service, counted from 1.
+    pub(super) fn member(service: Name, number: u16) -> Self {
+        Self::Service(Name::new(&nested_name(&service, number)))
+    }
+
+    /// The service to which it belongs.
+    #[must_use]
+    pub fn service(self) -> Option<Name> {
+        Target::from(self).service()
+    }
+
+    /// The id of a node, or the number of a host in its service. The clients have 0.
+    #[must_use]
+    pub fn number(self) -> u64 {
+        match self {
+            Self::Node(id) => id,
+            Self::Service(name) => split_member(&name).map_or(1, |(_, number)| number.into()),
+            Self::Clients => 0,
+        }
+    }
+
+    /// `all` for a node, and the whole service for a member.
     #[must_use]
     pub fn with_peers(self) -> Target {
-        if self.node().is_some() { Target::All } else { self.into() }
+        match self {
+            Self::Node(_) => Target::All,
+            _ => self.service().map_or(Target::Clients, Target::Service),
+        }
     }
 
     /// Its own random stream for a purpose. `index` distinguishes several of one endpoint.
@@ -50,7 +76,10 @@ impl From<Endpoint> for Target {
     fn from(endpoint: Endpoint) -> Self {
         match endpoint {
             Endpoint::Node(id) => Self::Node(id as u16),
-            Endpoint::Service(name) => Self::Service(name),
+            Endpoint::Service(name) => match split_member(&name) {
+                Some((service, number)) => Self::Members(Name::new(service), Pick::Node(number)),
+                None => Self::Service(name),
+            },
             Endpoint::Clients => Self::Clients,
         }
     }

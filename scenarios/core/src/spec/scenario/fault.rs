@@ -267,7 +267,7 @@ impl Fault {
     #[must_use]
     pub fn kills_optional_service(&self, scenario: &Scenario) -> bool {
         let Self::Kill(group) = self else { return false };
-        let [Target::Service(name)] = group.0[..] else { return false };
+        let [Target::Service(name) | Target::Members(name, _)] = group.0[..] else { return false };
 
         scenario.variant().services.get(&name).is_some_and(|service| service.optional)
     }

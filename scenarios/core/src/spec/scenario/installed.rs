@@ -1,12 +1,12 @@
 //! Whether this machine has the servers that a scenario needs.
 
 use std::ffi::OsString;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use checker::text::shortened;
 
 use super::Scenario;
+use super::topology::Scope;
 use crate::spec::system::text;
 
 /// Maximum length of a version or an error, in characters.
@@ -34,15 +34,20 @@ pub fn search_path() -> OsString {
 }
 
 impl Scenario {
-    /// Asks the server for its version. `None` if the system file does not say how.
+    /// Asks the server, and those of the services, for their versions. `None` if no system file
+    /// says how.
     #[must_use]
     pub fn installed_version(&self) -> Option<Result<String, NotInstalled>> {
-        let system = self.system();
-        let install = self.variant().install.as_ref()?;
+        let each = self.scopes().into_iter().filter_map(|scope| self.version_of(scope));
+        each.reduce(|all, next| Ok(format!("{}; {}", all?, next?)))
+    }
+
+    fn version_of(&self, scope: Scope<'_>) -> Option<Result<String, NotInstalled>> {
+        let install = scope.variant.install.as_ref()?;
 
         let output = Command::new("sh")
-            .args(["-c", &install.version.render(|name| self.parameter(name).map(text))])
-            .current_dir(system.dir.as_deref().unwrap_or(Path::new(".")))
+            .args(["-c", &install.version.render(|name| scope.parameter(name))])
+            .current_dir(scope.dir())
             .env("PATH", search_path())
             .stdin(Stdio::null())
             .output()
@@ -52,7 +57,11 @@ impl Scenario {
         }
 
         // The usual package is of no use to somebody who has asked for another build.
-        let hint = match self.cluster.parameters.keys().find(|name| install.version.uses(name)) {
+        let changed = scope.variant.parameters.entries().find(|(name, parameter)| {
+            install.version.uses(name)
+                && scope.parameter(name) != parameter.default_value().map(text)
+        });
+        let hint = match changed.map(|(name, _)| scope.setting(name)) {
             Some(name) => format!("install that build, or correct the parameter `{name}`"),
             None => install.hint.clone(),
         };
@@ -60,7 +69,12 @@ impl Scenario {
         if error.is_empty() {
             error = output.status.to_string();
         }
-        Some(Err(NotInstalled { system: system.name.clone(), error, hint }))
+
+        let system = match scope.service {
+            Some(service) => format!("{}, the system of the service {service},", scope.system.name),
+            None => scope.system.name.clone(),
+        };
+        Some(Err(NotInstalled { system, error, hint }))
     }
 }
 

@@ -12,7 +12,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::file::{WrittenPeriodic, inline};
-use super::random::{Generator, Random, services};
+use super::random::{Generator, Random, members, services};
 use super::{
     Action, DiskFault, End, Fault, FaultKind, GeneratedFaults, LinkConditions, Scenario,
     ScheduledFault, Target,
@@ -165,7 +165,7 @@ impl PeriodicFault {
             FaultKind::Partition | FaultKind::Network if target.is_node() => {
                 scenario.cluster.nodes > 1
             }
-            FaultKind::Action(_) => target.is_node(),
+            FaultKind::Action(name) => scenario.has_action_at(&name, *target),
             _ => !scenario.spares(&name, *target),
         };
         scenario.drawn_targets().filter(can_hit).collect()
@@ -209,6 +209,7 @@ impl Periodic {
             faults.extend(self.schedule(recurring, &scenario, &mut recurring.stream(seed)));
         }
         faults.sort_by_key(ScheduledFault::due);
+        members::aim(&mut faults, &scenario, seed);
 
         scenario.generated = GeneratedFaults::after(&scenario);
         scenario.faults.extend(faults);

@@ -14,9 +14,11 @@
 //! | `style/absence.rs` | nodes that stay away for long, or for good |
 //! | `services.rs` | the seeds that aim at a service, and the links that they hit |
 //! | `steps.rs` | the seeds that aim at the requests of an application |
+//! | `members.rs` | the members of a replicated service that a fault hits |
 //! | `settings.rs` | the cluster and the workload |
 
 mod generator;
+pub(super) mod members;
 pub(super) mod services;
 mod settings;
 mod steps;
@@ -171,7 +173,8 @@ impl Scenario {
     /// The services that drawn faults may hit.
     pub(crate) fn drawn_services(&self) -> impl Iterator<Item = Target> + use<> {
         let has_machines = !self.sut.hooks.models_services();
-        self.services().filter(move |_| has_machines).map(Target::from)
+        let names = self.variant().service_names().into_iter().filter(move |_| has_machines);
+        names.map(|name| Target::Service(Name::new(&name)))
     }
 
     /// The roles of the system file at which drawn faults aim, besides the leader.
@@ -189,9 +192,13 @@ impl Scenario {
     /// Whether the target is a service whose own `tolerates` lacks a fault. It is spared even if
     /// the user asks for that fault by name.
     pub(super) fn spares(&self, name: &str, target: Target) -> bool {
-        let system = self.variant();
-        let has_own = system.service(target).is_some_and(|service| service.tolerates.is_some());
-        has_own && !system.tolerates(name, target)
+        self.variant().rules_out(name, target)
+    }
+
+    /// Whether an action is one of the nodes, or of the service, that a target names.
+    pub(super) fn has_action_at(&self, action: &str, target: Target) -> bool {
+        let rule = self.system().base().actions.get(action);
+        rule.is_some_and(|rule| rule.service == target.service())
     }
 
     /// Whether a fault is among the stated `kinds`, or else among those that the system tolerates.
@@ -226,7 +233,7 @@ impl Scenario {
             FaultKind::Reset | FaultKind::Hold if !self.is_application() && !is_named(kind) => {
                 false
             }
-            FaultKind::Action(_) if !target.is_node() => false,
+            FaultKind::Action(name) if !self.has_action_at(name, target) => false,
             FaultKind::Action(name)
                 if !self.profile().is_built_in
                     && !<Action>::of(self.system(), name).exists_in(&self.variant) =>
@@ -338,6 +345,7 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     } else {
         aims.into_iter().flat_map(|aim| faults(&scenario, limits, aim, &mut rng)).collect()
     };
+    members::aim(&mut faults, &scenario, seed);
     rollout::draw(&scenario, limits, &mut faults, &mut stream(seed, "rollout", 0));
     faults.sort_by_key(ScheduledFault::due);
 

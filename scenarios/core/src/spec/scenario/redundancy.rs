@@ -15,7 +15,9 @@ impl Scenario {
         if let Some(stated) = self.stated_can_lose() {
             return stated.min(all_but_one);
         }
-        if self.may_acknowledge_alone() {
+
+        // Nodes of different kinds are no replicas of each other.
+        if self.may_acknowledge_alone() || !self.variant().kinds.is_empty() {
             return 0;
         }
 

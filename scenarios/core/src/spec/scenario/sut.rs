@@ -81,7 +81,13 @@ pub trait SystemHooks: Sync {
     /// Describes the cluster in a sentence, for the head of a timeline.
     fn describe(&self, scenario: &Scenario) -> String {
         let nodes = checker::text::counted(scenario.cluster.nodes.into(), "node");
-        format!("{nodes} of {}", scenario.system().name)
+        let kinds = scenario.scope().kinds();
+        if kinds.is_empty() {
+            return format!("{nodes} of {}", scenario.system().name);
+        }
+
+        let kinds = kinds.iter().map(|kind| format!("{}: {}", kind.name, listed(&kind.hosts)));
+        format!("{nodes} of {} ({})", scenario.system().name, Vec::from_iter(kinds).join("; "))
     }
 
     /// Whether a run is valid although this fault has found no opportunity, or no link.

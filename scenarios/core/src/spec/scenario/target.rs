@@ -10,9 +10,10 @@ use std::fmt;
 use strum::{Display, EnumString};
 
 use super::Scenario;
+use super::pick::Pick;
 use crate::name::Name;
 use crate::problem::{Problem, listed};
-use crate::spec::system::System;
+use crate::spec::system::{System, split_member};
 
 /// A role, a node, a service or the clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,8 +46,12 @@ pub enum Target {
     Idle(u16),
     /// Every node, without services and clients.
     All,
-    /// A machine of the system that is not a node.
+    /// Nodes of a kind.
+    Kind(Name, Pick),
+    /// All hosts of a service.
     Service(Name),
+    /// Some of them.
+    Members(Name, Pick),
     /// The machines of the clients.
     Clients,
 }
@@ -146,6 +151,10 @@ impl Target {
 
     /// The reason why a target in its full form cannot exist, in the terms of the system.
     fn why_impossible(mut self, scenario: &Scenario) -> Option<String> {
+        if let Some((part, pick)) = self.of_part() {
+            return why_no_pick(scenario, part, pick);
+        }
+
         let shards = scenario.shards_max();
         let members = scenario.members();
         let nodes = scenario.cluster.nodes;
@@ -201,6 +210,7 @@ impl Target {
     pub fn is_single(&self) -> bool {
         match self.in_full() {
             Self::Idle(count) => count == 1,
+            Self::Kind(_, pick) | Self::Members(_, pick) => pick.is_single(),
             Self::Shard(_) | Self::Majority(_) | Self::Minority(_) | Self::All => false,
             _ => true,
         }
@@ -209,8 +219,57 @@ impl Target {
     /// Whether the target consists of nodes only.
     #[must_use]
     pub fn is_node(self) -> bool {
-        !matches!(self, Self::Service(_) | Self::Clients)
+        !matches!(self, Self::Service(_) | Self::Members(..) | Self::Clients)
     }
+
+    /// The service whose hosts it names.
+    #[must_use]
+    pub fn service(self) -> Option<Name> {
+        match self {
+            Self::Service(name) | Self::Members(name, _) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// The kind or the service that it names, and which of its hosts.
+    #[must_use]
+    pub fn of_part(self) -> Option<(Name, Pick)> {
+        match self {
+            Self::Service(name) => Some((name, Pick::All)),
+            Self::Kind(name, pick) | Self::Members(name, pick) => Some((name, pick)),
+            _ => None,
+        }
+    }
+
+    /// As [`is_single`](Self::is_single), given the sizes of the kinds and services of a scenario.
+    pub(super) fn is_single_in(self, scenario: &Scenario) -> bool {
+        match self.of_part() {
+            Some((part, pick)) => pick.count(scenario.hosts_of(&part).len()) == 1,
+            None => self.is_single(),
+        }
+    }
+}
+
+/// The reason why a kind or a service cannot have the hosts that a target picks.
+fn why_no_pick(scenario: &Scenario, name: Name, pick: Pick) -> Option<String> {
+    let Some(part) = scenario.part(&name) else {
+        return Some("this variant has no such service".to_owned());
+    };
+    let hosts = part.hosts.len();
+    let groups = part.included().map_or(1, |scope| scope.shards());
+
+    let is_too_small = match pick {
+        Pick::Role(role, _) if !Pick::roles(part.section).contains(&role) => {
+            return Some(format!("{name} has no such role in this variant"));
+        }
+        Pick::Role(_, group) if group >= groups => {
+            return Some(format!("the last group of {name} is {}", groups - 1));
+        }
+        Pick::Role(role, _) => role == Pick::FOLLOWER && hosts <= groups.into(),
+        Pick::Node(number) => !(1..=hosts).contains(&number.into()),
+        _ => pick.count(hosts) == 0,
+    };
+    is_too_small.then(|| format!("{name} has {}", checker::text::counted(hosts, "node")))
 }
 
 /// The roles of the system file, except `leader`, which is a target of every system.
@@ -233,9 +292,40 @@ pub(super) fn allowed(system: &System) -> String {
     }
 
     targets.push("leader, follower, majority, minority, any, node(ID), all");
-    targets.extend(own_roles(system).chain(base.services.names()));
+    targets.extend(own_roles(system));
+
+    let mut of_parts = Vec::new();
+    for name in base.kinds.names().map(str::to_owned).chain(base.service_names()) {
+        of_parts.push(name.clone());
+
+        let part = base.kinds.get(&name).or(base.service_named(&name));
+        if let Some(part) = part.filter(|part| part.nodes.is_some() || part.system.is_some()) {
+            let mut picks: Vec<_> = Pick::roles(part).iter().map(Name::to_string).collect();
+            picks.push("any|majority|minority|node(N)".to_owned());
+            of_parts.push(format!("{name}.{{{}}}", picks.join("|")));
+        }
+    }
+    targets.extend(of_parts.iter().map(String::as_str));
+
     targets.push("clients");
     listed(targets)
+}
+
+/// Reads `db`, `db.leader` or `db-2`, with the numbers that follow it.
+fn parse_of_part(system: &System, text: &str, numbers: &[u16]) -> Option<Target> {
+    let base = system.base();
+    if let (Some((name, number)), []) = (split_member(text), numbers) {
+        return parse_of_part(system, &format!("{name}.node"), &[number]);
+    }
+
+    let (name, word) = text.split_once('.').unwrap_or((text, "all"));
+    if let Some(kind) = base.kinds.get(name) {
+        return Some(Target::Kind(Name::new(name), Pick::parse(kind, word, numbers)?));
+    }
+    Some(match Pick::parse(base.service_named(name)?, word, numbers)? {
+        Pick::All => Target::Service(Name::new(name)),
+        pick => Target::Members(Name::new(name), pick),
+    })
 }
 
 /// Splits `replica(0, 1)` into its name and its numbers.
@@ -278,8 +368,7 @@ fn parse(system: &System, text: &str) -> Option<Target> {
         ("all", []) => Target::All,
         ("clients", []) => Target::Clients,
         (_, []) if let Ok(short) = role.parse() => Target::Short(short),
-        (_, []) if system.base().services.get(role).is_some() => Target::Service(Name::new(role)),
-        _ => return None,
+        _ => parse_of_part(system, role, &numbers)?,
     })
 }
 
@@ -289,7 +378,10 @@ impl fmt::Display for Target {
             Self::Writer(shard) => write!(f, "writer({shard})"),
             Self::Replica(shard, index) => write!(f, "replica({shard}, {index})"),
             Self::Role(name, Some(shard)) => write!(f, "{name}({shard})"),
-            Self::Role(name, None) | Self::Service(name) => f.write_str(name),
+            Self::Role(name, None) | Self::Service(name) | Self::Kind(name, Pick::All) => {
+                f.write_str(name)
+            }
+            Self::Kind(name, pick) | Self::Members(name, pick) => write!(f, "{name}.{pick}"),
             Self::Short(name) => write!(f, "{name}"),
             Self::InGroup(name, group) => write!(f, "{name}({group})"),
             Self::Shard(shard) => write!(f, "shard({shard})"),

@@ -9,10 +9,12 @@ use super::Scenario;
 use super::endpoint::Endpoint;
 use super::fault::Fault;
 use super::fault::sentence::{self, OTHER_NODES};
+use super::pick::Pick;
 use super::point::{Call, Point};
 use super::schedule::{End, ScheduledFault, Start};
 use super::subject::{ALL_NODES, Subject};
 use super::target::{Group, Target};
+use super::topology::Part;
 use crate::spec::system::LEADER_OR_ANY;
 use crate::units::HumanDuration;
 
@@ -35,6 +37,9 @@ impl Scenario {
             for target in [Target::All, Target::Any] {
                 hosts.insert(target, self.nodes().map(Endpoint::Node).collect());
             }
+        }
+        for part in self.parts() {
+            hosts.insert(part.target(), part.hosts.into_iter().collect());
         }
         Wording { scenario: self, hosts, receiver: None }
     }
@@ -120,9 +125,12 @@ impl Wording<'_> {
 
     /// The roles among these targets that can be vacant: "the leader or a follower".
     pub(crate) fn roles(&self, targets: &[Target]) -> String {
-        let is_always_there = |target: &Target| {
-            !target.is_node()
-                || matches!(target, Target::All | Target::Any | Target::Caller | Target::Node(_))
+        let is_always_there = |target: &Target| match target.of_part() {
+            Some((_, pick)) => !matches!(pick, Pick::Role(..)),
+            None => matches!(
+                target,
+                Target::All | Target::Any | Target::Caller | Target::Node(_) | Target::Clients
+            ),
         };
         let mut roles: BTreeSet<Target> = targets.iter().copied().collect();
         if !roles.iter().all(is_always_there) {
@@ -210,6 +218,7 @@ impl Wording<'_> {
         let known = self.known_hosts(whole);
         part.0.iter().all(|target| {
             (target.is_node() && whole.0.contains(&Target::All))
+                || target.service().is_some_and(|name| whole.0.contains(&Target::Service(name)))
                 || self.hosts.get(target).is_some_and(|hosts| hosts.is_subset(&known))
         })
     }
@@ -220,7 +229,8 @@ impl Wording<'_> {
 
     /// The side of a cut that is opposite `this`. By default it has all other nodes and services.
     fn other_side(&self, named: Option<&Group>, this: &Group) -> Subject {
-        let all = [Target::All].into_iter().chain(self.scenario.services().map(Target::from));
+        let services = self.scenario.scope().all_services();
+        let all = [Target::All].into_iter().chain(services.iter().map(Part::target));
         let mut targets = named.map_or_else(|| all.collect(), |group| group.0.clone());
         targets.retain(|target| !this.0.contains(target));
 
@@ -229,6 +239,9 @@ impl Wording<'_> {
         Subject::all_of(targets.into_iter().flat_map(|target| match target {
             Target::All if has_node && self.scenario.cluster.nodes == 1 => Vec::new(),
             Target::All if has_node => vec![Subject::plural(OTHER_NODES)],
+            Target::Service(name) if this.0.iter().any(|own| own.service() == Some(name)) => {
+                vec![Subject::plural(format!("the other members of {name}"))]
+            }
             _ => self.target(target, &mut taken),
         }))
     }
@@ -241,16 +254,44 @@ impl Wording<'_> {
     /// The items that a target adds to a list, which already has the hosts in `taken`.
     fn target(&self, target: Target, taken: &mut BTreeSet<Endpoint>) -> Vec<Subject> {
         let Some(hosts) = self.hosts.get(&target) else { return vec![self.role(target)] };
-        let names: Vec<Subject> =
-            hosts.iter().copied().filter(|host| taken.insert(*host)).map(Subject::from).collect();
+        let hosts: Vec<_> = hosts.iter().copied().filter(|host| taken.insert(*host)).collect();
 
         // Any other target says no more than the names do.
         let is_role = target.needs_leader()
+            || matches!(target, Target::Members(_, Pick::Role(..)))
             || matches!(target, Target::Role(name, _) if name != LEADER_OR_ANY);
-        if is_role && names.len() == 1 {
-            return vec![Subject::all_of(names).in_role(&self.role(target))];
+        match hosts[..] {
+            [host] if is_role => vec![Subject::from(host).in_role(&self.role(target))],
+            _ => hosts.into_iter().map(|host| self.host(host)).collect(),
         }
-        names
+    }
+
+    fn host(&self, host: Endpoint) -> Subject {
+        match host {
+            Endpoint::Node(_) => Subject::singular(self.scenario.title_of(host)),
+            _ => host.into(),
+        }
+    }
+
+    /// The words for some hosts of a kind or a service.
+    fn pick(&self, part: &str, pick: Pick) -> Subject {
+        match pick {
+            Pick::All => Subject::plural(format!("{ALL_NODES} of {part}")),
+            Pick::Any => Subject::singular(format!("a random node of {part}")),
+            Pick::Majority | Pick::Minority => {
+                Subject::plural(format!("a {pick} of the nodes of {part}"))
+            }
+            Pick::Node(number) => match self.scenario.hosts_of(part).get(usize::from(number) - 1) {
+                Some(host) => self.host(*host),
+                None => Subject::singular(format!("node {number} of {part}")),
+            },
+            Pick::Role(role, group) => {
+                let article = if role == Pick::FOLLOWER { "a" } else { "the" };
+                let role = role.replace('_', " ");
+                let group = if group > 0 { format!("group {group} of ") } else { String::new() };
+                Subject::singular(format!("{article} {role} of {group}{part}"))
+            }
+        }
     }
 
     /// The words for a target whose hosts are not known.
@@ -293,7 +334,8 @@ impl Wording<'_> {
             Target::Idle(1) => Subject::singular("an idle node"),
             Target::Idle(count) => Subject::plural(format!("{count} idle nodes")),
             Target::All => Subject::plural(ALL_NODES),
-            Target::Node(id) => Endpoint::Node(id.into()).into(),
+            Target::Node(id) => self.host(Endpoint::Node(id.into())),
+            Target::Kind(part, pick) | Target::Members(part, pick) => self.pick(&part, pick),
             Target::Service(name) => Endpoint::Service(name).into(),
             Target::Clients => Endpoint::Clients.into(),
         }

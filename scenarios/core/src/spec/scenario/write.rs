@@ -58,12 +58,16 @@ fn head(text: &mut String, scenario: &Scenario) -> fmt::Result {
 fn cluster(text: &mut String, scenario: &Scenario) -> fmt::Result {
     writeln!(text, "\n[cluster]")?;
     writeln!(text, "{} = \"{}\"", scenario.system().variant_field(), scenario.variant)?;
-    writeln!(text, "nodes = {}", scenario.cluster.nodes)?;
+    if scenario.variant().kinds.is_empty() {
+        writeln!(text, "nodes = {}", scenario.cluster.nodes)?;
+    }
 
     // Parameters keep the order of the system file.
     for name in scenario.variant().parameters.names().chain([CAN_LOSE]) {
         if let Some(value) = scenario.cluster.parameters.get(name) {
-            writeln!(text, "{name} = {value}")?;
+            // Without quotes, `db.nodes` would clash with a parameter `db`.
+            let key = if name.contains('.') { inline(&name) } else { name.to_owned() };
+            writeln!(text, "{key} = {value}")?;
         }
     }
     Ok(())

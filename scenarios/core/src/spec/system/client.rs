@@ -20,6 +20,8 @@ pub struct Client {
     pub builtin: Option<Builtin>,
     /// `HOST:PORT` for a built-in client. Default: the node, with the usual port.
     pub address: Option<Template>,
+    /// The kind of the nodes that clients use. Default: the first in `[kinds]`.
+    pub kind: Option<String>,
     /// A program that speaks JSON over stdin and stdout.
     pub run: Option<Template>,
     /// The requests that it knows. Default: `read` and `write`, or all of a built-in client.

@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::{Client, OrderedTable, Parameter, Probe, Promises, Role, Scratch, Template, Workloads};
+use super::{
+    Client, OrderedTable, Parameter, PartSection, Probe, Promises, Role, Scratch, Template,
+    Workloads,
+};
+use crate::name::Name;
 use crate::spec::pattern::Pattern;
 use crate::units::{ByteSize, HumanDuration};
 
@@ -73,7 +77,10 @@ pub struct Description {
     pub files: OrderedTable<Template>,
     /// Machines that are not nodes, by their names as targets.
     #[serde(default)]
-    pub services: OrderedTable<Service>,
+    pub services: OrderedTable<PartSection>,
+    /// Kinds of node, each with its own number and commands, in place of `nodes` and `process`.
+    #[serde(default)]
+    pub kinds: OrderedTable<PartSection>,
     /// Helper processes, which no fault affects. They print events.
     #[serde(default)]
     pub observer: Vec<Process>,
@@ -146,6 +153,8 @@ pub struct List {
     /// Whether the list has only the group of the node whose command or file uses it.
     #[serde(default)]
     pub of_group: bool,
+    /// The kind or the service whose hosts are listed. Default: all nodes.
+    pub of: Option<Spanned<String>>,
 }
 
 /// `[[process]]` or `[[observer]]`.
@@ -156,26 +165,6 @@ pub struct Process {
     pub name: Option<String>,
     /// The command. It must stay in the foreground.
     pub run: Template,
-}
-
-/// An entry of `[services]`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Service {
-    /// The command. It must stay in the foreground.
-    pub run: Option<Template>,
-    /// A command that runs once, before any service starts.
-    pub setup: Option<Template>,
-    /// The faults of the service that the system survives. Default: those of the nodes.
-    pub tolerates: Option<Vec<Spanned<String>>>,
-    /// Succeeds once the service answers. The nodes start after that.
-    pub ready: Option<Probe>,
-    /// Its files, by their paths in its directory.
-    #[serde(default)]
-    pub files: OrderedTable<Template>,
-    /// Whether every kind of operation must succeed while the service is down.
-    #[serde(default)]
-    pub optional: bool,
 }
 
 /// `[disk]`.
@@ -270,6 +259,9 @@ pub struct ActionRule {
     pub scripted_only: bool,
     /// The variants that have the action. Default: all.
     pub variants: Option<Vec<Spanned<String>>>,
+    /// The service from whose system the action comes.
+    #[serde(skip)]
+    pub service: Option<Name>,
 }
 
 impl ActionRule {

@@ -54,6 +54,11 @@ pub fn text(value: &Value) -> String {
 }
 
 impl Parameter {
+    /// A number from 1 to `max`, without a default.
+    pub(super) fn count(max: u16) -> Self {
+        Self(Fields { min: Some(1.into()), max: Some(i64::from(max).into()), ..Fields::default() })
+    }
+
     /// The value that applies unless another one is set.
     #[must_use]
     pub fn default_value(&self) -> Option<&Value> {
@@ -71,7 +76,7 @@ impl Parameter {
     }
 
     /// Reads the value of `--set`, which has no quotes.
-    pub(super) fn parse(&self, text: &str) -> Value {
+    pub(crate) fn parse(&self, text: &str) -> Value {
         // A string stays one even if it looks like a number.
         if self.example().is_some_and(Value::is_str) {
             return text.into();

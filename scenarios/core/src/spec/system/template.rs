@@ -73,6 +73,11 @@ impl Template {
         parts(self.text()).contains(&Part::Placeholder(name))
     }
 
+    /// Whether the text has no placeholder.
+    pub(crate) fn is_literal(&self) -> bool {
+        parts(self.text()).iter().all(|part| matches!(part, Part::Text(_)))
+    }
+
     /// Refuses placeholders that are not known.
     pub(super) fn check(&self, known: &[String]) -> Located<()> {
         self.check_with_suffixes(known, &[])

@@ -1,5 +1,7 @@
 //! Checks that the parts of a system file fit together, and that all its placeholders are known.
 
+mod parts;
+
 use toml::Spanned;
 
 use super::{
@@ -41,13 +43,14 @@ pub(super) fn check(system: &Description, variants: &[String], faults: &FaultNam
     {
         return Err(out_of_range(nodes, "nodes", "1 to 1000"));
     }
-    if system.process.is_empty() && system.docker.is_none() {
+    if !system.has_processes() && system.docker.is_none() {
         return invalid(0..0, "nothing starts a node; add [[process]] with `run`, or [docker]");
     }
 
     groups(system)?;
     client(system)?;
     names(system, faults)?;
+    parts::check(system)?;
     paths(system)?;
     isolation(system)?;
     scenario_defaults(system, faults)?;
@@ -146,16 +149,17 @@ fn keys<T>(table: &OrderedTable<T>) -> impl Iterator<Item = &Spanned<String>> {
 fn names(system: &Description, faults: &FaultNames) -> Located<()> {
     let mut words: Vec<&str> = RESERVED.split_whitespace().collect();
     words.extend(faults.kinds.iter().map(String::as_str));
-    for name in keys(&system.roles).chain(keys(&system.services)).chain(keys(&system.actions)) {
+    let parts = || keys(&system.services).chain(keys(&system.kinds));
+    for name in keys(&system.roles).chain(parts()).chain(keys(&system.actions)) {
         Name::read(name.get_ref(), name.span())?;
         claim(name, &mut words)?;
     }
 
     // A service has a directory of its name beside those of the nodes, and `{NAME_ip}`.
-    for name in keys(&system.services) {
+    for name in parts() {
         let text = name.get_ref().as_str();
         let is_node = text.strip_prefix('n').is_some_and(|id| id.parse::<u64>().is_ok());
-        if is_node || matches!(text, "first" | "group_first") {
+        if is_node || matches!(text, "first" | "group_first" | "leader" | "localhost") {
             return invalid(name.span(), format!("the name {text} is in use; choose another"));
         }
     }
@@ -188,8 +192,8 @@ fn claim<'a>(name: &'a Spanned<String>, taken: &mut Vec<&'a str>) -> Located<()>
 
 /// Refuses paths that could leave the directory of a node or a service.
 fn paths(system: &Description) -> Located<()> {
-    let of_services = system.services.entries().flat_map(|(_, service)| keys(&service.files));
-    for path in keys(&system.files).chain(of_services) {
+    let parts = system.services.entries().chain(system.kinds.entries());
+    for path in keys(&system.files).chain(parts.flat_map(|(_, part)| keys(&part.files))) {
         if path.get_ref().split('/').any(|part| matches!(part, "" | "." | "..")) {
             return Err(out_of_range(path, "the file", "a path in {dir}, such as \"data/myid\""));
         }
@@ -202,7 +206,9 @@ fn isolation(system: &Description) -> Located<()> {
     let is_socket = |word: &&str| word.starts_with("/tmp/") && word.contains(".sock");
     let client = system.client().run.as_ref().map_or("", Template::text);
 
-    for command in system.process.iter().map(|process| &process.run).chain(&system.setup) {
+    let of_kinds = system.kinds.entries().flat_map(|(_, kind)| kind.commands().chain(&kind.setup));
+    let of_all = system.process.iter().map(|process| &process.run).chain(&system.setup);
+    for command in of_all.chain(of_kinds) {
         if command.text().contains("{dir}/../") {
             let why = "a node sees only its own {dir}, and nothing in {dir}/..; pass files between \
                        nodes through {shared}";
@@ -222,7 +228,7 @@ fn isolation(system: &Description) -> Located<()> {
 }
 
 /// Refuses a name that is not among the known ones.
-fn among(name: &Spanned<String>, field: &str, known: Vec<&str>) -> Located<()> {
+pub(super) fn among(name: &Spanned<String>, field: &str, known: Vec<&str>) -> Located<()> {
     if known.contains(&name.get_ref().as_str()) {
         return Ok(());
     }
@@ -235,7 +241,8 @@ fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
     for fault in system.tolerates.iter().flatten() {
         among(fault, "the fault", common.clone().chain(system.actions.names()).collect())?;
     }
-    for (_, service) in system.services.entries() {
+    // The actions of an included system are known only once that has been read.
+    for (_, service) in system.services.entries().filter(|(_, service)| service.system.is_none()) {
         for fault in service.tolerates.iter().flatten() {
             among(fault, "the fault", common.clone().collect())?;
         }
@@ -246,6 +253,7 @@ fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
     let members = system.nodes.as_ref().map_or(3, |nodes| nodes.get_ref() / system.group_count());
     if let Some(can_lose) = &system.can_lose
         && system.sharding.is_none()
+        && system.kinds.is_empty()
         && *can_lose.get_ref() >= members
     {
         return Err(out_of_range(can_lose, "can_lose", format!("0 to {}", members - 1)));
@@ -384,7 +392,9 @@ fn placeholders(system: &Description) -> Located<()> {
     let of_node = system.node_placeholders();
     let mut of_cluster = parameters;
     of_cluster.extend(OF_CLUSTER.map(str::to_owned));
-    of_cluster.extend(system.services.names().map(|name| format!("{name}_ip")));
+    for part in system.services.names().chain(system.kinds.names()) {
+        of_cluster.extend([format!("{part}_ip"), format!("{part}_ips")]);
+    }
 
     // Lists cannot be nested.
     let mut in_lists = [&of_node[..], &of_cluster].concat();
@@ -415,14 +425,10 @@ fn placeholders(system: &Description) -> Located<()> {
         }
     }
 
-    // A service belongs to no group.
-    let at_service = [&OF_HOST.map(str::to_owned), &everywhere[..]].concat();
-    for (_, service) in system.services.entries() {
-        let files = service.files.entries().map(|(_, file)| file);
-        let ready = service.ready.iter().flat_map(Probe::templates);
-        for template in service.run.iter().chain(&service.setup).chain(ready).chain(files) {
-            template.check(&at_service)?;
-        }
+    // A service belongs to no group, and a system with kinds has none.
+    let at_host = [&OF_HOST.map(str::to_owned), &everywhere[..]].concat();
+    for (_, part) in system.services.entries().chain(system.kinds.entries()) {
+        part.templates().iter().try_for_each(|template| template.check(&at_host))?;
     }
 
     if system.client().is_http() {

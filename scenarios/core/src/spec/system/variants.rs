@@ -23,7 +23,7 @@ const SHARED: [&str; 8] = [
 ];
 
 /// The same of the fields of `[client]`.
-const SHARED_OF_CLIENT: [&str; 3] = ["operations", "levels", "odd_keys"];
+const SHARED_OF_CLIENT: [&str; 4] = ["kind", "operations", "levels", "odd_keys"];
 
 /// One `[variant.NAME]`.
 struct VariantSection<'a> {
@@ -99,11 +99,15 @@ fn check_changes(base: &DeTable<'_>, changes: &DeTable<'_>) -> Located<()> {
         }
 
         let Some(table) = change.get_ref().as_table() else { continue };
-        for key in table.keys() {
+        for (key, value) in table {
             let entry: &str = key.get_ref();
+            if let ("kinds", Some(nodes)) = (name, value.get_ref().get("nodes")) {
+                return Err(contradiction(nodes, "nodes", why));
+            }
+
             let is_refused = match name {
                 // Scenarios use these by name, so a variant may change one, but not add one.
-                "parameters" | "roles" | "actions" | "services" => {
+                "parameters" | "roles" | "actions" | "services" | "kinds" => {
                     base.get(name).and_then(|known| known.get_ref().get(entry)).is_none()
                 }
                 "client" if entry == "requests" => adds_requests(base, changes),

@@ -7,7 +7,6 @@ use checker::text::quoted;
 use futures::future::join_all;
 use rand::Rng as _;
 use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
-use testbed::name::Name;
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::seed::stream;
 use testbed::spec::scenario::{Action, End};
@@ -64,9 +63,10 @@ impl ServerCluster {
         if let Some(service) = &action.rule.isolates
             && let Some(target) = action.target
         {
-            let service = Endpoint::Service(Name::new(service.get_ref()));
-            cuts.push(ResolvedFault::Cut { from: target, to: service });
-            cuts.push(ResolvedFault::Cut { from: service, to: target });
+            for service in self.layout().scenario().hosts_of(service.get_ref()) {
+                cuts.push(ResolvedFault::Cut { from: target, to: service });
+                cuts.push(ResolvedFault::Cut { from: service, to: target });
+            }
         }
 
         nemesis.set_active(index, action, true).await;
@@ -120,10 +120,12 @@ impl ServerCluster {
             Step::Heal => start_by,
         };
 
+        // Without a target, any member gives the action of a service its placeholders.
+        let member = rule.service.map(|service| layout.scenario().hosts_of(&service)[0]);
+        let host = action.target.or(member).unwrap_or(Endpoint::Clients);
+
         // Each fault and each target has its own stream of seeds.
-        let host = action.target.unwrap_or(Endpoint::Clients);
-        let mut rng =
-            stream(nemesis.seed(), &action.name, (index as u64) << 32 | host.node().unwrap_or(0));
+        let mut rng = stream(nemesis.seed(), &action.name, (index as u64) << 32 | host.number());
 
         loop {
             let began = self.now();
@@ -133,7 +135,7 @@ impl ServerCluster {
                 ("timeout_ms", timeout.as_millis().max(1).to_string()),
                 ("seed", rng.random::<u32>().to_string()),
             ];
-            let script = layout.render(command, host, &more);
+            let script = layout.in_dir_of(layout.scope(host), layout.render(command, host, &more));
             let output = self.prober().run(script, Endpoint::Clients, timeout + GRACE).await;
             self.fault_log.note(format!("run: {action}"), began, self.now(), None);
 
@@ -141,7 +143,8 @@ impl ServerCluster {
                 Ok(events) => events,
                 Err(error) => return FaultResult::Failed(error.to_string()),
             };
-            for event in events {
+            // The checks would take the events of a service for those of the nodes.
+            for event in events.into_iter().filter(|_| rule.service.is_none()) {
                 nemesis.record().note(event.node, event.kind);
             }
 

@@ -145,7 +145,8 @@ impl Prober<'_> {
     }
 
     async fn connect(self, from: Endpoint, address: &str) -> Result<Box<dyn Stream>, RequestError> {
-        let to = address.parse().map_err(|_| RequestError::Address(address.to_owned()))?;
+        let to = self.layout.resolve(from, address).parse();
+        let to = to.map_err(|_| RequestError::Address(address.to_owned()))?;
         let stream = self.hosts.connect(from, to).await;
         stream.map_err(|error| RequestError::Connect { address: address.to_owned(), error })
     }

@@ -16,7 +16,7 @@ impl Layout {
     pub(crate) fn render_own(&self, template: &Template, host: Endpoint) -> String {
         let changed = self.changed.lock().get(&host).cloned().unwrap_or_default();
         let values: Vec<_> = changed.iter().map(|(name, value)| (&**name, text(value))).collect();
-        self.render(template, host, &values)
+        template.render(|name| self.value(name, host, &values))
     }
 
     /// Whether a host has other parameters than at its first start.
@@ -32,11 +32,11 @@ impl Layout {
         changed: &Parameters,
         announce: impl Fn(&Path),
     ) -> Result<(), Error> {
-        let files = self.files(host);
-        let before: Vec<_> = files.entries().map(|(_, file)| self.render_own(file, host)).collect();
+        let before: Vec<_> =
+            self.files(host).map(|(_, file)| self.render_own(file, host)).collect();
         self.changed.lock().insert(host, changed.clone());
 
-        for ((name, template), old) in files.entries().zip(before) {
+        for ((name, template), old) in self.files(host).zip(before) {
             // A server may keep state in its config, so a file stays unless it has to change.
             let new = self.render_own(template, host);
             if new == old {

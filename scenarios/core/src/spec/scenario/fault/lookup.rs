@@ -6,10 +6,11 @@ use super::capability::{Capability, Need};
 use super::read::{self, Field, WrittenFault};
 use super::row::{Row, Targets, Tolerated};
 use super::table::{DISK_FAULTS, FAULTS, needs_of_values};
+use crate::name::Name;
 use crate::problem::Located;
 use crate::spec::scenario::change::ROLLBACK;
 use crate::spec::scenario::{DiskFault, Fault, FaultKind, Generator, Scenario, Target};
-use crate::spec::system::{Description, FaultNames, Service};
+use crate::spec::system::{Description, FaultNames, NESTING, PartSection};
 
 /// Stands in `tolerates` for the faults that a system without that field tolerates.
 pub(crate) const DEFAULT_FAULTS: &str = "default";
@@ -46,20 +47,65 @@ fn is_tolerated(fault: &str, listed: Option<&[toml::Spanned<String>]>) -> bool {
     }
 }
 
+/// Whether a fault hits the links of its target.
+fn is_of_links(fault: &str) -> bool {
+    match tolerable().find(|(name, _)| name == fault) {
+        Some((_, Tolerated::With(other))) => is_of_links(other.name()),
+        _ => [FaultKind::Partition, FaultKind::Network].iter().any(|kind| kind.name() == fault),
+    }
+}
+
+/// What the files say about a fault of a service.
+enum Tolerance {
+    /// The service or its system decides.
+    Stated(bool),
+    /// It is tolerated if the nodes tolerate it.
+    AsNodes,
+}
+
 impl Description {
     /// The service that a target names, if it names one.
     #[must_use]
-    pub fn service(&self, target: Target) -> Option<&Service> {
-        let Target::Service(name) = target else { return None };
-        self.services.get(&name)
+    pub fn service(&self, target: Target) -> Option<&PartSection> {
+        self.service_named(&target.service()?)
     }
 
     /// Whether the system claims to survive a fault of that name at a target. Only a service can
     /// differ from the other targets.
     #[must_use]
     pub fn tolerates(&self, fault: &str, target: Target) -> bool {
-        let own = self.service(target).and_then(|service| service.tolerates.as_ref());
-        is_tolerated(fault, own.or(self.tolerates.as_ref()).map(Vec::as_slice))
+        match self.tolerance(fault, target) {
+            Tolerance::Stated(is_tolerated) => is_tolerated,
+            Tolerance::AsNodes => is_tolerated(fault, self.tolerates.as_deref()),
+        }
+    }
+
+    /// Whether the target is a service that itself rules a fault out.
+    pub(crate) fn rules_out(&self, fault: &str, target: Target) -> bool {
+        matches!(self.tolerance(fault, target), Tolerance::Stated(false))
+    }
+
+    fn tolerance(&self, fault: &str, target: Target) -> Tolerance {
+        let Some(path) = target.service() else { return Tolerance::AsNodes };
+        let (name, within) = match path.split_once(NESTING) {
+            Some((name, inner)) => (name, Target::Service(Name::new(inner))),
+            None => (path.as_str(), Target::All),
+        };
+        let Some(service) = self.services.get(name) else { return Tolerance::AsNodes };
+
+        // The service knows its actions by their own names.
+        let fault = fault.strip_prefix(&format!("{name}.")).unwrap_or(fault);
+        let inner = service.included.as_ref().map(|inner| inner.variant().tolerates(fault, within));
+
+        match (&service.tolerates, inner) {
+            (_, Some(false)) if !within.is_node() => Tolerance::Stated(false),
+            (Some(listed), _) => Tolerance::Stated(is_tolerated(fault, Some(listed))),
+            // Its links end at the nodes, which may also read its clock.
+            (None, Some(_)) if is_of_links(fault) => Tolerance::AsNodes,
+            (None, Some(true)) if fault == FaultKind::Clock.name() => Tolerance::AsNodes,
+            (None, Some(is_tolerated)) => Tolerance::Stated(is_tolerated),
+            (None, None) => Tolerance::AsNodes,
+        }
     }
 }
 
@@ -149,6 +195,12 @@ impl Fault {
 
     /// Whether it can hit a target. In a simulator, only nodes have machines.
     pub(crate) fn can_hit(&self, target: Target, all_have_machines: bool) -> bool {
+        if let Self::Action(action) = self
+            && action.rule.service.is_some()
+        {
+            return target.service() == action.rule.service || target == Target::Caller;
+        }
+
         let has_machine = target.is_node() || all_have_machines;
         match self.kind().row().map_or(Targets::Nodes, |row| row.targets) {
             // A ring is the one partition that arranges nodes.

@@ -133,7 +133,7 @@ fn contention(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
 
     // A client that writes to a node that is cut off waits, and sees no stale value meanwhile.
     if obeys(scenario, Setting::Readers) && rng.random_ratio(1, 3) {
-        scenario.workload.readers = scenario.cluster.nodes.into();
+        scenario.workload.readers = scenario.serving_nodes().into();
         scenario.workload.clients =
             (scenario.workload.clients + scenario.workload.readers).min(1000);
     }

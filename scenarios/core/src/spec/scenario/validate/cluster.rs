@@ -4,8 +4,8 @@ use toml::{Spanned, Value};
 
 use super::trust;
 use crate::problem::{Located, Problem};
-use crate::spec::scenario::Scenario;
-use crate::spec::system::{CAN_LOSE, OrderedTable, text};
+use crate::spec::scenario::{Scenario, Scope};
+use crate::spec::system::{CAN_LOSE, OrderedTable, SERVICE_HOSTS_MAX, text};
 
 /// Sets the variant and the cluster of a scenario.
 pub(super) fn read(
@@ -30,6 +30,14 @@ pub(super) fn read(
     let stated = scenario.cluster.parameters.remove("nodes");
     scenario.cluster.nodes = nodes(scenario, stated).map_err(|problem| locate("nodes", problem))?;
 
+    for scope in scenario.scopes() {
+        check_service(scope).map_err(|(name, problem)| locate(&name, problem))?;
+    }
+    if scenario.services().count() > SERVICE_HOSTS_MAX.into() {
+        let why = format!("the services have more than {SERVICE_HOSTS_MAX} nodes; use fewer");
+        return Err((table_at, Problem::Invalid(why)));
+    }
+
     let most = i64::from(scenario.members()) - 1;
     if let Some(stated) = scenario.parameter(CAN_LOSE)
         && !stated.as_integer().is_some_and(|count| (0..=most).contains(&count))
@@ -43,6 +51,15 @@ pub(super) fn read(
 
 /// Applies one field of the table.
 fn set(scenario: &mut Scenario, name: &str, value: &Value) -> Result<(), Problem> {
+    // TOML reads `db.nodes = 3` as a table.
+    if let Some(table) = value.as_table()
+        && scenario.variant().parameters.names().any(|known| known.starts_with(&format!("{name}.")))
+    {
+        return table
+            .iter()
+            .try_for_each(|(key, value)| set(scenario, &format!("{name}.{key}"), value));
+    }
+
     let system = scenario.system();
     if name == "variant" || name == system.variant_field() {
         scenario.variant = system.variant(&text(value)).map_err(Problem::invalid)?.name;
@@ -65,11 +82,15 @@ fn set(scenario: &mut Scenario, name: &str, value: &Value) -> Result<(), Problem
 fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
     let system = scenario.system().base();
     let groups = system.group_count();
-    let of_shards =
-        system.sharding.is_some().then(|| scenario.shards().saturating_mul(scenario.members()));
-    let of_system = system.nodes.as_ref().map(|nodes| *nodes.get_ref());
-    let mut nodes = of_shards.max(of_system).unwrap_or(3 * groups);
+    let of_shards = scenario.scope().nodes_of_shards();
+    let mut nodes = scenario.scope().default_size();
 
+    if let Some(kind) = system.kinds.names().next()
+        && stated.as_ref().is_some_and(|stated| stated.as_integer() != Some(nodes.into()))
+    {
+        let why = format!("is ambiguous in a system with kinds; name one, as in {kind}.nodes");
+        return Err(Problem::contradiction("nodes", why));
+    }
     if let Some(stated) = stated {
         let least = of_shards.unwrap_or(1);
         let most = nodes.max(1000);
@@ -84,4 +105,35 @@ fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
         return Err(Problem::range("nodes", nodes, allowed));
     }
     Ok(nodes)
+}
+
+/// Checks the values that the system of a service gets. The error names the setting.
+fn check_service(scope: Scope<'_>) -> Result<(), (String, Problem)> {
+    if scope.service.is_none() {
+        return Ok(());
+    }
+
+    for (name, parameter) in scope.variant.parameters.entries() {
+        let Some(text) = scope.parameter(name) else { continue };
+        let name = scope.setting(name);
+
+        // A text has lost its type, and a parameter without a default does not show it.
+        if parameter.check(&name, &text.as_str().into()).is_err() {
+            parameter.check(&name, &parameter.parse(&text)).map_err(|problem| (name, problem))?;
+        }
+    }
+
+    let nodes = scope.nodes().len();
+    let least = scope.nodes_of_shards().unwrap_or(1);
+    let groups = scope.variant.group_count();
+    let allowed = if nodes < least.into() {
+        format!("at least the {least} that its shards need")
+    } else if !nodes.is_multiple_of(groups.into()) {
+        format!("a multiple of its groups, which are {groups}")
+    } else {
+        return Ok(());
+    };
+
+    let name = scope.setting("nodes");
+    Err((name.clone(), Problem::range(&name, nodes, allowed)))
 }

@@ -12,8 +12,8 @@ use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::fault::read::Field;
 use crate::spec::scenario::file::fault::{self as file, FaultFields};
 use crate::spec::scenario::{
-    Call, ConnectionFault, DiskFault, End, Fault, Group, Point, Scenario, ScheduledFault, Side,
-    Start, Target,
+    Call, ConnectionFault, DiskFault, End, Fault, Group, Pick, Point, Scenario, ScheduledFault,
+    Side, Start, Target,
 };
 
 /// Validates the faults and refuses duplicates. Faults may overlap. An effect that two of them have
@@ -95,8 +95,10 @@ fn check_start_up(scheduled: &ScheduledFault) -> Result<(), Problem> {
 
     // No role is taken yet, and the services start before the nodes.
     let named = || hit.0.iter().chain(&point.node.0).filter(|target| **target != Target::Caller);
-    if named().all(|target| matches!(target, Target::All | Target::Any | Target::Node(_)))
-        || named().all(|target| matches!(target, Target::Service(_)))
+    let is_role = |target: &Target| matches!(target, Target::Members(_, Pick::Role(..)));
+    if named().all(|target| {
+        matches!(target, Target::All | Target::Any | Target::Node(_) | Target::Kind(..))
+    }) || named().all(|target| target.service().is_some() && !is_role(target))
     {
         return Ok(());
     }

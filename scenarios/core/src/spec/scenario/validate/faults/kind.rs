@@ -24,10 +24,25 @@ pub(crate) fn take_kinds<'a>(system: &System, file: &mut DeTable<'a>) -> Vec<Vec
     let take = |fault: &mut Spanned<DeValue<'a>>| {
         let DeValue::Table(fields) = fault.get_mut() else { return Vec::new() };
         kinds(system)
-            .filter_map(|kind| Some(Field { kind, value: fields.remove(kind.name())? }))
+            .filter_map(|kind| Some(Field { kind, value: remove(fields, kind.name())? }))
             .collect()
     };
     faults.iter_mut().map(take).collect()
+}
+
+/// Removes a field. The action of a service has a dot in its name, which TOML reads as a table.
+fn remove<'a>(fields: &mut DeTable<'a>, name: &str) -> Option<Spanned<DeValue<'a>>> {
+    if let Some(value) = fields.remove(name) {
+        return Some(value);
+    }
+
+    let (service, rest) = name.split_once('.')?;
+    let DeValue::Table(table) = fields.get_mut(service)?.get_mut() else { return None };
+    let value = remove(table, rest)?;
+    if table.is_empty() {
+        fields.remove(service);
+    }
+    Some(value)
 }
 
 /// Adds their names to an error that lists the other fields of a fault.

@@ -44,6 +44,13 @@ pub(super) fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Prob
             return Err(Problem::Invalid(format!("no target is named; allowed: {allowed}")));
         }
         if let Some(target) = targets.iter().find(|target| !can_hit(target)) {
+            if let Fault::Action(action) = fault
+                && let Some(service) = action.rule.service
+            {
+                let why = format!("cannot hit {target}; name a member, such as {service}.any");
+                return Err(Problem::contradiction(&action.name, why));
+            }
+
             let hits_services = scenario.services().any(|service| can_hit(&service.into()));
             let hosts = if hits_services { "nodes and services" } else { "nodes" };
             let message = format!("{target} is not a node, and this fault hits {hosts} only");
@@ -55,7 +62,7 @@ pub(super) fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Prob
 
 /// Refuses a fault that is impossible, or has no effect, for any assignment of its roles.
 fn check_effect(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
-    let is_single = |group: &Group| group.0.iter().all(Target::is_single);
+    let is_single = |group: &Group| group.0.iter().all(|target| target.is_single_in(scenario));
 
     match fault {
         Fault::Isolate { group, from: Some(from) }
@@ -98,6 +105,7 @@ fn check_ring(scenario: &Scenario, group: &Group) -> Result<(), Problem> {
     let majority = members / 2 + 1;
     let count = |target: &Target| match target.in_full() {
         Target::All => usize::from(scenario.cluster.nodes),
+        Target::Kind(kind, pick) => pick.count(scenario.hosts_of(&kind).len()),
         Target::Shard(_) => members,
         Target::Majority(_) => majority,
         Target::Minority(_) => members - majority,
@@ -122,7 +130,7 @@ fn check_action(scenario: &Scenario, action: &Action) -> Result<(), Problem> {
         return Err(Problem::contradiction(&action.name, why));
     }
 
-    let is_one = |group: &Group| matches!(group.0[..], [one] if one.is_single());
+    let is_one = |group: &Group| matches!(group.0[..], [one] if one.is_single_in(scenario));
     if action.rule.takes == ArgumentKind::Node && !action.target.as_ref().is_some_and(is_one) {
         return Err(Problem::contradiction(&action.name, "takes one member at a time; name one"));
     }

@@ -1,0 +1,372 @@
+//! The hosts of a scenario, and which file describes each of them.
+//!
+//! ```text
+//! scope shop.toml ─┬─ kind web ......... n1, n2
+//!                  ├─ kind worker ...... n3
+//!                  ├─ service mail ..... mail
+//!                  └─ service store .... store-1, store-2, store-3: the nodes of
+//!                       scope kv ── service coordination .... store-coordination
+//! ```
+//!
+//! A [`Part`] is a named set of hosts. A [`Scope`] is one use of a system file, in which its
+//! placeholders have their values. Both are views of a scenario, and keep no state.
+
+use std::path::{Path, PathBuf};
+
+use super::Scenario;
+use super::endpoint::Endpoint;
+use super::pick::Pick;
+use super::target::Target;
+use crate::name::Name;
+use crate::spec::system::{
+    NESTING, PartSection, SERVICE_HOSTS_MAX, System, Variant, nested_name, text,
+};
+
+/// One use of a system file: as the system under test, or as a service.
+#[derive(Clone, Copy)]
+pub struct Scope<'a> {
+    scenario: &'a Scenario,
+    /// The service that it is. `None` for the system under test.
+    pub service: Option<Name>,
+    /// Its system.
+    pub system: &'a System,
+    /// The variant that runs.
+    pub variant: &'a Variant,
+}
+
+/// A kind of node, or a service.
+#[derive(Clone)]
+pub struct Part<'a> {
+    /// Its name in scenarios and reports.
+    pub name: Name,
+    /// Its name in the file that has it.
+    pub own_name: &'a str,
+    /// That file.
+    pub scope: Scope<'a>,
+    /// Its entry there.
+    pub section: &'a PartSection,
+    /// At least one.
+    pub hosts: Vec<Endpoint>,
+}
+
+impl Scenario {
+    /// The file of the system under test.
+    #[must_use]
+    pub fn scope(&self) -> Scope<'_> {
+        Scope { scenario: self, service: None, system: self.system(), variant: self.variant() }
+    }
+
+    /// That file, and then those of all services that are systems.
+    #[must_use]
+    pub fn scopes(&self) -> Vec<Scope<'_>> {
+        let services = self.scope().all_services();
+        [self.scope()].into_iter().chain(services.iter().filter_map(Part::included)).collect()
+    }
+
+    /// The file whose commands a host runs.
+    #[must_use]
+    pub fn scope_of(&self, host: Endpoint) -> Scope<'_> {
+        let Some(service) = host.service() else { return self.scope() };
+        self.included(&service).unwrap_or_else(|| self.scope_with(&service))
+    }
+
+    /// The system that a service is, if it is one.
+    #[must_use]
+    pub fn included(&self, service: &str) -> Option<Scope<'_>> {
+        let included = self.variant().service_named(service)?.included.as_ref()?;
+        let service = Some(Name::new(service));
+        Some(Scope {
+            scenario: self,
+            service,
+            system: &included.system,
+            variant: included.variant(),
+        })
+    }
+
+    /// The file that has the entry of a service.
+    fn scope_with(&self, service: &str) -> Scope<'_> {
+        let outer = service.rsplit_once(NESTING).and_then(|(outer, _)| self.included(outer));
+        outer.unwrap_or_else(|| self.scope())
+    }
+
+    /// The kinds of node, and all services.
+    #[must_use]
+    pub fn parts(&self) -> Vec<Part<'_>> {
+        [self.scope().kinds(), self.scope().all_services()].concat()
+    }
+
+    /// The one of these that has a name.
+    #[must_use]
+    pub fn part(&self, name: &str) -> Option<Part<'_>> {
+        self.parts().into_iter().find(|part| part.name == name)
+    }
+
+    /// The kind of a node, or the service of another host.
+    #[must_use]
+    pub fn part_of(&self, host: Endpoint) -> Option<Part<'_>> {
+        self.parts().into_iter().find(|part| part.hosts.contains(&host))
+    }
+
+    /// The hosts of a kind or a service.
+    #[must_use]
+    pub fn hosts_of(&self, part: &str) -> Vec<Endpoint> {
+        self.part(part).map(|part| part.hosts).unwrap_or_default()
+    }
+
+    /// The hosts of all services.
+    pub fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
+        let services = self.scope().all_services();
+        Vec::from_iter(services.into_iter().flat_map(|service| service.hosts)).into_iter()
+    }
+
+    /// Number of the nodes that clients use. They come first.
+    #[must_use]
+    pub fn serving_nodes(&self) -> u16 {
+        let scope = self.scope();
+        match scope.kind_sections().first() {
+            Some((name, section)) => scope.stated_size(name, section).unwrap_or(1),
+            None => self.cluster.nodes,
+        }
+    }
+
+    /// The name of a host, with the kind of a node: `n3 (worker)`.
+    #[must_use]
+    pub fn title_of(&self, host: Endpoint) -> String {
+        match host.node().and_then(|_| self.part_of(host)) {
+            Some(kind) => format!("{host} ({})", kind.name),
+            None => host.to_string(),
+        }
+    }
+}
+
+impl<'a> Scope<'a> {
+    /// The file that includes this one, and the entry with which it does.
+    fn inclusion(self) -> Option<(Self, &'a PartSection)> {
+        let service = self.service?;
+        Some((self.scenario.scope_with(&service), self.scenario.variant().service_named(&service)?))
+    }
+
+    /// The directory in which its commands run. A shipped system has that of the including file.
+    #[must_use]
+    pub fn dir(self) -> &'a Path {
+        let inherited = || self.inclusion().map_or(Path::new("."), |(outer, _)| outer.dir());
+        self.system.dir.as_deref().unwrap_or_else(inherited)
+    }
+
+    /// The `user` of its servers, which is by default that of the including file.
+    #[must_use]
+    pub fn user(self) -> Option<&'a str> {
+        self.variant.user.as_deref().or_else(|| self.inclusion()?.0.user())
+    }
+
+    /// The name of the copy of its file in the directory of a run.
+    pub(crate) fn saved_name(self) -> String {
+        self.service.map_or("system.toml".to_owned(), |service| format!("system-{service}.toml"))
+    }
+
+    /// The name that one of its parameters has in `--set`.
+    #[must_use]
+    pub fn setting(self, parameter: &str) -> String {
+        match self.service {
+            Some(service) => format!("{}.{parameter}", service.replace(NESTING, ".")),
+            None => parameter.to_owned(),
+        }
+    }
+
+    /// The value of a parameter, if it has one that needs no running cluster.
+    #[must_use]
+    pub fn parameter(self, name: &str) -> Option<String> {
+        self.parameter_with(name, |outer, placeholder| outer.parameter(placeholder))
+    }
+
+    /// The value of a parameter: that of the scenario, or else of the outermost file that gives
+    /// one. `value` has those of the placeholders in such a file.
+    pub fn parameter_with(
+        self,
+        name: &str,
+        value: impl Fn(Self, &str) -> Option<String>,
+    ) -> Option<String> {
+        let setting = self.setting(name);
+        if let Some(stated) = self.scenario.cluster.parameters.get(&setting) {
+            return Some(text(stated));
+        }
+
+        let mut scope = self.scenario.scope();
+        let mut rest = setting.as_str();
+        while let Some((service, inner)) = rest.split_once('.')
+            && let Some(section) = scope.variant.services.get(service)
+            && let Some(included) = self.scenario.included(&scope.full_name(service))
+        {
+            // An unset placeholder leaves the parameter to the next file.
+            if let Some(argument) = section.argument(inner)
+                && let Ok(text) = argument.try_render(|name| value(scope, name).ok_or(()))
+            {
+                return Some(text);
+            }
+            scope = included;
+            rest = inner;
+        }
+        self.variant.parameters.get(name)?.default_value().map(text)
+    }
+
+    /// The name in scenarios of one of its services.
+    fn full_name(self, service: &str) -> Name {
+        match self.service {
+            Some(outer) => Name::new(&nested_name(&outer, service)),
+            None => Name::new(service),
+        }
+    }
+
+    fn number(self, parameter: &str) -> Option<u16> {
+        self.parameter(parameter)?.parse().ok().filter(|number| *number > 0)
+    }
+
+    /// The number of hosts that the scenario or a file states for one of its parts.
+    fn stated_size(self, name: &str, section: &PartSection) -> Option<u16> {
+        let of_file = section.nodes.as_ref().map(|nodes| *nodes.get_ref());
+        self.number(&format!("{name}.nodes")).or(of_file)
+    }
+
+    /// Number of its shards, or else of its groups.
+    pub(super) fn shards(self) -> u16 {
+        match &self.variant.sharding {
+            Some(sharding) => self.number(sharding.shards.get_ref()).unwrap_or(1),
+            None => self.variant.group_count(),
+        }
+    }
+
+    /// Number of the nodes that its shards need.
+    pub(super) fn nodes_of_shards(self) -> Option<u16> {
+        let sharding = self.variant.sharding.as_ref()?;
+        Some(self.shards().saturating_mul(self.number(sharding.members.get_ref()).unwrap_or(1)))
+    }
+
+    /// Number of its nodes unless another is stated.
+    pub(super) fn default_size(self) -> u16 {
+        let kinds = self.variant.kinds.entries();
+        let sizes = kinds.map(|(name, kind)| self.stated_size(name, kind).unwrap_or(1));
+        let of_file = self.variant.nodes.as_ref().map(|nodes| *nodes.get_ref());
+
+        let known = sizes.reduce(u16::saturating_add).or(self.nodes_of_shards().max(of_file));
+        known.unwrap_or(3 * self.variant.group_count())
+    }
+
+    /// Number of the hosts of one of its services.
+    fn size_of(self, name: &str, section: &PartSection) -> u16 {
+        let of_system = || Some(self.scenario.included(&self.full_name(name))?.default_size());
+        self.stated_size(name, section).or_else(of_system).unwrap_or(1)
+    }
+
+    /// What the file calls its nodes. Those of an included system are the members of a service.
+    #[must_use]
+    pub fn nodes(self) -> Vec<Endpoint> {
+        match self.service {
+            Some(service) => self.scenario.hosts_of(&service),
+            None => self.scenario.nodes().map(Endpoint::Node).collect(),
+        }
+    }
+
+    /// Those that clients use.
+    #[must_use]
+    pub fn serving(self) -> Vec<Endpoint> {
+        self.kinds().into_iter().next().map_or_else(|| self.nodes(), |kind| kind.hosts)
+    }
+
+    /// The nodes of each of its groups.
+    #[must_use]
+    pub fn groups(self) -> Vec<Vec<Endpoint>> {
+        let nodes = self.nodes();
+        let size = nodes.len().div_ceil(self.variant.group_count().into());
+        nodes.chunks(size).map(<[Endpoint]>::to_vec).collect()
+    }
+
+    fn kind_sections(self) -> Vec<(&'a str, &'a PartSection)> {
+        let mut kinds: Vec<_> = self.variant.kinds.entries().collect();
+        kinds.sort_by_key(|(name, _)| Some(*name) != self.variant.client().kind.as_deref());
+        kinds
+    }
+
+    /// Its kinds of node. The one that clients use comes first.
+    #[must_use]
+    pub fn kinds(self) -> Vec<Part<'a>> {
+        let mut taken = 0;
+        let part = |(own_name, section): (&'a str, &'a PartSection)| {
+            let size = usize::from(self.stated_size(own_name, section).unwrap_or(1));
+            let hosts = self.nodes().into_iter().skip(taken).take(size).collect();
+            taken += size;
+            Part { name: Name::new(own_name), own_name, scope: self, section, hosts }
+        };
+        self.kind_sections().into_iter().map(part).collect()
+    }
+
+    /// Its services, in the order of the file.
+    #[must_use]
+    pub fn services(self) -> Vec<Part<'a>> {
+        let part = |(own_name, section): (&'a str, &'a PartSection)| {
+            // A scenario with more hosts is refused, and their names might be too long.
+            let name = self.full_name(own_name);
+            let hosts = match self.size_of(own_name, section).min(SERVICE_HOSTS_MAX + 1) {
+                1 => vec![Endpoint::Service(name)],
+                size => (1..=size).map(|number| Endpoint::member(name, number)).collect(),
+            };
+            Part { name, own_name, scope: self, section, hosts }
+        };
+        self.variant.services.entries().map(part).collect()
+    }
+
+    /// The same, each after the services of its own system.
+    #[must_use]
+    pub fn all_services(self) -> Vec<Part<'a>> {
+        let mut all = Vec::new();
+        for service in self.services() {
+            all.extend(service.included().into_iter().flat_map(Self::all_services));
+            all.push(service);
+        }
+        all
+    }
+
+    /// The kinds and the services that its file has.
+    #[must_use]
+    pub fn parts(self) -> Vec<Part<'a>> {
+        [self.kinds(), self.services()].concat()
+    }
+}
+
+impl<'a> Part<'a> {
+    /// The system that it is, if it is one.
+    #[must_use]
+    pub fn included(&self) -> Option<Scope<'a>> {
+        self.section.included.as_ref().and(self.scope.scenario.included(&self.name))
+    }
+
+    /// The path of its `schema`.
+    #[must_use]
+    pub fn schema(&self) -> Option<PathBuf> {
+        Some(self.scope.dir().join(self.section.schema.as_ref()?.get_ref()))
+    }
+
+    /// The target of all its hosts.
+    #[must_use]
+    pub fn target(&self) -> Target {
+        match self.hosts[0] {
+            Endpoint::Node(_) => Target::Kind(self.name, Pick::All),
+            host => host.with_peers(),
+        }
+    }
+
+    /// The services that must be ready before this service starts.
+    #[must_use]
+    pub fn dependencies(&self) -> Vec<Name> {
+        let own = self.included().into_iter().flat_map(Scope::services);
+        own.map(|service| service.name).chain(self.outer_dependencies()).collect()
+    }
+
+    /// What it needs of its file, and what that file needs as a service.
+    fn outer_dependencies(&self) -> Vec<Name> {
+        let stated = self.scope.variant.dependencies(self.own_name);
+        let outer = self.scope.service.and_then(|service| self.scope.scenario.part(&service));
+
+        let inherited = outer.iter().flat_map(Self::outer_dependencies);
+        stated.into_iter().map(|name| self.scope.full_name(name)).chain(inherited).collect()
+    }
+}
