@@ -185,7 +185,10 @@ fn every_supported_fault_has_a_case() {
         &stdio(true),
         &stdio(false),
     ];
-    for kind in FaultKind::COMMON {
+
+    // These nodes have no TCP connections. `connections.rs` observes the faults of those.
+    let elsewhere = [FaultKind::Reset, FaultKind::Hold];
+    for kind in FaultKind::COMMON.into_iter().filter(|kind| !elsewhere.contains(kind)) {
         let is_supported =
             backends.iter().any(|backend| kind.unmet_need(&backend.capabilities()).is_none());
         assert_eq!(CASES.iter().any(|case| case.parse().kind() == kind), is_supported, "{kind}");

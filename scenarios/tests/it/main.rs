@@ -11,6 +11,7 @@ mod cases;
 mod chromium;
 mod composition;
 mod conformance;
+mod connections;
 mod crash_points;
 mod custom;
 mod databases;

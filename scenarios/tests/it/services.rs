@@ -159,7 +159,16 @@ fn seeds_draw_what_a_service_tolerates_even_beside_one_node() {
     let own = "tolerates = ['kill', 'disk-full']";
 
     for (tolerates, faults, wanted) in [
-        ("", random, "kill network partition pause power_loss restart slow_threads stop"),
+        (
+            "",
+            random,
+            "hold kill network partition pause power_loss reset restart slow_threads stop",
+        ),
+        (
+            "tolerates = ['default', 'clock']",
+            random,
+            "clock hold kill network partition pause power_loss reset restart slow_threads stop",
+        ),
         (own, random, "disk-full kill"),
         ("tolerates = []", random, ""),
         ("", nemesis, "kill network partition"),

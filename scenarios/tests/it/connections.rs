@@ -1,0 +1,116 @@
+//! The faults of applications: what a program notices of them, and which bugs they show.
+
+use std::fs;
+use std::process::Command;
+
+use crate::program::{Ended, Site};
+
+const OBSERVER: &str = "
+nodes = 1
+services.db = { run = 'exec python3 connections.py serve', ready = { tcp = '{ip}:7000' } }
+process = [{ run = 'exec python3 connections.py ask' }]
+client.run = 'python3 sqlite.py {shared}/db none'
+";
+
+const JOBS: &str = "
+nodes = 1
+parameters.bug = 'none'
+process = [{ run = 'exec python3 jobs.py {bug}' }]
+[services.db]
+run = 'exec redis-server --bind {ip} --protected-mode no --dir {dir}/data'
+ready = { tcp = '{ip}:6379' }
+tolerates = ['partition']
+[client]
+builtin = 'http'
+address = '{ip}:8000'
+requests.g-counter = { add = { post = '/{delta}' }, read = { get = '/' } }
+";
+
+/// Runs the observer under these faults.
+fn observe(site: &Site, faults: &[&str], flags: &str) -> Ended {
+    site.write("connections.py", include_str!("../files/connections.py"));
+    site.write("sqlite.py", include_str!("../files/sqlite.py"));
+    site.write("app.toml", OBSERVER);
+
+    let head = "name = 'x'\nworkload = { duration = '9s', clients = 1, min_ok = 1 }";
+    site.write("x.toml", &[&[head], faults].concat().join("\n[[fault]]\n"));
+    site.line(&format!("run x.toml -s app.toml --seed 1 --keep-all {flags}"))
+}
+
+fn observations(log: &str) -> Vec<&str> {
+    log.lines().filter_map(|line| Some(line.split_once("saw ")?.1)).collect()
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn program_notices_resets_and_holds_as_on_linux_and_only_on_their_connections() {
+    let site = Site::new();
+    let faults = [
+        "reset = 'connection'\npoint = { before = 'send', node = 'db', reply_to = 'commit' }",
+        "hold = 'connection'\npoint = { before = 'send', to = 'db', nth = 2 }\nfor = '1s'",
+        "reset = 'db'\nat = '5s'",
+    ];
+    observe(&site, &faults, "--virtual-time").assert(0, &[]);
+    let log =
+        |host| fs::read_to_string(site.path(&format!("runs/x/app/1/logs/{host}.log"))).unwrap();
+
+    let native = Command::new("python3").arg(site.path("connections.py")).arg("native").output();
+    let native = String::from_utf8(native.unwrap().stdout).unwrap();
+    assert_eq!(observations(&native).len(), 3, "{native}");
+    assert_eq!(observations(&log("n1")), observations(&native));
+
+    let served = log("db");
+    let order = ["got commit", "got others", "got tardy"].map(|line| served.find(line).unwrap());
+    assert!(order.is_sorted(), "{served}");
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn fault_that_meets_no_connection_is_inconclusive() {
+    for fault in [
+        "reset = 'clients'\nat = '1s'",
+        "reset = 'connection'\npoint = { before = 'send', to = 'clients' }",
+        "hold = 'connection'\npoint = { before = 'send', node = 'db', reply_to = 'rollback' }",
+    ] {
+        observe(&Site::new(), &[fault], "--virtual-time").assert(3, &[]);
+    }
+}
+
+#[test]
+fn impossible_faults_of_connections_are_refused() {
+    for (fault, message) in [
+        ("reset = 'connection'\nat = '1s'", "use a `point`"),
+        ("hold = 'connection'\npoint.after = 'send'", "about to be sent"),
+        ("kill = 'caller'\npoint = { before = 'sync', to = 'db' }", "is no message"),
+        ("kill = 'caller'\npoint = { before = 'send', to = 'caller' }", "receivers"),
+        ("reset = 'db'\nat = '1s'\nfor = '1s'", "instantaneous"),
+        ("reset = 'db'\nat = '1s'", "single TCP connections"),
+    ] {
+        observe(&Site::new(), &[fault], "--backend plain").assert(2, &[message]);
+    }
+}
+
+/// Runs a named scenario on the application with a bug, and on the correct one.
+fn shows(scenario: &str, bug: &str) {
+    let site = Site::new();
+    site.write("jobs.py", include_str!("../files/jobs.py"));
+    site.write("jobs.toml", JOBS);
+
+    let run = format!("run {scenario} -s jobs.toml --virtual-time --seeds 1..3");
+    site.line(&format!("{run} --set bug={bug}")).assert(1, &["counter"]);
+    site.line(&run).assert(0, &[]);
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn lost_reply_shows_a_retry_that_is_not_idempotent() {
+    shows("lost-reply", "repeats-effect");
+}
+
+#[test]
+#[ignore = "nightly, needs servers"]
+fn other_scenarios_of_applications_show_their_bugs() {
+    shows("connection-reset", "ignores-error");
+    shows("held-request", "trusts-timing");
+    shows("worker-killed", "acknowledges-first");
+}
