@@ -222,7 +222,8 @@ impl Soak<'_> {
 
         // A system that does not start is an error only in the first run, and later the outcome of
         // one trial. With crash points, the first run was the one that listed them.
-        if self.plan.crash_points.is_empty() && self.tally.lock().runs_like(&trial.scenario) == 0 {
+        let has_points = self.tally.lock().crash_points > 0;
+        if !has_points && self.tally.lock().runs_like(&trial.scenario) == 0 {
             check_works(&trial.scenario, &report)?;
         }
 

@@ -33,12 +33,13 @@ pub(super) fn find(scenario: &Scenario, wire: &Wire, period: &Range<Duration>) -
         }
     }
 
-    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<_, u32> = BTreeMap::new();
     for Transfer { message, head, .. } in requests() {
         // What the members of a service say to each other is not the application's business.
         if let Some(from) = target(scenario, &message.from)
             && let Some(to) = target(scenario, &message.to)
             && to != Target::Clients
+            && !scenario.is_shipped_service(from)
             && (from != to || from.is_node())
         {
             let request = pattern(head, |word| occurrences[word] > 1);
@@ -51,8 +52,9 @@ pub(super) fn find(scenario: &Scenario, wire: &Wire, period: &Range<Duration>) -
     counts.truncate(STEPS_MAX);
 
     let mut steps = Vec::new();
-    for ((from, to, request), _) in counts {
-        steps.push(Step { from, to, request: request.and_then(|text| text.try_into().ok()) });
+    for ((from, to, request), count) in counts {
+        let request = request.and_then(|text| text.try_into().ok());
+        steps.push(Step { from, to, request, count });
     }
     steps
 }

@@ -27,7 +27,8 @@ use crate::fault_event::FaultEvent;
 use crate::run::backend::Backend;
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, run_seed};
-use crate::spec::scenario::Scenario;
+use crate::run::survey::survey;
+use crate::spec::scenario::{Call, Scenario, Survey, Target};
 
 /// A soak tries this many points before it makes the runs that list those of recoveries and of rare
 /// steps. A brief soak would spend most of its time on these runs.
@@ -77,10 +78,6 @@ impl<'a> CrashPoints<'a> {
         plan: &'a Plan,
     ) -> Result<Self, Error> {
         let seed = scenario.seed.unwrap_or(start);
-        let short = Arc::new(runs::short(backend, scenario, seed));
-        let (report, result) = run_seed(backend, &short, seed);
-        check_works(&short, &report)?;
-
         let tolerated = Tolerated::by(scenario);
         let mut points = Self {
             backend,
@@ -92,7 +89,16 @@ impl<'a> CrashPoints<'a> {
             entries: Vec::new(),
             repetitions: BTreeMap::new(),
         };
-        let steps = steps::of_workload(&short, &result.calls);
+        if survey(backend, scenario).is_some_and(|survey| !points.may_have_any(survey)) {
+            return Ok(points);
+        }
+
+        let short = Arc::new(runs::short(backend, scenario, seed));
+        let (report, result) = run_seed(backend, &short, seed);
+        check_works(&short, &report)?;
+
+        let mut steps = steps::of_workload(&short, &result.calls);
+        steps.retain(|step| points.is_wanted(step.made.host.with_peers(), step.made.kind.call));
         points.add_if_failed(&short, &report);
         points.add(&short, Stage::Workload, &steps);
         points.add(&short, Stage::StartUp, &steps::of_start_up(&result.calls));
@@ -119,6 +125,27 @@ impl<'a> CrashPoints<'a> {
             );
         }
         Ok(points)
+    }
+
+    /// Whether other trials crash an application at its messages, many times in each run.
+    fn is_beside_steps(&self) -> bool {
+        self.scenario.is_application() && !self.plan.scenarios.is_empty()
+    }
+
+    /// Whether such calls are worth a run each. The files of a shipped database say little about
+    /// the application on top of it.
+    fn is_wanted(&self, hosts: Target, call: Call) -> bool {
+        let is_on_file = !matches!(call, Call::Send | Call::Log);
+        !self.is_beside_steps() || (is_on_file && !self.scenario.is_shipped_service(hosts))
+    }
+
+    /// Whether the runs that list points are worth their time.
+    fn may_have_any(&self, survey: &Survey) -> bool {
+        let mut all = survey.of_services.iter().chain([(&Target::All, survey)]);
+        !self.is_beside_steps()
+            || all.any(|(hosts, seen)| {
+                seen.calls.iter().any(|kind| self.is_wanted(*hosts, kind.call))
+            })
     }
 
     /// Number of the points of the plan's slice that have been listed so far.
@@ -202,7 +229,9 @@ impl<'a> CrashPoints<'a> {
     fn add(&mut self, base: &Arc<Scenario>, stage: Stage, steps: &[Step]) {
         let mut alike: BTreeMap<&Signature, Vec<&Step>> = BTreeMap::new();
         for step in steps {
-            alike.entry(&step.signature).or_default().push(step);
+            if self.is_wanted(step.made.host.with_peers(), step.made.kind.call) {
+                alike.entry(&step.signature).or_default().push(step);
+            }
         }
 
         for (turn, (signature, steps)) in alike.into_iter().enumerate() {

@@ -37,7 +37,7 @@ use self::services::Aim;
 pub use self::settings::Dimension;
 use self::steps::StepComposer;
 pub use self::steps::{Step, StepFault};
-use self::style::{Composer, Style};
+use self::style::Composer;
 use super::change::{ROLLBACK, UPGRADE};
 use super::upgrade::rollout;
 use super::{Action, CallKind, CrashState, DiskFault, FaultKind, Scenario, ScheduledFault, Target};
@@ -168,6 +168,12 @@ impl Scenario {
     /// Whether the system keeps its data in services. One with shards is a store itself.
     pub(crate) fn is_application(&self) -> bool {
         self.drawn_services().next().is_some() && self.variant().sharding.is_none()
+    }
+
+    /// Whether a target is a service that runs one of the shipped systems, or a part of one.
+    pub(crate) fn is_shipped_service(&self, target: Target) -> bool {
+        let mut hosts = self.services().filter(|host| host.with_peers() == target);
+        hosts.any(|host| self.scope_of(host).system.dir.is_none())
     }
 
     /// The services that drawn faults may hit.
@@ -334,9 +340,12 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     let aims = services::aims(&scenario, limits, seed);
     let aims_at_steps = steps::has_turn(&scenario, limits, seed);
 
-    // A late request does harm only if others overtake it on the same data.
-    let style = if aims_at_steps { Style::Races } else { aims[0].style };
-    settings::draw(&mut scenario, limits, style, &mut stream(seed, "settings", 0));
+    let mut rng = stream(seed, "settings", 0);
+    if aims_at_steps {
+        settings::draw_for_steps(&mut scenario, limits, &mut rng);
+    } else {
+        settings::draw(&mut scenario, limits, aims[0].style, &mut rng);
+    }
     scenario.generated = GeneratedFaults::after(&scenario);
 
     let mut rng = stream(seed, "scenario", 0);

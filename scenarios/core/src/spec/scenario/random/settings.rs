@@ -48,6 +48,17 @@ pub(super) fn draw(scenario: &mut Scenario, limits: &Random, style: Style, rng: 
     }
 }
 
+/// The same for a seed that aims at the steps of an application.
+pub(super) fn draw_for_steps(scenario: &mut Scenario, limits: &Random, rng: &mut StdRng) {
+    // A late request does harm only if others overtake it on the same data.
+    draw(scenario, limits, Style::Races, rng);
+
+    // If all come at once, a write mostly covers that harm before a read has seen it.
+    if limits.vary.contains(&Dimension::Contention) {
+        scenario.workload.together = rng.random_ratio(1, 5);
+    }
+}
+
 fn nodes(scenario: &mut Scenario, rng: &mut StdRng) {
     // A smaller cluster need not survive the loss of as many nodes.
     let may_be_smaller = scenario.stated_can_lose().unwrap_or(0) == 0;

@@ -31,14 +31,14 @@ const TURNS: [bool; 11] = [true, false, true, true, false, true, true, false, tr
 
 /// Mean times between two faults, in milliseconds. A crash costs a start.
 const RESET_PERIOD_MS: u64 = 400;
-const HOLD_PERIOD_MS: u64 = 500;
+const HOLD_PERIOD_MS: u64 = 400;
 const CRASH_PERIOD_MS: u64 = 1_500;
 
 /// Maximum number of faults of one sort.
 const BURST_MAX: u64 = 40;
 
 /// Lengths of holds. Most let a few other requests overtake, and some outlast a timeout or a lease.
-const HOLDS_MS: [u64; 8] = [200, 300, 400, 600, 600, 800, 1_200, 3_500];
+const HOLDS_MS: [u64; 12] = [150, 200, 250, 300, 300, 400, 400, 500, 600, 600, 1_200, 3_500];
 
 /// Lengths of outages, which outlast the retries of a client library.
 const OUTAGES_MS: [u64; 3] = [2_500, 4_000, 6_000];
@@ -58,6 +58,8 @@ pub struct Step {
     pub to: Target,
     /// `None` if the requests have no words, as under TLS.
     pub request: Option<Pattern>,
+    /// Their number in the first run; at least 1.
+    pub count: u32,
 }
 
 /// The faults of applications.
@@ -118,7 +120,7 @@ fn assumed_steps(scenario: &Scenario) -> Vec<Step> {
     let links = scenario.drawn_services().map(|service| (Target::All, service));
     links
         .chain([(Target::Clients, Target::All)])
-        .map(|(from, to)| Step { from, to, request: None })
+        .map(|(from, to)| Step { from, to, request: None, count: 1 })
         .collect()
 }
 
@@ -229,11 +231,11 @@ impl StepComposer<'_> {
         // One sort follows the other, the mildest first. Each operation without an outcome gives
         // the checks another excuse for what they see later.
         let mut parts = vec![
-            self.burst(LostReply, after(0)..after(20)),
-            self.burst(HeldRequest, after(20)..after(55)),
-            self.burst(ConnectionReset, after(55)..after(72)),
-            self.burst(WorkerKilled, after(72)..after(95)),
-            self.outage(after(65)..after(80)),
+            self.burst(LostReply, after(0)..after(18)),
+            self.burst(HeldRequest, after(18)..after(62)),
+            self.burst(ConnectionReset, after(62)..after(78)),
+            self.burst(WorkerKilled, after(78)..after(97)),
+            self.outage(after(62)..after(75)),
             self.clock_steps(after(0)..after(50)),
             self.last_power_loss(),
         ];
@@ -287,7 +289,7 @@ impl StepComposer<'_> {
         lasts: u64,
     ) -> Option<ScheduledFault> {
         let Strike { fault, mut point } = strike;
-        let lasts = lasts.min(self.generator.latest_ms.saturating_sub(window.start) / 2);
+        let lasts = lasts.min(self.generator.latest_ms.saturating_sub(window.start) * 3 / 4);
         let by = window.end.min(self.generator.latest_ms - lasts);
 
         // Several steps of one operation may look the same, and without words all do.
