@@ -5,6 +5,8 @@
 //! must hold could not be checked.
 
 mod backend;
+#[cfg(not(madsim))]
+mod command;
 mod finding;
 mod help;
 mod history;
@@ -112,7 +114,7 @@ enum Command {
     #[command(after_help = EXIT_CODES)]
     Run {
         /// Built-in scenario names, scenario files, or directories with findings [default: the
-        /// whole suite]
+        /// whole suite; with a command after --, `random`]
         #[arg(value_name = "NAME|FILE|DIR")]
         scenarios: Vec<String>,
         #[command(flatten)]

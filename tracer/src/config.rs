@@ -49,6 +49,17 @@ pub struct User {
     pub gid: u32,
 }
 
+/// A real directory whose changes only one machine sees. They are in its memory.
+///
+/// Where Linux cannot mount an overlay, or other mounts lie below the directory, it stays as it is.
+#[derive(Clone, Debug)]
+pub struct Overlay {
+    /// Its absolute path, without symbolic links.
+    pub directory: PathBuf,
+    /// Absolute paths below it that seem not to exist. Other paths are ignored.
+    pub hidden: Vec<PathBuf>,
+}
+
 /// A virtual machine. It outlives the programs that run on it.
 ///
 /// It has its own process ids, [`PRIVATE_DIRECTORIES`](crate::PRIVATE_DIRECTORIES), System V IPC,
@@ -70,6 +81,8 @@ pub struct Machine {
     /// The subdirectories of [`Config::directory`] that it sees, by name. `None` is all of that
     /// directory. They must exist, and must not be replaced by others while the tracer lives.
     pub directories: Option<Vec<PathBuf>>,
+    /// A directory that its programs can change without an effect on the real one.
+    pub overlay: Option<Overlay>,
     /// Its time as programs read it.
     pub(crate) time: Clock,
     /// Its first process, from its first program until it loses power.
@@ -90,6 +103,7 @@ impl Machine {
             cpus: 2,
             disk: None,
             directories: None,
+            overlay: None,
             time: Clock::default(),
             init: None,
             power_losses: 0,

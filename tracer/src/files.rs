@@ -58,6 +58,8 @@ pub(crate) struct Files {
     device: u64,
     /// The device on which they really are.
     real_device: u64,
+    /// The directories that some machine sees through an overlay.
+    overlays: Vec<PathBuf>,
 }
 
 /// The path of an open file as programs see it, without symbolic links.
@@ -84,7 +86,12 @@ impl Files {
 
         let device = fs::metadata("/").map_or(1, |root| root.dev());
         let real_device = fs::metadata(&config.directory).map_or(device, |run| run.dev());
-        Self { disks, others: Inodes::default(), seen_directory, device, real_device }
+        let overlays = config
+            .machines
+            .iter()
+            .filter_map(|machine| Some(machine.overlay.as_ref()?.directory.clone()))
+            .collect();
+        Self { disks, others: Inodes::default(), seen_directory, device, real_device, overlays }
     }
 
     pub(crate) fn disk(&self, machine: Option<usize>) -> Option<&Disk> {
@@ -151,7 +158,7 @@ impl Files {
         } else if path.is_relative() || path.starts_with("/proc") {
             Origin::Kernel
         } else if let Ok(real) = fs::symlink_metadata(path)
-            && FileId::of(&real) == id
+            && (FileId::of(&real) == id || self.overlays.iter().any(|dir| path.starts_with(dir)))
         {
             // Caches of compiled code depend on the times of files. Those of a directory change
             // whenever anybody puts a file in it.
@@ -159,7 +166,9 @@ impl Files {
                 let seconds = real.mtime().saturating_mul(SECOND.cast_signed());
                 times = Times::all(seconds.saturating_add(real.mtime_nsec()));
             }
-            Origin::Host
+
+            // Each mount of an overlay has other numbers.
+            if FileId::of(&real) == id { Origin::Host } else { Origin::Run }
         } else {
             Origin::Run // Only programs see it there, as in a private `/tmp`.
         };

@@ -56,4 +56,10 @@ pub trait Hook: Debug + Send + Sync {
     /// The time for which the running thread is held back, while the others go on. This is asked
     /// before every emulated call, and after every read and every effect.
     fn hold(&self) -> Option<Duration>;
+
+    /// Whether holds should reorder the threads in as little time as possible. They then spare a
+    /// thread that is alone, are much shorter for some threads, and have a budget for each.
+    fn rations_holds(&self) -> bool {
+        false
+    }
 }

@@ -79,6 +79,8 @@ pub(crate) struct Tracee {
     pub(crate) denied: BTreeSet<String>,
     /// The TCP addresses on which it has ever listened.
     pub(crate) listened: BTreeSet<SocketAddr>,
+    /// The names whose addresses it has asked of DNS.
+    pub(crate) looked_up: BTreeSet<String>,
     /// The source of the random bytes that it reads.
     pub(crate) random: ChaCha12Rng,
     /// Number of its writes to stdout.
@@ -156,6 +158,7 @@ impl Tracee {
             denial: None,
             denied: BTreeSet::new(),
             listened: BTreeSet::new(),
+            looked_up: BTreeSet::new(),
             random: ChaCha12Rng::seed_from_u64(seed),
             writes: 0,
             futex_waits: 0,

@@ -403,6 +403,11 @@ impl Tracer {
         &self.jobs[&tracee].tracee.denied
     }
 
+    /// The names whose addresses a program has asked of DNS. No machine has such a name.
+    pub fn looked_up(&self, tracee: TraceeId) -> &BTreeSet<String> {
+        &self.jobs[&tracee].tracee.looked_up
+    }
+
     /// The TCP addresses on which a program has ever listened.
     pub fn listened(&self, tracee: TraceeId) -> &BTreeSet<SocketAddr> {
         &self.jobs[&tracee].tracee.listened

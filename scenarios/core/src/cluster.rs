@@ -2,6 +2,7 @@
 //! can be injected. The workload and the nemesis use only the traits of this module.
 
 pub mod calls;
+mod command;
 mod fault;
 pub mod messages;
 pub mod record;
@@ -10,6 +11,7 @@ pub mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::io;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+pub use self::command::RunningCommand;
 pub use self::fault::{Connection, ResolvedFault, Unsupported};
 pub use crate::spec::scenario::Endpoint;
 use crate::spec::scenario::{DiskFault, Parameters, Point, Target};
@@ -62,6 +65,18 @@ pub trait Cluster: Send + Sync {
     /// Client of a session. Sessions are numbered from 0. Those of the workload come first. The
     /// others are for the final reads: one for each node that should serve.
     fn client(&self, session: u64) -> Box<dyn Client>;
+
+    /// Starts a program with its arguments, in place of the client of a session.
+    ///
+    /// # Errors
+    /// If no process can be started.
+    fn start_command(
+        &self,
+        _session: u64,
+        _words: &[String],
+    ) -> io::Result<Box<dyn RunningCommand>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Runs the work of a session on the session's machine.
     async fn spawn(&self, _session: u64, work: Work) -> JoinHandle<()> {

@@ -42,7 +42,7 @@ use async_trait::async_trait;
 use checker::NodeEventKind;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use self::active::ActiveFaults;
 use self::clients::ClientFaults;
@@ -181,7 +181,8 @@ impl Nemesis {
             }
             targets
         };
-        let Ok(targets) = timeout(self.start_timeout(index), waiting).await else {
+        let found = self.record.timeout_in_workload(self.start_timeout(index), waiting).await;
+        let Some(targets) = found else {
             // Without its scripted loss, a scenario would pass a system that has no failover.
             let is_needed = scheduled.is_loss() && !self.scenario.generated.contains(index);
             let may_skip = scheduled.start_by.is_some() && !is_needed;
@@ -249,7 +250,7 @@ impl Nemesis {
     /// Injects faults, and heals them at an end.
     pub async fn hold(&self, index: usize, faults: &[ResolvedFault], end: End) {
         self.inject_all(index, faults).await;
-        sleep(self.time_until(end)).await;
+        self.record.sleep_in_workload(self.time_until(end)).await;
         self.heal_all(index, faults).await;
     }
 
@@ -283,6 +284,9 @@ impl Nemesis {
     /// Time until the workload is over.
     #[must_use]
     pub fn time_left(&self) -> Duration {
+        if self.record.has_ended_early() {
+            return Duration::ZERO;
+        }
         self.scenario.workload.duration.saturating_sub(self.record.now())
     }
 

@@ -12,6 +12,7 @@
 pub mod assertions;
 pub mod backend;
 mod cause;
+mod commands;
 pub mod cost;
 pub(crate) mod effect;
 mod ending;
@@ -34,14 +35,16 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use tokio::task::JoinHandle;
 
+use self::commands::Commands;
 pub use self::ending::Ending;
 use self::ending::FinalPhase;
 use crate::cluster::messages::Message;
 use crate::cluster::record::{Counts, RunRecorder};
 use crate::cluster::session::Session;
 use crate::cluster::{Cluster, Endpoint};
-use crate::nemesis::{Actions, Nemesis, clients};
+use crate::nemesis::{Actions, FaultResult, Nemesis, clients};
 use crate::run::result::{Failure, RunResult};
 use crate::spec::scenario::Scenario;
 use crate::workload::Client;
@@ -94,6 +97,10 @@ impl Run {
         cluster: Arc<dyn Cluster>,
         seed: u64,
     ) -> Self {
+        if scenario.command().is_some() {
+            return Self::begin(scenario, cluster, seed);
+        }
+
         let sessions = 0..u64::from(scenario.workload.clients);
         let mut ready: BTreeMap<_, _> =
             sessions.map(|number| (number, cluster.client(number))).collect();
@@ -120,6 +127,20 @@ impl Run {
             .map(|index| tokio::spawn(nemesis.clone().run(index)))
             .collect();
 
+        if let Some(command) = scenario.command() {
+            let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
+            commands.drive(command).await;
+            self.failures.extend(commands.finish().await);
+        } else {
+            self.run_sessions(&nemesis, faults).await;
+        }
+        self.notes = nemesis.notes();
+        self.damaged = nemesis.damaged().await;
+    }
+
+    /// Runs the sessions until the workload is over, and waits for the tasks of the faults.
+    async fn run_sessions(&mut self, nemesis: &Nemesis, faults: Vec<JoinHandle<FaultResult>>) {
+        let scenario = self.scenario.clone();
         let mut sessions = Vec::new();
         for session in 0..u64::from(scenario.workload.clients) {
             let cluster = self.cluster.clone();
@@ -149,15 +170,16 @@ impl Run {
             results.push(fault.await.expect("the nemesis does not panic"));
         }
 
-        self.failures.extend(effect::failures(&self.scenario, &nemesis, results));
-        self.notes = nemesis.notes();
-        self.damaged = nemesis.damaged().await;
+        self.failures.extend(effect::failures(&scenario, nemesis, results));
         self.failures.extend(traffic::too_few(&scenario, self.record.counts()));
     }
 
     /// Lets the system recover, and reads all its data.
     pub async fn final_checks(&mut self, ending: &dyn Ending) {
         self.counts = Some(self.record.counts());
+        if self.failures.iter().any(Failure::is_of_command) {
+            return; // The stacks of a hang are those of this moment.
+        }
 
         let phase = FinalPhase {
             scenario: &self.scenario,

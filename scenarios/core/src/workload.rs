@@ -13,11 +13,13 @@
 //! | `settings.rs`, `script.rs` | `[workload]` of a scenario |
 //! | `limits.rs` | `[limits]` of a scenario |
 //! | `shared.rs` | the values and keys that all sessions draw from |
+//! | `command.rs` | a command of the user, such as a test suite, in place of the sessions |
 //! | `custom.rs` | workloads and checks that are programs of the user |
 
 mod bank;
 mod broadcast;
 pub mod check;
+mod command;
 mod counter;
 mod custom;
 mod echo;
@@ -55,6 +57,7 @@ pub use self::bank::OPENING_BALANCE;
 pub use self::broadcast::topology;
 pub use self::check::Check;
 use self::check::{Claims, Judge, UnknownCheck};
+pub use self::command::{CommandLine, shell_line};
 pub use self::custom::WorkloadError;
 pub use self::operation::{Client, Completion, Function, Invocation};
 use self::protocol::Message;
@@ -97,6 +100,11 @@ pub trait Workload: Send + Sync {
 
     /// The name of the built-in workload to which it only adds checks.
     fn extends(&self) -> Option<&str> {
+        None
+    }
+
+    /// The command that runs in place of the sessions, if it is one.
+    fn command(&self) -> Option<&CommandLine> {
         None
     }
 
@@ -257,6 +265,9 @@ impl WorkloadKind {
     /// # Errors
     /// If there is no such workload, or its file is invalid.
     pub fn load(name_or_file: &str, dir: &Path) -> Result<Self, WorkloadError> {
+        if name_or_file == command::NAME {
+            return Err(WorkloadError::NoCommand);
+        }
         if name_or_file.ends_with(".toml") {
             return custom::load(&dir.join(name_or_file));
         }

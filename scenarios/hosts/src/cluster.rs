@@ -5,6 +5,7 @@
 //! | file | content |
 //! |---|---|
 //! | `phases.rs` | start, actions and end of a run |
+//! | `command.rs` | the commands of a workload |
 //! | `start_up.rs` | crashes in the first start |
 //! | `diagnosis.rs` | what a message says about hosts that do not start |
 //! | `faults.rs`, `roles.rs`, `records.rs` | faults, roles and logs |
@@ -12,6 +13,7 @@
 //! | `reach.rs` | the data that the faults of disks have missed |
 
 mod claims;
+mod command;
 mod diagnosis;
 mod events;
 mod fault_log;
@@ -24,6 +26,7 @@ mod roles;
 mod start_up;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +35,8 @@ use checker::NodeEvent;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use testbed::cluster::{
-    Cluster, Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, Unsupported,
+    Cluster, Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, RunningCommand,
+    Unsupported,
 };
 use testbed::problem::listed;
 use testbed::run::result::Failure;
@@ -42,6 +46,7 @@ use testbed::workload::Client;
 use tokio::time::sleep;
 
 use self::claims::Answers;
+use self::command::Leftovers;
 use self::events::EventTail;
 use self::fault_log::FaultLog;
 use self::probe::Prober;
@@ -66,6 +71,7 @@ pub(crate) struct ServerCluster {
     alarm: Alarm,
     state: Mutex<State>,
     probe_clients: ProbeClients,
+    leftovers: Leftovers,
     hosts: Arc<dyn Hosts>,
     layout: Arc<Layout>,
 }
@@ -114,6 +120,7 @@ impl ServerCluster {
             alarm: Alarm::default(),
             state: Mutex::new(state),
             probe_clients: ProbeClients::default(),
+            leftovers: Leftovers::default(),
             hosts,
             layout,
         }
@@ -284,6 +291,10 @@ impl Cluster for ServerCluster {
         let node =
             leader.or_else(|| in_turn.find(|node| !lost.contains(node))).expect("a node is left");
         client::new(&self.hosts, session, Endpoint::Node(node), &self.alarm)
+    }
+
+    fn start_command(&self, session: u64, words: &[String]) -> io::Result<Box<dyn RunningCommand>> {
+        command::start(&*self.hosts, &self.leftovers, session, words)
     }
 
     async fn signal_together(&self, faults: &[ResolvedFault]) {

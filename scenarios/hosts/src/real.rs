@@ -113,6 +113,7 @@ impl Backend for RealBackend {
             || parts.iter().any(|part| part.section.system.is_some() || part.hosts.len() > 1);
 
         let why = match self {
+            Self::Local | Self::Plain if scenario.system().is_empty() => return None,
             Self::Docker if is_composed => {
                 "it has no containers for kinds, or for services with `system` or `nodes`; use \
                  the backend local"

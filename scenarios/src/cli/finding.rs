@@ -66,7 +66,8 @@ pub(super) fn completed(
     flags: &Selection,
 ) -> Result<Selection, Error> {
     let recorded = &saved.manifest.flags;
-    let is_simulated = recorded.system.is_none() && recorded.bin.is_none();
+    let is_simulated =
+        recorded.system.is_none() && recorded.bin.is_none() && recorded.arguments.is_empty();
     if is_simulated != host.is_some() {
         let program = if is_simulated { "cargo sim" } else { "splitbrain" };
         let dir = saved.dir.display();
@@ -111,6 +112,10 @@ pub(super) fn names_system(flags: &Selection) -> bool {
 
 /// The recorded flags for which the command line has no value.
 fn not_overridden(mut recorded: Subject, flags: &Selection) -> Subject {
+    // The arguments of a node must not become a command.
+    if recorded.bin.is_some() && !flags.system.is_empty() {
+        recorded.arguments.clear();
+    }
     if names_system(flags) {
         recorded.system = None;
         recorded.bin = None;

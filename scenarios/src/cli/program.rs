@@ -12,7 +12,7 @@ pub(super) struct ProgramFlags {
     /// Run this program as each node
     #[arg(long, value_name = "PROGRAM")]
     pub(super) bin: Option<String>,
-    /// Set an environment variable for the nodes; may be repeated
+    /// Set an environment variable for these nodes, or for the command after --; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(super) env: Vec<(String, String)>,
     /// Declare files outside the data directory that hold no data, such as '*.pid'; may be repeated
@@ -44,10 +44,14 @@ impl ProgramFlags {
     pub(super) fn system(&self, arguments: &[String]) -> Result<Option<System>, Error> {
         let Some(name) = &self.bin else {
             // The parser cannot check this, since a finding may supply the program.
-            if arguments.is_empty() && self.env.is_empty() && self.scratch.is_empty() {
+            if self.scratch.is_empty() && (self.env.is_empty() || !arguments.is_empty()) {
                 return Ok(None);
             }
-            let why = "--env, --scratch and arguments after -- need a program; name it with --bin";
+            let why = if self.scratch.is_empty() {
+                "--env needs a program; name a node with --bin, or a command after --"
+            } else {
+                "--scratch needs a program; name it with --bin"
+            };
             return Err(Error::Usage(why.to_owned()));
         };
         let program = NodeCommand {

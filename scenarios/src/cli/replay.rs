@@ -17,7 +17,7 @@ use testbed::output::summary::Outcome;
 use testbed::output::timeline::{self, Focus};
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
-use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_seed};
 use testbed::run::{stacks, survey};
 use testbed::spec::scenario::{Expectation, Scenario};
@@ -33,7 +33,10 @@ use super::{EXIT_USAGE, Host, exit_code, print, program, runs_dir};
 #[derive(Debug, Args)]
 pub(super) struct ReplayFlags {
     /// Built-in scenario name, scenario file, or directory of a finding or of a saved run
+    /// [default with a command after --: random]
     #[arg(value_name = "NAME|FILE|DIR")]
+    #[cfg_attr(not(madsim), arg(required = false, required_unless_present = "arguments"))]
+    #[cfg_attr(not(madsim), arg(default_value = "random", hide_default_value = true))]
     scenario: String,
     /// Run this seed [default: the one in the file]
     #[arg(long)]
@@ -216,7 +219,10 @@ impl ReplayResult<'_> {
 /// The outcome of a replay. Unlike in `run`, a violation counts even if the scenario expects it.
 fn outcome(scenario: &Scenario, report: &SeedReport) -> Outcome {
     if !report.failures.is_empty() {
-        return Outcome::NotAsExpected;
+        let has_passed = scenario.command().is_some()
+            && report.failures.iter().all(Failure::is_vacuous)
+            && !report.verdicts.iter().any(|(_, verdict)| verdict.is_violated());
+        return if has_passed { Outcome::Unknown } else { Outcome::NotAsExpected };
     }
 
     let mut outcome = Outcome::AsExpected;

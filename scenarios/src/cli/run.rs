@@ -19,7 +19,7 @@ use testbed::output::matrix::{Matrix, Row};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::summary::{Outcome, Summary};
 use testbed::run::backend::Backend;
-use testbed::run::result::SeedReport;
+use testbed::run::result::{Failure, SeedReport};
 use testbed::run::runner::Batch;
 use testbed::search::batch::{RunnerConfig, cores, run_all};
 use testbed::search::finding;
@@ -57,7 +57,8 @@ pub(super) struct RunFlags {
     /// Run the seeds A..B, both ends included
     #[cfg_attr(
         not(madsim),
-        doc = "[default: 1 for servers and in real time; with --bin 1..10, or 1..3 for a suite]"
+        doc = "[default: 1 for servers and in real time; with --bin 1..10, or 1..3 for a suite; \
+               for a command in `random` 1..3, or 1..10 alone]"
     )]
     #[cfg_attr(madsim, doc = "[default: 1..100, or 1..3 for a suite]")]
     #[arg(long, value_name = "A..B")]
@@ -272,7 +273,13 @@ fn run_with_progress(
             .iter()
             .map(|batch| batch.scenario.workload.duration.as_secs() * batch.seeds.len() as u64)
             .sum();
-        eprintln!("{runs} with {seconds} s of workload in all, on the backend {}", backend.name());
+        let has_command = batches.iter().any(|batch| batch.scenario.command().is_some());
+        let load = if has_command {
+            "of the command".to_owned()
+        } else {
+            format!("with {seconds} s of workload in all")
+        };
+        eprintln!("{runs} {load}, on the backend {}", backend.name());
         bar.enable_steady_tick(Duration::from_secs(1));
     }
 
@@ -280,7 +287,9 @@ fn run_with_progress(
     let reports = run_all(backend, batches, config, &|scenario, report| {
         bar.inc(1);
         let mut violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
-        if violated.any(|(check, _)| scenario.expected(*check) == Expectation::Holds) {
+        if violated.any(|(check, _)| scenario.expected(*check) == Expectation::Holds)
+            || report.failures.iter().any(Failure::is_of_command)
+        {
             violation.get_or_init(|| run_dir::replay_command(scenario, report.seed));
         }
 

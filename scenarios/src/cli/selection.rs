@@ -1,6 +1,7 @@
 //! The flags that select what is tested: systems, variants, parameters and the workload.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 use testbed::error::Error;
@@ -10,7 +11,9 @@ use testbed::run::fit::MEMORY_LIMIT;
 use testbed::spec::scenario::{Scenario, SystemUnderTest, suite};
 use testbed::spec::system::{SHIPPED, System};
 use testbed::units::ByteSize;
-use testbed::workload::WorkloadKind;
+#[cfg(not(madsim))]
+use testbed::units::HumanDuration;
+use testbed::workload::{CommandLine, WorkloadKind};
 
 #[cfg(not(madsim))]
 use super::program::ProgramFlags;
@@ -45,9 +48,15 @@ pub(super) struct Selection {
     /// real time, unless the scenario is that of a saved run]
     #[arg(long, value_name = "FACTOR", value_parser = rate_factor)]
     rate_factor: Option<f64>,
-    /// Pass these arguments to the program of --bin
+    /// Count the command after -- as hanging after this time [default: 10m; in `random` on a
+    /// system, 1m more than twice its time without faults]
     #[cfg(not(madsim))]
-    #[arg(last = true, value_name = "ARGUMENTS")]
+    #[arg(long, value_name = "LENGTH")]
+    timeout: Option<HumanDuration>,
+    /// Run this command as the workload, such as `pytest tests/`; with --bin, pass these arguments
+    /// to that program
+    #[cfg(not(madsim))]
+    #[arg(last = true, value_name = "COMMAND")]
     pub(super) arguments: Vec<String>,
     #[cfg(not(madsim))]
     #[command(flatten)]
@@ -136,6 +145,7 @@ impl Selection {
             upgrade: Vec::new(),
             workload,
             rate_factor: None,
+            timeout: None,
             arguments,
             program,
         }
@@ -149,11 +159,17 @@ impl Selection {
         output: &OutputFlags,
     ) -> Result<Vec<SelectedSystem>, Error> {
         let mut systems = self.read_systems(host)?;
+        let command = self.command(output)?;
+        if let Some(command) = &command
+            && systems.is_empty()
+        {
+            systems.push(SystemArgument { system: System::empty(command), variant: None });
+        }
         if systems.is_empty() {
             let shipped = listed(SHIPPED.map(|(name, _)| name));
             return Err(Error::Usage(format!(
                 "no system is named; add --system with a system file, or with one of {shipped}; \
-                 or name a node with --bin"
+                 or name a node with --bin, or a command after --"
             )));
         }
         self.check_variants(&systems)?;
@@ -169,7 +185,60 @@ impl Selection {
             ));
         }
 
-        systems.into_iter().map(|named| self.select(host, named, output)).collect()
+        let command = command.map(|command| WorkloadKind::Custom(Arc::new(command)));
+        let workload = command.or_else(|| self.workload.clone());
+        systems
+            .into_iter()
+            .map(|named| self.select(host, named, workload.clone(), output))
+            .collect()
+    }
+
+    /// Whether the workload is a command.
+    pub(super) fn has_command(&self) -> bool {
+        #[cfg(not(madsim))]
+        if self.program.bin.is_none() {
+            return !self.arguments.is_empty();
+        }
+        false
+    }
+
+    /// That command, with its flags.
+    #[cfg(not(madsim))]
+    fn command(&self, output: &OutputFlags) -> Result<Option<CommandLine>, Error> {
+        let refuse = |why: &str| Err(Error::Usage(why.to_owned()));
+        let timeout = self.timeout.map(|timeout| timeout.0);
+        match timeout {
+            None if !self.has_command() => return Ok(None),
+            Some(_) if !self.has_command() => {
+                return refuse("--timeout limits a command; name one after --, without --bin");
+            }
+            Some(time) if time.as_millis() == 0 => return refuse("--timeout must be at least 1ms"),
+            _ => {}
+        }
+        if self.workload.is_some() || self.rate_factor.is_some() {
+            return refuse(
+                "the command after -- is the workload; remove --workload and --rate-factor",
+            );
+        }
+        super::command::check(&self.arguments)?;
+
+        // With --out, a directory of the default name may be the user's own.
+        let is_ours = |dir: &PathBuf| output.out.is_none() || dir.join("index.html").exists();
+        Ok(Some(CommandLine {
+            words: self.arguments.clone(),
+            environment: self.program.env.clone(),
+            timeout,
+            hidden: Some(runs_dir())
+                .filter(is_ours)
+                .into_iter()
+                .chain(output.out.clone())
+                .collect(),
+        }))
+    }
+
+    #[cfg(madsim)]
+    fn command(&self, _output: &OutputFlags) -> Result<Option<CommandLine>, Error> {
+        Ok(None)
     }
 
     /// Reads the system of a command that takes only one.
@@ -246,10 +315,11 @@ impl Selection {
         &self,
         host: Host,
         named: SystemArgument<'_>,
+        workload: Option<WorkloadKind>,
         output: &OutputFlags,
     ) -> Result<SelectedSystem, Error> {
         let mut sut = SystemUnderTest {
-            workload: self.workload.clone(),
+            workload,
             rate_factor: self.rate_factor,
             #[cfg(not(madsim))]
             disk_model: self.program.disk_model,

@@ -33,7 +33,10 @@ const RUNS_PER_LINE: u64 = 5;
 #[derive(Debug, Args)]
 pub(super) struct ShrinkFlags {
     /// Built-in scenario name, scenario file, or directory of a finding or of a saved run
+    /// [default with a command after --: random]
     #[arg(value_name = "NAME|FILE|DIR")]
+    #[cfg_attr(not(madsim), arg(required = false, required_unless_present = "arguments"))]
+    #[cfg_attr(not(madsim), arg(default_value = "random", hide_default_value = true))]
     scenario: String,
     /// Shrink the run of this seed [default: the one in the file, or the first of 1..100 that
     /// fails]
@@ -146,7 +149,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let (finding, original) = if let Some(saved) = earlier {
         (saved.manifest.finding.clone(), Arc::new(saved.scenario(&selected.sut, ORIGINAL)?))
     } else {
-        let commit = tested_commit(host, &selected.sut.system);
+        let commit = tested_commit(host, &selected.sut);
         let finding = Finding::new(&scenario, seed, &commit, &shrunk.symptom, &shrunk.report);
         (finding, survey::drawn(backend, &scenario, seed))
     };

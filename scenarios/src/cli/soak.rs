@@ -15,6 +15,7 @@ use testbed::error::Error;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{hash, hint};
 use testbed::search::soak::{self, Keep, Plan, Report, Stage, Tally};
+use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::System;
 use testbed::units::HumanDuration;
 
@@ -126,7 +127,10 @@ impl FromStr for Slice {
 /// Runs a soak and prints its findings.
 pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     flags.junit.begin()?;
-    let selected = flags.selection.system(host, &OutputFlags::default())?;
+    let output = OutputFlags { out: flags.out.clone(), keeps_data: false };
+    let mut selected = flags.selection.system(host, &output)?;
+    selected.sut.runs = None; // A replay finds its record in the finding.
+
     let run_on = |backend: &dyn Backend| run_on(host, flags, &selected, backend);
     let in_virtual_time = || run_on(&*repeatable(host, &flags.selection, &Inspection::default())?);
 
@@ -142,6 +146,7 @@ pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
         }
         return match time {
             Time::Virtual => in_virtual_time(),
+            Time::Either if selected.sut.system.is_empty() => in_virtual_time(),
             Time::Either if has_processes(systems) => {
                 in_virtual_time().map_err(|error| match error {
                     Error::NeedsRealTime(why) => super::run::fallback::restart_on_local(&why),
@@ -169,7 +174,7 @@ fn run_on(
     selected.note_untested(&selected.untested_workloads(scenarios));
 
     let jobs = if backend.is_real_time() { 1 } else { testbed::search::batch::cores() };
-    let tested = || tested_commit(host, &selected.sut.system);
+    let tested = || tested_commit(host, &selected.sut);
     let plan = Plan {
         scenarios: chosen.scenarios,
         crash_points: chosen.crash_points,
@@ -229,8 +234,19 @@ fn line_about_page(report: &Report, out: &Path) -> String {
 }
 
 /// The default of `--commit`.
-pub(super) fn tested_commit(host: Host, system: &System) -> String {
-    if host.is_some() { commit() } else { hash_of(system) }
+pub(super) fn tested_commit(host: Host, sut: &SystemUnderTest) -> String {
+    if host.is_some() {
+        return commit();
+    }
+
+    let of_system = hash_of(&sut.system);
+    let Some(command) = sut.workload.as_ref().and_then(|workload| workload.command()) else {
+        return of_system;
+    };
+    let files: Vec<_> =
+        command.paths().filter(|path| path.is_file()).flat_map(std::fs::read).collect();
+    let environment: Vec<_> = command.environment.iter().map(hint).collect();
+    hash((of_system, files, &command.words, environment))
 }
 
 /// A hash that tells the versions of a user's program or system file apart.

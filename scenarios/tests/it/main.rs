@@ -9,6 +9,7 @@ mod bisect;
 mod cases;
 #[path = "../../../checker/tests/it/browser/chromium.rs"]
 mod chromium;
+mod commands;
 mod composition;
 mod conformance;
 mod connections;

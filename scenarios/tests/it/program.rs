@@ -82,7 +82,9 @@ impl Site {
     pub(crate) fn run(&self, arguments: &[&str]) -> Ended {
         let output = self.command(arguments).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(!text.contains("panicked"), "{text}");
+        // A quoted line is the output of a tested program.
+        let mut own = text.lines().filter(|line| !line.trim_start().starts_with("| thread '"));
+        assert!(own.all(|line| !line.contains("panicked")), "{text}");
 
         // Whether a run shows its progress depends on the load of the machine.
         let lines = text.split_inclusive('\n');

@@ -11,7 +11,7 @@ use std::ptr::{null, null_mut};
 
 use bytemuck::{Pod, Zeroable};
 use nix::libc;
-use rustix::fs::{Mode, mkdir, symlink};
+use rustix::fs::{CWD, FileType, Mode, mkdir, mknodat, symlink};
 use rustix::process::umask;
 use seccompiler::BpfProgram;
 
@@ -79,6 +79,13 @@ pub(crate) enum Step {
         path: CString,
     },
     ReadOnly(CString),
+    /// Marks a name as removed, in the upper directory of an overlay.
+    Whiteout(CString),
+    /// Mounts an overlay, if the kernel allows that.
+    Overlay {
+        path: CString,
+        options: CString,
+    },
 }
 
 /// Creates `init` in new namespaces. Returns its id, or -1.
@@ -183,6 +190,8 @@ fn perform(step: &Step) {
         Step::Bind { source, path } => {
             check(mount(source, path, libc::MS_BIND | libc::MS_REC, None))
         }
+        Step::Whiteout(path) => _ = mknodat(CWD, path, FileType::CharacterDevice, Mode::empty(), 0),
+        Step::Overlay { path, options } => _ = mount(c"overlay", path, 0, Some(options)),
         Step::ReadOnly(path) => {
             check(mount(c"none", path, libc::MS_REMOUNT | libc::MS_BIND | libc::MS_RDONLY, None));
         }

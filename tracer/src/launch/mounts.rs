@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use super::sysfs;
-use crate::config::{Config, Machine};
+use crate::config::{Config, Machine, Overlay};
 use crate::error::Error;
 use crate::init::{FIRST_FREE, Step, c_string};
 
@@ -61,6 +61,18 @@ impl Mounts {
         }
     }
 
+    /// Whether an overlay on a directory would cover other mounts.
+    fn has_mounts_in(&self, directory: &Path) -> bool {
+        let table = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+        let mut real = table
+            .lines()
+            .filter_map(|line| line.split(' ').nth(1))
+            .map(|path| PathBuf::from(path.replace("\\040", " ")));
+
+        real.any(|path| path.starts_with(directory) && path != directory)
+            || self.covered.iter().any(|path| Path::new(path).starts_with(directory))
+    }
+
     pub(super) fn steps(&self, machine: &Machine) -> Result<Vec<Step>, Error> {
         let mut steps = Steps::default();
         steps.cover(&self.covered, self.bytes_max)?;
@@ -76,6 +88,11 @@ impl Mounts {
                 Some(content) => steps.file(path, content)?,
                 None => steps.show(path, path)?,
             }
+        }
+        if let Some(overlay) = &machine.overlay
+            && !self.has_mounts_in(&overlay.directory)
+        {
+            steps.overlay(overlay)?;
         }
         match &machine.directories {
             None => steps.show(&self.directory, &self.seen_directory)?,
@@ -156,10 +173,39 @@ impl Steps {
             self.file(seen, String::new())?;
         }
 
-        let source = c_string(format!("/proc/self/fd/{}", FIRST_FREE + self.sources.len()))?;
-        self.sources.push(c_string(real)?);
+        let source = c_string(self.source(real)?)?;
         self.changes.push(Step::Bind { source, path: c_string(seen)? });
         Ok(())
+    }
+
+    fn overlay(&mut self, Overlay { directory, hidden }: &Overlay) -> Result<(), Error> {
+        let upper = format!("{MOUNT_POINT}/.overlay/upper");
+        let work = format!("{MOUNT_POINT}/.overlay/work");
+        self.directory(upper.as_ref())?;
+        self.directory(work.as_ref())?;
+
+        // A directory comes before what is in it, and then nothing can be created there.
+        let names = hidden.iter().flat_map(|path| path.strip_prefix(directory));
+        for name in BTreeSet::from_iter(names) {
+            if name.components().all(|part| matches!(part, Component::Normal(_))) {
+                let path = Path::new(&upper).join(name);
+                self.parents(&path)?;
+                self.changes.push(Step::Whiteout(c_string(path)?));
+            }
+        }
+
+        let lower = self.source(directory)?;
+        let options = format!("lowerdir={lower},upperdir={upper},workdir={work},userxattr");
+        self.changes
+            .push(Step::Overlay { path: c_string(directory)?, options: c_string(options)? });
+        Ok(())
+    }
+
+    /// A path that leads to a real file even after it has been covered.
+    fn source(&mut self, real: &Path) -> Result<String, Error> {
+        let path = format!("/proc/self/fd/{}", FIRST_FREE + self.sources.len());
+        self.sources.push(c_string(real)?);
+        Ok(path)
     }
 
     fn directory(&mut self, path: &Path) -> Result<(), Error> {

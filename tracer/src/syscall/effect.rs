@@ -8,17 +8,27 @@ use rustix::fs::FileType;
 use syscalls::Sysno;
 
 use super::socket::Header;
-use crate::abi::{Fd, IoVec, Ptr};
+use crate::abi::{Fd, IoVec, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::files::seen_path;
 use crate::hook::{CallEffect, Effect, Hook};
 use crate::sys;
 use crate::tracee::descriptor::Description;
 use crate::tracee::stdio::Output;
-use crate::tracee::thread::{Announcement, Wait};
+use crate::tracee::thread::{Announcement, Event, Thread, Wait};
 
 /// Maximum length of a subject in bytes.
 const SUBJECT_MAX: usize = 4096;
+
+/// Rationed holds take this time from a thread, and then only one part in so many of its time.
+const HOLD_CREDIT: u64 = 200 * MILLISECOND;
+const HOLD_REPAYMENT: u64 = 5;
+
+/// Each thread has its rationed holds divided by one of these.
+const SPEEDS: [u64; 5] = [1, 1, 20, 400, 400];
+
+/// A shorter hold would be rounded up to this.
+const HOLD_MIN: u64 = MILLISECOND / 10;
 
 /// Announces a call, unless that has been done. Returns whether its handler may run now.
 pub(super) fn before(call: &mut Call, hook: &dyn Hook) -> bool {
@@ -73,9 +83,34 @@ pub(super) fn after(call: &mut Call, hook: &dyn Hook, handled: Handled) -> Handl
 }
 
 /// The wait with which the hook holds the thread back, if it does.
-fn hold(call: &Call, hook: &dyn Hook) -> Option<Wait> {
-    let length = hook.hold()?;
-    Some(Wait::delay(call.clock().now() + length.as_nanos() as u64))
+fn hold(call: &mut Call, hook: &dyn Hook) -> Option<Wait> {
+    let length = if hook.rations_holds() {
+        rationed_hold(call, hook)?
+    } else {
+        hook.hold()?.as_nanos() as u64
+    };
+    Some(Wait::delay(call.clock().now() + length))
+}
+
+/// The nanoseconds of a hold under [`Hook::rations_holds`].
+fn rationed_hold(call: &mut Call, hook: &dyn Hook) -> Option<u64> {
+    // A test runner searches and imports files before it starts a thread. Holds there would only
+    // make the schedule of its tests depend on those files.
+    let is_rival =
+        |thread: &&Thread| !matches!(thread.awaited(), Some(Event::Child | Event::Exec(_)));
+    call.tracee.threads.values().filter(is_rival).nth(1)?;
+
+    let now = call.clock().now();
+    let repaid_at = call.thread().holds_repaid_at.max(now);
+    if repaid_at - now > HOLD_CREDIT * HOLD_REPAYMENT {
+        return None;
+    }
+
+    // If all threads are equally slow, none overtakes another by more than a few calls.
+    let speed = SPEEDS[call.tracee.draw(("speed", call.number)) as usize % SPEEDS.len()];
+    let length = hook.hold()?.as_nanos() as u64 / speed;
+    call.thread().holds_repaid_at = repaid_at + length * HOLD_REPAYMENT;
+    (length >= HOLD_MIN).then_some(length)
 }
 
 fn name(call: &Call) -> Option<Sysno> {

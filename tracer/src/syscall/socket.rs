@@ -13,6 +13,7 @@
 //! | `message.rs`, `address.rs` | `struct msghdr` and `struct sockaddr` |
 
 mod address;
+mod dns;
 mod endpoint;
 mod ioctl;
 mod message;

@@ -38,6 +38,8 @@ pub(crate) struct Thread {
     pub(crate) may_have_signal: bool,
     pub(crate) pending_signals: PendingSignals,
     pub(crate) spin: Spin,
+    /// The time from which it has its whole credit for rationed holds again.
+    pub(crate) holds_repaid_at: u64,
     pub(crate) clock_reads: ClockReads,
     pub(crate) busy_wait: Option<BusyWait>,
     /// Number of instructions in a round of its last spin. This affects only the cost of a run.
@@ -189,6 +191,7 @@ impl Thread {
             may_have_signal: false,
             pending_signals: PendingSignals::default(),
             spin: Spin::default(),
+            holds_repaid_at: 0,
             clock_reads: ClockReads::default(),
             busy_wait: None,
             cycle_steps: 0,

@@ -4,10 +4,12 @@
 //! events of the cluster, since faults wait for these.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use checker::{Event, EventKind, NodeEvent, NodeEventKind};
+use futures::future::{Either, select};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -148,8 +150,20 @@ impl RunRecorder {
     }
 
     /// Sleeps for some time, but not beyond an early end of the workload.
-    pub(crate) async fn sleep_in_workload(&self, time: Duration) {
+    pub async fn sleep_in_workload(&self, time: Duration) {
         let _ = timeout(time, self.early_end.acquire()).await;
+    }
+
+    /// Waits for some work, for at most this time, and not beyond an early end of the workload.
+    pub(crate) async fn timeout_in_workload<T>(
+        &self,
+        time: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        match select(pin!(self.early_end.acquire()), pin!(timeout(time, work))).await {
+            Either::Left(_) => None,
+            Either::Right((result, _)) => result.ok(),
+        }
     }
 
     /// Records the invocation of an operation.

@@ -5,6 +5,7 @@
 mod preview;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use checker::Event;
 
@@ -32,6 +33,15 @@ pub struct Transfer {
 }
 
 impl Wire {
+    /// The times at which clients have sent something to a node or a service.
+    pub(crate) fn times_of_clients(&self) -> impl Iterator<Item = Duration> {
+        let is_client = |party: &Party| matches!(party, Party::Client { .. });
+        let messages = self.0.iter().map(|transfer| &transfer.message);
+        messages
+            .filter(move |message| is_client(&message.from) && !is_client(&message.to))
+            .filter_map(|message| message.sent.map(Duration::from_nanos))
+    }
+
     /// The messages, each with a preview of its bytes.
     #[must_use]
     pub fn messages(&self) -> Vec<Message> {

@@ -69,7 +69,7 @@ impl Nemesis {
             .map(|(disk, _)| disk)
             .collect();
         if !failed.is_empty() {
-            sleep(self.time_until(scheduled.end)).await;
+            self.record.sleep_in_workload(self.time_until(scheduled.end)).await;
         }
 
         for disk in failed {
@@ -133,11 +133,11 @@ impl Nemesis {
         }
         drop(active);
 
-        let failed = timeout(wait_max, self.failure_of(disk)).await;
-        if let Ok(Err(error)) = failed {
+        let failed = self.record.timeout_in_workload(wait_max, self.failure_of(disk)).await;
+        if let Some(Err(error)) = failed {
             self.findings.refuse(format!("{}: {error}", Fault::Disk { node: host, fault }));
         }
-        let Ok(Ok(what)) = failed else {
+        let Some(Ok(what)) = failed else {
             // Repair the disk at once, or its next operation would still fail.
             self.repair(disk, &mut *self.active.lock().await).await;
             return FaultResult::Never;

@@ -25,7 +25,7 @@ use crate::run::result::{Claim, RunResult, SeedReport};
 use crate::spec::scenario::{Scenario, Transport};
 use crate::spec::system::text;
 use crate::units::HumanDuration;
-use crate::workload::Check;
+use crate::workload::{Check, shell_line};
 
 /// Name of the page in the directory of a run.
 pub const PAGE: &str = "report.html";
@@ -492,7 +492,7 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.source)];
 
     let profile = scenario.profile();
-    if !profile.is_built_in {
+    if !profile.is_built_in && !system.is_empty() {
         let flag = if profile.has_system_file { "system" } else { "bin" };
         words.push(format!("--{flag} {}", quoted(&system.source)));
     }
@@ -504,7 +504,9 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         words.push(format!("--{flag} {}", scenario.variant));
     }
 
-    if let Some(workload) = &scenario.sut.workload {
+    if let Some(workload) = &scenario.sut.workload
+        && workload.command().is_none()
+    {
         // With a relative path, the command also works in another clone, such as that of CI.
         let address = PathBuf::from(workload.source());
         let here = std::env::current_dir().unwrap_or_default();
@@ -531,10 +533,15 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         words.push(format!("--out {}", quoted(&dir.to_string_lossy())));
     }
 
+    let env =
+        |(name, value): &(String, String)| format!("--env {}", quoted(&format!("{name}={value}")));
+    if let Some(command) = scenario.command() {
+        words.extend(command.timeout.map(|time| format!("--timeout {}", HumanDuration(time))));
+        words.extend(command.environment.iter().map(env));
+        words.push(format!("-- {}", shell_line(&command.words)));
+    }
     if let Some(program) = &system.node_command {
-        for (variable, value) in &program.environment {
-            words.push(format!("--env {}", quoted(&format!("{variable}={value}"))));
-        }
+        words.extend(program.environment.iter().map(env));
         for pattern in &system.base().disk.scratch {
             words.push(format!("--scratch {}", quoted(&pattern.to_string())));
         }

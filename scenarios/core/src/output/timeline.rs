@@ -213,7 +213,11 @@ impl TimelineWriter {
         let clients = counted(clients as usize, "client");
         let keys = counted(keys as usize, "key");
 
-        if scenario.variant().events.is_none() {
+        if scenario.system().is_empty() {
+            write!(text, "seed {seed}. The command runs alone. ")?;
+        } else if scenario.command().is_some() {
+            write!(text, "seed {seed}. {cluster}, and a command. ")?;
+        } else if scenario.variant().events.is_none() {
             write!(text, "seed {seed}. {cluster}. {kind}, {clients}, {duration}. ")?;
         } else {
             let variant = format!("{} {}", scenario.system().variant_field(), scenario.variant);
@@ -273,7 +277,10 @@ impl TimelineWriter {
         let text = &mut self.text;
         let reads = counted(report.ok_reads as usize, "read");
         let writes = counted(report.ok_writes as usize, "write");
-        writeln!(text, "\n{reads} and {writes} of the workload succeeded.")?;
+        writeln!(text)?;
+        if scenario.command().is_none() {
+            writeln!(text, "{reads} and {writes} of the workload succeeded.")?;
+        }
 
         if scenario.profile().cost != Cost::Low {
             for note in &report.notes {

@@ -30,6 +30,7 @@ pub fn fit(
     if let Some(reason) = backend.unsupported_cluster(&scenario) {
         return Err(refused_cluster(backend, &scenario, reason));
     }
+    check_client(&scenario)?;
     check_actions(&scenario)?;
     check_faults(backend, &scenario)?;
 
@@ -45,6 +46,18 @@ pub fn fit(
         return Err(Error::TooLarge { scenario: scenario.id, needed, limit });
     }
     Ok(scenario)
+}
+
+/// Checks that something can send requests to the system.
+fn check_client(scenario: &Scenario) -> Result<(), Error> {
+    if scenario.variant().has_client() || scenario.command().is_some() {
+        return Ok(());
+    }
+    Err(Error::Usage(format!(
+        "{} has no [client], so nothing would send requests; add one, or name a command that \
+         tests the system, as in `-- pytest tests/`",
+        scenario.system().source
+    )))
 }
 
 /// Checks that the variant of the system has every action that the scenario needs.
@@ -174,6 +187,9 @@ fn fit_random(
     if scenario.drawn_names(&limits).is_empty() {
         let reason = match &limits.kinds {
             Some(kinds) => format!("none of these faults is possible in it: {}", listed(kinds)),
+            None if scenario.system().is_empty() => {
+                "only virtual time can vary the schedule of threads; run no-faults".to_owned()
+            }
             None => "it supports none of the faults that the system tolerates".to_owned(),
         };
         return Err(refused_cluster(backend, scenario, reason));

@@ -53,6 +53,11 @@ impl Redaction {
             variables.splice(..0, program.environment.iter().cloned());
         }
 
+        if let Some(command) = scenario.command() {
+            variables.splice(..0, command.environment.iter().cloned());
+            files.extend(command.paths().map(Path::to_owned));
+        }
+
         // `PGUSER=postgres` must not remove the name of the system from its files.
         let vocabulary = vocabulary(scenario);
         variables.retain(|(_, value)| value.starts_with('/') || !vocabulary.contains(value));

@@ -143,7 +143,7 @@ pub struct SeedReport {
     pub cost: CallCounts,
     /// Longest time that clients waited for a write while enough members were healthy.
     pub longest_gap: Option<Gap>,
-    /// The statistics. `None` if the history was not checked.
+    /// The statistics. `None` if the history was not checked, or if the workload is a command.
     pub statistics: Option<Statistics>,
     /// Where a second run of the seed has differed.
     pub divergence: Option<String>,

@@ -14,7 +14,7 @@ use checker::{History, Verdict, outcome};
 use super::backend::Backend;
 use super::result::{Failure, RunResult, SeedReport};
 use super::statistics::Statistics;
-use super::{cause, progress, survey};
+use super::{cause, commands, progress, survey};
 use crate::error::Error;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::spec::scenario::{Expectation, Scenario};
@@ -93,6 +93,7 @@ fn judge(
     if let Err(failure) = check(scenario, &result, &mut report) {
         report.failures.push(failure);
     }
+    commands::check_contact(scenario, &result, &mut report);
     discard_doubtful_verdicts(scenario, &mut report);
     report.notes.extend(hint_of_loss(scenario, &report, &result));
     if is_stuck(&report) {
@@ -139,7 +140,10 @@ fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
         });
     }
 
-    if report.failures.iter().any(|failure| matches!(failure, Failure::Misbehaved { .. })) {
+    let says_all = |failure: &Failure| {
+        failure.is_of_command() || matches!(failure, Failure::Misbehaved { .. })
+    };
+    if report.failures.iter().any(says_all) {
         // The others may only be its effects.
         report.verdicts.retain(|(check, _)| *check == Check::ASSERTIONS);
     }
@@ -175,7 +179,7 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
         verdicts.push((check, verdict));
     }
     report.verdicts = verdicts;
-    report.statistics = Some(statistics);
+    report.statistics = scenario.command().is_none().then_some(statistics);
     judge_stuck_cluster(scenario, history, report);
 
     let gaps = checker::gaps(history, events);

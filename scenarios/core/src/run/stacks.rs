@@ -98,7 +98,7 @@ fn private_dir(parent: &Path) -> io::Result<TempDir> {
 fn hangs(report: &SeedReport, incidents: &Incidents) -> bool {
     let is_silent = |failure: &Failure| match failure {
         Failure::NotReady { .. } | Failure::StartInterrupted { .. } => incidents.has_waited,
-        Failure::Stalled { .. } => true,
+        Failure::Stalled { .. } | Failure::CommandHangs { .. } => true,
         Failure::Misbehaved { kind, .. } => *kind == Failure::NODE_HANGS,
         _ => false,
     };

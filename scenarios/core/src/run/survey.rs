@@ -9,6 +9,7 @@
 //! programs. The logs of stdio nodes are ignored, so that a debug print changes nothing. Those of
 //! servers are needed, since nothing else tells the steps of a binary protocol apart.
 
+mod command;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +54,7 @@ const VICTIMS_MAX: usize = 3;
 /// surveys them.
 #[must_use]
 pub fn drawn(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Arc<Scenario> {
-    if backend.capabilities().contains(&Capability::SystemCalls) {
+    if backend.capabilities().contains(&Capability::SystemCalls) || scenario.command().is_some() {
         survey(backend, scenario);
     }
     scenario.drawn(seed)
@@ -66,12 +67,16 @@ pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a S
     let limits = scenario.random.as_ref().filter(|_| !scenario.profile().is_built_in)?;
 
     Some(limits.survey.get_or_init(|| {
+        if scenario.command().is_some() {
+            return Survey {
+                of_command: command::baseline(backend, scenario),
+                ..Survey::default()
+            };
+        }
+
         let first = first_scenario(scenario, limits);
 
-        // A backend needs a new thread for each run.
-        let result = thread::scope(|scope| scope.spawn(|| backend.run_aside(&first, 0)).join());
-        let result = result.unwrap_or_default();
-        result.discard_data();
+        let result = run_aside(backend, &first);
 
         let of_services =
             scenario.drawn_services().map(|service| (service, observe(&first, &result, service)));
@@ -86,6 +91,14 @@ pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a S
             ..observe(&first, &result, Target::All)
         }
     }))
+}
+
+fn run_aside(backend: &dyn Backend, scenario: &Scenario) -> RunResult {
+    // A backend needs a new thread for each run.
+    let result = thread::scope(|scope| scope.spawn(|| backend.run_aside(scenario, 0)).join());
+    let result = result.unwrap_or_default();
+    result.discard_data();
+    result
 }
 
 /// The scenario of the survey: each victim fails in turn, then all nodes crash, then each service.
@@ -188,8 +201,7 @@ fn observe(scenario: &Scenario, result: &RunResult, target: Target) -> Survey {
         acknowledgements: acknowledgements(&calls, &writes),
         knows_leaders: scenario.variant().always_shows_leader()
             || result.events.iter().any(|event| event.kind.has_name("leader")),
-        steps: Vec::new(),
-        of_services: BTreeMap::new(),
+        ..Survey::default()
     }
 }
 

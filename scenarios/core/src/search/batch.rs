@@ -14,6 +14,7 @@ use super::second_run;
 use crate::error::Error;
 use crate::output::run_dir::{self, Reproduction};
 use crate::run::backend::Backend;
+use crate::run::effect::fired;
 use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{Batch, check_not_aborted, run_seed};
 use crate::run::{stacks, survey};
@@ -129,6 +130,8 @@ fn run_and_keep(
                 }
             }
         }
+        let note = note_on_faults(backend, scenario, &report, &result);
+        report.notes.extend(note);
         keep(config, scenario, &report, &result)
     });
 
@@ -136,6 +139,29 @@ fn run_and_keep(
         result.discard_data();
     }
     kept.map(|()| report)
+}
+
+/// If a command has failed under faults, runs its seed without them, and says what has happened.
+fn note_on_faults(
+    backend: &dyn Backend,
+    scenario: &Scenario,
+    report: &SeedReport,
+    result: &RunResult,
+) -> Option<String> {
+    if !report.failures.iter().any(Failure::is_of_command)
+        || fired(scenario, &result.events).is_empty()
+    {
+        return None;
+    }
+
+    let calm = Arc::new(Scenario { faults: Vec::new(), ..scenario.clone() });
+    let (report, result) = run_seed(backend, &calm, report.seed);
+    result.discard_data();
+
+    match report.failures.iter().find(|failure| failure.is_of_command()) {
+        Some(failure) => Some(format!("{} without any fault, too", failure.name())),
+        None => (report.ok() > 0).then(|| "the command passes if the faults are left out".into()),
+    }
 }
 
 /// Writes the directory of a run, or else removes that of an earlier run of its seed.

@@ -305,10 +305,10 @@ impl Shrinker<'_> {
     }
 
     /// Whether the symptom is a bug in scenarios with other faults, too. The simulator's faults
-    /// belong together, and enough faults make any system miss a limit.
+    /// belong together, enough faults make any system miss a limit, and a command has its own pace.
     fn may_start_afresh(&self) -> bool {
         let is_limit = matches!(self.symptom, Symptom::Violated(check) if check.is_limit());
-        !self.best.profile().is_built_in && !is_limit
+        !self.best.profile().is_built_in && !is_limit && self.best.command().is_none()
     }
 
     /// Runs a candidate once. Returns whether it is the new best.
@@ -357,8 +357,10 @@ impl Shrinker<'_> {
 
     /// Whether the run shows the symptom, and has no failure that the first run did not have.
     fn still_fails(&self, report: &SeedReport) -> bool {
-        report.failures.iter().all(|failure| self.known.contains(&failure.name()))
-            && self.symptom.why(report).is_some()
+        // The other tests of a command pass or fail on their own.
+        let is_allowed =
+            |failure: &Failure| failure.is_of_command() || self.known.contains(&failure.name());
+        report.failures.iter().all(is_allowed) && self.symptom.why(report).is_some()
     }
 
     fn size(&self) -> Size {

@@ -61,7 +61,7 @@ pub use self::pick::Pick;
 pub use self::point::{Call, CallKind, Point, Side};
 pub use self::profile::{Cost, Profile, Transport};
 pub use self::random::{
-    Dimension, GeneratedFaults, Generator, Random, Rhythm, Step, StepFault, Survey,
+    Baseline, Dimension, GeneratedFaults, Generator, Random, Rhythm, Step, StepFault, Survey,
 };
 pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::sut::{SystemHooks, SystemUnderTest};
@@ -72,6 +72,7 @@ use crate::name::Name;
 use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{ClientCapabilities, WorkloadSettings};
+use crate::workload::{CommandLine, Function};
 
 /// A valid scenario.
 #[derive(Clone, Debug, PartialEq)]
@@ -141,6 +142,25 @@ impl Scenario {
     #[must_use]
     pub fn variant(&self) -> &Variant {
         self.system().variant(&self.variant).expect("a scenario names a variant of its system")
+    }
+
+    /// The command that is the workload, if there is one.
+    #[must_use]
+    pub fn command(&self) -> Option<&CommandLine> {
+        self.workload.kind.command()
+    }
+
+    /// Whether an operation of the system's client can show that a new cluster is ready. For a
+    /// command, that is one on a register.
+    #[must_use]
+    pub fn client_shows_readiness(&self) -> bool {
+        let system = self.variant();
+        let client = system.client();
+        let requests = self.client_capabilities();
+        let has_registers = requests.has(Function::READ)
+            && requests.has(Function::WRITE)
+            && (client.builtin.is_some() || system.workload.is_none());
+        system.has_client() && (self.command().is_none() || has_registers)
     }
 
     /// The model that the disks have.

@@ -5,6 +5,7 @@
 //! files in `systems/` are compiled in, so that their names work in any directory.
 
 mod client;
+mod empty;
 mod file;
 pub mod http;
 mod include;
@@ -345,6 +346,12 @@ impl Description {
             let known = listed(self.parameters.names());
             Problem::Invalid(format!("`{name}` is not in [parameters], which has: {known}"))
         })
+    }
+
+    /// Whether the file has `[client]`.
+    #[must_use]
+    pub fn has_client(&self) -> bool {
+        !self.client.span().is_empty()
     }
 
     /// Time within which a new cluster, or a service that starts again, must be ready.

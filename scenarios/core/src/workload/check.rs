@@ -81,6 +81,9 @@ impl Check {
     /// The programs' own assertions hold.
     pub const ASSERTIONS: Self = Self::of(&entries::ASSERTIONS);
 
+    /// The command of the workload succeeds.
+    pub const EXIT_CODE: Self = Self::of(&entries::EXIT_CODE);
+
     /// The check that an entry explains.
     #[must_use]
     pub const fn of(entry: &Entry) -> Self {
@@ -204,7 +207,10 @@ impl Check {
 /// The explanations of all checks.
 pub fn explanations() -> impl Iterator<Item = &'static Entry> {
     let of_workloads = ALL.iter().flat_map(|kind| kind.explanations());
-    registry::all().chain(of_workloads).chain(&entries::LIMITS).chain([&entries::ASSERTIONS])
+    registry::all()
+        .chain(of_workloads)
+        .chain(&entries::LIMITS)
+        .chain([&entries::ASSERTIONS, &entries::EXIT_CODE])
 }
 
 /// Explains a check, an anomaly, a model or a workload.

@@ -42,6 +42,9 @@ pub enum WorkloadError {
     /// No built-in workload has the name.
     #[error("unknown workload `{0}`; allowed: {all}, or a file *.toml", all = listed(ALL))]
     Unknown(String),
+    /// The workload is a command, but none is given.
+    #[error("the workload is a command, which only the command line can name; add it after --")]
+    NoCommand,
     /// The file cannot be read.
     #[error("cannot read the workload file {}: {source}", path.display())]
     Unreadable {

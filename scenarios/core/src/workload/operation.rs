@@ -27,6 +27,8 @@ impl Function {
     pub const ADD: Self = Self::writing("add");
     /// Runs a transaction.
     pub const TXN: Self = Self::writing("txn");
+    /// Runs a command of the user.
+    pub const RUN: Self = Self::writing("run");
     /// A final read of one of Maelstrom's workloads. Its request is `read`.
     pub const FINAL_READ: Self = Self::reading("final-read");
 

@@ -53,6 +53,8 @@ pub struct WorkloadSettings {
     pub ops_per_second: f64,
     /// Time for which a client waits for a reply.
     pub deadline: Duration,
+    /// Time after which a command counts as hanging, unless that is left to the default.
+    pub timeout: Option<Duration>,
     /// `min_ok`, unless the scenario leaves it to follow the rate.
     pub stated_min_ok: Option<u64>,
     /// Time that the nodes of an eventually consistent workload get before the final reads.

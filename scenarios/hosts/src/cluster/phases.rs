@@ -17,9 +17,9 @@ use testbed::spec::system::{Probe, Role, Serves, Template};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::ServerCluster;
 use super::events::{self, EventTail, InvalidEvent};
 use super::probe::{Output, Prober, RETRY_AFTER, Setup};
+use super::{ServerCluster, command};
 use crate::client::{self, Alarm};
 use crate::error::{Error, NotYet, cannot_start, of_host};
 use crate::host::clock::number_from_one;
@@ -37,6 +37,11 @@ pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result
         Some(ready) => {
             let hosts = Layout::hosts_of_probe(scope, ready, scope.serving());
             prober.wait(Some(ready), || prober.is_ready(ready, hosts.clone())).await
+        }
+        None if prober.layout.scenario().system().is_empty() => Ok(()),
+        None if !prober.layout.scenario().client_shows_readiness() => {
+            let since = Instant::now();
+            prober.wait(None, || command::listens(&**prober.hosts, since)).await
         }
         None => {
             let waiting = Mutex::new(scope.serving());

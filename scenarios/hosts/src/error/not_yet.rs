@@ -21,6 +21,10 @@ pub enum NotYet {
     Rehearsal { transcript: String, rule: String },
     #[error("in the service {service}, {why}")]
     InService { service: String, why: Box<Self> },
+    #[error("the nodes have not opened their ports; if they have none, add `ready` to [probe]")]
+    Ports,
+    #[error("this backend cannot see when the nodes open their ports; add `ready` to [probe]")]
+    UnknownPorts,
     /// A client or an observer has raised the alarm.
     #[error("{why}")]
     Broken { why: String },
@@ -64,8 +68,9 @@ impl NotYet {
             | Self::Probe { lacks_program, .. }
             | Self::RoleCommand { lacks_program, .. } => *lacks_program,
             Self::InService { why, .. } => why.is_hopeless(),
-            Self::Broken { .. } => true,
-            Self::Operation { .. }
+            Self::Broken { .. } | Self::UnknownPorts => true,
+            Self::Ports
+            | Self::Operation { .. }
             | Self::Rehearsal { .. }
             | Self::Vacant { .. }
             | Self::SeveralLeaders { .. } => false,

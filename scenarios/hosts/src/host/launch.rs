@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -53,6 +54,9 @@ pub(crate) enum Purpose {
     Setup { stdout: File },
     /// The client of a session, which answers requests.
     Client { session: u64 },
+    /// A command of the workload, with further variables and its working directory. Its stdout goes
+    /// to its log.
+    Command { session: u64, environment: Vec<(String, String)>, dir: PathBuf },
     /// The client that answers the questions of probes and roles.
     ProbeClient,
     /// The command of a probe or a role.
@@ -67,7 +71,7 @@ impl Purpose {
         let program = match self {
             Self::Server { name } => name.as_deref().unwrap_or("server").replace('/', "_"),
             Self::Node(_) => String::new(),
-            Self::Client { session } => format!("client-{session}"),
+            Self::Client { session } | Self::Command { session, .. } => format!("client-{session}"),
             Self::Setup { .. } | Self::ProbeClient | Self::Probe { .. } | Self::Helper { .. } => {
                 return None;
             }
@@ -136,6 +140,11 @@ pub(crate) trait Process: Send {
         String::new()
     }
 
+    /// The names for which the tracer has seen it ask DNS.
+    fn unresolved_names(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Describes how it has ended, with the last lines of its log. `None` while it runs.
     fn exit_summary(&mut self) -> Option<String> {
         Some(ending(self.ended()?) + &last_lines(&self.log()) + &self.remarks())
@@ -188,6 +197,7 @@ impl NativeProcess {
             Purpose::Client { .. }
             | Purpose::ProbeClient
             | Purpose::Probe { .. }
+            | Purpose::Command { .. }
             | Purpose::Helper { .. } => layout.shell(&script),
         };
 
@@ -207,6 +217,9 @@ impl NativeProcess {
             }
             Purpose::Setup { stdout } | Purpose::Probe { stdout } | Purpose::Helper { stdout } => {
                 command.stdout(stdout)
+            }
+            Purpose::Command { environment, dir, .. } => {
+                command.stdout(log.try_clone()?).envs(environment).current_dir(dir)
             }
             Purpose::Client { .. } | Purpose::ProbeClient => {
                 command.stdin(Stdio::piped()).stdout(Stdio::piped())

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::getuid;
 use testbed::spec::system::{path_words, text};
+use testbed::workload::CommandLine;
 
 use super::layout::Layout;
 
@@ -89,6 +90,13 @@ pub(crate) fn paths(
         }));
     }
     paths.iter().filter_map(|path| mount_for(path)).collect()
+}
+
+/// The same for the command of a workload.
+pub(crate) fn of_command(command: &CommandLine) -> BTreeSet<PathBuf> {
+    let dir = std::env::current_dir().unwrap_or_default();
+    let sources = with_scripts(command.words.clone(), &dir);
+    paths(&sources, &command.environment.iter().cloned().collect(), &dir)
 }
 
 /// Whether another user has taken the name, or could still take it before a host starts.

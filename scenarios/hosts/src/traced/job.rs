@@ -40,6 +40,10 @@ impl Job {
         matches!(self.purpose, Purpose::Server { .. } | Purpose::Node(_))
     }
 
+    pub(super) fn is_command(&self) -> bool {
+        matches!(self.purpose, Purpose::Command { .. })
+    }
+
     /// The id of the node, if its streams go to the relay.
     pub(super) fn relayed_node(&self) -> Option<u64> {
         self.host.node().filter(|_| matches!(self.purpose, Purpose::Node(_)))
@@ -52,6 +56,7 @@ impl Job {
             Purpose::Node(_) => "node".to_owned(),
             Purpose::Setup { .. } => "setup".to_owned(),
             Purpose::Client { session } => format!("client-{session}"),
+            Purpose::Command { session, .. } => format!("command-{session}"),
             Purpose::ProbeClient => "client".to_owned(),
             Purpose::Probe { .. } | Purpose::Helper { .. } => "command".to_owned(),
         }
@@ -63,6 +68,7 @@ impl Job {
             (Purpose::Server { .. } | Purpose::Node(_), host) => host.to_string(),
             (Purpose::Setup { .. }, host) => format!("the setup of {host}"),
             (Purpose::Client { session }, _) => format!("client {session}"),
+            (Purpose::Command { .. }, _) => "the command".to_owned(),
             (Purpose::ProbeClient, host) => format!("the client on {host}"),
             (Purpose::Probe { .. } | Purpose::Helper { .. }, Endpoint::Clients) => {
                 "a command".to_owned()
@@ -122,6 +128,7 @@ impl Job {
         let source = match (&self.purpose, self.host) {
             (Purpose::Server { name }, Endpoint::Node(_)) => name.clone(),
             (Purpose::Server { .. } | Purpose::Client { .. }, _) => Some(self.title()),
+            (Purpose::Command { session, .. }, _) => Some(format!("client {session}")),
             _ => return,
         };
         if !text.is_empty() {

@@ -16,7 +16,7 @@ use testbed::seed::stream;
 use testbed::spec::scenario::{ConnectionFault, MachineFault};
 use testbed::units::nanoseconds;
 use tokio::sync::oneshot;
-use tracer::{Breakpoint, Config, Machine, Tracer, UPTIME};
+use tracer::{Breakpoint, Config, Machine, Overlay, Tracer, UPTIME};
 use world::network::journal::Path;
 use world::{Clock, Network};
 
@@ -95,6 +95,12 @@ fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     NodeDirs { root, data: layout.data(node), exempt }
 }
 
+/// Keeps what a command writes in its working directory from reaching other runs.
+fn overlay_of(layout: &Layout) -> Option<Overlay> {
+    let hidden = layout.scenario().command()?.hidden.iter().flat_map(std::path::absolute).collect();
+    Some(Overlay { directory: std::env::current_dir().ok()?, hidden })
+}
+
 impl Machines {
     /// Creates machines on which nothing runs yet. Their time begins now. `recording` says what
     /// the tracer records.
@@ -120,6 +126,10 @@ impl Machines {
             machine.cpus = cpus_of(layout, seed, host, config.machines.len());
             machine.known_hosts = view.is_connected.then(|| layout.known_hosts(host));
             machine.disk = (host != Endpoint::Clients).then(|| disks.of(host).clone());
+
+            if host == Endpoint::Clients {
+                machine.overlay = overlay_of(layout);
+            }
 
             // Clients and actions may use the directory of any node.
             let owners = [host].into_iter().chain(view.is_connected.then_some(Endpoint::Clients));
@@ -166,7 +176,8 @@ impl Machines {
         command.seed =
             stream(self.seed, &format!("program {at} {}", command.name), *starts).random();
 
-        command.hook = job.is_server().then(|| self.points.hook(at));
+        let is_tested = job.is_server() || job.is_command();
+        command.hook = is_tested.then(|| self.points.hook(at));
         if let Some(name) = job.purpose.assertions_file() {
             let path = assertions::renew(&self.layout, at, &name);
             command.environment.retain(|(name, _)| name != VARIABLE);
@@ -174,7 +185,7 @@ impl Machines {
         }
 
         let mut driver = self.driver.get();
-        if let Some(pattern) = driver.until_line.clone().filter(|_| job.is_server()) {
+        if let Some(pattern) = driver.until_line.clone().filter(|_| is_tested) {
             // The directory of a node on pipes has its data, and no logs.
             let logs = job.relayed_node().is_none().then(|| self.layout.seen_dir(at));
             command.breakpoint = Some(Breakpoint::new(move |line| pattern.matches(line), logs));

@@ -134,6 +134,10 @@ impl Process for TracedProcess {
         self.driver.get().job(self.id).logged.tail()
     }
 
+    fn unresolved_names(&self) -> Vec<String> {
+        self.driver.get().tracer.looked_up(self.id).iter().cloned().collect()
+    }
+
     fn remarks(&self) -> String {
         self.driver.get().remarks(self.id)
     }

@@ -110,9 +110,10 @@ impl Dumps {
     }
 }
 
-/// The programs to look into at the end of a run: the one that is stuck, or else all servers.
+/// The programs to look into at the end of a run: the one that is stuck, or else the commands of
+/// the workload and all servers.
 fn suspects(driver: &Driver) -> Vec<TraceeId> {
-    let mut servers = driver.programs(Job::is_server);
+    let mut servers = [Job::is_command, Job::is_server].map(|is| driver.programs(is)).concat();
     match driver.culprit {
         Some(Culprit { program, deed: Deed::Loops | Deed::Deadlocks, .. }) => return vec![program],
         Some(Culprit { program, .. }) => servers.sort_by_key(|server| *server != program),

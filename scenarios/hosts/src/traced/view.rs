@@ -70,7 +70,10 @@ impl View {
             !PROXIES.contains(&&*name.to_lowercase()) && name != STAGE && name != "TMPDIR"
         });
 
-        let visible = visible::paths(&sources, &environment, &working_dir);
+        let mut visible = visible::paths(&sources, &environment, &working_dir);
+        if let Some(command) = layout.scenario().command() {
+            visible.extend(visible::of_command(command));
+        }
 
         // All machines have one user. A server only needs that it is not root.
         let name = layout.scenario().scopes().into_iter().find_map(Scope::user);
@@ -139,6 +142,12 @@ impl View {
             environment.insert(VIRTUAL_TIME.to_owned(), "1".to_owned());
         }
 
+        let mut working_dir = &self.working_dir;
+        if let Purpose::Command { environment: own, dir, .. } = &job.purpose {
+            environment.extend(own.iter().cloned());
+            working_dir = dir;
+        }
+
         let mut command = Command::shell(&job.script);
         if let Purpose::Node(node) = &job.purpose {
             command.program.clone_from(&node.path);
@@ -152,13 +161,13 @@ impl View {
                 .into_iter()
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
-            working_dir: Some(self.working_dir.clone()),
+            working_dir: Some(working_dir.clone()),
             has_input: matches!(
                 job.purpose,
                 Purpose::Client { .. } | Purpose::ProbeClient | Purpose::Node(_)
             ),
             may_keep_data: job.is_server() || matches!(job.purpose, Purpose::Client { .. }),
-            merges_output: matches!(job.purpose, Purpose::Server { .. }),
+            merges_output: matches!(job.purpose, Purpose::Server { .. } | Purpose::Command { .. }),
             ..command
         }
     }

@@ -26,7 +26,9 @@ impl Author {
     pub(super) fn of(purpose: &Purpose) -> Option<Self> {
         match purpose {
             Purpose::Server { name } => Some(Self::Server { name: name.as_deref().map(Name::new) }),
-            Purpose::Client { session } => Some(Self::Client { session: *session }),
+            Purpose::Client { session } | Purpose::Command { session, .. } => {
+                Some(Self::Client { session: *session })
+            }
             _ => None,
         }
     }

@@ -53,10 +53,17 @@ impl<'a> Plan<'a> {
         systems: &[SelectedSystem],
         backend: &'a dyn Backend,
     ) -> Result<Self, Error> {
-        let is_suite = named.is_empty();
+        // The suite has its faults at fixed times, which few commands would meet.
+        let fits_command =
+            named.is_empty() && flags.suite.is_none() && flags.selection.has_command();
+        let is_suite = named.is_empty() && !fits_command;
         let mut plan = Self { flags, backend, is_suite, batches: Vec::new(), left_out: Vec::new() };
         for name in named {
             plan.add(name, systems)?;
+        }
+        if fits_command {
+            let is_calm = backend.is_real_time() && systems[0].sut.system.is_empty();
+            plan.add(if is_calm { "no-faults" } else { "random" }, systems)?;
         }
         if is_suite {
             let upgrades = systems.iter().any(|selected| !selected.sut.system.upgrade.is_empty());
@@ -235,6 +242,8 @@ impl<'a> Plan<'a> {
     fn default_runs(&self, scenario: &Scenario) -> u64 {
         match scenario.profile().cost {
             _ if self.backend.is_real_time() => 1,
+            _ if scenario.system().is_empty() && scenario.random.is_some() => PROGRAM_RUNS,
+            _ if scenario.command().is_some() && scenario.random.is_some() => SUITE_RUNS,
             Cost::High => 1,
             _ if self.is_suite && !self.flags.matrix => SUITE_RUNS,
             Cost::Medium => PROGRAM_RUNS,

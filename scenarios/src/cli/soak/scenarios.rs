@@ -39,6 +39,11 @@ pub(super) fn choose(
     let suite = default_suite(host).names();
 
     if flags.crash_points {
+        if flags.selection.has_command() {
+            return Err(usage(
+                "a soak of a command draws all its faults at points; remove --crash-points",
+            ));
+        }
         if !backend.capabilities().contains(&Capability::SystemCalls) {
             return Err(usage("--crash-points needs real programs in virtual time; remove it"));
         }
@@ -58,6 +63,10 @@ pub(super) fn choose(
         let scenarios =
             flags.scenarios.iter().map(|name| read(name)).collect::<Result<Vec<_>, _>>()?.concat();
         return Ok(SoakScenarios { scenarios, crash_points: Vec::new() });
+    }
+
+    if flags.selection.has_command() {
+        return Ok(SoakScenarios { scenarios: read("random")?, crash_points: Vec::new() });
     }
 
     if host.is_some() {

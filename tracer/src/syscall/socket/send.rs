@@ -9,7 +9,7 @@ use rustix::net::SendFlags;
 use super::address::Address;
 use super::endpoint::{Endpoint, Kind};
 use super::message::{BatchEntry, Header};
-use super::{netlink, unix};
+use super::{dns, netlink, unix};
 use crate::abi::{Fd, IoVec, Ptr};
 use crate::call::{Call, Failure, Handled, unsupported};
 use crate::syscall::file;
@@ -223,6 +223,11 @@ fn send_bytes(
                 }
                 _ => None,
             };
+            if !is_stream
+                && to.or_else(|| call.network().peer_address(*socket).ok()) == Some(dns::SERVER)
+            {
+                call.tracee.looked_up.extend(dns::queried_name(bytes));
+            }
             call.network().send(*socket, bytes, to).map_err(Failure::from)
         }
         Kind::Netlink => netlink::send(call, endpoint.fd, bytes),

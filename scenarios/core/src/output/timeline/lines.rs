@@ -9,6 +9,7 @@ use checker::{Event, EventKind, NodeEvent, NodeEventKind};
 use super::CLOSE_NS;
 use crate::cluster::messages::{LogLine, Message};
 use crate::run::result::RunResult;
+use crate::workload::Function;
 use crate::workload::script::level_name;
 
 /// Maximum number of characters of an operation with its result.
@@ -131,6 +132,10 @@ impl Roles {
                 let node =
                     event.node.map_or(String::new(), |node| format!(", by {}", self.role(node)));
                 format!("ok: {result}{entry}{node}")
+            }
+            // A command that fails may well have had effects.
+            EventKind::Fail if &*event.f == Function::RUN.name() => {
+                format!("FAIL: {operation}{}", because(event))
             }
             EventKind::Fail => format!("FAIL: {operation}{at} did not happen{}", because(event)),
             EventKind::Info => format!("INFO: {operation}{at}, outcome unknown{}", because(event)),

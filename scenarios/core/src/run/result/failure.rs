@@ -93,6 +93,23 @@ pub enum Failure {
         /// The program, what it did, and the end of its stderr.
         what: String,
     },
+    /// The command of the workload has failed. Each failed test is a failure of its own.
+    CommandFailed {
+        /// The test, or else the program.
+        test: String,
+        /// How the command has ended, and the test's part of its output.
+        what: String,
+    },
+    /// The command of the workload does not end.
+    CommandHangs {
+        /// The command, the limit, and the end of its output.
+        what: String,
+    },
+    /// The command of the workload has passed without meeting a fault.
+    CommandMissedFaults {
+        /// The reason, and the remedy.
+        why: String,
+    },
     /// A program has broken the protocol of stdin and stdout, or cannot continue.
     Misbehaved {
         /// Short name of what it did.
@@ -215,6 +232,7 @@ impl Failure {
             | Self::NeedsRealTime { .. }
             | Self::FaultFailed { .. }
             | Self::MayBeStuck { .. }
+            | Self::CommandMissedFaults { .. }
             | Self::StepMissed { .. } => true,
             Self::Interrupted
             | Self::NotReady { .. }
@@ -228,8 +246,16 @@ impl Failure {
             | Self::Unfinished { .. }
             | Self::Invariant { .. }
             | Self::Panicked { .. }
+            | Self::CommandFailed { .. }
+            | Self::CommandHangs { .. }
             | Self::BadHistory { .. } => false,
         }
+    }
+
+    /// Whether the command of the workload has failed or hangs.
+    #[must_use]
+    pub fn is_of_command(&self) -> bool {
+        matches!(self, Self::CommandFailed { .. } | Self::CommandHangs { .. })
     }
 
     /// Whether it is about a cluster that has stayed stuck, and is reported as the verdict on
@@ -265,6 +291,9 @@ impl Failure {
             Self::Broken { .. } => "a process does not work",
             Self::BadWorkload { .. } => "the workload does not work",
             Self::Misbehaved { kind, .. } => kind,
+            Self::CommandFailed { test, .. } => return format!("{test} fails"),
+            Self::CommandHangs { .. } => "the command hangs",
+            Self::CommandMissedFaults { .. } => "the command met no fault",
             Self::NeedsRealTime { .. } => "needs real time",
             Self::FaultFailed { .. } => "a fault failed",
             Self::StepMissed { .. } => "a step was missed",
@@ -340,6 +369,9 @@ impl Failure {
             | Self::OutOfReach { what }
             | Self::BadWorkload { what }
             | Self::Misbehaved { what, .. }
+            | Self::CommandFailed { what, .. }
+            | Self::CommandHangs { what }
+            | Self::CommandMissedFaults { why: what }
             | Self::NeedsRealTime { what }
             | Self::MayBeStuck { what }
             | Self::Unfinished { what } => what.clone(),
@@ -366,6 +398,7 @@ impl fmt::Display for Failure {
             | Self::NoEffect { .. }
             | Self::OutOfReach { .. }
             | Self::NoDrawnFault { .. }
+            | Self::CommandMissedFaults { .. }
             | Self::StepMissed { .. } => "vacuous: ",
             _ => "",
         };

@@ -19,11 +19,11 @@ use crate::spec::system::text;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Subject {
-    /// `--system`. The simulator has neither this nor `bin`.
+    /// `--system`. The simulator has neither this, nor `bin`, nor `arguments`.
     pub system: Option<String>,
     /// `--bin`.
     pub bin: Option<String>,
-    /// The arguments of that program.
+    /// The arguments of that program, or else the command of the workload.
     pub arguments: Vec<String>,
     /// `--workload`, if it is a file.
     pub workload: Option<String>,
@@ -55,8 +55,12 @@ impl Subject {
             subject.arguments.clone_from(&program.arguments);
             subject.env = program.environment.iter().cloned().collect();
             subject.scratch = system.base().disk.scratch.iter().map(ToString::to_string).collect();
-        } else if !scenario.profile().is_built_in {
+        } else if !scenario.profile().is_built_in && !system.is_empty() {
             subject.system = Some(system.source.clone());
+        }
+        if let Some(command) = scenario.command() {
+            subject.arguments.clone_from(&command.words);
+            subject.env = command.environment.iter().cloned().collect();
         }
         subject
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::{Lasting, Shrinker, fresh};
 use crate::search::rate::Rate;
-use crate::spec::scenario::{Expectation, Scenario};
+use crate::spec::scenario::{Expectation, Fault, Holds, MachineFault, Scenario, Target};
 use crate::workload::limits::PROGRESS;
 
 /// With this many failures, a rate is known well enough. Fewer will do if no seed has passed.
@@ -61,6 +61,10 @@ impl Shrinker<'_> {
 
     /// The scenarios that compete, the simplest first.
     fn proposals(&self, original: &Scenario, reduced: &Scenario) -> Vec<Scenario> {
+        if original.system().is_empty() && original.generated.contains(0) {
+            let others = Holds::OF_COMMANDS[..3].iter().map(|holds| with_holds(original, *holds));
+            return [reduced.clone(), original.clone()].into_iter().chain(others).collect();
+        }
         if !self.may_start_afresh() {
             return vec![reduced.clone(), original.clone()];
         }
@@ -102,6 +106,15 @@ impl Shrinker<'_> {
         rate.failed += u32::from(self.still_fails(&report));
         true
     }
+}
+
+/// A command that runs alone, with other holds. Those of the first failure may have been lucky.
+fn with_holds(scenario: &Scenario, holds: Holds) -> Scenario {
+    let mut changed = scenario.clone();
+    for scheduled in &mut changed.faults {
+        scheduled.fault = Fault::Machine(Target::Clients.into(), MachineFault::SlowThreads(holds));
+    }
+    changed
 }
 
 fn is_known(Rate { failed, runs }: Rate) -> bool {

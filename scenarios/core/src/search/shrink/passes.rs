@@ -43,6 +43,10 @@ impl Shrinker<'_> {
 
     /// Finds the faults that matter, and leaves the operations as they are.
     pub(super) fn reduce_faults(&mut self) {
+        if self.best.command().is_some() {
+            self.attempt(&Scenario { faults: Vec::new(), ..self.best.clone() });
+        }
+
         self.apply(&[Self::aim_faults, Self::drop_changes, Self::drop_faults_early]);
         if self.may_start_afresh() && !self.crash_all() {
             self.apply(&[
@@ -59,6 +63,11 @@ impl Shrinker<'_> {
     /// Repeats the passes until they change nothing, or the budget is spent. If runs are costly, a
     /// pass that has gained little for them gets no second turn.
     pub(super) fn reduce(&mut self) {
+        // A command has no operations to remove.
+        if self.best.command().is_some() {
+            return self.apply(&[Self::drop_faults, Self::shorten, Self::round_times]);
+        }
+
         self.apply(&[Self::start_afresh_again]);
 
         let mut passes = Self::PASSES.to_vec();

@@ -53,7 +53,7 @@ pub(in crate::search) enum Outcome {
     Passed,
     /// It has shown too little.
     Inconclusive(Symptom),
-    /// Each assertion that has failed, and the most telling of all other symptoms.
+    /// Each assertion and each test that has failed, and the most telling of all other symptoms.
     Failed(Vec<Symptom>),
 }
 
@@ -89,7 +89,9 @@ impl Outcome {
             .chain(with(Verdict::is_unknown).filter(must_hold).map(Symptom::Unknown));
         let (defects, doubts): (Vec<_>, Vec<_>) =
             symptoms.partition(|symptom| is_defect(symptom, scenario));
-        failed.extend(defects.into_iter().next());
+        let is_test = |symptom: &Symptom| matches!(symptom, Symptom::Failed(failure) if failure.is_of_command());
+        let (tests, others): (Vec<_>, Vec<_>) = defects.into_iter().partition(is_test);
+        failed.extend(others.into_iter().take(1).chain(tests));
 
         if !failed.is_empty() {
             return Self::Failed(failed);

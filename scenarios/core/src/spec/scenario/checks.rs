@@ -22,7 +22,7 @@ impl Scenario {
         if !self.profile().checks_node_state {
             checks.extend([Check::ONE_LEADER_PER_TERM, Check::ASSERTIONS]);
             // A script may hold just the operations that a fault must refuse.
-            if self.workload.script.is_empty() {
+            if self.workload.script.is_empty() && self.command().is_none() {
                 checks.push(PROGRESS);
             }
         }
@@ -54,7 +54,7 @@ impl Scenario {
 
     /// Whether a run has the check `answers_again`. The simulator looks into its nodes instead.
     pub(crate) fn checks_answers_again(&self) -> bool {
-        !self.profile().checks_node_state
+        !self.profile().checks_node_state && self.command().is_none()
     }
 
     /// The check `answers_again`, with a hint: a server that refuses reads may simply be a
@@ -173,6 +173,7 @@ impl Scenario {
 
         check.is_required()
             || check.is_custom()
+            || check == Check::EXIT_CODE
             || self.is_promised_by_name(check)
             || self.named_promises().any(|promise| promise.implies(check))
     }

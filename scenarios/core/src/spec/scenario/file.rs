@@ -125,6 +125,8 @@ pub(super) struct Workload {
     pub(super) ops_per_second: Option<Spanned<f64>>,
     /// Time for which a client waits for a reply; default 2 s.
     pub(super) deadline: Option<Spanned<HumanDuration>>,
+    /// Time after which a command counts as hanging; default 10 minutes.
+    pub(super) timeout: Option<Spanned<HumanDuration>>,
     /// Minimum number of acknowledged operations. A run with fewer fails. Default: five eighths of
     /// what the clients can do, at most 300, and 0 for a script.
     pub(super) min_ok: Option<Spanned<u64>>,

@@ -15,8 +15,10 @@
 //! | `services.rs` | the seeds that aim at a service, and the links that they hit |
 //! | `steps.rs` | the seeds that aim at the requests of an application |
 //! | `members.rs` | the members of a replicated service that a fault hits |
+//! | `command.rs` | all faults, if the workload is a command |
 //! | `settings.rs` | the cluster and the workload |
 
+mod command;
 mod generator;
 pub(super) mod members;
 pub(super) mod services;
@@ -32,6 +34,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::json;
 
+pub use self::command::Baseline;
 pub use self::generator::{Generator, Rhythm};
 use self::services::Aim;
 pub use self::settings::Dimension;
@@ -93,6 +96,8 @@ pub struct Survey {
     pub steps: Vec<Step>,
     /// The same for each service. The calls above are those of the nodes.
     pub of_services: BTreeMap<Target, Self>,
+    /// If the workload is a command, only this is known.
+    pub of_command: Baseline,
 }
 
 impl Random {
@@ -158,7 +163,11 @@ impl Scenario {
         // Real servers are expensive. But limits apply to the whole workload.
         let has_servers = self.profile().has_system_file && !self.profile().is_built_in;
         let spare = limits.quiet_period.saturating_sub(CALM_PERIOD);
-        if has_servers && self.limits == Limits::default() && !spare.is_zero() {
+        if has_servers
+            && self.command().is_none()
+            && self.limits == Limits::default()
+            && !spare.is_zero()
+        {
             let shortest = drawn.workload.duration.saturating_sub(spare).max(CALM_PERIOD);
             drawn.workload.min_duration.get_or_insert(shortest);
         }
@@ -227,12 +236,13 @@ impl Scenario {
 
     /// The types of faults that `random` may draw for the nodes, or for a service.
     pub(crate) fn kinds_at(&self, limits: &Random, target: Target) -> Vec<FaultKind> {
-        let is_alone = target.is_node() && self.cluster.nodes < 2;
+        let is_alone = target.is_node() && self.cluster.nodes < 2 && self.command().is_none();
         let is_named = |kind: &FaultKind| {
             let mut listed = self.variant().tolerates.iter().flatten();
             limits.kinds.is_some() || listed.any(|name| name.get_ref() == kind.name())
         };
         let is_possible = |kind: &FaultKind| match kind {
+            _ if self.system().is_empty() && *kind != FaultKind::SlowThreads => false,
             FaultKind::Disk => !self.disk_faults_at(limits, target).is_empty(),
             FaultKind::Partition | FaultKind::Network if is_alone => false,
             // A store meets both in its partitions, so it gets them only by name.
@@ -337,6 +347,10 @@ fn names(kinds: impl IntoIterator<Item = FaultKind>, of_disks: &[DiskFault]) -> 
 
 /// Draws the scenario of a seed for real programs.
 pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
+    if scenario.command().is_some() {
+        return command::draw(scenario, limits, seed);
+    }
+
     let aims = services::aims(&scenario, limits, seed);
     let aims_at_steps = steps::has_turn(&scenario, limits, seed);
 

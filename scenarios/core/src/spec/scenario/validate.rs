@@ -146,6 +146,8 @@ fn nemesis(written: Spanned<WrittenPeriodic>, scenario: &Scenario) -> Located<Pe
 
     let problem = if scenario.random.is_some() {
         Problem::contradiction("nemesis", "generates faults, and so does random; remove one")
+    } else if scenario.system().is_empty() {
+        Problem::contradiction("nemesis", "needs a system; add --system")
     } else if nemesis.faults.is_empty() {
         Problem::contradiction("nemesis", "has no faults; name some, or remove it")
     } else if nemesis.interval.0 < Duration::from_millis(50) {

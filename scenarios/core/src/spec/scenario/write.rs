@@ -124,6 +124,9 @@ fn workload(
     if let Some(shortest) = workload.min_duration.filter(|time| *time < workload.duration) {
         writeln!(text, "min_duration = \"{}\"", HumanDuration(shortest))?;
     }
+    if let Some(timeout) = workload.timeout {
+        writeln!(text, "timeout = \"{}\"", HumanDuration(timeout))?;
+    }
     if let Some(min_ok) = workload.stated_min_ok {
         writeln!(text, "min_ok = {min_ok}")?;
     }

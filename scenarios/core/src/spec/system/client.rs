@@ -13,7 +13,7 @@ use crate::workload::settings::{ClientCapabilities, Levels};
 use crate::workload::{WorkloadKind, request_types};
 
 /// `[client]`. It has `builtin` or `run`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Client {
     /// A client of this program.

@@ -103,10 +103,27 @@ pub struct Description {
     pub actions: OrderedTable<ActionRule>,
     /// Files in which the nodes record what they do.
     pub events: Option<Events>,
-    /// The client of a session.
+    /// The client of a session. A system that only commands test needs none.
+    #[serde(default = "no_client")]
     pub client: Spanned<Client>,
+    /// What a command gets if it is the workload.
+    #[serde(default)]
+    pub command: CommandSection,
     /// Containers instead of the processes.
     pub docker: Option<Docker>,
+}
+
+fn no_client() -> Spanned<Client> {
+    Spanned::new(0..0, Client::default())
+}
+
+/// `[command]`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CommandSection {
+    /// Environment variables. The placeholders of a node stand for the first one.
+    #[serde(default)]
+    pub env: OrderedTable<Template>,
 }
 
 /// `[leader_log]`.

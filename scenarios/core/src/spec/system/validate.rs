@@ -88,6 +88,10 @@ fn groups(system: &Description) -> Located<()> {
 }
 
 fn client(system: &Description) -> Located<()> {
+    if !system.has_client() {
+        return without_client(system);
+    }
+
     let span = system.client.span();
     let client = system.client();
 
@@ -106,6 +110,22 @@ fn client(system: &Description) -> Located<()> {
         return invalid(span, why);
     }
     Ok(())
+}
+
+/// Refuses a probe that would ask the client of a system that has none.
+fn without_client(system: &Description) -> Located<()> {
+    let probe = &system.probe;
+    let of_roles = system
+        .roles
+        .entries()
+        .filter_map(|(_, role)| if let Role::Probe(probe) = role { Some(probe) } else { None });
+    let mut probes =
+        [&probe.ready, &probe.settled, &probe.last].into_iter().flatten().chain(of_roles);
+
+    match probes.find(|probe| probe.asks_client()) {
+        Some(probe) => invalid(probe.span(), "there is no [client]; use tcp, http or a command"),
+        None => Ok(()),
+    }
 }
 
 /// The first field or operation of `[client]` that belongs to another kind of client.
@@ -450,6 +470,7 @@ fn node_templates(system: &Description) -> Vec<&Template> {
     templates.extend(probes.into_iter().flatten().flat_map(Probe::templates));
     templates.extend(system.process.iter().map(|process| &process.run));
     templates.extend(system.files.entries().map(|(_, file)| file));
+    templates.extend(system.command.env.entries().map(|(_, value)| value));
     for (_, role) in system.roles.entries() {
         if let Role::Probe(probe) = role {
             templates.extend(probe.templates());

@@ -12,6 +12,15 @@ pub(super) const ASSERTIONS: Entry = Entry {
     evidence: "The message, the place and the details of the assertion, or the line of the log.",
 };
 
+pub(super) const EXIT_CODE: Entry = Entry {
+    name: "exit_code",
+    summary: "The command of the workload succeeds.",
+    definition: "The command exits with 0 within its `timeout`.",
+    source: "The convention of test runners.",
+    needs: "A command after `--`.",
+    evidence: "Each test that has failed, with its part of the output. For a hang, the stacks.",
+};
+
 /// The limits on the statistics of a run.
 pub(super) const LIMITS: [Entry; 5] = [PROGRESS, AVAILABILITY, MESSAGES, LATENCY, OUTAGE];
 

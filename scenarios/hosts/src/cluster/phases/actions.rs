@@ -74,7 +74,8 @@ impl ServerCluster {
 
         let mut result = self.run_action(nemesis, index, action, Step::Run).await;
         if action.rule.has_end() && result == FaultResult::Fired {
-            sleep(nemesis.time_until(self.layout().scenario().faults[index].end)).await;
+            let end = self.layout().scenario().faults[index].end;
+            nemesis.record().sleep_in_workload(nemesis.time_until(end)).await;
             result = self.run_action(nemesis, index, action, Step::Heal).await;
         }
 

@@ -79,6 +79,11 @@ impl Hook for HostHook {
         self.points.halts.load(Ordering::Relaxed) > 0
     }
 
+    /// A test fails at any of its timeouts, whereas a server only has to survive them.
+    fn rations_holds(&self) -> bool {
+        self.host == Endpoint::Clients
+    }
+
     fn hold(&self) -> Option<Duration> {
         self.points.draw_hold(self.host)
     }

@@ -91,7 +91,8 @@ fn peers(service: Target, scenario: &Scenario, rng: &mut StdRng) -> Group {
     // Observers share the machine of the clients, so its links fail only if the clients need them.
     let client = scenario.variant().client();
     let address = format!("{service}_ip");
-    if client.address.iter().chain(&client.run).any(|template| template.uses(&address)) {
+    let is_named = client.address.iter().chain(&client.run).any(|template| template.uses(&address));
+    if is_named || scenario.command().is_some() {
         peers.push(Target::Clients);
     }
     Group(peers)

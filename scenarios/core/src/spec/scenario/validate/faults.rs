@@ -157,7 +157,9 @@ fn point(
         None if hits_caller => Target::All.into(),
         None => fault.targets().into_iter().next().unwrap_or(Target::All.into()),
     };
-    if node.0.is_empty() || is_caller(&node) || node.0.contains(&Target::Clients) {
+    let may_watch_clients = scenario.command().is_some() && !hits_caller;
+    let watches_clients = node.0.contains(&Target::Clients);
+    if node.0.is_empty() || is_caller(&node) || (watches_clients && !may_watch_clients) {
         let why = "counts the calls of nodes and services; name some, such as node = \"all\"";
         return refuse(Problem::contradiction("point", why));
     }

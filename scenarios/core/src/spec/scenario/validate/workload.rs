@@ -75,6 +75,15 @@ pub(super) fn read(
     let is_random = written.script.is_none() && !rest.has_sections;
     workload.script = script::steps(written.script, &workload, scenario.variant().client())?;
 
+    // A command is one operation of one client, whatever the scenario was written for.
+    if let Some(command) = kind.command() {
+        workload.clients = 1;
+        workload.min_duration = None;
+        workload.stated_min_ok = Some(workload.stated_min_ok.unwrap_or(1).min(1));
+        workload.timeout = command.timeout.or(workload.timeout);
+        return Ok(workload);
+    }
+
     // The default of `min_ok` follows from the rate, which only random operations have.
     if written.min_ok.is_none() && !is_random {
         workload.stated_min_ok = Some(0);
@@ -104,6 +113,11 @@ fn runnable_kind(
         return Err((kind_at, Problem::invalid(why)));
     }
     trust::check_workload(scenario, &kind).map_err(|problem| (kind_at.clone(), problem))?;
+
+    // A system without a client can start. It is refused when a run needs one.
+    if kind.command().is_some() || !scenario.variant().has_client() {
+        return Ok(kind);
+    }
 
     let client = scenario.variant().client();
     if client.builtin.is_none() && client.run.is_none() {
@@ -202,6 +216,7 @@ fn refuse_other_settings(
             "max_writes_per_key",
             take_unless(obeys(Setting::WritesPerKey), &mut written.max_writes_per_key),
         ),
+        ("timeout", take_unless(kind.command().is_some(), &mut written.timeout)),
         ("values", take_unless(has_values, &mut written.values)),
         ("convergence", take_unless(kind.is_eventual(), &mut written.convergence)),
     ];
@@ -275,6 +290,7 @@ fn settings(
         ops_per_second: number_in(&written.ops_per_second, "ops_per_second", 0.01..=10_000.0)?
             .unwrap_or(default.ops_per_second),
         deadline,
+        timeout: time_in(&written.timeout, "timeout", MILLISECOND..=Duration::MAX)?,
 
         stated_min_ok: written.min_ok.as_ref().map(|least| *least.get_ref()),
         convergence: time_in(&written.convergence, "convergence", Duration::ZERO..=HOUR)?
@@ -413,6 +429,7 @@ impl WorkloadSettings {
             skip: Duration::ZERO,
             ops_per_second: 2.0,
             deadline: Duration::from_secs(2),
+            timeout: None,
             stated_min_ok: Some(0),
             convergence: Duration::from_secs(10),
             recovery_timeout: Duration::from_secs(20),

@@ -2,7 +2,7 @@
 
 use crate::problem::{Problem, listed};
 use crate::spec::scenario::file::fault::Names;
-use crate::spec::scenario::{Action, Fault, Group, Scenario, Target, target};
+use crate::spec::scenario::{Action, Fault, FaultKind, Group, Scenario, Target, target};
 use crate::spec::system::ArgumentKind;
 
 /// Minimum size of a ring. In a smaller one, each node still reaches all others.
@@ -16,12 +16,29 @@ pub(super) fn read(scenario: &Scenario, fault: Fault<Names>) -> Result<Fault, Pr
     }
     let fault = fault.map(|group| group.expect("no target is invalid"));
 
+    check_with_command(scenario, &fault)?;
     check_types(scenario, &fault)?;
     check_effect(scenario, &fault)?;
     for target in fault.targets().into_iter().flat_map(|group| group.0) {
         target.check(scenario)?;
     }
     Ok(fault)
+}
+
+/// Refuses a fault that would do nothing if the workload is a command.
+fn check_with_command(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
+    let hits_clients = fault.targets().iter().any(|group| group.0.contains(&Target::Clients));
+    let why = match fault.kind() {
+        FaultKind::SlowThreads if hits_clients => return Ok(()),
+        _ if scenario.system().is_empty() => {
+            "needs a system; add --system, or use only slow_threads of \"clients\""
+        }
+        FaultKind::Kill | FaultKind::Pause if hits_clients && scenario.command().is_some() => {
+            "cannot hit the command, whose exit code is the verdict; name another target"
+        }
+        _ => return Ok(()),
+    };
+    Err(Problem::contradiction("this fault", why))
 }
 
 /// Finds the targets of these names.
@@ -36,7 +53,8 @@ pub(super) fn group(scenario: &Scenario, names: &Names) -> Result<Group, Problem
 /// Refuses empty groups, and services or clients in a fault that cannot hit them.
 pub(super) fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
     let has_machines = !scenario.sut.hooks.models_services();
-    let can_hit = |target: &Target| fault.can_hit(*target, has_machines);
+    let slows_command = scenario.command().is_some() && fault.kind() == FaultKind::SlowThreads;
+    let can_hit = |target: &Target| slows_command || fault.can_hit(*target, has_machines);
 
     for Group(targets) in fault.targets() {
         if targets.is_empty() {

@@ -1,0 +1,22 @@
+//! A command of the workload, as its backend runs it.
+
+use std::process::ExitStatus;
+
+use async_trait::async_trait;
+
+/// A command on the machine of the clients. Unless it is killed, its processes stay until the run
+/// ends: a hang keeps its stacks, and a server that it has started keeps serving.
+#[async_trait]
+pub trait RunningCommand: Send {
+    /// Waits for the end of its first process. The wait may be cancelled and repeated.
+    async fn wait(&mut self) -> ExitStatus;
+
+    /// Kills all its processes.
+    fn kill(self: Box<Self>);
+
+    /// The end of what it has written to stdout and stderr.
+    fn output(&self) -> String;
+
+    /// The names for which it has asked DNS in vain, if the backend can tell.
+    fn unresolved_names(&self) -> Vec<String>;
+}

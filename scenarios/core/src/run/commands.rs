@@ -1,0 +1,298 @@
+//! Runs the commands of a workload in place of its sessions.
+//!
+//! ```text
+//! faults     ├──x────x──┤ duration, or the end of the last command
+//! command    ├───────────────── timeout ┤ faults end ├───────── timeout ┤ a hang
+//! ```
+//!
+//! Each command is an operation of the history: `ok` if it exits with 0, and otherwise `fail`.
+
+mod output;
+
+use std::future::pending;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::pin::pin;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use checker::Value;
+use checker::text::{printable, seconds, shortened};
+use futures::future::{BoxFuture, Either, FutureExt as _, Shared, join_all, select};
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use self::output::Output;
+use super::effect;
+use super::result::{Failure, RunResult, SeedReport};
+use crate::cluster::record::{ClientId, RunRecorder};
+use crate::cluster::{Cluster, RunningCommand};
+use crate::nemesis::{FaultResult, Nemesis};
+use crate::spec::scenario::{Expectation, Scenario};
+use crate::units::{HumanDuration, nanoseconds};
+use crate::workload::{Check, CommandLine, Completion, Function, Invocation, shell_line};
+
+/// The default of `timeout`, as in `go test`.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Time in which the faults at 0 s begin, or begin to wait for their points.
+const LEAD_IN: Duration = Duration::from_millis(1);
+
+/// Maximum number of characters of a command in a message.
+const SHOWN_CHARS_MAX: usize = 80;
+
+/// The commands of one run. Several may run at once, each in a session of its own.
+pub(super) struct Commands<'a> {
+    scenario: &'a Scenario,
+    cluster: &'a dyn Cluster,
+    nemesis: &'a Nemesis,
+    record: &'a RunRecorder,
+    /// Completes when all faults are over.
+    faults: Shared<BoxFuture<'static, Vec<FaultResult>>>,
+    failures: Mutex<Vec<Failure>>,
+    /// The session of each command that was killed. It goes on as a new process of the history.
+    kills: Mutex<Vec<u64>>,
+}
+
+/// How the wait for a command has ended.
+enum End {
+    Exited(ExitStatus),
+    Hangs,
+    Stopped,
+}
+
+impl<'a> Commands<'a> {
+    /// `faults` are the tasks of the nemesis.
+    pub(super) fn new(
+        scenario: &'a Scenario,
+        cluster: &'a dyn Cluster,
+        nemesis: &'a Nemesis,
+        faults: Vec<JoinHandle<FaultResult>>,
+    ) -> Self {
+        let results = faults
+            .into_iter()
+            .map(|task| async { task.await.expect("the nemesis does not panic") });
+        Self {
+            scenario,
+            cluster,
+            nemesis,
+            record: nemesis.record(),
+            faults: join_all(results).boxed().shared(),
+            failures: Mutex::default(),
+            kills: Mutex::default(),
+        }
+    }
+
+    /// Performs the workload.
+    pub(super) async fn drive(&self, command: &CommandLine) {
+        sleep(LEAD_IN).await;
+        self.run(0, &command.words).await;
+    }
+
+    /// Runs a command to its end. Returns whether it has passed.
+    async fn run(&self, session: u64, words: &[String]) -> bool {
+        self.run_until(session, words, pending()).await
+    }
+
+    /// The same, but kills the command when `stop` completes. That is no failure.
+    async fn run_until(
+        &self,
+        session: u64,
+        words: &[String],
+        stop: impl Future<Output = ()>,
+    ) -> bool {
+        let mut command = match self.cluster.start_command(session, words) {
+            Ok(command) => command,
+            Err(error) => {
+                let what = format!("cannot start {}: {error}", shown(words));
+                self.failures.lock().push(Failure::BadWorkload { what });
+                return false;
+            }
+        };
+
+        let kills = self.kills.lock().iter().filter(|killed| **killed == session).count() as u64;
+        let client = ClientId { session, process: session + kills * self.scenario.sessions() };
+        let invocation = Invocation::new(Function::RUN, None, shell_line(words).as_str());
+        self.record.invoke(client, &invocation);
+
+        let end = match select(pin!(self.wait(&mut *command)), pin!(stop)).await {
+            Either::Left((end, _)) => end,
+            Either::Right(_) => End::Stopped,
+        };
+        let completion = match end {
+            End::Exited(status) if status.success() => Completion::ok(Value::Null),
+            End::Exited(status) => {
+                self.report(words, &*command, Some(status));
+                Completion::fail(ending(status))
+            }
+            End::Hangs => {
+                self.report(words, &*command, None);
+                Completion::fail("it hangs")
+            }
+            End::Stopped => {
+                command.kill();
+                self.kills.lock().push(session);
+                Completion::info("it was stopped")
+            }
+        };
+        self.record.complete(client, &invocation, &completion);
+        completion.error.is_none()
+    }
+
+    async fn wait(&self, command: &mut dyn RunningCommand) -> End {
+        let mut status = timeout(self.timeout(), command.wait()).await;
+
+        // Time that a fault has cost is no sign of a hang.
+        if status.is_err() && self.has_met_fault() {
+            self.end_faults().await;
+            status = timeout(self.timeout(), command.wait()).await;
+        }
+        status.map_or(End::Hangs, End::Exited)
+    }
+
+    fn timeout(&self) -> Duration {
+        self.scenario.workload.timeout.unwrap_or(TIMEOUT)
+    }
+
+    fn has_met_fault(&self) -> bool {
+        self.record.with_events(|events| !effect::fired(self.scenario, events).is_empty())
+    }
+
+    /// Heals all faults, skips those that have not begun, and waits until the services answer.
+    async fn end_faults(&self) -> Vec<FaultResult> {
+        self.record.end_workload();
+        self.faults.clone().await
+    }
+
+    /// Records why a command has not passed. One without a status hangs.
+    fn report(&self, words: &[String], command: &dyn RunningCommand, status: Option<ExitStatus>) {
+        let output = Output::new(&command.output());
+        let shown = shown(words);
+        let mut failures = self.failures.lock();
+
+        let unresolved = command.unresolved_names();
+        if let Some(why) = mistake(words, status, &output, &unresolved) {
+            let what = format!("{shown} {why}{}", output.end());
+            return failures.push(Failure::BadWorkload { what });
+        }
+        if self.scenario.expected(Check::EXIT_CODE) != Expectation::Holds {
+            return;
+        }
+
+        let time = seconds(nanoseconds(self.record.now()));
+        let calm = if self.has_met_fault() { "" } else { " without any fault" };
+        let Some(status) = status else {
+            let what = format!(
+                "{shown} hangs{calm}: it still runs at {time}; if it needs more than {}, raise \
+                 --timeout{}",
+                HumanDuration(self.timeout()),
+                output.end()
+            );
+            return failures.push(Failure::CommandHangs { what });
+        };
+
+        let lookup = unresolved.first().map_or(String::new(), |name| {
+            format!(", after a lookup of {}, which is outside the run", printable(name))
+        });
+        let how = format!("fails{calm} ({} at {time}){lookup}", ending(status));
+        let tests = output.failed_tests();
+        if tests.is_empty() {
+            let what = format!("{shown} {how}{}", output.end());
+            failures.push(Failure::CommandFailed { test: file_name(&words[0]), what });
+        }
+        for test in tests {
+            let what = format!("{} {how}{}", test.name, test.excerpt);
+            failures.push(Failure::CommandFailed { test: test.name, what });
+        }
+    }
+
+    /// Ends the faults, and returns the failures of the workload.
+    pub(super) async fn finish(self) -> Vec<Failure> {
+        let time = seconds(nanoseconds(self.record.now()));
+        let results = self.end_faults().await;
+        let mut of_faults = effect::failures(self.scenario, self.nemesis, results);
+        let is_unfired = |failure: &Failure| {
+            matches!(failure, Failure::NeverFired { .. } | Failure::NoDrawnFault { .. })
+        };
+
+        let mut failures = std::mem::take(&mut *self.failures.lock());
+        if !failures.is_empty() {
+            // A command that fails ends early, and needs none of the later faults.
+            of_faults.retain(|failure| !failure.is_vacuous());
+        } else if !self.scenario.faults.is_empty() && !self.has_met_fault() {
+            of_faults.retain(|failure| !is_unfired(failure));
+            let why = format!(
+                "the command ended at {time}, before any fault had hit; it must use the system \
+                 until a fault comes, or the fault must come earlier"
+            );
+            failures.push(Failure::CommandMissedFaults { why });
+        }
+        failures.extend(of_faults);
+        failures
+    }
+}
+
+/// Why a command could not test anything, if that is the reason for its failure. The text continues
+/// a sentence about the command.
+fn mistake(
+    words: &[String],
+    status: Option<ExitStatus>,
+    output: &Output,
+    unresolved: &[String],
+) -> Option<String> {
+    if let Some(name) = unresolved.iter().find(|name| output.blames_lookup_of(name)) {
+        return Some(format!(
+            "looks up {}, which is outside the run; leave out the test that needs it, or run what \
+             it needs as one of the [services] of a system",
+            printable(name)
+        ));
+    }
+
+    let is_pytest = words.iter().any(|word| file_name(word) == "pytest");
+    let why = match status?.code()? {
+        126 => "needs a program that cannot be run (exit code 126); check its permissions",
+        127 => "needs a program that is missing (exit code 127); install it, or correct its name",
+        4 | 5 if is_pytest => "has run no test; check its arguments",
+        _ => return None,
+    };
+    Some(why.to_owned())
+}
+
+/// Doubts a pass of a command that has never used its system. It probably has other addresses.
+pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) {
+    let is_traced = result.digest.is_some();
+    let has_system = scenario.command().is_some() && !scenario.system().is_empty();
+    if !has_system
+        || !is_traced
+        || !report.failures.is_empty()
+        || result.wire.times_of_clients().next().is_some()
+    {
+        return;
+    }
+
+    let why = "the command has sent nothing to the system; give it the addresses with `env` in \
+               [command] of the system file";
+    // Nodes may make their own load and assert its results. A scripted run is the user's choice.
+    if scenario.generated.contains(0) && result.assertions.count() == 0 {
+        report.failures.push(Failure::CommandMissedFaults { why: why.to_owned() });
+    } else {
+        report.notes.push(why.to_owned());
+    }
+}
+
+fn shown(words: &[String]) -> String {
+    format!("`{}`", shortened(&printable(&shell_line(words)), SHOWN_CHARS_MAX))
+}
+
+fn file_name(path: &str) -> String {
+    Path::new(path).file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+fn ending(status: ExitStatus) -> String {
+    match status.signal() {
+        Some(signal) => signal_hook::low_level::signal_name(signal)
+            .map_or_else(|| format!("signal {signal}"), str::to_owned),
+        None => format!("exit code {}", status.code().unwrap_or_default()),
+    }
+}

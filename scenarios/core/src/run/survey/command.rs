@@ -1,0 +1,48 @@
+//! The first run of a command: how long it takes without faults, and when it uses the system.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::run::backend::Backend;
+use crate::spec::scenario::{Baseline, Call, CallKind, Scenario, Target};
+
+/// Time after a message of the command in which the calls of the system count as its effects.
+const EFFECTS_LAST: Duration = Duration::from_secs(2);
+
+pub(super) fn baseline(backend: &dyn Backend, scenario: &Scenario) -> Baseline {
+    if scenario.system().is_empty() {
+        return Baseline::default();
+    }
+
+    let first = Scenario { id: "survey".to_owned(), random: None, ..scenario.clone() };
+    let result = super::run_aside(backend, &first);
+    let length = Duration::from_nanos(result.history.last().map_or(0, |event| event.time));
+
+    // The command could not notice a fault after its last request.
+    let requests: Vec<Duration> = result.wire.times_of_clients().collect();
+    let is_in_use = |time: Duration| {
+        let (earlier, later) = requests.split_at(requests.partition_point(|sent| *sent <= time));
+        earlier
+            .last()
+            .is_some_and(|last| time == *last || (!later.is_empty() && time < *last + EFFECTS_LAST))
+    };
+
+    let mut baseline = Baseline { length, ..Baseline::default() };
+    let mut of_call: BTreeMap<(Target, Call), u32> = BTreeMap::new();
+    let mut of_kind: BTreeMap<(Target, &CallKind), u32> = BTreeMap::new();
+    for made in &result.calls.made {
+        let target = made.host.with_peers();
+        let all = of_call.entry((target, made.kind.call)).or_default();
+        let alike = of_kind.entry((target, &made.kind)).or_default();
+        *all += 1;
+        *alike += 1;
+
+        // Lines of logs are of many kinds, and would crowd out the calls that have effects.
+        if made.kind.call != Call::Log && is_in_use(made.time) {
+            let nth = if made.kind.pattern.is_empty() { *all } else { *alike };
+            let kinds = baseline.calls.entry(target).or_default();
+            kinds.entry(CallKind::clone(&made.kind)).or_default().push(nth);
+        }
+    }
+    baseline
+}

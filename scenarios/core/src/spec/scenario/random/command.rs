@@ -1,0 +1,219 @@
+//! The faults of a seed if the workload is a command.
+//!
+//! A test suite may be over in 50 ms, or may sleep for minutes between two requests. Drawn times
+//! would miss both. So each fault waits for one of the calls that a run without faults has made
+//! while the command was using the system. The command sets its own pace, and mostly ends at its
+//! first error, so a seed has few faults.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+
+use super::generator::Generator;
+use super::{GeneratedFaults, Random, services};
+use crate::seed::{one_of, stream};
+use crate::spec::scenario::upgrade::rollout;
+use crate::spec::scenario::{
+    CallKind, CrashState, End, Fault, FaultKind, Group, Holds, MachineFault, Point, Scenario,
+    ScheduledFault, Side, Start, Target,
+};
+use crate::units::millis;
+
+/// The lengths of faults, in milliseconds: from a blip to more than the usual timeouts of requests.
+const LENGTHS_MS: [u64; 6] = [20, 200, 1_000, 1_000, 3_000, 7_000];
+
+/// The longest workload that a file may state.
+const DURATION_MAX: Duration = Duration::from_secs(3600);
+
+/// Time beyond twice its usual length in which a command meets faults, and does not yet hang.
+const SPARE_TIME: Duration = Duration::from_secs(60);
+
+/// The least time of a rollout, so that each host is back before the next one stops.
+const ROLLOUT_MIN: Duration = Duration::from_secs(15);
+
+/// What a command does without faults.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Baseline {
+    /// The time that it takes.
+    pub(crate) length: Duration,
+    /// For the command, the nodes and each service: the kinds of their calls while the system is in
+    /// use, each with the numbers that such calls have had.
+    pub(crate) calls: BTreeMap<Target, BTreeMap<CallKind, Vec<u32>>>,
+}
+
+/// Draws the scenario of a seed.
+pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
+    let rng = &mut stream(seed, "scenario", 0);
+    scenario.generated = GeneratedFaults::after(&scenario);
+
+    if scenario.system().is_empty() {
+        // Some seeds vary only the order of the threads, and keep the timing.
+        scenario.workload.duration = DURATION_MAX;
+        if seed % 8 != 7 {
+            scenario.faults.push(slow_threads(Target::Clients.into(), rng));
+        }
+        return scenario;
+    }
+
+    let unknown = Baseline::default();
+    let baseline = limits.survey.get().map_or(&unknown, |survey| &survey.of_command);
+    let time = Duration::from_secs(2 * baseline.length.as_secs()) + SPARE_TIME;
+    scenario.workload.duration = time.min(DURATION_MAX);
+    scenario.workload.timeout.get_or_insert(time);
+
+    let kinds = scenario.drawn_kinds(limits);
+    let count = if kinds.is_empty() { 0 } else { one_of(&[1, 1, 2, 3], rng) };
+    for number in 0..count.min(limits.faults) {
+        // A soak needs these two to pass, so even a short one has them.
+        let in_turn = match seed % 5 {
+            1 => Some(FaultKind::Partition),
+            2 => Some(FaultKind::PowerLoss),
+            _ => None,
+        };
+        let kind = in_turn
+            .filter(|kind| number == 0 && kinds.contains(kind))
+            .unwrap_or_else(|| one_of(&kinds, rng));
+
+        let fault = fault(&scenario, limits, baseline, kind, rng);
+        if !scenario.faults.contains(&fault) {
+            scenario.faults.push(fault);
+        }
+    }
+
+    add_rollout(&mut scenario, limits, baseline, &mut stream(seed, "rollout", 0));
+
+    let cuts_power = scenario.faults.iter().any(|drawn| drawn.fault.kind() == FaultKind::PowerLoss);
+    if cuts_power && scenario.crash_state.is_none() {
+        scenario.crash_state = CrashState::draw(scenario.disk_model(), rng);
+    }
+    scenario
+}
+
+/// Adds the restarts of an upgrade, if there is one. They begin while the command runs.
+fn add_rollout(scenario: &mut Scenario, limits: &Random, baseline: &Baseline, rng: &mut StdRng) {
+    let mut paced = scenario.clone();
+    paced.workload.duration = baseline.length.clamp(ROLLOUT_MIN, DURATION_MAX);
+    let limits = Random { quiet_period: Duration::ZERO, ..limits.clone() };
+    rollout::draw(&paced, &limits, &mut scenario.faults, rng);
+
+    let latest = Duration::from_millis(millis(baseline.length) / 2);
+    let mut lead = None;
+    for step in scenario.faults.iter_mut().filter(|fault| fault.change.is_some()) {
+        let lead = *lead.get_or_insert(step.due().saturating_sub(latest));
+        step.start = Start::At(step.due().saturating_sub(lead));
+        if let End::Until(until) = &mut step.end {
+            *until -= lead;
+        }
+    }
+}
+
+impl Holds {
+    /// Frequent short holds reorder neighbouring calls, and rare long ones let a thread miss a
+    /// sleep or a poll of another. A busy machine does the same.
+    pub(crate) const OF_COMMANDS: [Self; 6] = [
+        Self::of(1, 2),
+        Self::of(1, 10),
+        Self::of(2, 30),
+        Self::of(3, 5),
+        Self::of(6, 150),
+        Self::of(25, 50),
+    ];
+
+    const fn of(one_in: u32, delay_ms: u64) -> Self {
+        Self { one_in, delay: Duration::from_millis(delay_ms) }
+    }
+}
+
+/// Holds of threads for the whole run.
+fn slow_threads(group: Group, rng: &mut StdRng) -> ScheduledFault {
+    // Those of servers are not rationed, so they must be mild.
+    let is_alone = group == Target::Clients.into();
+    let choices = Holds::OF_COMMANDS
+        .iter()
+        .filter(|holds| is_alone || millis(holds.delay) <= 2 * u64::from(holds.one_in));
+    let holds = *choices.choose(rng).expect("some are mild");
+
+    let fault = Fault::Machine(group, MachineFault::SlowThreads(holds));
+    ScheduledFault {
+        start_by: None,
+        end: End::WithTheWorkload,
+        ..ScheduledFault::within(fault, Duration::ZERO, DURATION_MAX)
+    }
+}
+
+/// A fault of a kind, for the nodes or for a service.
+fn fault(
+    scenario: &Scenario,
+    limits: &Random,
+    baseline: &Baseline,
+    kind: FaultKind,
+    rng: &mut StdRng,
+) -> ScheduledFault {
+    let victims = scenario
+        .drawn_targets()
+        .filter(|target| scenario.kinds_at(limits, *target).contains(&kind));
+    let victim = victims.choose(rng).expect("some target tolerates a drawn kind");
+    if kind == FaultKind::SlowThreads {
+        return slow_threads(Group(vec![victim, Target::Clients]), rng);
+    }
+
+    let mut generator = Generator::new(scenario, limits, rng);
+    generator.disk_faults = scenario.disk_faults_at(limits, victim);
+    let duration = scenario.workload.duration;
+    let mut scheduled = ScheduledFault::within(generator.fault(kind), Duration::ZERO, duration);
+    if !scheduled.fault.is_instantaneous() {
+        scheduled.end = End::For(Duration::from_millis(one_of(&LENGTHS_MS, rng)));
+    }
+
+    let point = point(baseline, victim, rng);
+    if victim.is_node() {
+        let has_caller = point.as_ref().is_some_and(|point| point.node == victim.into());
+        scheduled.fault = at_nodes(scheduled.fault, has_caller, scenario, rng);
+    } else {
+        services::redirect(&mut scheduled, victim, scenario, rng);
+    }
+
+    // Real time has no points.
+    if point.is_none() {
+        let latest_ms = millis(baseline.length.min(duration / 2)) * 9 / 10;
+        scheduled.start = Start::At(Duration::from_millis(rng.random_range(0..=latest_ms)));
+    }
+    ScheduledFault { point, ..scheduled }
+}
+
+/// A call of the victim or of the command. Each kind is as likely as any other, so that a rare
+/// step is hit as often as a frequent one.
+fn point(baseline: &Baseline, victim: Target, rng: &mut StdRng) -> Option<Point> {
+    let watched = [victim, victim, Target::Clients];
+    let (target, calls) =
+        watched.iter().filter_map(|target| baseline.calls.get_key_value(target)).choose(rng)?;
+    let (kind, numbers) = calls.iter().choose(rng)?;
+
+    let side = one_of(&[Side::Before, Side::Before, Side::After], rng);
+    Some(Point { node: (*target).into(), ..kind.point(side, *numbers.choose(rng)?) })
+}
+
+/// Aims a fault at nodes that are known at once. The command could be over before a probe has found
+/// a role. Links to the command fail, too: only that loses a reply.
+fn at_nodes(fault: Fault, has_caller: bool, scenario: &Scenario, rng: &mut StdRng) -> Fault {
+    let node = Group::from(if has_caller { Target::Caller } else { Target::Any });
+    let has_peers =
+        scenario.cluster.nodes > 1 && !scenario.is_application() && rng.random_bool(0.5);
+    let peers = Group::from(if has_peers { Target::All } else { Target::Clients });
+
+    match fault {
+        Fault::Network { conditions, .. } => {
+            Fault::Network { conditions, from: Some(node), to: Some(peers) }
+        }
+        Fault::OneWay { .. } => Fault::OneWay { from: node, to: Some(peers) },
+        _ if fault.kind() == FaultKind::Partition => {
+            Fault::Isolate { group: node, from: Some(peers) }
+        }
+        // Replicas hide what one node loses, unless they fail with it.
+        _ if fault.cuts_power() && rng.random_bool(0.5) => fault.map(|_| Target::All.into()),
+        _ => fault.map(|_| node.clone()),
+    }
+}

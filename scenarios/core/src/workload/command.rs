@@ -1,0 +1,93 @@
+//! A command of the user as the workload, such as `pytest tests/`.
+//!
+//! It takes the place of the sessions: `run/commands.rs` starts it on the machine of the clients,
+//! and records it as one operation. Only the command line can name it, never a scenario.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use checker::text::quoted;
+use checker::{Operation, Verdict};
+
+use super::check::{Check, Claims, Judge};
+use super::protocol::Message;
+use super::register::Register;
+use super::settings::ClientCapabilities;
+use super::{Generator, Invocation, Shared, Workload};
+
+/// The name of the workload in saved scenarios.
+pub(super) const NAME: &str = "command";
+
+/// The words after `--`, and the flags that belong to them.
+#[derive(Clone, Debug)]
+pub struct CommandLine {
+    /// The program and its arguments; at least one word.
+    pub words: Vec<String>,
+    /// The variables of `--env`.
+    pub environment: Vec<(String, String)>,
+    /// `--timeout`, which overrides that of the scenario.
+    pub timeout: Option<Duration>,
+    /// The directories in which runs are saved. They change from run to run, so the command must
+    /// not see them.
+    pub hidden: Vec<PathBuf>,
+}
+
+impl CommandLine {
+    /// The existing files and directories that its words name. `x.py::test` names `x.py`.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        let paths = self.words.iter().filter_map(|word| word.split("::").next()).map(Path::new);
+        paths.filter(|path| path.exists())
+    }
+}
+
+/// A program and its arguments as a line for `sh`.
+#[must_use]
+pub fn shell_line(words: &[String]) -> String {
+    Vec::from_iter(words.iter().map(|word| quoted(word))).join(" ")
+}
+
+impl Workload for CommandLine {
+    fn name(&self) -> &str {
+        NAME
+    }
+
+    fn command(&self) -> Option<&CommandLine> {
+        Some(self)
+    }
+
+    fn summary(&self) -> &'static str {
+        "run the command after --"
+    }
+
+    /// If the system has a client, that only finds out when the cluster is ready.
+    fn messages(&self) -> &[Message] {
+        Register.messages()
+    }
+
+    fn required(&self, _client: &ClientCapabilities) -> &[Message] {
+        &[]
+    }
+
+    fn readiness(&self, client: &ClientCapabilities) -> Invocation {
+        Register.readiness(client)
+    }
+
+    fn generator(&self, _shared: Arc<Shared>, _is_reader: bool) -> Box<dyn Generator> {
+        unreachable!("a command runs in place of the sessions")
+    }
+
+    fn checks(&self, _claims: &Claims) -> Vec<Judge> {
+        vec![Judge::new(Check::EXIT_CODE, |recorded| {
+            let history = recorded.history;
+            let operations = history.operations();
+            Ok(match operations.iter().find(|command| command.is_failed()) {
+                Some(failed) => {
+                    Verdict::Violated(history.evidence("the command failed".to_owned(), [failed]))
+                }
+                None if operations.iter().any(Operation::is_ok) => Verdict::Holds,
+                None => Verdict::unknown("no command has ended"),
+            })
+        })]
+    }
+}

@@ -1,0 +1,45 @@
+//! The command after `--`, which is the workload unless `--bin` takes it as its arguments.
+
+use std::path::Path;
+
+use testbed::error::Error;
+use testbed::spec::scenario::search_path;
+use testbed::spec::system::NodeCommand;
+
+/// Refuses a command that cannot run, or that would compile its tests in every run.
+pub(super) fn check(words: &[String]) -> Result<(), Error> {
+    let program = &words[0];
+    let refuse = |why: &str| Err(Error::Usage(format!("cannot run {program}: {why}")));
+
+    let dirs = std::env::split_paths(&search_path()).collect::<Vec<_>>();
+    if program.contains('=') && !Path::new(program).exists() {
+        return refuse("no shell reads the command; set the variable with --env, before the --");
+    } else if program.contains('/') {
+        NodeCommand::locate(program)?;
+    } else if !dirs.iter().any(|dir| dir.join(program).is_file()) {
+        return refuse(&if Path::new(program).is_file() {
+            format!("it is not in PATH; write ./{program}")
+        } else if program.contains(' ') {
+            "no shell reads the command; remove the quotes, or put `sh -c` before it".to_owned()
+        } else {
+            "it is not in PATH; install it, or correct its name".to_owned()
+        });
+    }
+
+    let tool = Path::new(program).file_name().unwrap_or_default().to_string_lossy();
+    let verb = words[1..].iter().find(|word| !word.starts_with(['+', '-']));
+    let verb = verb.map_or("", String::as_str);
+    let build = match (&*tool, verb) {
+        ("go", "test") => "`go test -c -o my.test`, and put `./my.test` after the --",
+        ("go", "run") => "`go build`, and put the program after the --",
+        ("cargo", "test" | "t" | "nextest") => {
+            "`cargo test --no-run`, and put a program that it lists after the --"
+        }
+        ("cargo", "run" | "r") => "`cargo build`, and put the program after the --",
+        _ => return Ok(()),
+    };
+    Err(Error::Usage(format!(
+        "`{tool} {verb}` would compile within each run, and its caches would keep a seed from \
+         repeating; build first with {build}"
+    )))
+}

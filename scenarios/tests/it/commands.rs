@@ -1,0 +1,167 @@
+//! A command as the workload, alone and against a system.
+
+use std::process::Command;
+
+use crate::program::{Ended, Site};
+
+/// A Redis without a client, which syncs each write only if `durable` says so.
+const STORE: &str = r#"
+nodes = 1
+parameters.durable = { default = "yes", values = ["yes", "no"] }
+command.env.STORE = "{ip}"
+
+[[process]]
+run = """exec redis-server --bind {ip} --protected-mode no --dir {dir}/data --save '' \
+    --appendonly {durable} --appendfsync always"""
+"#;
+
+/// A test of a few milliseconds that retries its requests.
+const STORE_TEST: &str = r#"#!/bin/sh
+ask() { until timeout 2 redis-cli -e -h "$STORE" "$@" 2>/dev/null; do sleep 1; done; }
+test "$STORE" = "$SPLITBRAIN_N1_IP" || exit 9
+for element in a b c; do ask sadd elements $element; done
+test "$(ask scard elements)" = 3 || { echo "an element is lost"; exit 1; }
+"#;
+
+fn store() -> Site {
+    let site = Site::new();
+    site.write("store.toml", STORE);
+    site.script("test.sh", STORE_TEST);
+    site
+}
+
+/// Runs one seed of a script alone.
+fn shell(site: &Site, flags: &str, script: &str) -> Ended {
+    let words = ["run", "--seed", "1"].into_iter().chain(flags.split_whitespace());
+    site.run(&Vec::from_iter(words.chain(["--", "sh", "-c", script])))
+}
+
+/// Soaks until the first failure, and checks its finding. With the flags of `fix`, that must pass.
+fn find_and_fix(site: &Site, flags: &str, parts: &[&str], fix: &str) {
+    let soak = site.line(&format!("soak -j 1 --start 1 --runs 60 --fail-fast {flags}"));
+    soak.assert(1, parts);
+
+    let finding = soak.after("test a fix: splitbrain run ");
+    let page = std::fs::read_to_string(site.path(finding).join("report.html")).unwrap();
+    assert!(parts.iter().all(|part| page.contains(part)));
+
+    site.line(&format!("replay {finding}")).assert(1, &["has the same operations"]);
+    site.line(&format!("run {finding}")).assert(1, parts);
+    site.line(&format!("run {finding} {fix}")).assert(0, &["passed"]);
+}
+
+/// A site with a file of `examples/flaky`, after a script has built it.
+fn example(file: &str, build: &str) -> Site {
+    let site = Site::new();
+    let source = format!("{}/../examples/flaky/{file}", env!("CARGO_MANIFEST_DIR"));
+    site.write(file, &std::fs::read_to_string(source).unwrap());
+
+    let built = Command::new("sh").args(["-c", build]).current_dir(site.path("")).status();
+    assert!(built.unwrap().success());
+    site
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn exit_code_and_assertions_are_the_verdict() {
+    let site = Site::new();
+    shell(&site, "--env WORD=yes", "sleep 30; test $WORD = yes").assert(0, &["holds: exit_code"]);
+    shell(&site, "", "echo why; exit 7").assert(1, &["exit code 7", "| why", "without any fault"]);
+
+    let assertion = r#"{"antithesis_assert": {"message": "sums agree", "assert_type": "always",
+        "hit": true, "must_hit": true, "condition": false}}"#;
+    site.write("assertion", &assertion.replace('\n', ""));
+    shell(&site, "", "cat assertion > $ANTITHESIS_SDK_LOCAL_OUTPUT").assert(1, &["sums agree"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn hang_fails_with_stacks() {
+    let mut site = Site::new();
+    site.gdb = "gdb";
+    let ended = shell(&site, "--timeout 5s", "exec sleep 30");
+    ended.assert(1, &["hangs", "--timeout 5s -- sh"]);
+
+    let stacks = std::fs::read_to_string(site.path(ended.after("stacks: "))).unwrap();
+    assert!(stacks.contains("clients: sleep"), "{stacks}");
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn working_directory_is_the_same_in_every_run() {
+    let site = Site::new();
+    for _ in 0..2 {
+        shell(&site, "", "test ! -e runs && mkdir cache && date > cache/last").assert(0, &[]);
+    }
+    assert!(!site.path("cache").exists());
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn mistakes_are_usage_errors() {
+    let site = store();
+    site.line("run -- no-such-program").assert(2, &["not in PATH"]);
+    site.line("run no-faults -s store.toml").assert(2, &["has no [client]"]);
+    shell(&site, "", "no-such-program").assert(2, &["is missing"]);
+
+    for host in ["192.0.2.1", "example.com"] {
+        let script = format!("bash -c 'echo > /dev/tcp/{host}/80'");
+        shell(&site, "", &script).assert(2, &[host, "outside the run"]);
+    }
+    shell(&site, "", "getent hosts example.com; echo wrong sum; false").assert(1, &["wrong sum"]);
+
+    site.write("saved.toml", "name = 'x'\nworkload.kind = 'command'");
+    site.line("run saved.toml -s store.toml").assert(2, &["only the command line"]);
+}
+
+#[test]
+#[ignore = "long, needs applications"]
+fn command_that_meets_no_fault_is_inconclusive() {
+    let site = store();
+    site.write("late.toml", "name = 'x'\n[[fault]]\nat = '5s'\nkill = 'all'");
+    site.line("run late.toml -s store.toml -- ./test.sh").assert(3, &["before any fault"]);
+    site.line("soak -s store.toml --runs 3 --start 1 -- true").assert(3, &["met no fault"]);
+}
+
+#[test]
+#[ignore = "long, needs applications"]
+fn faults_meet_a_short_test() {
+    let site = store();
+    let flags = "-s store.toml --set durable=no -- ./test.sh";
+    find_and_fix(&site, flags, &["an element is lost"], "--set durable=yes");
+    site.line("soak -s store.toml --runs 8 --start 1 -- ./test.sh").assert(0, &[]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn race_of_rust_test_gets_a_seed() {
+    let site = example("port_file.rs", "rustc --edition 2021 --test port_file.rs");
+    let parts = ["racy fails", "the file has a port"];
+    find_and_fix(&site, "-- ./port_file", &parts, "-- ./port_file fixed");
+}
+
+#[test]
+#[ignore = "nightly, needs Go and Node.js and Java"]
+fn race_of_go_test_gets_a_seed() {
+    let site = example("cache_test.go", "go test -c -o cache.test cache_test.go");
+    let parts = ["TestRacy fails", "want 12"];
+    find_and_fix(&site, "-- ./cache.test", &parts, "-- ./cache.test -test.run Fixed");
+    site.line("run -- go test").assert(2, &["go test -c"]);
+}
+
+#[test]
+#[ignore = "nightly, needs applications"]
+fn race_of_pytest_gets_a_seed() {
+    let site = example("test_orders.py", "true");
+    let parts = ["test_racy fails", "assert 0 == 1"];
+    find_and_fix(&site, "-- python3 -m pytest", &parts, "-- python3 -m pytest -k fixed");
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn each_failed_test_is_a_finding() {
+    let site = Site::new();
+    site.script("tap.sh", "#!/bin/sh\necho not ok 1 - adds; echo not ok 2 - removes; exit 1");
+    let soak = site.line("soak -j 1 --runs 3 -- ./tap.sh");
+    soak.assert(1, &["FAILURE 1: adds fails", "FAILURE 2: removes fails", "without any fault"]);
+}
