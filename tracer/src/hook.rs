@@ -58,7 +58,7 @@ pub trait Hook: Debug + Send + Sync {
     fn hold(&self) -> Option<Duration>;
 
     /// Whether holds should reorder the threads in as little time as possible. They then spare a
-    /// thread that is alone, are much shorter for some threads, and have a budget for each.
+    /// thread that is alone, hit only some threads or calls, and have a budget for each thread.
     fn rations_holds(&self) -> bool {
         false
     }

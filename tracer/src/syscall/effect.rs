@@ -21,14 +21,17 @@ use crate::tracee::thread::{Announcement, Event, Thread, Wait};
 const SUBJECT_MAX: usize = 4096;
 
 /// Rationed holds take this time from a thread, and then only one part in so many of its time.
-const HOLD_CREDIT: u64 = 200 * MILLISECOND;
+const HOLD_CREDIT: u64 = 350 * MILLISECOND;
 const HOLD_REPAYMENT: u64 = 5;
 
-/// Each thread has its rationed holds divided by one of these.
-const SPEEDS: [u64; 5] = [1, 1, 20, 400, 400];
+/// The debt at which the holds of a thread have half their length.
+const HOLD_DEBT_STEP: u64 = 40 * MILLISECOND;
 
-/// A shorter hold would be rounded up to this.
-const HOLD_MIN: u64 = MILLISECOND / 10;
+/// One in so many threads, or kinds of call, gets rationed holds.
+const SLOW_ONE_IN: u64 = 3;
+
+/// The most by which the end of a hold is rounded up.
+const HOLD_ROUNDING: u64 = MILLISECOND / 10;
 
 /// Announces a call, unless that has been done. Returns whether its handler may run now.
 pub(super) fn before(call: &mut Call, hook: &dyn Hook) -> bool {
@@ -102,15 +105,28 @@ fn rationed_hold(call: &mut Call, hook: &dyn Hook) -> Option<u64> {
 
     let now = call.clock().now();
     let repaid_at = call.thread().holds_repaid_at.max(now);
-    if repaid_at - now > HOLD_CREDIT * HOLD_REPAYMENT {
+    let debt = (repaid_at - now) / HOLD_REPAYMENT;
+    if debt > HOLD_CREDIT {
         return None;
     }
 
-    // If all threads are equally slow, none overtakes another by more than a few calls.
-    let speed = SPEEDS[call.tracee.draw(("speed", call.number)) as usize % SPEEDS.len()];
-    let length = hook.hold()?.as_nanos() as u64 / speed;
-    call.thread().holds_repaid_at = repaid_at + length * HOLD_REPAYMENT;
-    (length >= HOLD_MIN).then_some(length)
+    // If everything is equally slow, no thread overtakes another by more than a few calls. So a
+    // seed slows down some threads, or else some sides of some kinds of call.
+    let tracee = &call.tracee;
+    let class = if tracee.draw("slow class").is_multiple_of(2) {
+        tracee.draw(("slow thread", call.number))
+    } else {
+        let is_after = matches!(call.attempt.announcement, Announcement::Done);
+        tracee.draw(("slow call", call.attempt.registers.orig_rax, is_after))
+    };
+    if !class.is_multiple_of(SLOW_ONE_IN) {
+        return None;
+    }
+
+    // Holds get shorter as the debt grows, so that a thread's start does not use up its credit.
+    let length = hook.hold()?.as_nanos() as u64 / (1 + debt / HOLD_DEBT_STEP);
+    call.thread().holds_repaid_at = repaid_at + (length + HOLD_ROUNDING) * HOLD_REPAYMENT;
+    Some(length)
 }
 
 fn name(call: &Call) -> Option<Sysno> {

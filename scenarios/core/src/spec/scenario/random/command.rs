@@ -117,9 +117,9 @@ impl Holds {
         Self::of(1, 2),
         Self::of(1, 10),
         Self::of(2, 30),
-        Self::of(3, 5),
-        Self::of(6, 150),
-        Self::of(25, 50),
+        Self::of(1, 30),
+        Self::of(3, 150),
+        Self::of(5, 10),
     ];
 
     const fn of(one_in: u32, delay_ms: u64) -> Self {
