@@ -87,8 +87,14 @@ fn environment(layout: &Layout) -> Vec<(String, String)> {
 
 /// Checks that the nodes have opened their ports. The wait for that has begun at `since`.
 pub(super) async fn listens(hosts: &dyn Hosts, since: Instant) -> Result<(), NotYet> {
+    // The probe of the kind that serves has succeeded, and says more.
+    let layout = hosts.layout();
+    if layout.section(Endpoint::Node(1)).is_some_and(|kind| kind.ready.is_some()) {
+        return Ok(());
+    }
+
     let ports = || {
-        let of_nodes = hosts.layout().nodes().map(|node| hosts.listeners(node));
+        let of_nodes = layout.nodes().map(|node| hosts.listeners(node));
         of_nodes.collect::<Option<Vec<_>>>().ok_or(NotYet::UnknownPorts)
     };
     let before = ports()?;

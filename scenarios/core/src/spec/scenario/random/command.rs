@@ -13,11 +13,11 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use super::generator::Generator;
-use super::{GeneratedFaults, Random, services};
+use super::{GeneratedFaults, Random, members, services};
 use crate::seed::{one_of, stream};
 use crate::spec::scenario::upgrade::rollout;
 use crate::spec::scenario::{
-    CallKind, CrashState, End, Fault, FaultKind, Group, Holds, MachineFault, Point, Scenario,
+    CallKind, CrashState, End, Fault, FaultKind, Group, Holds, MachineFault, Pick, Point, Scenario,
     ScheduledFault, Side, Start, Target,
 };
 use crate::units::millis;
@@ -77,7 +77,8 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
             .filter(|kind| number == 0 && kinds.contains(kind))
             .unwrap_or_else(|| one_of(&kinds, rng));
 
-        let fault = fault(&scenario, limits, baseline, kind, rng);
+        let mut fault = fault(&scenario, limits, baseline, kind, rng);
+        fault.fault = at_members(&fault, &scenario, rng);
         if !scenario.faults.contains(&fault) {
             scenario.faults.push(fault);
         }
@@ -216,4 +217,16 @@ fn at_nodes(fault: Fault, has_caller: bool, scenario: &Scenario, rng: &mut StdRn
         _ if fault.cuts_power() && rng.random_bool(0.5) => fault.map(|_| Target::All.into()),
         _ => fault.map(|_| node.clone()),
     }
+}
+
+/// The same for the members of a replicated service. The point still counts the calls of all.
+fn at_members(scheduled: &ScheduledFault, scenario: &Scenario, rng: &mut StdRng) -> Fault {
+    let mut narrowed = scheduled.clone();
+    members::aim(std::slice::from_mut(&mut narrowed), scenario, rng.random());
+
+    let without_role = |target| match target {
+        Target::Members(service, Pick::Role(..)) => Target::Members(service, Pick::Any),
+        other => other,
+    };
+    narrowed.fault.map(|group| Group(group.0.into_iter().map(without_role).collect()))
 }
