@@ -76,6 +76,7 @@ fn mapping_that_does_not_fit_the_server_is_an_error() {
         ("set", "post = \"/orders", "post = \"/home", "a web page"),
         ("set", "post = \"/orders", "post = \"/moved", "307"),
         ("set", "get = \"/orders", "statuses.404 = 'missing', get = \"/order", "check its path"),
+        ("set", "{ id =", "{ order =", "check its body"),
         ("set", "/open", "/opem", "check its path"),
     ] {
         run_with(&site, old, new, &format!("-w {workload}")).assert(2, &[message]);
@@ -93,6 +94,7 @@ fn invalid_mapping_is_refused_with_its_line() {
         ("\"/price\"", "'price'", "not a JSON pointer"),
         ("{element}", "7", "does not send {element}"),
         ("set.add", "# set.add", "also needs add"),
+        ("set.add", "sets.add", "did you mean"),
         ("412", "41x", "200 to 599"),
         ("method", "get = '/', method", "exactly one of"),
         ("nodes = 1", "promises.lokc = []", "did you mean"),

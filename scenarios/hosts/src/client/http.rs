@@ -30,6 +30,7 @@ use testbed::workload::{Client, Completion, Function, Invocation};
 use tokio::time::{Instant, timeout_at};
 
 use self::connection::{Connection, NoReply, Reply};
+use self::ledger::Evidence;
 pub(super) use self::ledger::Ledger;
 pub(crate) use self::rehearsal::rehearse;
 use self::reply::Reader;
@@ -125,15 +126,27 @@ impl HttpClient {
         let reply = match self.exchange(address, request).await {
             Ok(reply) => reply,
             Err(error @ NoReply::Unsent(_)) => return Ok(Completion::fail(error)),
-            Err(error) => return Ok(protocol::without_reply(invocation, error.to_string())),
+            Err(error) => {
+                // Small servers close the connection when a handler throws an exception.
+                if matches!(error, NoReply::Broken(_)) {
+                    self.transcript =
+                        format!("{workload}.{operation}: {request_line} gets {error}");
+                    self.alarm.http.note_reply(message, Evidence::Error, &self.transcript);
+                }
+                return Ok(protocol::without_reply(invocation, error.to_string()));
+            }
         };
         self.transcript = format!("{workload}.{operation}: {request_line} gets {reply}");
         self.status = Some(reply.status);
 
         let reading = Reader { client, route, message, invocation, reply: &reply }.read()?;
-        if !rehearsal::covers(message) {
-            self.alarm.http.note_reply(message, reading.is_blank, &self.transcript);
-        }
+        let evidence = match reading.completion.kind {
+            _ if rehearsal::covers(message) => Evidence::Fits,
+            _ if reading.is_blank => Evidence::Blank,
+            EventKind::Ok => Evidence::Fits,
+            _ => Evidence::Error,
+        };
+        self.alarm.http.note_reply(message, evidence, &self.transcript);
         Ok(reading.completion)
     }
 

@@ -113,7 +113,9 @@ impl Description {
             return Ok(None);
         }
 
-        match most_similar(name, ALL.iter().map(|kind| kind.name())) {
+        let known = || ALL.iter().map(|kind| kind.name());
+        let singular = || known().find(|known| name.strip_suffix('s') == Some(known));
+        match most_similar(name, known()).or_else(singular) {
             Some(similar) if similar != name => {
                 let why = format!(
                     "unknown workload `{name}`; did you mean `{similar}`? If it is your own, name \

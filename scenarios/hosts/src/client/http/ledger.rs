@@ -12,10 +12,10 @@ use testbed::seed::stream;
 use testbed::spec::scenario::Scenario;
 use testbed::workload::protocol::Message;
 
-/// Number of blank replies, without any other, that make a mapping doubtful.
-const BLANKS_MIN: u64 = 5;
+/// Number of replies, none of which fits, that make a mapping doubtful.
+const REPLIES_MIN: u64 = 5;
 /// The same for a user's workload, which may well ask for things that rarely exist.
-const OWN_BLANKS_MIN: u64 = 30;
+const OWN_REPLIES_MIN: u64 = 30;
 
 #[derive(Default)]
 pub(crate) struct Ledger(Mutex<State>);
@@ -31,12 +31,22 @@ struct State {
     replies: BTreeMap<String, Replies>,
 }
 
-#[derive(Default)]
+/// What a reply says about the mapping.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Evidence {
+    /// A wrong path or pointer would have given the same.
+    Blank,
+    /// A wrong body would, and so would a server that a fault has broken.
+    Error,
+    Fits,
+}
+
 struct Replies {
-    all: u64,
-    blank: u64,
-    /// The last request with its reply, while there are enough blank ones and no other.
-    doubtful: Option<String>,
+    /// Number of further replies before they count as evidence.
+    lacking: u64,
+    best: Evidence,
+    /// The last request with its reply.
+    transcript: String,
 }
 
 impl Ledger {
@@ -56,19 +66,21 @@ impl Ledger {
         self.0.lock().has_written = true;
     }
 
-    pub(super) fn note_reply(&self, message: &Message, is_blank: bool, transcript: &str) {
+    pub(super) fn note_reply(&self, message: &Message, evidence: Evidence, transcript: &str) {
         let mut state = self.0.lock();
-        if is_blank && message.function.is_read() && !state.has_written {
+        if evidence == Evidence::Blank && message.function.is_read() && !state.has_written {
             return; // There is nothing to find yet.
         }
 
-        let replies = state.replies.entry(message.function.request_type().to_owned()).or_default();
-        replies.all += 1;
-        replies.blank += u64::from(is_blank);
-
-        let enough = if message.is_verbatim { OWN_BLANKS_MIN } else { BLANKS_MIN };
-        replies.doubtful =
-            (replies.blank >= replies.all.max(enough)).then(|| transcript.to_owned());
+        let operation = message.function.request_type().to_owned();
+        let replies = state.replies.entry(operation).or_insert(Replies {
+            lacking: if message.is_verbatim { OWN_REPLIES_MIN } else { REPLIES_MIN },
+            best: evidence,
+            transcript: String::new(),
+        });
+        replies.lacking = replies.lacking.saturating_sub(1);
+        replies.best = replies.best.max(evidence);
+        transcript.clone_into(&mut replies.transcript);
     }
 
     /// Why the history of a run says nothing about the system, if the mapping is the reason.
@@ -82,20 +94,19 @@ impl Ledger {
             return Some(Failure::BadWorkload { what });
         }
 
-        let what = state.replies.values().filter(|_| is_complete).find_map(|replies| {
-            Some(format!(
-                "[client.requests] {}, and none of its {} replies had more to show; check its \
-                 path, `reply` and `expect`",
-                replies.doubtful.as_ref()?,
-                replies.all
-            ))
+        let has_faults = !scenario.faults.is_empty();
+        let mut telling =
+            state.replies.values().filter(|replies| is_complete && replies.lacking == 0);
+        let what = telling.find_map(|Replies { best, transcript, .. }| {
+            let advice = match best {
+                Evidence::Blank => "check its path, `reply` and `expect`",
+                Evidence::Error if !has_faults => "check its body and its headers",
+                Evidence::Error | Evidence::Fits => return None,
+            };
+            Some(format!("[client.requests] {transcript}, and never anything better; {advice}"))
         })?;
 
         // An early fault may be the cause, too. That must not end a search.
-        Some(if scenario.faults.is_empty() {
-            Failure::BadWorkload { what }
-        } else {
-            Failure::Broken { what }
-        })
+        Some(if has_faults { Failure::Broken { what } } else { Failure::BadWorkload { what } })
     }
 }
