@@ -60,6 +60,15 @@ pub struct Overlay {
     pub hidden: Vec<PathBuf>,
 }
 
+/// A symbolic link that only one machine sees, in place of whatever has its path.
+#[derive(Clone, Debug)]
+pub struct Symlink {
+    /// Its absolute path. Missing directories appear, too, unless the first one is missing.
+    pub path: PathBuf,
+    /// The absolute path to which it leads. If that is below `path`, there is no link.
+    pub target: PathBuf,
+}
+
 /// A virtual machine. It outlives the programs that run on it.
 ///
 /// It has its own process ids, [`PRIVATE_DIRECTORIES`](crate::PRIVATE_DIRECTORIES), System V IPC,
@@ -83,6 +92,8 @@ pub struct Machine {
     pub directories: Option<Vec<PathBuf>>,
     /// A directory that its programs can change without an effect on the real one.
     pub overlay: Option<Overlay>,
+    /// A further path at which its programs find a directory.
+    pub symlink: Option<Symlink>,
     /// Its time as programs read it.
     pub(crate) time: Clock,
     /// Its first process, from its first program until it loses power.
@@ -104,6 +115,7 @@ impl Machine {
             disk: None,
             directories: None,
             overlay: None,
+            symlink: None,
             time: Clock::default(),
             init: None,
             power_losses: 0,

@@ -90,7 +90,7 @@ pub use self::breakpoint::Breakpoint;
 pub use self::clock::{UPTIME, WALL};
 pub use self::cluster::Crashes;
 pub use self::command::Command;
-pub use self::config::{Config, Machine, Overlay, User};
+pub use self::config::{Config, Machine, Overlay, Symlink, User};
 pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Outside, Survival};
 pub use self::dump::{Dump, DumpedThread, Language, Module};
 pub use self::error::{Error, LoopKind};

@@ -21,7 +21,7 @@ use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-pub use self::command::RunningCommand;
+pub use self::command::{QuietRequest, RunningCommand};
 pub use self::fault::{Connection, ResolvedFault, Unsupported};
 pub use crate::spec::scenario::Endpoint;
 use crate::spec::scenario::{DiskFault, Parameters, Point, Target};
@@ -76,6 +76,11 @@ pub trait Cluster: Send + Sync {
         _words: &[String],
     ) -> io::Result<Box<dyn RunningCommand>> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// The requests of such programs that wait to be granted.
+    fn quiet_requests(&self) -> Vec<QuietRequest> {
+        Vec::new()
     }
 
     /// Runs the work of a session on the session's machine.

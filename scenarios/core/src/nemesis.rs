@@ -189,7 +189,7 @@ impl Nemesis {
             return if may_skip { FaultResult::Skipped } else { miss };
         };
 
-        if self.scenario.omits(Omitted::Faults, self.record.now()) {
+        if self.scenario.omits(Omitted::Faults, self.record.now()) || self.record.is_quiet() {
             return FaultResult::Skipped;
         }
 
@@ -252,6 +252,19 @@ impl Nemesis {
         self.inject_all(index, faults).await;
         self.record.sleep_in_workload(self.time_until(end)).await;
         self.heal_all(index, faults).await;
+    }
+
+    /// Heals all faults, and skips those that are due within some time from then on.
+    pub(crate) async fn keep_quiet(&self, length: Duration) {
+        let give_up_at = self.record.now() + self.scenario.workload.recovery_timeout;
+        loop {
+            self.record.keep_quiet(length + POLL_INTERVAL);
+            sleep(POLL_INTERVAL).await;
+            if self.active.lock().await.faults().next().is_none() || self.record.now() > give_up_at
+            {
+                return self.record.keep_quiet(length);
+            }
+        }
     }
 
     /// The seed of the choices that are made now.

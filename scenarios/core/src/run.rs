@@ -12,7 +12,7 @@
 pub mod assertions;
 pub mod backend;
 mod cause;
-mod commands;
+pub(crate) mod commands;
 pub mod cost;
 pub(crate) mod effect;
 mod ending;
@@ -108,6 +108,27 @@ impl Run {
         Self { ready, ..Self::begin(scenario, cluster, seed) }
     }
 
+    /// Runs the `first_` command of a test template. The clock of the faults starts after it, so it
+    /// is a run of its own. Returns the result of that run if it has failed.
+    pub async fn first_command(
+        scenario: Arc<Scenario>,
+        cluster: Arc<dyn Cluster>,
+        actions: Arc<dyn Actions>,
+        seed: u64,
+    ) -> Option<RunResult> {
+        let first = scenario.templates()?.timeline(seed).first.as_ref()?;
+        let mut run = Self::begin(scenario.clone(), cluster.clone(), seed);
+        let nemesis =
+            Nemesis::new(scenario.clone(), cluster.clone(), run.record.clone(), actions, seed);
+
+        let commands = Commands::new(&scenario, &*cluster, &nemesis, Vec::new());
+        run.failures = commands.run_first(&first.path).await;
+        if run.failures.is_empty() {
+            return None;
+        }
+        Some(run.finish(cluster.exited().await, Vec::new()))
+    }
+
     /// Creates the session of a number.
     #[must_use]
     pub fn session(&self, session: u64, client: Box<dyn Client>) -> Session {
@@ -129,7 +150,7 @@ impl Run {
 
         if let Some(command) = scenario.command() {
             let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
-            commands.drive(command).await;
+            commands.drive(command, self.seed).await;
             self.failures.extend(commands.finish().await);
         } else {
             self.run_sessions(&nemesis, faults).await;

@@ -57,7 +57,7 @@ pub use self::bank::OPENING_BALANCE;
 pub use self::broadcast::topology;
 pub use self::check::Check;
 use self::check::{Claims, Judge, UnknownCheck};
-pub use self::command::{CommandLine, shell_line};
+pub use self::command::{CommandLine, shell_line, templates};
 pub use self::custom::WorkloadError;
 pub use self::operation::{Client, Completion, Function, Invocation};
 use self::protocol::Message;

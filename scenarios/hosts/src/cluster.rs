@@ -35,8 +35,8 @@ use checker::NodeEvent;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use testbed::cluster::{
-    Cluster, Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, RunningCommand,
-    Unsupported,
+    Cluster, Connection, Endpoint, QuietRequest, Reached, ResolvedFault, ResolvedPoint, Roles,
+    RunningCommand, Unsupported,
 };
 use testbed::problem::listed;
 use testbed::run::result::Failure;
@@ -295,6 +295,10 @@ impl Cluster for ServerCluster {
 
     fn start_command(&self, session: u64, words: &[String]) -> io::Result<Box<dyn RunningCommand>> {
         command::start(&*self.hosts, &self.leftovers, session, words)
+    }
+
+    fn quiet_requests(&self) -> Vec<QuietRequest> {
+        command::quiet::requests(&self.layout)
     }
 
     async fn signal_together(&self, faults: &[ResolvedFault]) {

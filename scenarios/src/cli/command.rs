@@ -5,6 +5,16 @@ use std::path::Path;
 use testbed::error::Error;
 use testbed::spec::scenario::search_path;
 use testbed::spec::system::NodeCommand;
+use testbed::workload::templates::Templates;
+
+/// Reads the test templates, if the command is a directory.
+pub(super) fn templates(words: &[String]) -> Result<Option<Templates>, Error> {
+    let [dir] = words else { return Ok(None) };
+    if !Path::new(dir).is_dir() {
+        return Ok(None);
+    }
+    Templates::read(dir.as_ref()).map(Some).map_err(|error| Error::Usage(error.to_string()))
+}
 
 /// Refuses a command that cannot run, or that would compile its tests in every run.
 pub(super) fn check(words: &[String]) -> Result<(), Error> {

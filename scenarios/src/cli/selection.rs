@@ -220,12 +220,16 @@ impl Selection {
                 "the command after -- is the workload; remove --workload and --rate-factor",
             );
         }
-        super::command::check(&self.arguments)?;
+        let templates = super::command::templates(&self.arguments)?;
+        if templates.is_none() {
+            super::command::check(&self.arguments)?;
+        }
 
         // With --out, a directory of the default name may be the user's own.
         let is_ours = |dir: &PathBuf| output.out.is_none() || dir.join("index.html").exists();
         Ok(Some(CommandLine {
             words: self.arguments.clone(),
+            templates,
             environment: self.program.env.clone(),
             timeout,
             hidden: Some(runs_dir())

@@ -41,6 +41,7 @@ mod split_brain;
 mod stacks;
 mod starts;
 mod systems;
+mod templates;
 #[path = "../../../examples/workload/tickets.rs"]
 mod tickets;
 mod traced;

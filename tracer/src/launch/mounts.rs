@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use super::sysfs;
-use crate::config::{Config, Machine, Overlay};
+use crate::config::{Config, Machine, Overlay, Symlink};
 use crate::error::Error;
 use crate::init::{FIRST_FREE, Step, c_string};
 
@@ -88,6 +88,11 @@ impl Mounts {
                 Some(content) => steps.file(path, content)?,
                 None => steps.show(path, path)?,
             }
+        }
+        if let Some(link) =
+            machine.symlink.as_ref().filter(|link| !link.target.starts_with(&link.path))
+        {
+            steps.symlink(link)?;
         }
         if let Some(overlay) = &machine.overlay
             && !self.has_mounts_in(&overlay.directory)
@@ -198,6 +203,30 @@ impl Steps {
         let options = format!("lowerdir={lower},upperdir={upper},workdir={work},userxattr");
         self.changes
             .push(Step::Overlay { path: c_string(directory)?, options: c_string(options)? });
+        Ok(())
+    }
+
+    /// Nothing may be created in a real directory, so one in memory takes its place, with mounts of
+    /// all its entries.
+    fn symlink(&mut self, Symlink { path, target }: &Symlink) -> Result<(), Error> {
+        let real = path.ancestors().skip(1).find(|dir| dir.is_dir());
+        let Some(real) = real.filter(|dir| dir.parent().is_some()) else { return Ok(()) };
+        self.changes.push(Step::Tmpfs { path: c_string(real)?, options: c_string("size=1m")? });
+        self.directories.insert(real.to_owned());
+
+        let entries = fs::read_dir(real).into_iter().flatten().flatten().map(|entry| entry.path());
+        for entry in BTreeSet::from_iter(entries.filter(|entry| !path.starts_with(entry))) {
+            match fs::read_link(&entry) {
+                Ok(target) => self.link(&entry, &target)?,
+                Err(_) => self.show(&entry, &entry)?,
+            }
+        }
+        self.link(path, target)
+    }
+
+    fn link(&mut self, path: &Path, target: &Path) -> Result<(), Error> {
+        self.parents(path)?;
+        self.changes.push(Step::Symlink { target: c_string(target)?, path: c_string(path)? });
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! A command of the workload, as its backend runs it.
 
 use std::process::ExitStatus;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -19,4 +20,12 @@ pub trait RunningCommand: Send {
 
     /// The names for which it has asked DNS in vain, if the backend can tell.
     fn unresolved_names(&self) -> Vec<String>;
+}
+
+/// The wish of a command that the faults stop for a while.
+pub struct QuietRequest {
+    /// The time without faults.
+    pub length: Duration,
+    /// Lets the command go on.
+    pub grant: Box<dyn FnOnce() + Send>,
 }

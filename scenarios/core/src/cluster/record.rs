@@ -12,7 +12,7 @@ use checker::{Event, EventKind, NodeEvent, NodeEventKind};
 use futures::future::{Either, select};
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
 use crate::cluster::Cluster;
@@ -32,6 +32,8 @@ pub struct RunRecorder {
     state: Mutex<State>,
     /// It has no permits, and is closed if the workload ends before its duration.
     early_end: Semaphore,
+    /// Tells the active faults that a command has asked for a quiet period.
+    quiet: Notify,
     /// What the sessions of the workload share.
     pub(crate) shared: Arc<Shared>,
 }
@@ -47,6 +49,8 @@ struct State {
     /// The slot of each key.
     slots: BTreeMap<String, u32>,
     counts: Counts,
+    /// The end of the last quiet period that a command has asked for.
+    quiet_until: Option<Duration>,
     /// The nodes that are lost for good.
     lost: BTreeSet<u64>,
     /// First broken invariant of a client.
@@ -110,6 +114,7 @@ impl RunRecorder {
             cluster,
             state: Mutex::new(state),
             early_end: Semaphore::new(0),
+            quiet: Notify::new(),
             shared: Arc::new(shared),
         };
 
@@ -149,9 +154,35 @@ impl RunRecorder {
         self.early_end.is_closed()
     }
 
-    /// Sleeps for some time, but not beyond an early end of the workload.
+    /// Begins a quiet period, or extends it.
+    pub(crate) fn keep_quiet(&self, length: Duration) {
+        let end = Some(self.now() + length);
+        let mut state = self.state.lock();
+        state.quiet_until = state.quiet_until.max(end);
+        self.quiet.notify_waiters();
+    }
+
+    pub(crate) fn is_quiet(&self) -> bool {
+        let end = self.state.lock().quiet_until;
+        end.is_some_and(|end| self.now() < end)
+    }
+
+    /// Waits for some work, unless a quiet period comes first.
+    pub(crate) async fn until_quiet<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let notified = self.quiet.notified();
+        if self.is_quiet() {
+            return None;
+        }
+        match select(pin!(work), pin!(notified)).await {
+            Either::Left((result, _)) => Some(result),
+            Either::Right(_) => None,
+        }
+    }
+
+    /// Sleeps for some time, but neither beyond an early end of the workload, nor into a quiet
+    /// period.
     pub async fn sleep_in_workload(&self, time: Duration) {
-        let _ = timeout(time, self.early_end.acquire()).await;
+        self.until_quiet(timeout(time, self.early_end.acquire())).await;
     }
 
     /// Waits for some work, for at most this time, and not beyond an early end of the workload.

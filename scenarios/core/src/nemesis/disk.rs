@@ -133,7 +133,8 @@ impl Nemesis {
         }
         drop(active);
 
-        let failed = self.record.timeout_in_workload(wait_max, self.failure_of(disk)).await;
+        let failure = self.record.timeout_in_workload(wait_max, self.failure_of(disk));
+        let failed = self.record.until_quiet(failure).await.flatten();
         if let Some(Err(error)) = failed {
             self.findings.refuse(format!("{}: {error}", Fault::Disk { node: host, fault }));
         }

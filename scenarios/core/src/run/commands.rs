@@ -8,7 +8,9 @@
 //! Each command is an operation of the history: `ok` if it exits with 0, and otherwise `fail`.
 
 mod output;
+mod timeline;
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
@@ -16,8 +18,8 @@ use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use checker::Value;
 use checker::text::{printable, seconds, shortened};
+use checker::{Event, EventKind, Value};
 use futures::future::{BoxFuture, Either, FutureExt as _, Shared, join_all, select};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -31,6 +33,7 @@ use crate::cluster::{Cluster, RunningCommand};
 use crate::nemesis::{FaultResult, Nemesis};
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::units::{HumanDuration, nanoseconds};
+use crate::workload::templates::short_name;
 use crate::workload::{Check, CommandLine, Completion, Function, Invocation, shell_line};
 
 /// The default of `timeout`, as in `go test`.
@@ -85,9 +88,19 @@ impl<'a> Commands<'a> {
     }
 
     /// Performs the workload.
-    pub(super) async fn drive(&self, command: &CommandLine) {
+    pub(super) async fn drive(&self, command: &CommandLine, seed: u64) {
         sleep(LEAD_IN).await;
-        self.run(0, &command.words).await;
+        match &command.templates {
+            Some(templates) => timeline::drive(self, templates.timeline(seed)).await,
+            None => _ = self.run(0, &command.words).await,
+        }
+    }
+
+    /// Runs the `first_` command of a template, and returns its failures.
+    pub(super) async fn run_first(self, path: &str) -> Vec<Failure> {
+        let work = async { _ = self.run(0, &[path.to_owned()]).await };
+        timeline::with_quiet_periods(&self, work).await;
+        self.failures.into_inner()
     }
 
     /// Runs a command to its end. Returns whether it has passed.
@@ -279,6 +292,25 @@ pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mu
     } else {
         report.notes.push(why.to_owned());
     }
+}
+
+/// The test commands that a run has started, each with the number of times that it has passed.
+pub(crate) fn passes(scenario: &Scenario, seed: u64, history: &[Event]) -> BTreeMap<String, u64> {
+    let mut passes = BTreeMap::new();
+    let Some(templates) = scenario.templates() else { return passes };
+
+    for path in templates.paths() {
+        let line = shell_line(&[path.to_owned()]);
+        for event in history.iter().filter(|event| event.value.as_str() == Some(&line)) {
+            *passes.entry(short_name(path)).or_default() += u64::from(event.kind == EventKind::Ok);
+        }
+    }
+
+    // The history has the first command only if that has failed.
+    if let Some(first) = templates.timeline(seed).first.as_ref().filter(|_| !history.is_empty()) {
+        passes.entry(short_name(&first.path)).or_insert(1);
+    }
+    passes
 }
 
 fn shown(words: &[String]) -> String {

@@ -68,15 +68,12 @@ pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a S
 
     Some(limits.survey.get_or_init(|| {
         if scenario.command().is_some() {
-            return Survey {
-                of_command: command::baseline(backend, scenario),
-                ..Survey::default()
-            };
+            return command::survey(backend, scenario);
         }
 
         let first = first_scenario(scenario, limits);
 
-        let result = run_aside(backend, &first);
+        let result = run_aside(backend, &first, 0);
 
         let of_services =
             scenario.drawn_services().map(|service| (service, observe(&first, &result, service)));
@@ -93,9 +90,9 @@ pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a S
     }))
 }
 
-fn run_aside(backend: &dyn Backend, scenario: &Scenario) -> RunResult {
+fn run_aside(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> RunResult {
     // A backend needs a new thread for each run.
-    let result = thread::scope(|scope| scope.spawn(|| backend.run_aside(scenario, 0)).join());
+    let result = thread::scope(|scope| scope.spawn(|| backend.run_aside(scenario, seed)).join());
     let result = result.unwrap_or_default();
     result.discard_data();
     result

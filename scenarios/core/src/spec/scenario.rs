@@ -72,6 +72,7 @@ use crate::name::Name;
 use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{ClientCapabilities, WorkloadSettings};
+use crate::workload::templates::Templates;
 use crate::workload::{CommandLine, Function};
 
 /// A valid scenario.
@@ -161,6 +162,12 @@ impl Scenario {
             && requests.has(Function::WRITE)
             && (client.builtin.is_some() || system.workload.is_none());
         system.has_client() && (self.command().is_none() || has_registers)
+    }
+
+    /// The test templates, if that command is a directory.
+    #[must_use]
+    pub fn templates(&self) -> Option<&Templates> {
+        self.command()?.templates.as_ref()
     }
 
     /// The model that the disks have.

@@ -3,6 +3,8 @@
 //! It takes the place of the sessions: `run/commands.rs` starts it on the machine of the clients,
 //! and records it as one operation. Only the command line can name it, never a scenario.
 
+pub mod templates;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +12,7 @@ use std::time::Duration;
 use checker::text::quoted;
 use checker::{Operation, Verdict};
 
+use self::templates::Templates;
 use super::check::{Check, Claims, Judge};
 use super::protocol::Message;
 use super::register::Register;
@@ -24,6 +27,8 @@ pub(super) const NAME: &str = "command";
 pub struct CommandLine {
     /// The program and its arguments; at least one word.
     pub words: Vec<String>,
+    /// The test templates, if the only word is a directory.
+    pub templates: Option<Templates>,
     /// The variables of `--env`.
     pub environment: Vec<(String, String)>,
     /// `--timeout`, which overrides that of the scenario.
@@ -37,7 +42,8 @@ impl CommandLine {
     /// The existing files and directories that its words name. `x.py::test` names `x.py`.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
         let paths = self.words.iter().filter_map(|word| word.split("::").next()).map(Path::new);
-        paths.filter(|path| path.exists())
+        let of_templates = self.templates.iter().flat_map(Templates::paths).map(Path::new);
+        of_templates.chain(paths).filter(|path| path.exists())
     }
 }
 

@@ -1,5 +1,7 @@
 //! The commands of a workload: their environment, and when a cluster without a client is ready.
 
+pub(super) mod quiet;
+
 use std::io;
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -41,14 +43,18 @@ pub(super) fn start(
     words: &[String],
 ) -> io::Result<Box<dyn RunningCommand>> {
     let layout = hosts.layout();
+    let mut environment = environment(layout);
+    if layout.scenario().templates().is_some() {
+        environment
+            .push((quiet::VARIABLE.to_owned(), quiet::install(layout)?.display().to_string()));
+        let output_dir = layout.seen_dir(Endpoint::Clients);
+        environment.push(("ANTITHESIS_OUTPUT_DIR".to_owned(), output_dir.display().to_string()));
+    }
+
     let log = layout.log(Endpoint::Clients, Some(&format!("command-{session}")));
     let launch = Launch {
         script: format!("exec {}", shell_line(words)),
-        purpose: Purpose::Command {
-            session,
-            environment: environment(layout),
-            dir: std::env::current_dir()?,
-        },
+        purpose: Purpose::Command { session, environment, dir: std::env::current_dir()? },
         log: layout.sandbox().append(&log)?,
     };
 

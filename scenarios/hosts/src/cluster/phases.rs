@@ -114,6 +114,12 @@ impl Phases for ServerCluster {
         }
 
         let scenario = self.layout().scenario().clone();
+        let first =
+            Run::first_command(scenario.clone(), self.clone(), self.clone(), self.layout().seed());
+        if let Some(failed) = first.await {
+            return failed;
+        }
+
         let mut run = Run::begin_with_clients(scenario, self.clone(), self.layout().seed()).await;
         self.state().answers.begin();
         let phases = async {

@@ -45,6 +45,10 @@ pub(crate) fn collect(layout: &Layout) -> Assertions {
         }
     }
 
+    // Test commands without an SDK append to this file in `ANTITHESIS_OUTPUT_DIR`.
+    let by_hand = layout.dir(Endpoint::Clients).join("sdk.jsonl");
+    take(&mut layout.assertions.lock(), &Endpoint::Clients.to_string(), &by_hand);
+
     std::mem::take(&mut *layout.assertions.lock())
 }
 

@@ -95,7 +95,13 @@ pub(crate) fn paths(
 /// The same for the command of a workload.
 pub(crate) fn of_command(command: &CommandLine) -> BTreeSet<PathBuf> {
     let dir = std::env::current_dir().unwrap_or_default();
-    let sources = with_scripts(command.words.clone(), &dir);
+    let mut words = command.words.clone();
+    if let Some(templates) = &command.templates {
+        words.push(templates.dir.display().to_string());
+        words.extend(templates.paths().map(str::to_owned));
+    }
+
+    let sources = with_scripts(words, &dir);
     paths(&sources, &command.environment.iter().cloned().collect(), &dir)
 }
 

@@ -16,7 +16,7 @@ use testbed::seed::stream;
 use testbed::spec::scenario::{ConnectionFault, MachineFault};
 use testbed::units::nanoseconds;
 use tokio::sync::oneshot;
-use tracer::{Breakpoint, Config, Machine, Overlay, Tracer, UPTIME};
+use tracer::{Breakpoint, Config, Machine, Overlay, Symlink, Tracer, UPTIME};
 use world::network::journal::Path;
 use world::{Clock, Network};
 
@@ -129,6 +129,10 @@ impl Machines {
 
             if host == Endpoint::Clients {
                 machine.overlay = overlay_of(layout);
+                machine.symlink = layout.scenario().templates().map(|templates| Symlink {
+                    path: templates.seen_at.clone(),
+                    target: templates.dir.clone(),
+                });
             }
 
             // Clients and actions may use the directory of any node.

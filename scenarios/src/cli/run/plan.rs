@@ -119,6 +119,17 @@ impl<'a> Plan<'a> {
             eprintln!("left out: {scenario} on {system}: {}", why.as_deref().unwrap_or_default());
         }
 
+        for Batch { scenario, seeds } in &self.batches {
+            if let Some(templates) = scenario.templates()
+                && (seeds.len() as u64) < templates.timeline_count()
+            {
+                let count = templates.timeline_count();
+                eprintln!(
+                    "note: some test commands exclude each other; --seeds 1..{count} has all"
+                );
+            }
+        }
+
         let scenarios = self.batches.iter().map(|batch| &batch.scenario);
         for scenario in scenarios.filter(|scenario| scenario.system().text.is_some()) {
             let id = &scenario.id;
@@ -240,6 +251,10 @@ impl<'a> Plan<'a> {
     }
 
     fn default_runs(&self, scenario: &Scenario) -> u64 {
+        if let Some(templates) = scenario.templates() {
+            return templates.timeline_count();
+        }
+
         match scenario.profile().cost {
             _ if self.backend.is_real_time() => 1,
             _ if scenario.system().is_empty() && scenario.random.is_some() => PROGRAM_RUNS,

@@ -4,22 +4,40 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::run::backend::Backend;
-use crate::spec::scenario::{Baseline, Call, CallKind, Scenario, Target};
+use crate::spec::scenario::{Baseline, Call, CallKind, Scenario, Survey, Target};
 
 /// Time after a message of the command in which the calls of the system count as its effects.
 const EFFECTS_LAST: Duration = Duration::from_secs(2);
 
-pub(super) fn baseline(backend: &dyn Backend, scenario: &Scenario) -> Baseline {
+pub(super) fn survey(backend: &dyn Backend, scenario: &Scenario) -> Survey {
+    let Some(templates) = scenario.templates() else {
+        return Survey { of_command: baseline(backend, scenario, 0), ..Survey::default() };
+    };
+
+    let mut of_templates = BTreeMap::new();
+    for seed in 1..=templates.timeline_count() {
+        let load = templates.timeline(seed).load().to_owned();
+        of_templates.entry(load).or_insert_with(|| baseline(backend, scenario, seed));
+    }
+    Survey { of_templates, ..Survey::default() }
+}
+
+fn baseline(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Baseline {
     if scenario.system().is_empty() {
         return Baseline::default();
     }
 
     let first = Scenario { id: "survey".to_owned(), random: None, ..scenario.clone() };
-    let result = super::run_aside(backend, &first);
-    let length = Duration::from_nanos(result.history.last().map_or(0, |event| event.time));
+    let result = super::run_aside(backend, &first, seed);
+
+    // The last command of a template meets no faults, so its two events do not count.
+    let has_last = scenario.templates().is_some_and(|all| all.timeline(seed).last.is_some());
+    let end = result.history.iter().nth_back(if has_last { 2 } else { 0 });
+    let length = Duration::from_nanos(end.map_or(0, |event| event.time));
 
     // The command could not notice a fault after its last request.
-    let requests: Vec<Duration> = result.wire.times_of_clients().collect();
+    let requests: Vec<Duration> =
+        result.wire.times_of_clients().filter(|sent| *sent <= length).collect();
     let is_in_use = |time: Duration| {
         let (earlier, later) = requests.split_at(requests.partition_point(|sent| *sent <= time));
         earlier

@@ -85,6 +85,9 @@ impl Tally {
             let text = format!("{name}, in {runs}: {}", operations(&format!("{name}.")));
             row(if index == 0 { "ok operations" } else { "" }, text);
         }
+        for (name, passes) in &self.commands {
+            row("", format!("{} {name}", passes.unwrap_or(0)));
+        }
         if !self.timeouts.is_empty() {
             let timeouts =
                 listed(self.timeouts.iter().map(|timeout| seconds(nanoseconds(*timeout))));

@@ -12,11 +12,13 @@ use super::behaviour::Behaviour;
 use super::coverage::Coverage;
 use crate::fault_event::FaultEvent;
 use crate::run::assertions::Assertions;
+use crate::run::commands;
 use crate::run::cost::CallCounts;
 use crate::run::effect::fired;
 use crate::run::result::RunResult;
 use crate::spec::scenario::{Call, Scenario};
 use crate::spec::system::DiskModel;
+use crate::workload::templates::{Templates, short_name};
 
 /// A soak passes only if at most one in this many runs is inconclusive.
 const INCONCLUSIVE_ONE_IN: u64 = 4;
@@ -56,6 +58,9 @@ pub struct Tally {
     pub cost: CallCounts,
     /// Number of operations that were `ok`, for each function that clients have called.
     pub operations: BTreeMap<String, u64>,
+    /// How often each command of test templates has passed. `None` if it has never started.
+    #[serde(default)]
+    pub(super) commands: BTreeMap<String, Option<u64>>,
     /// The timeouts that the first run has shown.
     pub timeouts: BTreeSet<Duration>,
     /// Number of faults that have fired, by their names.
@@ -180,6 +185,13 @@ impl Tally {
             }
         }
 
+        for path in trial.scenario.templates().into_iter().flat_map(Templates::paths) {
+            self.commands.entry(short_name(path)).or_default();
+        }
+        for (name, passes) in commands::passes(&trial.scenario, trial.seed, &result.history) {
+            *self.commands.entry(name).or_default().get_or_insert(0) += passes;
+        }
+
         for scheduled in fired(&trial.scenario, &result.events) {
             for name in scheduled.names() {
                 *self.faults.entry(name).or_default() += 1;
@@ -226,6 +238,9 @@ impl Tally {
         }
         if let Some(error) = &self.error {
             return Some(format!("an error has ended the search: {error}"));
+        }
+        if let Some((name, _)) = self.commands.iter().find(|(_, passes)| passes.is_none()) {
+            return Some(format!("{name} has never started"));
         }
         if let Some((function, _)) = self.operations.iter().find(|(_, ok)| **ok == 0) {
             return Some(format!("no {function} has succeeded"));

@@ -98,6 +98,8 @@ pub struct Survey {
     pub of_services: BTreeMap<Target, Self>,
     /// If the workload is a command, only this is known.
     pub of_command: Baseline,
+    /// The same for test templates, by the load of a timeline.
+    pub of_templates: BTreeMap<String, Baseline>,
 }
 
 impl Random {

@@ -10,6 +10,10 @@ impl Scenario {
     /// Number of nodes of each group or shard that may be lost for good.
     #[must_use]
     pub fn can_lose(&self) -> u16 {
+        if self.templates().is_some() {
+            return 0; // Their last command relies on the end of all faults.
+        }
+
         let members = if self.has_groups() { self.cluster.nodes / 2 } else { self.members() };
         let all_but_one = members.saturating_sub(1);
         if let Some(stated) = self.stated_can_lose() {

@@ -49,9 +49,15 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     let rng = &mut stream(seed, "scenario", 0);
     scenario.generated = GeneratedFaults::after(&scenario);
 
+    // Unlike a single command, drivers that repeat fill the duration, and get over errors.
+    let timeline = scenario.templates().map(|templates| templates.timeline(seed).clone());
+    let repeats = timeline.as_ref().is_some_and(|timeline| timeline.singleton().is_none());
+
     if scenario.system().is_empty() {
         // Some seeds vary only the order of the threads, and keep the timing.
-        scenario.workload.duration = DURATION_MAX;
+        if timeline.is_none() {
+            scenario.workload.duration = DURATION_MAX;
+        }
         if seed % 8 != 7 {
             scenario.faults.push(slow_threads(Target::Clients.into(), rng));
         }
@@ -59,13 +65,25 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     }
 
     let unknown = Baseline::default();
-    let baseline = limits.survey.get().map_or(&unknown, |survey| &survey.of_command);
+    let baseline = limits.survey.get().map_or(&unknown, |survey| match &timeline {
+        Some(timeline) => &survey.of_templates[timeline.load()],
+        None => &survey.of_command,
+    });
     let time = Duration::from_secs(2 * baseline.length.as_secs()) + SPARE_TIME;
-    scenario.workload.duration = time.min(DURATION_MAX);
-    scenario.workload.timeout.get_or_insert(time);
+    if !repeats {
+        scenario.workload.duration = time.min(DURATION_MAX);
+    }
+    // The last command of a template may wait for a recovery that the first run did not need.
+    if timeline.is_none() {
+        scenario.workload.timeout.get_or_insert(time);
+    }
 
     let kinds = scenario.drawn_kinds(limits);
-    let count = if kinds.is_empty() { 0 } else { one_of(&[1, 1, 2, 3], rng) };
+    let count = if kinds.is_empty() {
+        0
+    } else {
+        one_of(if repeats { &[2, 4, 6, 8] } else { &[1, 1, 2, 3] }, rng)
+    };
     for number in 0..count.min(limits.faults) {
         // A soak needs these two to pass, so even a short one has them.
         let in_turn = match seed % 5 {

@@ -16,6 +16,7 @@ use crate::units::{ByteSize, HumanDuration};
 use crate::workload::settings::{
     ClientCapabilities, Levels, Mix, Setting, Values, WorkloadSettings,
 };
+use crate::workload::templates::Templates;
 use crate::workload::{ALL, Function, WorkloadKind};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -77,7 +78,7 @@ pub(super) fn read(
 
     // A command is one operation of one client, whatever the scenario was written for.
     if let Some(command) = kind.command() {
-        workload.clients = 1;
+        workload.clients = command.templates.as_ref().map_or(1, Templates::sessions);
         workload.min_duration = None;
         workload.stated_min_ok = Some(workload.stated_min_ok.unwrap_or(1).min(1));
         workload.timeout = command.timeout.or(workload.timeout);
