@@ -1,4 +1,4 @@
-//! Client of etcd's JSON gateway (version 3.4 and later). Keys and values are in Base64 there, and
+//! Client of etcd's JSON gateway (version 3.3 and later). Keys and values are in Base64 there, and
 //! numbers are texts.
 
 mod watch;
@@ -23,9 +23,14 @@ use super::{Config, Connection, Unsupported, swapped};
 /// The part of its deadline for which a client waits in line for a lock.
 const LOCK_WAIT_SHARE: f64 = 0.15;
 
+/// The start of the gateway's paths, and the same in version 3.3.
+const API: &str = "/v3";
+const BETA_API: &str = "/v3beta";
+
 /// A connection to one member.
 pub(super) struct Etcd {
     sender: SendRequest<String>,
+    api: &'static str,
     /// The watch of the last request `watch`, on a connection of its own.
     stream: Option<Stream>,
 }
@@ -60,7 +65,7 @@ impl Etcd {
         stream.set_nodelay(true)?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);
-        Ok(Self { sender, stream: None })
+        Ok(Self { sender, api: API, stream: None })
     }
 
     /// Returns the body of a successful reply.
@@ -70,7 +75,8 @@ impl Etcd {
         method: &str,
         body: Value,
     ) -> anyhow::Result<Incoming> {
-        let request = hyper::Request::post(format!("/v3/{method}")).header("host", &config.address);
+        let request =
+            hyper::Request::post(format!("{}/{method}", self.api)).header("host", &config.address);
         self.sender.ready().await?;
         let reply = self.sender.send_request(request.body(body.to_string())?).await?;
 
@@ -78,7 +84,19 @@ impl Etcd {
         if status.is_success() {
             return Ok(reply.into_body());
         }
-        let error = read_json(reply.into_body()).await.with_context(|| format!("HTTP {status}"))?;
+
+        // The gateway's own errors are JSON, so a request that gets a text has had no effect.
+        let is_text = reply
+            .headers()
+            .get("content-type")
+            .is_some_and(|kind| kind.as_bytes().starts_with(b"text/plain"));
+        let error = read_json(reply.into_body()).await;
+        if status == hyper::StatusCode::NOT_FOUND && is_text && self.api == API {
+            self.api = BETA_API;
+            return Box::pin(self.post(config, method, body)).await;
+        }
+
+        let error = error.with_context(|| format!("HTTP {status}"))?;
         let message = error["message"].as_str().unwrap_or(status.as_str()).to_owned();
         bail!(ServerError { status, message })
     }
