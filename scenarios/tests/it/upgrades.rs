@@ -72,15 +72,13 @@ fn upgrade_that_never_runs_is_inconclusive() {
         "restart = 'node(1)', parameters = 'old'",
     ];
     run(&site, &faults(&undone), "--upgrade version=eager").assert(3, &["no host has started"]);
-
-    site.script("wrapper", "#!/bin/sh\nexec absent-program");
-    run(&site, ROLLING, "--upgrade python=./wrapper").assert(3, &["cannot run the program"]);
 }
 
 #[test]
 #[ignore = "needs virtual time"]
 fn upgrade_that_is_impossible_or_untrusted_is_refused() {
     let site = site();
+    site.script("wrapper", "#!/bin/sh\nexec absent-program");
     let untrusted = faults(&["restart = 'any', parameters.python = 'reboot'"]);
     let paused = faults(&["pause = 'any', parameters = 'old'"]);
 
@@ -91,12 +89,34 @@ fn upgrade_that_is_impossible_or_untrusted_is_refused() {
         (ROLLING, "--upgrade nodes=3", "is not in [parameters]"),
         (ROLLING, "--upgrade python=python0", "python0 does not exist"),
         (ROLLING, "--upgrade script=absent.py", "absent.py does not exist"),
+        (ROLLING, "--upgrade python=./wrapper", "cannot run the program"),
         ("", "--upgrade version=eager", "upgrades nothing"),
         (&untrusted, "--set python=python3", "is free text"),
         (&paused, "", "use `restart`"),
     ] {
         run(&site, fields, flags).assert(2, &[why]);
     }
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn upgrade_restarts_only_the_kinds_and_services_that_it_changes() {
+    let site = site();
+    site.write("store.toml", SYSTEM);
+    let system = r#"
+        parameters.nap = 1000
+        upgrade.store.version = "eager"
+        services.store.system = "./store.toml"
+        kinds.web = { nodes = 2, run = "exec sleep 1000" }
+        kinds.worker.run = "exec sleep {nap}"
+        client.run = "python3 -S versioned.py client store-{id}"
+    "#;
+    site.write("app.toml", system);
+
+    run(&site, ROLLING, "--upgrade nap=2000").assert(1, &["store.version=eager"]);
+    let saved = std::fs::read_to_string(site.path("runs/x/app/1/scenario.toml")).unwrap();
+    let stops: Vec<_> = saved.lines().filter(|line| line.starts_with("stop")).collect();
+    assert!(stops.len() == 3 && stops[2].contains("node(3)"), "{stops:?}");
 }
 
 #[test]

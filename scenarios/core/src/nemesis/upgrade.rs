@@ -46,7 +46,11 @@ impl Nemesis {
             self.findings.refuse(format!("a change of the parameters of {host}: {error}"));
         }
         changes.present.insert(host, after);
-        changes.effective.extend(pending);
+
+        // After a command, no final reads would test the new version.
+        if self.scenario.command().is_none() || !self.time_left().is_zero() {
+            changes.effective.extend(pending);
+        }
     }
 
     /// Corrects the result of a fault whose change has had no effect, once all faults have ended.
@@ -61,7 +65,7 @@ impl Nemesis {
             return result;
         }
 
-        let why = "no host has started with other parameters than before; aim it at a host that \
+        let why = "no host has started with other parameters in time; aim it at a host that \
                    uses them, and does not have these values yet";
         FaultResult::NoEffect(why.to_owned())
     }

@@ -27,6 +27,7 @@ use std::time::Duration;
 pub use self::client::{Builtin, Client, Isolation, Serves};
 pub use self::file::*;
 pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};
+pub(crate) use self::parameter::flattened;
 pub use self::parameter::{Parameter, text};
 pub use self::part::{Included, PartSection};
 pub(crate) use self::part::{NESTING, SERVICE_HOSTS_MAX, nested_name, split_member};

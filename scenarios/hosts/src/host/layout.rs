@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::Assertions;
 use testbed::spec::scenario::{Parameters, Scenario, Scope, search_path};
-use testbed::spec::system::{NodeCommand, OrderedTable, PartSection, Probe, Template, Variant};
+use testbed::spec::system::{NodeCommand, PartSection, Probe, Template, Variant};
 
 use super::data::Listing;
 use super::sandbox::Sandbox;
@@ -154,8 +154,7 @@ impl Layout {
 
     /// The entry of a host's kind or service in that file, if it has one.
     pub(crate) fn section(&self, host: Endpoint) -> Option<&PartSection> {
-        let mut parts = self.scope(host).parts().into_iter();
-        parts.find(|part| part.hosts.contains(&host)).map(|part| part.section)
+        self.scenario.section_of(host)
     }
 
     /// That file, if the host is one of its nodes.
@@ -396,9 +395,7 @@ impl Layout {
 
     /// The `files` of a host by their paths. Those of its kind come before those of all nodes.
     pub(crate) fn files(&self, host: Endpoint) -> impl Iterator<Item = (&str, &Template)> {
-        let own = self.section(host).map(|section| &section.files);
-        let common = self.system_of_node(host).map(|system| &system.files);
-        own.into_iter().chain(common).flat_map(OrderedTable::entries)
+        self.scenario.files_of(host)
     }
 
     /// Writes the missing files of all hosts.

@@ -19,7 +19,8 @@ use super::pick::Pick;
 use super::target::Target;
 use crate::name::Name;
 use crate::spec::system::{
-    NESTING, PartSection, SERVICE_HOSTS_MAX, System, Variant, nested_name, text,
+    NESTING, OrderedTable, PartSection, SERVICE_HOSTS_MAX, System, Template, Variant, nested_name,
+    text,
 };
 
 /// One use of a system file: as the system under test, or as a service.
@@ -105,6 +106,23 @@ impl Scenario {
     #[must_use]
     pub fn part_of(&self, host: Endpoint) -> Option<Part<'_>> {
         self.parts().into_iter().find(|part| part.hosts.contains(&host))
+    }
+
+    /// The entry of a host's kind or service, in the file whose commands it runs.
+    #[must_use]
+    pub fn section_of(&self, host: Endpoint) -> Option<&PartSection> {
+        let mut parts = self.scope_of(host).parts().into_iter();
+        parts.find(|part| part.hosts.contains(&host)).map(|part| part.section)
+    }
+
+    /// The `files` of a host. Those of its kind replace those of all nodes that have the same path.
+    pub fn files_of(&self, host: Endpoint) -> impl Iterator<Item = (&str, &Template)> {
+        let scope = self.scope_of(host);
+        let own = self.section_of(host).map(|section| &section.files);
+        let common = scope.variant.files.entries().filter(move |(path, _)| {
+            scope.service == host.service() && own.is_none_or(|own| own.get(path).is_none())
+        });
+        own.into_iter().flat_map(OrderedTable::entries).chain(common)
     }
 
     /// The hosts of a kind or a service.

@@ -12,15 +12,15 @@
 mod programs;
 pub(super) mod rollout;
 
-use super::{Change, Endpoint, Parameters, Scenario, ScheduledFault};
-use crate::spec::system::Template;
+use super::{Change, Endpoint, Parameters, Scenario, ScheduledFault, Scope};
+use crate::spec::system::{Template, flattened, text};
 
 impl Scenario {
     /// The new values of the upgrade. Empty if none is given.
     #[must_use]
     pub fn upgrade(&self) -> Parameters {
         let of_file = self.variant().upgrade.entries();
-        let of_file = of_file.map(|(name, value)| (name.to_owned(), value.clone()));
+        let of_file = of_file.flat_map(|(name, value)| flattened(name, value));
         of_file.chain(self.system().upgrade.clone()).collect()
     }
 
@@ -49,7 +49,7 @@ impl Scenario {
             Change::Set(values) => after.extend(values.clone()),
         }
 
-        after.retain(|name, value| self.parameter(name) != Some(value) && self.uses(host, name));
+        after.retain(|name, value| self.affects(host, name, value));
         after
     }
 
@@ -72,31 +72,50 @@ impl Scenario {
 
         let why = "is in no `run` or `files` of a node or a service, so a restart cannot change \
                    it; use it there, or remove it";
-        (!self.services_and_nodes().any(|host| self.uses(host, name))).then_some(why)
+        let unlike_any = toml::Value::from("\0");
+        let is_used = self.services_and_nodes().any(|host| self.affects(host, name, &unlike_any));
+        (!is_used).then_some(why)
     }
 
     fn services_and_nodes(&self) -> impl Iterator<Item = Endpoint> + use<> {
         self.services().chain(self.nodes().map(Endpoint::Node))
     }
 
-    /// Whether the commands or the files of a host have a parameter, also through a list.
-    fn uses(&self, host: Endpoint, name: &str) -> bool {
-        let system = self.variant();
-        let files = system.service(host.into()).map_or(&system.files, |service| &service.files);
-        let files = files.entries().map(|(_, file)| file);
+    /// Whether this value of a parameter gives a host other commands or files.
+    fn affects(&self, host: Endpoint, name: &str, value: &toml::Value) -> bool {
+        let scope = self.scope_of(host);
+        let changed = Parameters::from([(name.to_owned(), value.clone())]);
 
-        self.commands(host).into_iter().chain(files).any(|template| {
-            let mut lists = system.lists.entries().filter(|(list, _)| template.uses(list));
-            template.uses(name) || lists.any(|(_, list)| list.each.uses(name))
-        })
+        let files = self.files_of(host).map(|(_, file)| file);
+        let mut texts = self.commands(host).into_iter().chain(files);
+        texts.any(|text| fill_in(scope, text, &changed) != fill_in(scope, text, &Parameters::new()))
     }
 
     /// The commands of the processes of a host.
     fn commands(&self, host: Endpoint) -> Vec<&Template> {
-        let system = self.variant();
-        match system.service(host.into()) {
-            Some(service) => service.run.iter().collect(),
-            None => system.process.iter().map(|process| &process.run).collect(),
-        }
+        let section = self.section_of(host);
+        let processes = section.map_or(&self.scope_of(host).variant.process, |part| &part.process);
+
+        let single = section.and_then(|section| section.run.as_ref());
+        single.into_iter().chain(processes.iter().map(|process| &process.run)).collect()
     }
+}
+
+/// A text with the values of its parameters. A list has one item, and other placeholders stay.
+fn fill_in(scope: Scope<'_>, template: &Template, changed: &Parameters) -> String {
+    template.render(|name| Some(value(scope, name, changed).unwrap_or(format!("{{{name}}}"))))
+}
+
+/// The value of such a placeholder. `None` for a parameter that is not set.
+fn value(scope: Scope<'_>, name: &str, changed: &Parameters) -> Option<String> {
+    if let Some(list) = scope.variant.lists.get(name) {
+        return Some(fill_in(scope, &list.each, changed));
+    }
+    if scope.variant.parameters.get(name).is_none() {
+        return Some(format!("{{{name}}}"));
+    }
+
+    // The including file may pass one of its own parameters on.
+    let inherited = || scope.parameter_with(name, |outer, name| value(outer, name, changed));
+    changed.get(&scope.setting(name)).map(text).or_else(inherited)
 }

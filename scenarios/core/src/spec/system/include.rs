@@ -12,7 +12,7 @@ use super::part::KIND_NODES_MAX;
 use super::validate::among;
 use super::{
     ActionRule, Builtin, Description, FaultNames, Included, Parameter, PartSection,
-    SERVICE_HOSTS_MAX, SHIPPED, System, SystemError, nested_name,
+    SERVICE_HOSTS_MAX, SHIPPED, System, SystemError, flattened, nested_name,
 };
 use crate::name::Name;
 use crate::problem::{LineError, Located, Problem, contradiction, listed, most_similar};
@@ -65,6 +65,7 @@ impl System {
                 service.included = Some(included);
             }
             import(&mut variant.description).map_err(in_file)?;
+            check_upgrade(&variant.description).map_err(in_file)?;
         }
 
         self.restrict_imported_actions();
@@ -218,4 +219,15 @@ fn imported(action: &ActionRule, service: &str) -> ActionRule {
         service: Some(Name::new(&owner)),
         ..action.clone()
     }
+}
+
+/// Checks `[upgrade]`, which may name the imported parameters of services.
+fn check_upgrade(system: &Description) -> Located<()> {
+    for (key, entry) in system.upgrade.iter() {
+        for (name, value) in flattened(key.get_ref(), entry) {
+            let checked = system.changeable(&name).and_then(|known| known.check(&name, &value));
+            checked.map_err(|problem| (key.span(), problem))?;
+        }
+    }
+    Ok(())
 }

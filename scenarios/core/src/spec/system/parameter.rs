@@ -53,6 +53,17 @@ pub fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
+/// The values of an entry by their full names. To TOML, `db.program = …` is a table `db`.
+pub(crate) fn flattened(name: &str, value: &Value) -> Vec<(String, Value)> {
+    match value {
+        Value::Table(table) if !table.is_empty() => table
+            .iter()
+            .flat_map(|(key, inner)| flattened(&format!("{name}.{key}"), inner))
+            .collect(),
+        _ => vec![(name.to_owned(), value.clone())],
+    }
+}
+
 impl Parameter {
     /// A number from 1 to `max`, without a default.
     pub(super) fn count(max: u16) -> Self {

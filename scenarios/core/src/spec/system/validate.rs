@@ -55,7 +55,6 @@ pub(super) fn check(system: &Description, variants: &[String], faults: &FaultNam
     isolation(system)?;
     scenario_defaults(system, faults)?;
     promises(system)?;
-    upgrade(system)?;
     sharding(system)?;
     actions(system, variants)?;
     triggers(system)?;
@@ -309,15 +308,6 @@ fn promises(system: &Description) -> Located<()> {
         let why =
             "serves = \"leader\" needs the role `leader`; add it to [roles], or remove serves";
         return invalid(system.client.span(), why);
-    }
-    Ok(())
-}
-
-fn upgrade(system: &Description) -> Located<()> {
-    for (name, value) in system.upgrade.iter() {
-        let parameter = system.changeable(name.get_ref());
-        let checked = parameter.and_then(|parameter| parameter.check(name.get_ref(), value));
-        checked.map_err(|problem| (name.span(), problem))?;
     }
     Ok(())
 }

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
+use super::fill_in;
 use crate::problem::Problem;
 use crate::spec::scenario::change::{Parameters, assignments};
 use crate::spec::scenario::{Scenario, search_path};
-use crate::spec::system::{Template, text};
 
 impl Scenario {
     /// Checks that an upgrade is given, and that restarts can bring it about.
@@ -44,9 +44,14 @@ impl Scenario {
         }
 
         // Most system files have no `[install]`, but their old commands show which words are files.
-        let dir = self.system().dir.as_deref().unwrap_or(Path::new("."));
-        for command in self.services_and_nodes().flat_map(|host| self.commands(host)) {
-            if let Some(file) = missing_file(&self.fill_in(command), &new.fill_in(command), dir) {
+        for host in self.services_and_nodes() {
+            let scope = self.scope_of(host);
+            let dir = scope.dir();
+            let missing = self.commands(host).into_iter().find_map(|command| {
+                let old = fill_in(scope, command, &Parameters::new());
+                missing_file(&old, &fill_in(scope, command, values), dir)
+            });
+            if let Some(file) = missing {
                 return refuse(format!(
                     "{file} does not exist; correct the value (commands run in {})",
                     dir.display()
@@ -56,7 +61,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// A sentence with the new values and both versions, if the scenario has an upgrade.
+    /// A sentence with the new values and any change of the version, if there is an upgrade.
     #[must_use]
     pub fn describe_upgrade(&self) -> Option<String> {
         if !self.may_upgrade() {
@@ -66,7 +71,9 @@ impl Scenario {
         let upgrade = self.upgrade();
         let versions =
             match (self.installed_version(), self.starting_with(&upgrade).installed_version()) {
-                (Some(Ok(old)), Some(Ok(new))) => format!(", from \"{old}\" to \"{new}\""),
+                (Some(Ok(old)), Some(Ok(new))) if old != new => {
+                    format!(", from \"{old}\" to \"{new}\"")
+                }
                 _ => String::new(),
             };
         Some(format!("the upgrade sets {}{versions}", assignments(&upgrade)))
@@ -77,11 +84,6 @@ impl Scenario {
         let mut scenario = self.clone();
         scenario.cluster.parameters.extend(values.clone());
         scenario
-    }
-
-    /// A command with the values of its parameters. Other placeholders stay.
-    fn fill_in(&self, command: &Template) -> String {
-        command.render(|name| Some(self.parameter(name).map_or(format!("{{{name}}}"), text)))
     }
 }
 

@@ -3,9 +3,13 @@
 use toml::{Spanned, Value};
 
 use super::trust;
+use super::workload::HOUR;
 use crate::problem::{Located, Problem};
 use crate::spec::scenario::upgrade::rollout::{DOWNTIME, Rolling};
-use crate::spec::scenario::{Change, Fault, Scenario, ScheduledFault, Start, Target, file};
+use crate::spec::scenario::{
+    Change, Fault, Parameters, Scenario, ScheduledFault, Start, Target, file,
+};
+use crate::spec::system::flattened;
 use crate::units::HumanDuration;
 
 /// Returns the faults of `rolling`, and extends the workload to their end.
@@ -19,9 +23,14 @@ pub(super) fn rolling(
         let allowed = format!("more than {}", HumanDuration(DOWNTIME));
         return Err((span, Problem::range("interval", interval, allowed)));
     }
-    scenario.check_upgrade().map_err(|problem| (span, problem))?;
+    scenario.check_upgrade().map_err(|problem| (span.clone(), problem))?;
 
     let rolling = Rolling::of(scenario, interval.map(|interval| interval.0), rollback);
+    if rolling.end > HOUR {
+        let why = "would take more than an hour; give a shorter interval";
+        return Err((span, Problem::contradiction("rolling", why)));
+    }
+
     scenario.workload.duration = scenario.workload.duration.max(rolling.end);
     Ok(rolling.faults)
 }
@@ -48,10 +57,12 @@ pub(super) fn change(
         Value::String(word) if word == "new" => scenario.check_upgrade().map(|()| Change::Upgrade),
         Value::String(word) if word == "old" => Ok(Change::Rollback),
         Value::Table(values) if !values.is_empty() => {
-            for (name, value) in values {
+            let values: Parameters =
+                values.iter().flat_map(|(name, value)| flattened(name, value)).collect();
+            for (name, value) in &values {
                 check_value(scenario, name, value)?;
             }
-            Ok(Change::Set(values.clone().into_iter().collect()))
+            Ok(Change::Set(values))
         }
         _ => Err(Problem::range("parameters", written, "\"new\", \"old\", or { NAME = VALUE }")),
     }

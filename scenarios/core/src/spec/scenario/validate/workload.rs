@@ -22,7 +22,7 @@ use crate::workload::{ALL, Function, WorkloadKind};
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const HOUR: Duration = Duration::from_secs(3600);
 
 /// Maximum size of a value.
 const VALUE_BYTES_MAX: ByteSize = ByteSize(1 << 20);
