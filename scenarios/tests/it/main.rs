@@ -22,6 +22,7 @@ mod findings;
 mod flaws;
 mod histories;
 mod http;
+mod libraries;
 mod losses;
 mod nodes;
 mod own_system;
