@@ -17,6 +17,7 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | [`schema`] | the JSON schemas of the files that users write |
 //! | [`problem`], [`seed`], [`units`] | errors in files; random streams; durations and sizes |
 //! | [`name`] | short names that users choose |
 //! | [`interrupt`] | Ctrl-C |
@@ -39,6 +40,7 @@ mod ordered_table;
 pub mod output;
 pub mod problem;
 pub mod run;
+pub mod schema;
 pub mod search;
 pub mod seed;
 pub mod spec;

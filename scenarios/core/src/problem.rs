@@ -1,11 +1,24 @@
 //! Errors in one line of a scenario file or a system file. Each names the invalid value and the
 //! allowed ones.
 
+mod misplaced;
+
 use std::ops::Range;
 
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::DeTable;
+
+use crate::schema::Format;
+
+/// What other tools call some of our fields.
+const SYNONYMS: [(&str, &str); 5] = [
+    ("command", "run"),
+    ("cmd", "run"),
+    ("replicas", "nodes"),
+    ("healthcheck", "ready"),
+    ("duration", "for"),
+];
 
 /// Position in the text of a file, in bytes.
 pub type Span = Range<usize>;
@@ -19,6 +32,28 @@ pub enum Problem {
     /// Invalid TOML, or a value that the message describes.
     #[error("{0}")]
     Invalid(String),
+    /// A field that its table does not have.
+    #[error(
+        "unknown field `{name}`; allowed: {}{}",
+        listed(allowed.iter().map(|field| format!("`{field}`"))),
+        question(similar_field(name, allowed))
+    )]
+    UnknownField {
+        /// The field.
+        name: String,
+        /// The fields of the table.
+        allowed: Vec<String>,
+    },
+    /// A problem with a field that another table has.
+    #[error("{problem}; did you mean to write `{field}` {place}?")]
+    Misplaced {
+        /// What is wrong with it here.
+        problem: Box<Self>,
+        /// The field.
+        field: String,
+        /// Where it belongs, such as `in [client]`.
+        place: String,
+    },
     /// A number that is out of range.
     #[error("{field} is {given}; allowed: {allowed}")]
     Range {
@@ -99,15 +134,25 @@ pub(crate) fn contradiction<T>(
 /// Converts a TOML error to one line, in the style of the other errors.
 #[must_use]
 pub fn of_toml(error: toml::de::Error) -> (Span, Problem) {
-    let mut message = error.message().trim().replace('\n', "; ");
+    let message = error.message().trim().replace('\n', "; ");
+    (error.span().unwrap_or(0..0), unknown_name(&message).unwrap_or(Problem::Invalid(message)))
+}
 
-    // Serde reports these two errors only as text.
-    if message.starts_with("unknown field") || message.starts_with("unknown variant") {
-        message = message.replacen(", expected one of ", "; allowed: ", 1);
-        message = message.replacen(", expected ", "; allowed: ", 1);
+/// Reads an error about an unknown field or variant. Serde reports these only as text.
+fn unknown_name(message: &str) -> Option<Problem> {
+    let (what, rest) = message.split_once(" `")?;
+    let (name, expected) = rest.split_once("`, expected ")?;
+    let allowed = expected.split('`').skip(1).step_by(2).map(str::to_owned).collect();
+
+    match what {
+        "unknown field" => Some(Problem::UnknownField { name: name.to_owned(), allowed }),
+        "unknown variant" => Some(Problem::Invalid(format!(
+            "{what} `{name}`; allowed: {}{}",
+            expected.trim_start_matches("one of "),
+            did_you_mean(name, &allowed)
+        ))),
+        _ => None,
     }
-
-    (error.span().unwrap_or(0..0), Problem::Invalid(message))
 }
 
 /// Converts a parsed document.
@@ -129,7 +174,13 @@ pub struct LineError {
 
 impl LineError {
     /// Finds the line of a problem in the text of its file.
-    pub(crate) fn new(file: &str, text: &str, (span, problem): (Span, Problem)) -> Self {
+    pub(crate) fn new(
+        format: Format,
+        file: &str,
+        text: &str,
+        (span, problem): (Span, Problem),
+    ) -> Self {
+        let (span, problem) = misplaced::explain(format, text, span, problem);
         let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
         let source = text.lines().nth(line - 1).unwrap_or_default();
         let problem = wrong_brackets(source, &problem).unwrap_or(problem);
@@ -163,13 +214,36 @@ fn wrong_brackets(line: &str, problem: &Problem) -> Option<Problem> {
     Some(Problem::Invalid(advice))
 }
 
-/// The name of which `given` is probably a misspelling: at most one letter in four differs.
+/// The name of which `given` is probably a misspelling: at most one letter in three differs.
 pub(crate) fn most_similar<'a>(
     given: &str,
     names: impl Iterator<Item = &'a str>,
 ) -> Option<&'a str> {
-    let (distance, name) = names.map(|name| (strsim::osa_distance(given, name), name)).min()?;
-    (4 * distance <= name.len()).then_some(name)
+    let given = given.to_lowercase();
+    let distances = names.map(|name| (strsim::osa_distance(&given, &name.to_lowercase()), name));
+    distances.filter(|(distance, name)| 3 * distance <= name.len()).min().map(|(_, name)| name)
+}
+
+fn similar_field<'a>(given: &str, fields: &'a [String]) -> Option<&'a str> {
+    let fields = fields.iter().map(String::as_str);
+    let synonym = fields.clone().find(|field| SYNONYMS.contains(&(given, field)));
+    synonym.or_else(|| most_similar(given, fields))
+}
+
+/// The end of a message about an unknown name: `; did you mean "NAME"?`, if one is similar.
+pub fn did_you_mean<T: ToString>(given: &str, names: impl IntoIterator<Item = T>) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
+    question(most_similar(given, names.iter().map(String::as_str)))
+}
+
+fn question(name: Option<&str>) -> String {
+    name.map(|name| format!("; did you mean \"{name}\"?")).unwrap_or_default()
+}
+
+/// Lists the names that are allowed in place of `given`, and suggests one.
+pub fn choices<T: ToString>(given: &str, names: impl IntoIterator<Item = T>) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
+    listed(&names) + &did_you_mean(given, &names)
 }
 
 /// Lists names for a message: `a, b`, or `none`.

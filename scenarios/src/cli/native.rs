@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Subcommand};
 use testbed::error::Error;
+use testbed::schema::Format;
 
 use super::{Arguments, EXIT_CODES, print, project, repeats, test, up};
 
@@ -42,6 +43,13 @@ pub(super) enum Command {
     #[command(after_help = "Exit codes: 0 every seed repeats, 1 a seed does not, 2 usage error, \
                       unreadable input or a system that does not run in virtual time.")]
     Repeats(repeats::Flags),
+    /// Print the JSON schema of a kind of file, for editors
+    ///
+    /// Example: splitbrain schema scenario > scenario.schema.json
+    Schema {
+        /// The kind of file
+        format: Format,
+    },
     /// Print the completion script for a shell
     ///
     /// Example: source <(splitbrain completions bash)
@@ -63,6 +71,10 @@ pub(super) fn run(command: Command) -> Result<ExitCode, Error> {
         Command::Client(flags) => clients::program::serve(&flags)
             .map(|()| ExitCode::SUCCESS)
             .map_err(|error| Error::Backend(format!("the client cannot go on: {error}"))),
+        Command::Schema { format } => {
+            print(format.schema());
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Serve => {
             print("Reports need no server: open runs/index.html in a browser.\n");
             Ok(ExitCode::SUCCESS)

@@ -28,6 +28,8 @@ mod profile;
 mod random;
 mod redundancy;
 mod schedule;
+#[cfg(test)]
+mod schema;
 mod subject;
 pub mod suite;
 mod sut;

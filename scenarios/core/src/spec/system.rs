@@ -13,6 +13,8 @@ mod node_command;
 mod parameter;
 mod part;
 mod probe;
+#[cfg(test)]
+pub(super) mod schema;
 mod scratch;
 mod template;
 mod validate;
@@ -38,7 +40,8 @@ pub(crate) use self::validate::FaultNames;
 pub use self::workloads::{Promises, Workloads};
 use crate::name::Name;
 pub use crate::ordered_table::OrderedTable;
-use crate::problem::{LineError, Problem, listed};
+use crate::problem::{LineError, Problem, choices, did_you_mean, listed};
+use crate::schema::Format;
 use crate::workload::Check;
 
 /// Name and text of the system files that come with the program.
@@ -107,7 +110,7 @@ pub enum SystemError {
     /// The file cannot be read.
     #[error(
         "cannot read the system file {}: {source}; name a file, or a shipped system: {}",
-        path.display(), listed(SHIPPED.map(|(name, _)| name))
+        path.display(), choices(&path.to_string_lossy(), SHIPPED.map(|(name, _)| name))
     )]
     Unreadable {
         /// The file.
@@ -171,7 +174,7 @@ impl System {
         }
 
         let variants = variants::read(&shifted, faults)
-            .map_err(|error| LineError::new(source, &all, error))?;
+            .map_err(|error| LineError::new(Format::System, source, &all, error))?;
         Ok(Self::new(name, source, variants))
     }
 
@@ -246,8 +249,8 @@ impl System {
     /// The error for an unknown parameter. It lists the known ones.
     pub(crate) fn no_parameter(&self, name: &str) -> Problem {
         let base = self.base();
-        let known = base.parameters.names().chain(["nodes", self.variant_field(), CAN_LOSE]);
-        let known = listed(known.map(|name| format!("`{name}`")));
+        let names = || base.parameters.names().chain(["nodes", self.variant_field(), CAN_LOSE]);
+        let known = listed(names().map(|name| format!("`{name}`"))) + &did_you_mean(name, names());
         Problem::Invalid(format!("{} has no parameter `{name}`; allowed: {known}", self.name))
     }
 
@@ -272,7 +275,7 @@ impl System {
             SystemError::NoVariant {
                 system: self.name.clone(),
                 variant: name.to_owned(),
-                known: listed(self.variants.iter().map(|variant| &variant.name)),
+                known: choices(name, self.variants.iter().map(|variant| &variant.name)),
             }
         })
     }
@@ -344,7 +347,7 @@ impl Description {
     /// The parameter that an upgrade or a fault names.
     pub(crate) fn changeable(&self, name: &str) -> Result<&Parameter, Problem> {
         self.parameters.get(name).ok_or_else(|| {
-            let known = listed(self.parameters.names());
+            let known = choices(name, self.parameters.names());
             Problem::Invalid(format!("`{name}` is not in [parameters], which has: {known}"))
         })
     }

@@ -31,7 +31,10 @@ use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{ALL, Client, Function, Generator, Invocation, Shared, Workload, WorkloadKind};
 use crate::name::Name;
 use crate::ordered_table::OrderedTable;
-use crate::problem::{LineError, Located, Problem, deserialize, listed, of_toml, out_of_range};
+use crate::problem::{
+    LineError, Located, Problem, choices, deserialize, did_you_mean, listed, of_toml, out_of_range,
+};
+use crate::schema::Format;
 use crate::units::HumanDuration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +43,11 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub enum WorkloadError {
     /// No built-in workload has the name.
-    #[error("unknown workload `{0}`; allowed: {all}, or a file *.toml", all = listed(ALL))]
+    #[error(
+        "unknown workload `{0}`; allowed: {all}, or a file *.toml{advice}",
+        all = listed(ALL),
+        advice = did_you_mean(.0, ALL)
+    )]
     Unknown(String),
     /// The workload is a command, but none is given.
     #[error("the workload is a command, which only the command line can name; add it after --")]
@@ -60,23 +67,33 @@ pub enum WorkloadError {
 
 /// A workload file.
 #[derive(Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 struct File {
+    /// The built-in workload whose operations are checked.
     extends: Option<Spanned<String>>,
+    /// A program that generates the operations instead.
     generator: Option<Spanned<GeneratorTable>>,
+    /// The command of each check, by its name.
     checks: Spanned<OrderedTable<String>>,
+    /// Time within which each of these programs must answer.
     timeout: Option<HumanDuration>,
 }
 
 /// `[generator]` of a workload file.
 #[derive(Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 struct GeneratorTable {
+    /// The command.
     run: String,
+    /// The types of the requests that change data.
     #[serde(default)]
     writes: Vec<String>,
+    /// The types of the other requests.
     #[serde(default)]
     reads: Vec<String>,
+    /// A request that succeeds once the system is ready.
     ready: Spanned<Value>,
 }
 
@@ -95,7 +112,7 @@ pub(super) fn load(path: &Path) -> Result<WorkloadKind, WorkloadError> {
     let absolute = path.canonicalize().map_err(unreadable)?;
 
     let custom = parse(&absolute, &text)
-        .map_err(|error| LineError::new(&path.to_string_lossy(), &text, error))?;
+        .map_err(|error| LineError::new(Format::Workload, &path.to_string_lossy(), &text, error))?;
     Ok(WorkloadKind::Custom(Arc::new(custom)))
 }
 
@@ -110,7 +127,7 @@ fn parse(path: &Path, text: &str) -> Located<Custom> {
 
     let operations = match (&file.extends, &file.generator) {
         (Some(name), None) => WorkloadKind::find(name.get_ref())
-            .ok_or_else(|| out_of_range(name, "extends", listed(ALL)))?,
+            .ok_or_else(|| out_of_range(name, "extends", choices(name.get_ref(), ALL)))?,
         (None, Some(table)) => {
             let script = script("the generator".to_owned(), &table.get_ref().run);
             WorkloadKind::Custom(Arc::new(requests(table, script)?))
@@ -246,5 +263,18 @@ impl Workload for Custom {
 
     fn elements_read(&self, settings: &WorkloadSettings, client: &ClientCapabilities) -> f64 {
         self.operations.elements_read(settings, client)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::generate::{assert_is_current, generator, one_of, refine, root};
+
+    #[test]
+    fn schema_of_workloads_is_current() {
+        let mut schema = root::<File>(generator());
+        refine(&mut schema, "/properties/extends", &one_of(ALL));
+        assert_is_current(Format::Workload, schema);
     }
 }

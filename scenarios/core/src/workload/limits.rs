@@ -7,6 +7,7 @@ use crate::units::HumanDuration;
 
 /// `[limits]` of a scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Limits {
     /// Minimum share of the operations that are `ok`, from 0 to 1.

@@ -113,6 +113,7 @@ impl WorkloadSettings {
 
 /// The values of a workload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Values {
     /// Positive numbers, none twice for a key.
@@ -129,6 +130,7 @@ pub const EMPTY_VALUE: i64 = i32::MAX as i64;
 
 /// Relative frequencies of the operations. They need not add up to 100.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Mix {
     /// Reads.
@@ -164,6 +166,7 @@ pub(crate) fn key_number(key: &str) -> u32 {
 
 /// Relative frequencies of the read levels. They need not add up to 100.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Levels {
     /// Served by the leader under its lease.

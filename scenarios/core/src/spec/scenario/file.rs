@@ -18,6 +18,7 @@ use crate::workload::settings::{Levels, Mix, Values};
 
 /// Contents of a scenario file.
 #[derive(Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
     /// One-line description.
@@ -36,18 +37,21 @@ pub(super) struct File {
     pub(super) crash_state: Option<CrashState>,
     /// `nodes`, the variant, and the system's parameters.
     pub(super) cluster: Option<Spanned<OrderedTable<Spanned<toml::Value>>>>,
+    /// What the clients do.
     pub(super) workload: Option<Spanned<Workload>>,
+    /// The faults, each with its start and its end.
     #[serde(default)]
     pub(super) fault: Vec<Spanned<FaultFields>>,
     /// Limits on the statistics of a run.
     pub(super) limits: Option<Spanned<Limits>>,
-    /// Expected verdicts. `validate/expect.rs` reads the table.
+    /// Expected verdicts, by the name of a check or of a variant.
     #[serde(rename = "expect")]
-    pub(super) _expect: Option<serde::de::IgnoredAny>,
+    pub(super) _expect: Option<toml::Value>,
 }
 
 /// `random = {…}`: limits for what each seed draws.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Random {
     /// Maximum number of faults.
@@ -65,6 +69,7 @@ pub(super) struct Random {
 
 /// `rolling = {…}`: a rolling upgrade.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rolling {
     /// Time between two restarts; default 15 s and the system's `settle`.
@@ -76,6 +81,7 @@ pub(super) struct Rolling {
 
 /// `nemesis = {…}`: faults that recur.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct WrittenPeriodic {
     /// Names of the faults. Only the system knows all that are allowed.
@@ -86,6 +92,7 @@ pub(super) struct WrittenPeriodic {
 
 /// `[workload]`: operations of the clients.
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Workload {
     /// A name or a file. Default: that of the system, or the first that the client can run.
@@ -141,12 +148,18 @@ pub(super) struct Workload {
 
 /// One operation of a script: `get`, `set` or `delete` of a key.
 #[derive(Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Step {
+    /// Time of the request.
     pub(super) at: Spanned<HumanDuration>,
+    /// Number of the client.
     pub(super) client: Spanned<u32>,
+    /// The key to read.
     pub(super) get: Option<Spanned<String>>,
+    /// The key to write.
     pub(super) set: Option<Spanned<String>>,
+    /// The key to delete.
     pub(super) delete: Option<Spanned<String>>,
     /// Read level; default lease.
     pub(super) level: Option<Spanned<String>>,

@@ -18,7 +18,7 @@ use super::{
     ScheduledFault, Target,
 };
 use crate::name::Name;
-use crate::problem::{Problem, listed};
+use crate::problem::{Problem, choices};
 use crate::seed::stream;
 use crate::spec::system::{ArgumentKind, System};
 use crate::units::{Bandwidth, HumanDuration, millis};
@@ -56,7 +56,7 @@ impl WrittenPeriodic {
             let by_name = known.iter().copied().find(|recurring| recurring.name() == *name);
             let by_alias = PeriodicFault::from_str(name, false).ok();
             let Some(recurring) = by_name.or(by_alias) else {
-                let allowed = listed(known.iter().map(|recurring| recurring.name()));
+                let allowed = choices(name, known.iter().map(|recurring| recurring.name()));
                 let message = format!("the fault \"{name}\" cannot recur; allowed: {allowed}");
                 return Err(Problem::Invalid(message));
             };

@@ -59,6 +59,7 @@ pub enum Side {
 
 /// The system calls that have points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Call {
     /// Sends bytes to a node, a service or a client.

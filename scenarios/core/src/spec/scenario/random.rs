@@ -45,7 +45,7 @@ use super::change::{ROLLBACK, UPGRADE};
 use super::upgrade::rollout;
 use super::{Action, CallKind, CrashState, DiskFault, FaultKind, Scenario, ScheduledFault, Target};
 use crate::name::Name;
-use crate::problem::{Problem, listed};
+use crate::problem::{Problem, choices};
 use crate::seed::stream;
 use crate::spec::system::{ArgumentKind, NEW_LEADER};
 use crate::units::{HumanDuration, millis};
@@ -330,7 +330,7 @@ impl Scenario {
         known.extend([UPGRADE, ROLLBACK].map(str::to_owned));
 
         if let Some(unknown) = kinds.iter().find(|kind| !known.contains(kind)) {
-            let allowed = listed(&known);
+            let allowed = choices(unknown, &known);
             let message = format!("the fault \"{unknown}\" cannot be drawn; allowed: {allowed}");
             return Err(Problem::Invalid(message));
         }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::change::Change;
 use super::fault::Fault;
 use super::point::Point;
-use crate::problem::{Problem, listed};
+use crate::problem::{Problem, did_you_mean, listed};
 use crate::spec::system::{System, TriggerRule};
 
 /// One `[[fault]]` of a scenario.
@@ -140,7 +140,8 @@ impl Trigger {
         }
 
         let allowed = listed(triggers.names().map(|name| format!("\"{name}\"")));
-        Err(Problem::Invalid(format!("unknown trigger \"{text}\"; allowed: {allowed}")))
+        let advice = did_you_mean(text, triggers.names());
+        Err(Problem::Invalid(format!("unknown trigger \"{text}\"; allowed: {allowed}{advice}")))
     }
 
     /// The trigger of a rule, if the text is its name with a number in place of any `SHARD`.

@@ -12,7 +12,7 @@ use strum::{Display, EnumString};
 use super::Scenario;
 use super::pick::Pick;
 use crate::name::Name;
-use crate::problem::{Problem, listed};
+use crate::problem::{Problem, did_you_mean, listed};
 use crate::spec::system::{System, split_member};
 
 /// A role, a node, a service or the clients.
@@ -89,7 +89,13 @@ impl Target {
     /// If the system has none. The message lists its targets.
     pub fn parse(system: &System, text: &str) -> Result<Self, Problem> {
         let target = parse(system, text).ok_or_else(|| {
-            Problem::Invalid(format!("unknown target \"{text}\"; allowed: {}", allowed(system)))
+            let allowed = allowed(system);
+            let word = text.split('(').next().unwrap_or(text);
+            let words = allowed
+                .split([' ', ',', '('])
+                .filter(|known| *known != word && !known.contains(char::is_uppercase));
+            let advice = did_you_mean(word, words);
+            Problem::Invalid(format!("unknown target \"{text}\"; allowed: {allowed}{advice}"))
         })?;
 
         if target.needs_leader() && !system.base().has_leader() {

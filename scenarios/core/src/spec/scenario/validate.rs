@@ -18,6 +18,7 @@ use toml::de::DeTable;
 use super::file::{self, WrittenPeriodic};
 use super::{Cluster, Periodic, Random, Scenario, SystemUnderTest, Transport};
 use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
+use crate::schema::Format;
 use crate::units::HumanDuration;
 use crate::workload::limits::Limits;
 use crate::workload::settings::WorkloadSettings;
@@ -32,7 +33,8 @@ pub(super) fn parse(
     file: &str,
     text: &str,
 ) -> Result<Scenario, LineError> {
-    scenario(sut, id, file, text).map_err(|error| LineError::new(file, text, error))
+    scenario(sut, id, file, text)
+        .map_err(|error| LineError::new(Format::Scenario, file, text, error))
 }
 
 fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Located<Scenario> {

@@ -7,13 +7,14 @@ use serde::{Deserialize, Deserializer};
 
 use super::http::{Routes, Statuses};
 use super::{OrderedTable, Template};
-use crate::problem::listed;
+use crate::problem::{did_you_mean, listed};
 use crate::workload::protocol::Message;
 use crate::workload::settings::{ClientCapabilities, Levels};
 use crate::workload::{WorkloadKind, request_types};
 
 /// `[client]`. It has `builtin` or `run`.
 #[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Client {
     /// A client of this program.
@@ -83,6 +84,7 @@ pub struct Client {
 
 /// The nodes that must answer the final reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Serves {
     /// Every node.
@@ -102,8 +104,9 @@ fn requests<'de, D: Deserializer<'de>>(
         let Some(&request) = known.iter().find(|request| **request == name) else {
             return Err(D::Error::custom(format!(
                 "unknown operation `{name}`; allowed: {}; those of your own workload are not \
-                 listed",
-                listed(&known)
+                 listed{}",
+                listed(&known),
+                did_you_mean(&name, &known)
             )));
         };
         requests.push(request);
@@ -193,6 +196,7 @@ impl Client {
 
 /// The built-in clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Builtin {
     /// etcd's JSON gateway.
@@ -234,6 +238,7 @@ impl Builtin {
 
 /// The isolation levels of SQL. What each one provides depends on the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Isolation {
     /// `READ UNCOMMITTED`.

@@ -15,6 +15,7 @@ use crate::units::{ByteSize, HumanDuration};
 
 /// A system under one of its variants.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub struct Description {
     /// Default number of nodes: 3, also for each group; or the members of all shards.
@@ -119,6 +120,7 @@ fn no_client() -> Spanned<Client> {
 
 /// `[command]`.
 #[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CommandSection {
     /// Environment variables. The placeholders of a node stand for the first one.
@@ -128,6 +130,7 @@ pub struct CommandSection {
 
 /// `[leader_log]`.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LeaderLog {
     /// From a line that matches, the node claims to lead. The first group may capture the term.
@@ -138,6 +141,7 @@ pub struct LeaderLog {
 
 /// `[install]`.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Install {
     /// A command that prints the version of the server, and fails if anything is missing.
@@ -148,6 +152,7 @@ pub struct Install {
 
 /// `sharding`: names of parameters.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub struct Sharding {
     /// The number of shards.
@@ -161,6 +166,7 @@ pub struct Sharding {
 
 /// An entry of `[lists]`.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub struct List {
     /// The text for one node.
@@ -176,6 +182,7 @@ pub struct List {
 
 /// `[[process]]` or `[[observer]]`.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Process {
     /// Name of its log, if there are several processes. Default: its number.
@@ -186,6 +193,7 @@ pub struct Process {
 
 /// `[disk]`.
 #[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Disk {
     /// Size of a disk that a scenario fills. Default: 256 MiB.
@@ -205,6 +213,7 @@ pub struct Disk {
 /// before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)] // From kind to strict.
 #[derive(serde::Serialize, Deserialize, clap::ValueEnum, strum::Display)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum DiskModel {
@@ -224,6 +233,7 @@ impl DiskModel {
 
 /// `[probe]`.
 #[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Probes {
     /// Succeeds once the cluster is ready. Default: a write succeeds through each node.
@@ -237,6 +247,7 @@ pub struct Probes {
 
 /// An entry of `[triggers]`. It has `event` or `role`.
 #[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TriggerRule {
     /// Kind of the event.
@@ -253,6 +264,7 @@ pub struct TriggerRule {
 
 /// An entry of `[actions]`.
 #[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub struct ActionRule {
     /// Description in reports, with `{target}` or `{argument}`. Default: name and value.
@@ -297,6 +309,7 @@ impl ActionRule {
 
 /// The value of an action in a scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ArgumentKind {
     /// A target. The command runs for each of its nodes.
@@ -310,6 +323,7 @@ pub enum ArgumentKind {
 
 /// `[events]`: paths in the directory of a node. `checker/FORMAT.md` describes both files.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Events {
     /// The node's events.
@@ -322,6 +336,7 @@ pub struct Events {
 
 /// `[docker]`.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Docker {
     /// Path of the compose file, from the directory of the system file.
@@ -335,6 +350,7 @@ pub struct Docker {
 
 /// A service of the compose file, and what is changed in it.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Container {
     /// Name of the service. Several nodes may be copies of one.
@@ -350,6 +366,7 @@ pub struct Container {
 
 /// A collection of shipped scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Suite {
     /// Scenarios for every system

@@ -2,7 +2,7 @@
 //! `docs/http.md` is the reference.
 
 mod reply;
-mod status;
+pub(super) mod status;
 pub(super) mod validate;
 
 use std::collections::BTreeMap;
@@ -29,6 +29,7 @@ pub type Routes = OrderedTable<Route>;
 
 /// The request of one operation, and how to read its reply.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub struct Route {
     /// The path and the query of a GET.

@@ -15,7 +15,8 @@ use super::{
     SERVICE_HOSTS_MAX, SHIPPED, System, SystemError, flattened, nested_name,
 };
 use crate::name::Name;
-use crate::problem::{LineError, Located, Problem, contradiction, listed, most_similar};
+use crate::problem::{LineError, Located, Problem, choices, contradiction, listed, most_similar};
+use crate::schema::Format;
 
 impl System {
     /// Implements [`System::find`] for these faults. `outer` has the files that include this one.
@@ -48,7 +49,7 @@ impl System {
         chain: &[PathBuf],
     ) -> Result<Self, SystemError> {
         let dir = chain.last().and_then(|file| file.parent()).unwrap_or(Path::new(""));
-        let in_file = |error| LineError::new(&self.source, text, error);
+        let in_file = |error| LineError::new(Format::System, &self.source, text, error);
 
         for variant in &mut self.variants {
             for service in variant.description.services.values_mut() {
@@ -140,7 +141,7 @@ fn check(
 
     for (name, value) in service.parameters.iter() {
         let Some(parameter) = inner.parameters.get(name.get_ref()) else {
-            let allowed = listed(inner.parameters.names());
+            let allowed = choices(name.get_ref(), inner.parameters.names());
             let why = format!("is no parameter of {system}; allowed: {allowed}");
             return Err(contradiction(name, name.get_ref(), why));
         };

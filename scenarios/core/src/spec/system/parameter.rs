@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use toml::Value;
 
-use crate::problem::{Problem, listed};
+use crate::problem::{Problem, choices};
 use crate::units::{ByteSize, HumanDuration};
 
 /// A parameter. In a file it is its default, or a table of these fields.
@@ -12,12 +12,14 @@ use crate::units::{ByteSize, HumanDuration};
 pub struct Parameter(Fields);
 
 #[derive(Clone, Debug, Default, Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
-struct Fields {
+pub(super) struct Fields {
     /// Without a default, the parameter may have no value.
     default: Option<Value>,
-    /// Bounds: both are integers, durations or sizes.
+    /// The lower bound. Both bounds are integers, durations or sizes.
     min: Option<Value>,
+    /// The upper bound.
     max: Option<Value>,
     /// The allowed values, if there are few.
     values: Option<Vec<Value>>,
@@ -111,7 +113,8 @@ impl Parameter {
         if let Some(values) = &self.0.values
             && !values.contains(value)
         {
-            return Err(Problem::range(name, value, listed(values.iter().map(text))));
+            let allowed = choices(value.as_str().unwrap_or_default(), values.iter().map(text));
+            return Err(Problem::range(name, value, allowed));
         }
         self.check_bounds(name, value)
     }

@@ -31,6 +31,7 @@ pub(crate) fn split_member(host: &str) -> Option<(&str, u16)> {
 
 /// An entry of `[kinds]` or `[services]`.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub struct PartSection {
     /// Number of its hosts. Default: 1, or what `system` says.

@@ -128,15 +128,23 @@ fn sample_pattern(pattern: &Template) -> Result<Pattern, Problem> {
 
 /// A request as it is written.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct Fields {
+pub(super) struct Fields {
+    /// `IP:PORT` to connect to.
     tcp: Option<String>,
+    /// `IP:PORT/PATH` to ask. The status must be 2xx.
     http: Option<String>,
+    /// A request to the client.
     client: Option<serde_json::Value>,
+    /// The text for `tcp`, or the body for `http`.
     send: Option<String>,
+    /// The headers for `http`.
     #[serde(default)]
     headers: BTreeMap<String, String>,
+    /// A regular expression that must match a part of the reply.
     expect: Option<String>,
+    /// For `tcp`, a regular expression that matches once the reply is complete.
     until: Option<String>,
 }
 

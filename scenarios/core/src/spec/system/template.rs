@@ -6,7 +6,7 @@
 use serde::Deserialize;
 use toml::Spanned;
 
-use crate::problem::{Located, Problem, Span, listed};
+use crate::problem::{Located, Problem, Span, choices};
 
 /// A text with placeholders.
 #[derive(Clone, Debug, Deserialize)]
@@ -97,7 +97,7 @@ impl Template {
                 let message = format!(
                     "unknown placeholder {{{name}}}; write {{{{{name}}}}} for the text itself, or \
                      use one of: {}",
-                    listed(known)
+                    choices(name, known)
                 );
                 return Err((self.0.span(), Problem::Invalid(message)));
             }

@@ -9,7 +9,7 @@ use super::{
     Template, http,
 };
 use crate::name::Name;
-use crate::problem::{Located, Problem, Span, listed, out_of_range};
+use crate::problem::{Located, Problem, Span, choices, out_of_range};
 use crate::workload;
 
 /// Placeholders that every text has.
@@ -251,7 +251,7 @@ pub(super) fn among(name: &Spanned<String>, field: &str, known: Vec<&str>) -> Lo
     if known.contains(&name.get_ref().as_str()) {
         return Ok(());
     }
-    Err(out_of_range(name, field, listed(known)))
+    Err(out_of_range(name, field, choices(name.get_ref(), known)))
 }
 
 /// Checks what a scenario may leave to the system: its faults, its workload and its size.

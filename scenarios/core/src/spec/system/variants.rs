@@ -11,7 +11,7 @@ use crate::name::Name;
 use crate::problem::{Located, Problem, contradiction, deserialize, of_toml};
 
 /// The fields that a variant cannot change, since a scenario is read once for all variants.
-const SHARED: [&str; 8] = [
+pub(super) const SHARED: [&str; 8] = [
     "nodes",
     "workload",
     "groups",

@@ -30,7 +30,7 @@ use std::time::Duration;
 use arrayvec::ArrayString;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::problem::listed;
+use crate::problem::{did_you_mean, listed};
 use crate::spec::scenario::subject::Subject;
 use crate::units::HumanDuration;
 
@@ -70,6 +70,7 @@ pub enum DiskFault {
 
 /// Part of the data in which a bit flips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum BitFlipTarget {
     /// A log file that is full: a later one exists.
@@ -139,8 +140,9 @@ impl Serialize for FilePattern {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "unknown disk fault \"{0}\"; allowed: {all} (a slow disk is \
-     slow_disk = {{ node = \"writer(0)\", delay = \"50ms\" }})",
-    all = listed(DiskFault::all().map(DiskFault::name))
+     slow_disk = {{ node = \"writer(0)\", delay = \"50ms\" }}){advice}",
+    all = listed(DiskFault::all().map(DiskFault::name)),
+    advice = did_you_mean(.0, DiskFault::all().map(DiskFault::name))
 )]
 pub struct UnknownDiskFault(pub String);
 

@@ -163,29 +163,40 @@ fn describe_clock(hosts: &Subject, offset: Offset, drift_ppm: i64) -> String {
 
 /// `clock = {…}`: at least one of `offset` and `drift_ppm`.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(super) struct Clock {
+pub(crate) struct Clock {
+    /// The targets.
     node: Names,
+    /// Jump of the wall clock, such as `-30s`.
     #[serde(default)]
     offset: Offset,
+    /// How much faster the clocks run, in parts per million.
     #[serde(default)]
     drift_ppm: i64,
 }
 
 /// `slow_disk = {…}`.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(super) struct SlowDisk {
+pub(crate) struct SlowDisk {
+    /// The targets.
     node: Names,
+    /// Delay of each sync.
     delay: HumanDuration,
 }
 
 /// `slow_threads = {…}`.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(super) struct SlowThreads {
+pub(crate) struct SlowThreads {
+    /// The targets.
     node: Names,
+    /// A thread is held back at one in this many system calls.
     one_in: u32,
+    /// How long it may be held back.
     delay: HumanDuration,
 }
 

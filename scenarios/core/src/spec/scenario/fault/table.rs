@@ -14,6 +14,7 @@ use crate::spec::scenario::Target;
 
 /// Type of a fault, by the name of its field in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[cfg_attr(test, derive(strum::EnumMessage))]
 #[strum(serialize_all = "snake_case")]
 pub enum FaultKind {
     /// Cuts links.

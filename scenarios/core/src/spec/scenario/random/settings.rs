@@ -14,6 +14,7 @@ use crate::workload::settings::{Setting, Values};
 
 /// Settings that a seed can draw. What `--set` states is never drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Dimension {
     /// The number of nodes, from `sizes` of the system.

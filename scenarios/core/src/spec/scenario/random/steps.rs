@@ -64,6 +64,7 @@ pub struct Step {
 
 /// The faults of applications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum StepFault {
     /// A request has had its effect, and its connection is reset in place of the reply.

@@ -8,7 +8,7 @@ use toml::de::{DeString, DeValue};
 
 use super::exercise;
 use crate::name::Name;
-use crate::problem::{Located, Problem, contradiction, listed};
+use crate::problem::{Located, Problem, contradiction, did_you_mean, listed};
 use crate::spec::scenario::{Expectation, Expectations, Scenario};
 use crate::workload::{Check, WorkloadKind};
 
@@ -92,7 +92,9 @@ fn parse(scenario: &Scenario, line: &Line<'_>) -> Located<(Check, Expectation)> 
         let message = format!(
             "{check} cannot be expected to be \"{word}\"; allowed: \"holds\", \"violated\", \"any\""
         );
-        return Err((value.span(), Problem::Invalid(message)));
+        let advice =
+            did_you_mean(word, [Expectation::Holds, Expectation::Violated, Expectation::Any]);
+        return Err((value.span(), Problem::Invalid(message + &advice)));
     };
     Ok((check, expected))
 }

@@ -4,7 +4,7 @@
 use checker::Level;
 use toml::Spanned;
 
-use crate::problem::{Located, Problem, contradiction, out_of_range};
+use crate::problem::{Located, Problem, choices, contradiction, out_of_range};
 use crate::spec::scenario::file;
 use crate::spec::system::Client;
 use crate::units::HumanDuration;
@@ -135,6 +135,10 @@ fn read_level(written: &file::Step, function: Function, client: &Client) -> Loca
 
     match level(name.get_ref()) {
         Some(level) => Ok(Some(level)),
-        None => Err(out_of_range(name, "level", "lease, quorum, local, replica")),
+        None => Err(out_of_range(
+            name,
+            "level",
+            choices(name.get_ref(), ["lease", "quorum", "local", "replica"]),
+        )),
     }
 }

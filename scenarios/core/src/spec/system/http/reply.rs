@@ -22,6 +22,7 @@ pub enum Source {
 
 /// A part of a reply. The default is the whole body.
 #[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Selector {
     /// A JSON pointer (RFC 6901), in which `*` stands for each row of a list.

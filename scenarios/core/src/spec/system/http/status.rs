@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::problem::Problem;
+use crate::problem::{Problem, did_you_mean, listed};
 
 /// Meanings by status, such as `404`, or by class, such as `5xx`.
 #[derive(Debug, Default, Deserialize)]
@@ -59,6 +59,9 @@ pub enum Meaning {
     Mismatch,
 }
 
+/// The words for a [`Meaning`].
+pub(crate) const OUTCOMES: [&str; 5] = ["ok", "fail", "info", "missing", "mismatch"];
+
 impl TryFrom<Value> for Meaning {
     type Error = Problem;
 
@@ -74,9 +77,9 @@ impl TryFrom<Value> for Meaning {
             Some("missing") => Ok(Self::Missing),
             Some("mismatch") => Ok(Self::Mismatch),
             _ => {
-                let allowed =
-                    "ok, fail, info, missing, mismatch, or a result such as { granted = false }";
-                Err(Problem::range("the outcome", written, allowed))
+                let allowed = listed(OUTCOMES) + ", or a result such as { granted = false }";
+                let advice = did_you_mean(written.as_str().unwrap_or_default(), OUTCOMES);
+                Err(Problem::range("the outcome", written, allowed + &advice))
             }
         }
     }

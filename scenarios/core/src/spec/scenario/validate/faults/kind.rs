@@ -47,11 +47,10 @@ fn remove<'a>(fields: &mut DeTable<'a>, name: &str) -> Option<Spanned<DeValue<'a
 
 /// Adds their names to an error that lists the other fields of a fault.
 pub(crate) fn with_kinds(system: &System, (span, mut problem): (Span, Problem)) -> (Span, Problem) {
-    // Serde lists the allowed fields only in the text of its error.
-    if let Problem::Invalid(message) = &mut problem
-        && message.contains("allowed: `at`, `when`")
+    if let Problem::UnknownField { allowed, .. } = &mut problem
+        && allowed.iter().any(|field| field == "when")
     {
-        message.extend(kinds(system).map(|kind| format!(", `{kind}`")));
+        allowed.extend(kinds(system).map(|kind| kind.to_string()));
     }
     (span, problem)
 }
