@@ -10,6 +10,8 @@ mod command;
 mod finding;
 mod help;
 mod history;
+#[cfg(not(madsim))]
+mod init;
 mod junit;
 #[cfg(not(madsim))]
 mod native;

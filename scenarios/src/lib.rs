@@ -6,6 +6,8 @@
 
 pub mod cli;
 #[cfg(not(madsim))]
+mod init;
+#[cfg(not(madsim))]
 mod project;
 #[cfg(not(madsim))]
 mod test;

@@ -75,7 +75,7 @@ pub struct Options {
     /// SQL: the account
     #[arg(long)]
     pub user: Option<String>,
-    /// SQL: its password
+    /// SQL, Redis: the password
     #[arg(long)]
     pub password: Option<String>,
     /// SQL: the database

@@ -46,12 +46,12 @@ pub(super) struct Redis(MultiplexedConnection);
 impl Redis {
     pub(super) async fn connect(config: &Config) -> anyhow::Result<Self> {
         let mut server = Self::open(&config.address).await?;
-        let Some(name) = &config.options.sentinel else { return Ok(server) };
+        let Some(name) = &config.options.sentinel else { return server.log_in(config).await };
 
         let primary: Option<(String, u16)> =
             server.query(cmd("SENTINEL").arg("get-master-addr-by-name").arg(name)).await?;
         let (host, port) = primary.context("Sentinel reports no primary")?;
-        server = Self::open(&format!("{host}:{port}")).await?;
+        server = Self::open(&format!("{host}:{port}")).await?.log_in(config).await?;
 
         // The Sentinel may not know of a failover yet.
         let info: String = server.query(cmd("INFO").arg("replication")).await?;
@@ -62,6 +62,13 @@ impl Redis {
     async fn open(address: &str) -> anyhow::Result<Self> {
         let client = redis::Client::open(format!("redis://{address}"))?;
         Ok(Self(client.get_multiplexed_async_connection().await?))
+    }
+
+    async fn log_in(mut self, config: &Config) -> anyhow::Result<Self> {
+        if let Some(password) = &config.options.password {
+            self.run(cmd("AUTH").arg(password)).await?;
+        }
+        Ok(self)
     }
 
     /// Runs a command. An error is [`Rejection`] if the server has not run it.

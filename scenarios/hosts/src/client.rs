@@ -86,7 +86,7 @@ fn source(layout: &Layout, node: Endpoint) -> Source {
         direct: section.direct,
         isolation: section.isolation.unwrap_or_default(),
         user: render(&section.user),
-        password: render(&section.password),
+        password: render(&section.password).filter(|password| !password.is_empty()),
         database: render(&section.database),
         primaries: render(&section.primaries),
     };

@@ -6,7 +6,7 @@ use clap::{CommandFactory as _, Subcommand};
 use testbed::error::Error;
 use testbed::schema::Format;
 
-use super::{Arguments, EXIT_CODES, print, project, repeats, test, up};
+use super::{Arguments, EXIT_CODES, init, print, project, repeats, test, up};
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -43,6 +43,13 @@ pub(super) enum Command {
     #[command(after_help = "Exit codes: 0 every seed repeats, 1 a seed does not, 2 usage error, \
                       unreadable input or a system that does not run in virtual time.")]
     Repeats(repeats::Flags),
+    /// Write a first system file, or convert a Compose file
+    ///
+    /// Images of the shipped systems become services, and your own programs become kinds of node.
+    /// Lines with `# FILL IN:` say what is left to do. No file is overwritten.
+    ///
+    /// Example: splitbrain init compose.yaml
+    Init(init::Flags),
     /// Print the JSON schema of a kind of file, for editors
     ///
     /// Example: splitbrain schema scenario > scenario.schema.json
@@ -64,6 +71,7 @@ pub(super) fn run(command: Command) -> Result<ExitCode, Error> {
         Command::Test(flags) => test::run(*flags),
         Command::Project(command) => project::run(command),
         Command::Repeats(flags) => repeats::run(&flags),
+        Command::Init(flags) => init::run(&flags),
         Command::Up(_) => up::up(),
         Command::Exec(flags) => up::exec(&flags),
         Command::Down => up::down(),

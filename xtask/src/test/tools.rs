@@ -72,6 +72,7 @@ const TOOLS: &[Tool] = &[
                 test -d /usr/share/gocode/src/go.etcd.io/bbolt && command -v go && \
                 test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true",
     },
+    Tool { name: "jsonschema", probe: "python3 -c 'import jsonschema'" },
     Tool { name: "micromamba", probe: "command -v micromamba" },
     Tool {
         name: "tried servers",

@@ -9,6 +9,7 @@ mod empty;
 mod file;
 pub mod http;
 mod include;
+mod marks;
 mod node_command;
 mod parameter;
 mod part;
@@ -28,6 +29,7 @@ use std::time::Duration;
 
 pub use self::client::{Builtin, Client, Isolation, Serves};
 pub use self::file::*;
+pub use self::marks::Marks;
 pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};
 pub(crate) use self::parameter::flattened;
 pub use self::parameter::{Parameter, text};
@@ -121,6 +123,14 @@ pub enum SystemError {
     /// A line of the file is invalid.
     #[error(transparent)]
     Line(#[from] LineError),
+    /// The file still has marks of `init`.
+    #[error("{file} is not complete. {marks}")]
+    Incomplete {
+        /// The file.
+        file: String,
+        /// What is left to do.
+        marks: Marks,
+    },
     /// The system has no such variant.
     #[error("{system} has no variant \"{variant}\"; its variants are: {known}")]
     NoVariant {
@@ -171,6 +181,11 @@ impl System {
         for text in texts {
             shifted.push(" ".repeat(all.len()) + text);
             all += text;
+        }
+
+        let marks = Marks::of(&all);
+        if !marks.is_empty() {
+            return Err(SystemError::Incomplete { file: source.to_owned(), marks });
         }
 
         let variants = variants::read(&shifted, faults)

@@ -65,7 +65,7 @@ pub struct Client {
     pub isolation: Option<Isolation>,
     /// SQL: the account. Default: the server's usual administrator.
     pub user: Option<Template>,
-    /// SQL: its password.
+    /// SQL, Redis: the password.
     pub password: Option<Template>,
     /// SQL: the database, which must exist.
     pub database: Option<Template>,

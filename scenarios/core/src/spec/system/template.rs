@@ -61,6 +61,22 @@ impl Template {
         self.0.span()
     }
 
+    /// How to write a text so that no part of it is a placeholder.
+    #[must_use]
+    pub fn escape(text: &str) -> String {
+        let mut pieces = text.split('{');
+        let mut escaped = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            match piece.split_once('}') {
+                Some((word, rest)) if is_word(word) && !escaped.ends_with('$') => {
+                    escaped.extend(["{{", word, "}}", rest]);
+                }
+                _ => escaped.extend(["{", piece]),
+            }
+        }
+        escaped
+    }
+
     /// The text as it is written.
     #[must_use]
     pub fn text(&self) -> &str {
@@ -156,6 +172,13 @@ mod tests {
         assert_eq!(rendered("awk '{{print}}'"), "awk '{print}'");
         for text in ["${ip} {} {1} {a b} {{.State}} {", "ключ {ключ}"] {
             assert_eq!(rendered(text), text);
+        }
+    }
+
+    #[test]
+    fn escaped_text_is_rendered_as_it_was() {
+        for text in ["{ip}", "{{ip}}", "${ip}", "${{ip}}", "{a{ip}} {ip}{ip} {1} {"] {
+            assert_eq!(rendered(&Template::escape(text)), text);
         }
     }
 

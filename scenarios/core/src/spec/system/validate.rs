@@ -152,7 +152,7 @@ fn misplaced_field(client: &Client) -> Option<&'static str> {
         ("direct", client.direct && !is(Builtin::Nats)),
         ("isolation", client.isolation.is_some() && !is_sql),
         ("user", client.user.is_some() && !is_sql),
-        ("password", client.password.is_some() && !is_sql),
+        ("password", client.password.is_some() && !is_sql && !is(Builtin::Redis)),
         ("database", client.database.is_some() && !is_sql),
         ("primaries", client.primaries.is_some() && !is_sql),
     ];

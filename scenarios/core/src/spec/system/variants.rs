@@ -3,12 +3,15 @@
 //! Tables are merged before they are deserialized, while each value still has its position. So an
 //! error in a variant names the line in which the value was written.
 
+use std::sync::LazyLock;
+
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{UNNAMED, Variant, validate};
 use crate::name::Name;
 use crate::problem::{Located, Problem, contradiction, deserialize, of_toml};
+use crate::schema::{Format, Table};
 
 /// The fields that a variant cannot change, since a scenario is read once for all variants.
 pub(super) const SHARED: [&str; 8] = [
@@ -40,6 +43,7 @@ pub(super) fn read(texts: &[String], faults: &validate::FaultNames) -> Located<V
         merge(base.get_mut(), DeTable::parse(text).map_err(of_toml)?.into_inner());
     }
 
+    check_parameters(base.get_ref(), texts)?;
     let mut written = take_variants(base.get_mut())?;
     if written.is_empty() {
         written.push(VariantSection { position: 0, name: UNNAMED, changes: DeTable::new() });
@@ -56,6 +60,20 @@ pub(super) fn read(texts: &[String], faults: &validate::FaultNames) -> Located<V
         variants.push(Variant { name, description });
     }
     Ok(variants)
+}
+
+/// Refuses a top-level field below `[parameters]`, where it would silently have no effect.
+fn check_parameters(file: &DeTable<'_>, texts: &[String]) -> Located<()> {
+    static TABLES: LazyLock<Vec<Table>> = LazyLock::new(|| Format::System.tables());
+
+    let parameters = file.get("parameters").and_then(|table| table.get_ref().as_table());
+    for name in parameters.into_iter().flat_map(DeTable::keys) {
+        let is_used = texts.iter().any(|text| text.contains(&format!("{{{name}}}")));
+        if !is_used && TABLES.first().is_some_and(|top| top.has(name.get_ref())) {
+            return Err(contradiction(name, name.get_ref(), "is a parameter that nothing uses"));
+        }
+    }
+    Ok(())
 }
 
 /// Removes the variants from a file, and returns them.

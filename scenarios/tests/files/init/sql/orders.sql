@@ -1,0 +1,1 @@
+create table orders as select 'Ä' as name;
