@@ -53,7 +53,7 @@ fn images_become_their_systems() {
 fn file_is_refused_until_its_marks_are_gone() {
     let (site, ended) = convert(
         "mail: { image: mailhog/mailhog }, db: { image: redis, command: --port 7000 }, \
-         web: { image: python, command: 'no-such-program $NO_SUCH_VALUE', volumes: ['a:/uploads'] }",
+         web: { image: node, command: 'no-such-program $NO_SUCH_VALUE', volumes: ['a:/uploads'] }",
     );
     let tasks = ["mailhog/mailhog", "--port 7000", "no-such-program", "NO_SUCH_VALUE", "/uploads"];
     ended.assert(0, &tasks);
