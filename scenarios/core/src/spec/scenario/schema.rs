@@ -58,6 +58,7 @@ fn add_kinds(generator: &mut SchemaGenerator) {
         value["description"] = kind.get_documentation().into();
         kinds.insert(kind.to_string(), value);
     }
+    let starts = ["at", "when", "after"].map(|field| json!({ "required": [field] }));
     let has_kind: Value = kinds.keys().map(|kind| json!({ "required": [kind] })).collect();
 
     generator.subschema_for::<fault::FaultFields>();
@@ -69,7 +70,9 @@ fn add_kinds(generator: &mut SchemaGenerator) {
     // Only the system knows its actions. So a fault without a common type needs some other field.
     let rules = json!({
         "additionalProperties": { "type": ["string", "number", "boolean", "array"] },
-        "oneOf": [{ "required": ["at"] }, { "required": ["when"] }, { "required": ["after"] }],
+        // Only these actions of the simulator take a table.
+        "patternProperties": { "^(load|lost_records)$": {} },
+        "anyOf": [{ "oneOf": starts }, { "required": ["point"] }],
         "if": { "anyOf": has_kind },
         "then": { "oneOf": has_kind, "propertyNames": known },
         "else": { "not": { "propertyNames": timing } },
