@@ -25,7 +25,7 @@ def route(method, path, headers, body):
         case "PUT", "items", key:
             db.execute("replace into items values (?, ?)", [key, json.loads(body)["price"] + 0])
         case "SWAP", "items", key:
-            values = [int(body), key, int(headers["If-Match"])]
+            values = [int(body), key, int(headers["Old"])]
             done = db.execute("update items set price = ? where key = ? and price = ?", values)
             return 200 if done.rowcount else 412, {}
         case "POST", "orders":

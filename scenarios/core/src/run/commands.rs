@@ -230,6 +230,7 @@ impl<'a> Commands<'a> {
         };
 
         let mut failures = std::mem::take(&mut *self.failures.lock());
+        failures.dedup(); // Copies of a parallel driver may fail at the same moment.
         if !failures.is_empty() {
             // A command that fails ends early, and needs none of the later faults.
             of_faults.retain(|failure| !failure.is_vacuous());
