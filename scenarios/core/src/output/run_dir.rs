@@ -311,7 +311,8 @@ fn write_lines<T: Serialize>(path: &Path, items: &[T]) -> io::Result<()> {
 #[derive(Serialize)]
 struct VerdictFile<'a> {
     scenario: &'a str,
-    title: &'a str,
+    /// The name of the scenario, with the versions of its upgrade.
+    title: String,
     system: &'a str,
     variant: Name,
     /// The kind of each node.
@@ -407,7 +408,10 @@ impl<'a> VerdictFile<'a> {
         let kinds = scenario.scope().kinds();
         Self {
             scenario: &scenario.id,
-            title: &scenario.title,
+            title: match scenario.describe_upgrade() {
+                Some(upgrade) => format!("{}; {upgrade}", scenario.title),
+                None => scenario.title.clone(),
+            },
             system: &scenario.system().name,
             variant: scenario.variant,
             kinds: kinds.iter().flat_map(|kind| vec![kind.name; kind.hosts.len()]).collect(),
@@ -426,7 +430,7 @@ impl<'a> VerdictFile<'a> {
             ok_writes: report.ok_writes,
             counts: Counts::of_workload(scenario, report, &result.history),
             failures: report.failures.iter().map(ToString::to_string).collect(),
-            notes: report.notes.iter().cloned().chain(scenario.describe_upgrade()).collect(),
+            notes: report.notes.clone(),
             guarantees: report.verdicts.iter().map(entry).collect(),
             not_checked: scenario.unchecked_promises(),
             longest_gap: report.longest_gap.as_ref(),

@@ -25,7 +25,7 @@ impl Tally {
         format!(
             "{}, {}, {}, {} failed ({} distinct)",
             self.counted_runs(),
-            counted(self.faults.values().sum::<u64>() as usize, "fault"),
+            counted(self.fault_count() as usize, "fault"),
             counted(self.behaviour.count(), "behaviour"),
             self.found,
             self.distinct.len()
@@ -94,7 +94,7 @@ impl Tally {
             row("timeouts", format!("{timeouts}, in the first run"));
         }
 
-        let total: u64 = self.faults.values().sum();
+        let total = self.fault_count();
         row("faults", format!("{total}, of which {} at a system call", self.faults_at_points));
         for line in Vec::from_iter(&self.faults).chunks(5) {
             row("", listed(line.iter().map(|(name, count)| format!("{count} {name}"))));

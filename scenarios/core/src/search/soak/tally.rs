@@ -67,6 +67,9 @@ pub struct Tally {
     pub faults: BTreeMap<String, u64>,
     /// Number of those that were at a point.
     pub faults_at_points: u64,
+    /// Number of those that have changed parameters, and so count under two names.
+    #[serde(default)]
+    pub faults_with_changes: u64,
     /// Number of the crash points that have been listed.
     pub crash_points: u64,
     /// Number of those whose crash has fired.
@@ -196,6 +199,7 @@ impl Tally {
             for name in scheduled.names() {
                 *self.faults.entry(name).or_default() += 1;
             }
+            self.faults_with_changes += u64::from(scheduled.change.is_some());
             self.faults_at_points += u64::from(scheduled.point.is_some());
         }
 
@@ -222,6 +226,11 @@ impl Tally {
         } else {
             self.crash_points_missed += 1;
         }
+    }
+
+    /// Number of faults that have fired.
+    pub(super) fn fault_count(&self) -> u64 {
+        self.faults.values().sum::<u64>().saturating_sub(self.faults_with_changes)
     }
 
     /// The number of runs with its noun: "1 run", "2 runs".
