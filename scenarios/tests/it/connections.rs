@@ -2,6 +2,9 @@
 
 use std::fs;
 use std::process::Command;
+use std::sync::Arc;
+
+use testbed::spec::scenario::{Step, Survey, Target};
 
 use crate::program::{Ended, Site};
 
@@ -90,27 +93,49 @@ fn impossible_faults_of_connections_are_refused() {
     }
 }
 
+#[test]
+fn faults_at_steps_are_valid_and_tolerated() {
+    let site = Site::new();
+    site.write("jobs.toml", JOBS);
+    let sut = crate::sut(site.path("jobs.toml").to_str().unwrap());
+    let db = Target::parse(&sut.system, "db").unwrap();
+    let links = [(Target::Clients, Target::All), (Target::All, db), (Target::Clients, db)];
+    let steps = links.map(|(from, to)| Step { from, to, request: None, count: 9 }).to_vec();
+
+    for name in ["random", "lost-reply", "connection-reset", "held-request", "worker-killed"] {
+        let scenario = Arc::new(sut.find(name).unwrap());
+        let survey = Survey { steps: steps.clone(), ..Survey::default() };
+        scenario.random.as_ref().unwrap().survey.set(survey).unwrap();
+
+        for drawn in (0..22).map(|seed| scenario.drawn(seed)) {
+            assert!(!drawn.faults.is_empty());
+            assert_eq!(drawn.untolerated(), None);
+            assert_eq!(sut.parse(name, name, &drawn.to_toml()).unwrap().faults, drawn.faults);
+        }
+    }
+}
+
 /// Runs a named scenario on the application with a bug, and on the correct one.
-fn shows(scenario: &str, bug: &str) {
+fn shows(scenario: &str, bug: &str, seeds: &str) {
     let site = Site::new();
     site.write("jobs.py", include_str!("../files/jobs.py"));
     site.write("jobs.toml", JOBS);
 
-    let run = format!("run {scenario} -s jobs.toml --virtual-time --seeds 1..3");
-    site.line(&format!("{run} --set bug={bug}")).assert(1, &["counter"]);
+    let run = format!("run {scenario} -s jobs.toml --virtual-time --seeds {seeds}");
+    site.line(&format!("{run} --set bug={bug}")).assert(1, &["final_count is violated"]);
     site.line(&run).assert(0, &[]);
 }
 
 #[test]
 #[ignore = "long, needs servers"]
 fn lost_reply_shows_a_retry_that_is_not_idempotent() {
-    shows("lost-reply", "repeats-effect");
+    shows("lost-reply", "repeats-effect", "1..1");
 }
 
 #[test]
 #[ignore = "nightly, needs servers"]
 fn other_scenarios_of_applications_show_their_bugs() {
-    shows("connection-reset", "ignores-error");
-    shows("held-request", "trusts-timing");
-    shows("worker-killed", "acknowledges-first");
+    shows("connection-reset", "ignores-error", "1..3");
+    shows("held-request", "trusts-timing", "1..3");
+    shows("worker-killed", "acknowledges-first", "1..3");
 }

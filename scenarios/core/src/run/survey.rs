@@ -77,11 +77,7 @@ pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a S
 
         let of_services =
             scenario.drawn_services().map(|service| (service, observe(&first, &result, service)));
-        let steps = if scenario.is_application() {
-            steps::find(scenario, &result.wire, &STEPS)
-        } else {
-            Vec::new()
-        };
+        let steps = steps::find(scenario, &result.wire, &STEPS);
         Survey {
             steps,
             of_services: of_services.collect(),
@@ -134,7 +130,8 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
     }
 
     let crashes = [Fault::Kill, Fault::PowerLoss, Fault::Restart];
-    for target in scenario.drawn_targets() {
+    // Restarts would double the cost for an application, whose steps show without them.
+    for target in scenario.drawn_targets().filter(|_| !scenario.is_application()) {
         add(target, &crashes.map(|crash| crash(target.into())), TIMEOUT_MIN);
     }
 

@@ -45,7 +45,8 @@ fn baseline(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Baseline {
             .is_some_and(|last| time == *last || (!later.is_empty() && time < *last + EFFECTS_LAST))
     };
 
-    let mut baseline = Baseline { length, ..Baseline::default() };
+    let steps = super::steps::find(scenario, &result.wire, &(Duration::ZERO..length));
+    let mut baseline = Baseline { length, steps, ..Baseline::default() };
     let mut of_call: BTreeMap<(Target, Call), u32> = BTreeMap::new();
     let mut of_kind: BTreeMap<(Target, &CallKind), u32> = BTreeMap::new();
     for made in &result.calls.made {

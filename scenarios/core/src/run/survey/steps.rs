@@ -20,6 +20,10 @@ const STEPS_MAX: usize = 40;
 
 /// The distinct requests within some time of a run.
 pub(super) fn find(scenario: &Scenario, wire: &Wire, period: &Range<Duration>) -> Vec<Step> {
+    if !scenario.is_application() {
+        return Vec::new();
+    }
+
     let is_in_period = |sent| period.contains(&Duration::from_nanos(sent));
     let requests = || {
         wire.0.iter().filter(|sent| sent.is_request && sent.message.sent.is_some_and(is_in_period))

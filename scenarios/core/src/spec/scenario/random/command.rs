@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use super::generator::Generator;
-use super::{GeneratedFaults, Random, members, services};
+use super::{GeneratedFaults, Random, members, services, steps};
 use crate::seed::{one_of, stream};
 use crate::spec::scenario::upgrade::rollout;
 use crate::spec::scenario::{
@@ -39,6 +39,8 @@ const ROLLOUT_MIN: Duration = Duration::from_secs(15);
 pub struct Baseline {
     /// The time that it takes.
     pub(crate) length: Duration,
+    /// The requests between the machines meanwhile, if the system is an application.
+    pub(crate) steps: Vec<steps::Step>,
     /// For the command, the nodes and each service: the kinds of their calls while the system is in
     /// use, each with the numbers that such calls have had.
     pub(crate) calls: BTreeMap<Target, BTreeMap<CallKind, Vec<u32>>>,
@@ -84,7 +86,21 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     } else {
         one_of(if repeats { &[2, 4, 6, 8] } else { &[1, 1, 2, 3] }, rng)
     };
-    for number in 0..count.min(limits.faults) {
+    let mut count = count.min(limits.faults);
+    if limits.at_steps.is_some() || matches!(seed % 5, 0 | 3) {
+        scenario.faults = steps::for_command(
+            &scenario,
+            limits,
+            &baseline.steps,
+            count as usize,
+            &mut stream(seed, "steps", 0),
+        );
+        if !scenario.faults.is_empty() {
+            count = 0;
+        }
+    }
+
+    for number in 0..count {
         // A soak needs these two to pass, so even a short one has them.
         let in_turn = match seed % 5 {
             1 => Some(FaultKind::Partition),

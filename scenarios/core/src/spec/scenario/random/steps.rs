@@ -14,23 +14,26 @@ use std::ops::Range;
 use std::time::Duration;
 
 use rand::Rng as _;
+use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use serde::{Deserialize, Serialize};
 
 use super::Random;
 use super::generator::Generator;
 use super::generator::timing::between;
+use crate::seed::one_of;
 use crate::spec::pattern::Pattern;
 use crate::spec::scenario::{
     Call, ConnectionFault, End, Fault, FaultKind, Point, Scenario, ScheduledFault, Side, Target,
 };
+use crate::units::millis;
 
 /// Whether each of some consecutive seeds aims at the steps. Their number is a prime that the other
 /// styles do not use, so that slices, workloads and those styles all get their turns.
 const TURNS: [bool; 11] = [true, false, true, true, false, true, true, false, true, true, false];
 
 /// Mean times between two faults, in milliseconds. A crash costs a start.
-const RESET_PERIOD_MS: u64 = 400;
+const RESET_PERIOD_MS: u64 = 250;
 const HOLD_PERIOD_MS: u64 = 400;
 const CRASH_PERIOD_MS: u64 = 1_500;
 
@@ -38,13 +41,19 @@ const CRASH_PERIOD_MS: u64 = 1_500;
 const BURST_MAX: u64 = 40;
 
 /// Lengths of holds. Most let a few other requests overtake, and some outlast a timeout or a lease.
-const HOLDS_MS: [u64; 12] = [150, 200, 250, 300, 300, 400, 400, 500, 600, 600, 1_200, 3_500];
+const HOLDS_MS: [u64; 6] = [250, 400, 400, 600, 1_200, 3_500];
+
+/// Number of the last holds of a burst, which may overlap.
+const LONG_HOLDS: u64 = 4;
 
 /// Lengths of outages, which outlast the retries of a client library.
 const OUTAGES_MS: [u64; 3] = [2_500, 4_000, 6_000];
 
 /// The time for which a crashed host is down, in milliseconds.
 const DOWNTIME_MS: u64 = 50;
+
+/// A step of which the first run has had fewer requests is rare.
+const USUAL_COUNT: u32 = 4;
 
 /// Number of steps of wall clocks in a run that has any.
 const CLOCK_STEPS: usize = 3;
@@ -82,6 +91,17 @@ pub enum StepFault {
 struct Strike {
     fault: Fault,
     point: Option<Point>,
+}
+
+impl Strike {
+    /// Lets it fire within these milliseconds.
+    fn within(self, window: Range<u64>, lasts_ms: u64) -> ScheduledFault {
+        let mut scheduled = between(self.fault, window.start, window.end);
+        if !scheduled.fault.is_instantaneous() {
+            scheduled.end = End::For(Duration::from_millis(lasts_ms));
+        }
+        ScheduledFault { point: self.point, ..scheduled }
+    }
 }
 
 impl Step {
@@ -140,6 +160,18 @@ impl StepFault {
             Self::HeldRequest => HOLD_PERIOD_MS,
             Self::WorkerKilled => CRASH_PERIOD_MS,
         }
+    }
+
+    fn length_ms(self, rng: &mut StdRng) -> u64 {
+        if self == Self::HeldRequest { one_of(&HOLDS_MS, rng) } else { DOWNTIME_MS }
+    }
+
+    /// These steps, unless a scenario with `at_steps` could hit none. It would then draw no fault,
+    /// and pass.
+    fn or_assumed(self, steps: Vec<Step>, scenario: &Scenario, limits: &Random) -> Vec<Step> {
+        let can_hit =
+            self.strikes(&steps, scenario, limits).iter().any(|strike| strike.point.is_some());
+        if can_hit || limits.at_steps.is_none() { steps } else { assumed_steps(scenario) }
     }
 
     /// Why a scenario cannot draw this fault, if that is so.
@@ -213,6 +245,32 @@ fn seen_steps(limits: &Random) -> &[Step] {
     limits.survey.get().map_or(&[], |survey| &survey.steps)
 }
 
+/// Faults of one sort for a command, at up to `most` steps. Each waits for one of the requests that
+/// the first run has had, since a command may be over before any drawn time.
+pub(super) fn for_command(
+    scenario: &Scenario,
+    limits: &Random,
+    seen: &[Step],
+    most: usize,
+    rng: &mut StdRng,
+) -> Vec<ScheduledFault> {
+    use StepFault::{ConnectionReset, HeldRequest, LostReply, WorkerKilled};
+
+    let sorts = [LostReply, LostReply, ConnectionReset, HeldRequest, WorkerKilled];
+    let sort = limits.at_steps.unwrap_or_else(|| one_of(&sorts, rng));
+    let mut steps = sort.or_assumed(seen.to_vec(), scenario, limits);
+    steps.shuffle(rng);
+
+    let at_step = |step: &Step| {
+        let mut strikes = sort.strikes(std::slice::from_ref(step), scenario, limits);
+        strikes.retain(|strike| strike.point.is_some());
+        let mut strike = strikes.choose(rng)?.clone();
+        strike.point.as_mut()?.nth = rng.random_range(1..=step.count);
+        Some(strike.within(0..millis(scenario.workload.duration), sort.length_ms(rng)))
+    };
+    steps.iter().filter_map(at_step).take(most).collect()
+}
+
 /// Draws the faults of a seed that aims at the steps.
 pub(super) struct StepComposer<'a> {
     pub(super) generator: Generator<'a>,
@@ -254,11 +312,18 @@ impl StepComposer<'_> {
     /// second one.
     fn burst(&mut self, sort: StepFault, window: Range<u64>) -> Vec<ScheduledFault> {
         let scenario = self.generator.scenario;
-        let mut strikes = sort.strikes(seen_steps(self.limits), scenario, self.limits);
-        if strikes.is_empty() && self.limits.at_steps.is_some() {
-            // Without any fault, the run would pass.
-            strikes = sort.strikes(&assumed_steps(scenario), scenario, self.limits);
+
+        // A rare step is often the login on a new connection. A fault there fails the very retry
+        // that an earlier fault has provoked, so most bursts leave those steps alone.
+        let mut steps = seen_steps(self.limits).to_vec();
+        let is_usual = |step: &Step| step.count >= USUAL_COUNT;
+        let has_usual = steps.iter().any(|step| is_usual(step) && !step.to.is_node());
+        if has_usual && self.generator.rng.random_ratio(2, 3) {
+            steps.retain(is_usual);
         }
+
+        let steps = sort.or_assumed(steps, scenario, self.limits);
+        let mut strikes = sort.strikes(&steps, scenario, self.limits);
         strikes.shuffle(self.generator.rng);
 
         let span = window.end - window.start;
@@ -269,11 +334,12 @@ impl StepComposer<'_> {
         let mut faults = Vec::new();
         for (turn, strike) in (0..count).zip(strikes.into_iter().cycle()) {
             let at = window.start + turn * period + self.generator.rng.random_range(0..=period / 2);
-            let lasts = if sort == StepFault::HeldRequest {
-                self.generator.one_of(&HOLDS_MS)
-            } else {
-                DOWNTIME_MS
-            };
+
+            // Holds that pile up block all threads of a small server, and nothing overtakes them.
+            let mut lasts = sort.length_ms(self.generator.rng);
+            if turn + LONG_HOLDS < count {
+                lasts = lasts.min(period);
+            }
 
             // A step may be rare, so a fault waits for it until its next turn.
             let by = if turn + round < count { at + round * period } else { u64::MAX };
@@ -285,26 +351,21 @@ impl StepComposer<'_> {
     /// A fault that may fire within these milliseconds, unless it could not end in time.
     fn schedule(
         &mut self,
-        strike: Strike,
+        mut strike: Strike,
         window: Range<u64>,
         lasts: u64,
     ) -> Option<ScheduledFault> {
-        let Strike { fault, mut point } = strike;
         let lasts = lasts.min(self.generator.latest_ms.saturating_sub(window.start) * 3 / 4);
         let by = window.end.min(self.generator.latest_ms - lasts);
 
         // Several steps of one operation may look the same, and without words all do.
-        if let Some(point) = &mut point {
+        if let Some(point) = &mut strike.point {
             let has_words = point.matching.is_some() || point.reply_to.is_some();
             point.nth =
                 self.generator.one_of(if has_words { &[1, 1, 1, 2, 3] } else { &[1, 2, 3, 4, 5] });
         }
 
-        let mut scheduled = ScheduledFault { point, ..between(fault, window.start, by) };
-        if !scheduled.fault.is_instantaneous() {
-            scheduled.end = End::For(Duration::from_millis(lasts));
-        }
-        (lasts > 0).then_some(scheduled)
+        (lasts > 0).then(|| strike.within(window.start..by, lasts))
     }
 
     /// Cuts a host off from a dependency as it is about to use that. Unlike after a reset, a new
@@ -343,6 +404,12 @@ impl StepComposer<'_> {
     fn last_power_loss(&mut self) -> Vec<ScheduledFault> {
         let mut targets: Vec<_> = self.generator.scenario.drawn_targets().collect();
         targets.retain(|target| self.allows(FaultKind::PowerLoss, *target));
+
+        // To nodes without files it is only a kill, and starting them all is costly.
+        let mut calls = self.limits.survey.get().into_iter().flat_map(|survey| &survey.calls);
+        if targets.len() > 1 && calls.all(|kind| kind.call != Call::Write) {
+            targets.retain(|target| !target.is_node());
+        }
 
         let end = self.generator.latest_ms;
         let power_loss = |&target: &Target| {
