@@ -1,4 +1,4 @@
-"""A counter behind a queue in Redis, in one event loop. Its argument plants a bug."""
+"""A counter or a set behind a queue in Redis, in one event loop. Its argument plants a bug."""
 
 import asyncio
 import sys
@@ -44,7 +44,7 @@ async def work():
 
 async def handle(reader, writer):
     method, path, *_ = (await reader.readuntil(b"\r\n\r\n")).decode().split()
-    total = 0
+    values = []
     if method == "POST":
         saved = asyncio.create_task(redis(f"SADD jobs NEW{path}"))
         await asyncio.wait([saved], timeout=0.1 if BUG == "trusts-timing" else None)
@@ -52,8 +52,9 @@ async def handle(reader, writer):
             await redis(f"SADD jobs NEW{path}")
     else:
         async with idle:
-            total = sum(int(job.split("/")[1]) for job in await redis("SUNION jobs done"))
-    writer.write(f"HTTP/1.0 200 OK\r\n\r\n{total}".encode())
+            values = [int(job.split("/")[1]) for job in await redis("SUNION jobs done")]
+    body = values if path == "/all" else sum(values)
+    writer.write(f"HTTP/1.0 200 OK\r\n\r\n{body}".encode())
     writer.close()
 
 

@@ -17,6 +17,7 @@ client.run = 'python3 sqlite.py {shared}/db none'
 
 const JOBS: &str = "
 nodes = 1
+workload = 'g-counter'
 parameters.bug = 'none'
 process = [{ run = 'exec python3 jobs.py {bug}' }]
 [services.db]
@@ -27,6 +28,7 @@ tolerates = ['partition']
 builtin = 'http'
 address = '{ip}:8000'
 requests.g-counter = { add = { post = '/{delta}' }, read = { get = '/' } }
+requests.set = { add = { post = '/{element}' }, read = { get = '/all' } }
 ";
 
 /// Runs the observer under these faults.
@@ -122,7 +124,7 @@ fn shows(scenario: &str, bug: &str, seeds: &str) {
     site.write("jobs.toml", JOBS);
 
     let run = format!("run {scenario} -s jobs.toml --virtual-time --seeds {seeds}");
-    site.line(&format!("{run} --set bug={bug}")).assert(1, &["final_count is violated"]);
+    site.line(&format!("{run} --set bug={bug}")).assert(1, &["no_lost_write is violated"]);
     site.line(&run).assert(0, &[]);
 }
 
@@ -137,5 +139,5 @@ fn lost_reply_shows_a_retry_that_is_not_idempotent() {
 fn other_scenarios_of_applications_show_their_bugs() {
     shows("connection-reset", "ignores-error", "1..3");
     shows("held-request", "trusts-timing", "1..3");
-    shows("worker-killed", "acknowledges-first", "1..3");
+    shows("worker-killed -w set", "acknowledges-first", "1..3");
 }

@@ -57,6 +57,9 @@ pub(super) fn draw_for_steps(scenario: &mut Scenario, limits: &Random, rng: &mut
     // If all come at once, a write mostly covers that harm before a read has seen it.
     if limits.vary.contains(&Dimension::Contention) {
         scenario.workload.together = rng.random_ratio(1, 5);
+        if obeys(scenario, Setting::Keys) {
+            scenario.workload.keys = one_of(&[1, 1, 1, 2], rng);
+        }
     }
 }
 

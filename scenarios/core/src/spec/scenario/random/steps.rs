@@ -55,6 +55,13 @@ const DOWNTIME_MS: u64 = 50;
 /// A step of which the first run has had fewer requests is rare.
 const USUAL_COUNT: u32 = 4;
 
+/// Verbs of requests that only read, in SQL, HTTP and Redis. A wrong guess only costs turns.
+const READS: [&str; 10] =
+    ["select", "get", "head", "mget", "hget", "hgetall", "exists", "lindex", "lrange", "ping"];
+
+/// Number of the turns of a fault that is likely to do harm, for each turn of another.
+const LIKELY_TURNS: usize = 4;
+
 /// Number of steps of wall clocks in a run that has any.
 const CLOCK_STEPS: usize = 3;
 
@@ -127,6 +134,11 @@ impl Step {
     }
 }
 
+fn is_read(request: &Pattern) -> bool {
+    let text = request.to_string().to_lowercase();
+    text.split(|letter: char| !letter.is_alphabetic()).any(|word| READS.contains(&word))
+}
+
 fn message(from: Target, to: Target) -> Point {
     Point { to: Some(to.into()), ..Point::new(Side::Before, Call::Send, 1, from.into()) }
 }
@@ -172,6 +184,17 @@ impl StepFault {
         let can_hit =
             self.strikes(&steps, scenario, limits).iter().any(|strike| strike.point.is_some());
         if can_hit || limits.at_steps.is_none() { steps } else { assumed_steps(scenario) }
+    }
+
+    /// Whether it is likely to do harm at a point. A write does if it is late, missing or repeated,
+    /// and a read if its result is stale.
+    fn is_likely_to_harm(self, point: &Point) -> bool {
+        match (&point.matching, &point.reply_to) {
+            (Some(request), _) => !is_read(request),
+            (_, Some(request)) if self == Self::HeldRequest => is_read(request),
+            (_, Some(request)) => self == Self::LostReply && !is_read(request),
+            (None, None) => false,
+        }
     }
 
     /// Why a scenario cannot draw this fault, if that is so.
@@ -268,7 +291,15 @@ pub(super) fn for_command(
         strike.point.as_mut()?.nth = rng.random_range(1..=step.count);
         Some(strike.within(0..millis(scenario.workload.duration), sort.length_ms(rng)))
     };
-    steps.iter().filter_map(at_step).take(most).collect()
+    let mut faults: Vec<_> = steps.iter().filter_map(at_step).collect();
+
+    if rng.random_ratio(2, 3) {
+        faults.sort_by_key(|fault| {
+            !fault.point.as_ref().is_some_and(|point| sort.is_likely_to_harm(point))
+        });
+    }
+    faults.truncate(most);
+    faults
 }
 
 /// Draws the faults of a seed that aims at the steps.
@@ -308,8 +339,7 @@ impl StepComposer<'_> {
         self.generator.scenario.kinds_at(self.limits, target).contains(&kind)
     }
 
-    /// One fault after the other within these milliseconds. Each step has its turn before any has a
-    /// second one.
+    /// One fault after the other within these milliseconds. The steps take turns.
     fn burst(&mut self, sort: StepFault, window: Range<u64>) -> Vec<ScheduledFault> {
         let scenario = self.generator.scenario;
 
@@ -323,7 +353,12 @@ impl StepComposer<'_> {
         }
 
         let steps = sort.or_assumed(steps, scenario, self.limits);
-        let mut strikes = sort.strikes(&steps, scenario, self.limits);
+        let mut strikes = Vec::new();
+        for strike in sort.strikes(&steps, scenario, self.limits) {
+            let is_likely =
+                strike.point.as_ref().is_some_and(|point| sort.is_likely_to_harm(point));
+            strikes.extend(vec![strike; if is_likely { LIKELY_TURNS } else { 1 }]);
+        }
         strikes.shuffle(self.generator.rng);
 
         let span = window.end - window.start;
@@ -341,7 +376,7 @@ impl StepComposer<'_> {
                 lasts = lasts.min(period);
             }
 
-            // A step may be rare, so a fault waits for it until its next turn.
+            // A step may be rare, so a fault waits for it for a whole round.
             let by = if turn + round < count { at + round * period } else { u64::MAX };
             faults.extend(self.schedule(strike, at..by, lasts));
         }
@@ -361,8 +396,11 @@ impl StepComposer<'_> {
         // Several steps of one operation may look the same, and without words all do.
         if let Some(point) = &mut strike.point {
             let has_words = point.matching.is_some() || point.reply_to.is_some();
-            point.nth =
-                self.generator.one_of(if has_words { &[1, 1, 1, 2, 3] } else { &[1, 2, 3, 4, 5] });
+            point.nth = self.generator.one_of(if has_words {
+                &[1, 1, 1, 1, 1, 1, 2, 3]
+            } else {
+                &[1, 2, 3, 4, 5]
+            });
         }
 
         (lasts > 0).then(|| strike.within(window.start..by, lasts))
