@@ -39,6 +39,7 @@ pub(super) fn explain(format: Format, text: &str, span: Span, problem: Problem) 
             return (entry.key_at.clone(), problem);
         }
         Problem::UnknownField { .. } => usize::MAX,
+        _ if entry.table.len() > 1 => return (span, problem),
         _ => usize::from(entry.key_at == span),
     };
 
