@@ -95,6 +95,16 @@ fn parameters_reach_each_use_of_a_system() {
     run(&site, 3, fault, "--set db.program=nothing").assert(2, &["service db, is not installed"]);
 }
 
+#[test]
+#[ignore = "needs servers"]
+fn missing_program_is_an_error_even_if_no_probe_waits_for_it() {
+    for part in ["kinds.worker", "services.mail"] {
+        let missing = format!("{part}.run = 'no-such-program'");
+        let site = site(&[APP, REDIS, "services.db.system = 'redis-single'", &missing]);
+        run(&site, 1, "", "").assert(2, &["a program is missing", "no-such-program"]);
+    }
+}
+
 /// Both files have a service `db`. Each command fails if it runs too early, or reaches the other.
 #[test]
 #[ignore = "needs servers"]
@@ -123,7 +133,7 @@ fn included_file_keeps_its_directory_its_names_and_its_order() {
 
     // The replay of a failure notices a change of the included file.
     site.write("sub/inner.toml", &format!("{inner}\nlog_failures = ['Ready to accept']"));
-    run(&site, 2, fault, "").assert(1, &["inner-1"]);
+    run(&site, 2, fault, "").assert(1, &["inner-", "has logged a line"]);
     site.write("sub/inner.toml", &inner.replace("--bind", "--hz 5 --bind"));
     let replay = site.line("replay runs/x/app/1/scenario.toml -s app.toml").text;
     assert!(replay.contains("the system file of inner"), "{replay}");
@@ -146,7 +156,10 @@ fn clients_use_one_kind_and_faults_hit_any() {
         ready = { tcp = "web:6379" }
     "#]);
     run(&site, 2, "{ at = '1s', restart = 'worker' }", "").assert(0, &[]);
-    run(&site, 4, "{ at = '1s', restart = 'web' }", "").assert(1, &["n1 (web)"]);
+    run(&site, 4, "{ at = '1s', restart = 'web' }", "").assert(1, &["lost"]);
+    let page = fs::read_to_string(site.path("runs/x/app/1/report.html")).unwrap();
+    assert!(page.contains("n1 (web)") && page.contains(r#""kind":"worker""#));
+
     run(&site, 2, "{ at = '1s', kill = 'worker.any', until = 'never' }", "").assert(0, &[]);
     run(&site, 2, "{ at = '1s', kill = 'worker', until = 'never' }", "")
         .assert(3, &["no node of the kind worker would be left"]);

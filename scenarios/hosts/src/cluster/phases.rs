@@ -204,9 +204,14 @@ impl ServerCluster {
         }
         prober.wait(None, || client::rehearse(&self.hosts, &self.alarm)).await?;
 
-        // A server in the background answers its probes, and would then count as crashed.
+        // A server in the background answers its probes, and would then count as crashed. So would
+        // a worker or a service whose program is missing, if nothing has waited for it.
+        let serving = layout.scenario().scope().serving();
         for (host, state) in self.hosts.states() {
-            if let Some(how) = state.ended.filter(|_| state.has_detached) {
+            if let Some(how) =
+                state.ended.filter(|_| state.has_detached || !serving.contains(&host))
+            {
+                let how = how + &super::diagnosis::of_exited(&*self.hosts, host);
                 return Err(Error::Exited { host, how });
             }
         }

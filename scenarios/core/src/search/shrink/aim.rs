@@ -64,7 +64,10 @@ impl Shrinker<'_> {
         let done = calls.partition_point(|made| made.time <= time);
         let is_victim = |host: Endpoint| match host {
             Endpoint::Node(id) => event.nodes().contains(&id),
-            _ => crash.fault.targets().contains(&Target::from(host).into()),
+            _ => {
+                let mut targets = crash.fault.targets().into_iter().flat_map(|group| group.0);
+                targets.any(|target| target.service() == host.service())
+            }
         };
         let last = calls[..done].iter().rfind(|made| is_victim(made.host));
         let Some(host) = last.filter(|made| time - made.time < NEAR).map(|made| made.host) else {

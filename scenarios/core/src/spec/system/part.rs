@@ -152,6 +152,18 @@ impl Description {
             })
     }
 
+    /// The same for a service, or whether a word of the text may be one of its host names.
+    pub(crate) fn may_name(&self, template: &Template, service: &str) -> bool {
+        let aliases = self.services.get(service).map_or(&[][..], |section| &section.aliases);
+        let is_host = |word: &str| {
+            word.split(NESTING).next() == Some(service)
+                || aliases.iter().any(|alias| alias.get_ref() == word)
+        };
+
+        let is_separator = |sign: char| !sign.is_alphanumeric() && !"-_.".contains(sign);
+        self.refers_to(template, service) || template.text().split(is_separator).any(is_host)
+    }
+
     /// The parts of this file that must be ready before one of them starts.
     #[must_use]
     pub fn dependencies(&self, name: &str) -> Vec<&str> {

@@ -90,8 +90,8 @@ fn peers(service: Target, scenario: &Scenario, rng: &mut StdRng) -> Group {
 
     // Observers share the machine of the clients, so its links fail only if the clients need them.
     let client = scenario.variant().client();
-    let address = format!("{service}_ip");
-    let is_named = client.address.iter().chain(&client.run).any(|template| template.uses(&address));
+    let mut texts = client.address.iter().chain(&client.run).chain(&client.primaries);
+    let is_named = texts.any(|text| scenario.variant().may_name(text, &service.to_string()));
     if is_named || scenario.command().is_some() {
         peers.push(Target::Clients);
     }

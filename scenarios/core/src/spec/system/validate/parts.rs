@@ -90,7 +90,7 @@ fn kind(system: &Description, name: &Spanned<String>, kind: &PartSection) -> Loc
         return Err(contradiction(name, field, why));
     }
 
-    if kind.run.is_some() != kind.process.is_empty() {
+    if kind.run.is_none() == kind.process.is_empty() {
         let given = [("run", kind.run.is_some()), ("process", !kind.process.is_empty())];
         return Err((name.span(), Problem::exactly_one("a kind", &given, "run, process")));
     }
