@@ -142,7 +142,9 @@ fn run_with_log(
 
     // Two runs that do not get going are equal, but say nothing about the system.
     match report.failures.first() {
-        Some(failure) if report.ok() == 0 => Err(Error::Backend(format!("seed {seed}: {failure}"))),
+        Some(failure) if report.ok() == 0 && !failure.is_of_command() => {
+            Err(Error::Backend(format!("seed {seed}: {failure}")))
+        }
         _ => Ok(result),
     }
 }

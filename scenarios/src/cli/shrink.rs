@@ -100,8 +100,12 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
     bar.set_style(style.expect("the template is right"));
 
+    // Several tests of a command may fail, and a finding stays with its own.
+    let own_test = earlier.filter(|_| scenario.command().is_some()).and_then(|saved| {
+        Symptom::named(&saved.manifest.finding.what, &run_seed(backend, &scenario, seed).0)
+    });
     let options = Options {
-        symptom: guarantee.map(Symptom::Violated),
+        symptom: guarantee.map(Symptom::Violated).or(own_test),
         runs_max: flags.runs,
         makes_test: true,
     };
