@@ -106,20 +106,7 @@ fn rationed_hold(call: &mut Call, hook: &dyn Hook) -> Option<u64> {
     let now = call.clock().now();
     let repaid_at = call.thread().holds_repaid_at.max(now);
     let debt = (repaid_at - now) / HOLD_REPAYMENT;
-    if debt > HOLD_CREDIT {
-        return None;
-    }
-
-    // If everything is equally slow, no thread overtakes another by more than a few calls. So a
-    // seed slows down some threads, or else some sides of some kinds of call.
-    let tracee = &call.tracee;
-    let class = if tracee.draw("slow class").is_multiple_of(2) {
-        tracee.draw(("slow thread", call.number))
-    } else {
-        let is_after = matches!(call.attempt.announcement, Announcement::Done);
-        tracee.draw(("slow call", call.attempt.registers.orig_rax, is_after))
-    };
-    if !class.is_multiple_of(SLOW_ONE_IN) {
+    if debt > HOLD_CREDIT || !is_slow(call) {
         return None;
     }
 
@@ -127,6 +114,25 @@ fn rationed_hold(call: &mut Call, hook: &dyn Hook) -> Option<u64> {
     let length = hook.hold()?.as_nanos() as u64 / (1 + debt / HOLD_DEBT_STEP);
     call.thread().holds_repaid_at = repaid_at + (length + HOLD_ROUNDING) * HOLD_REPAYMENT;
     Some(length)
+}
+
+/// Whether this side of a call gets rationed holds. If everything were equally slow, no thread
+/// would overtake another by more than a few calls. So the seed chooses what is slow.
+fn is_slow(call: &Call) -> bool {
+    let tracee = &call.tracee;
+    let is_after = matches!(call.attempt.announcement, Announcement::Done);
+    let side = (call.attempt.registers.orig_rax, is_after);
+
+    let class = match tracee.draw("slow class") % 4 {
+        0 => tracee.draw(("slow thread", call.number)),
+        1 => tracee.draw(("slow call", side)),
+        // Most races lie between a read and what depends on it, or a reply and what it promises.
+        _ if is_after || name(call) == Some(Sysno::write) => {
+            tracee.draw(("slow transfer", call.number, side))
+        }
+        _ => return false,
+    };
+    class.is_multiple_of(SLOW_ONE_IN)
 }
 
 fn name(call: &Call) -> Option<Sysno> {
