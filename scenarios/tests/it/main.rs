@@ -39,6 +39,7 @@ mod safety;
 mod schemas;
 mod search;
 mod services;
+mod shop;
 mod soak_page;
 mod split_brain;
 mod stacks;

@@ -24,11 +24,12 @@ use grader::files::copy_tree;
 use crate::steps::captured;
 
 /// The pages, each with the tools that it needs (`tools.rs`).
-pub(super) const PAGES: [(&str, &[&str]); 5] = [
+pub(super) const PAGES: [(&str, &[&str]); 6] = [
     ("README.md", &["servers", "virtual time"]),
     ("docs/store.md", &[]),
     ("docs/tour.md", &[]),
     ("docs/ci.md", &["servers", "virtual time"]),
+    ("docs/your-application.md", &["applications"]),
     ("docs/your-system.md", &["servers"]),
 ];
 
