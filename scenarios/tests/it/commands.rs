@@ -120,6 +120,7 @@ fn command_that_meets_no_fault_is_inconclusive() {
     let site = store();
     site.write("late.toml", "name = 'x'\n[[fault]]\nat = '5s'\nkill = 'all'");
     site.line("run late.toml -s store.toml -- ./test.sh").assert(3, &["before any fault"]);
+    site.line("run late.toml -s store.toml -- sleep 6").assert(3, &["has sent nothing"]);
     site.line("soak -s store.toml --runs 3 --start 1 -- true").assert(3, &["met no fault"]);
 }
 

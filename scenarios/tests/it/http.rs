@@ -81,6 +81,9 @@ fn mapping_that_does_not_fit_the_server_is_an_error() {
     ] {
         run_with(&site, old, new, &format!("-w {workload}")).assert(2, &[message]);
     }
+
+    site.write("brief.toml", &format!("{BRIEF}[[fault]]\nat = '0s'\npause = 'all'\nfor = '1s'"));
+    run_with(&site, "{ id =", "{ order =", "-w set").assert(2, &["check its body"]);
 }
 
 #[test]

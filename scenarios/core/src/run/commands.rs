@@ -287,8 +287,8 @@ pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mu
 
     let why = "the command has sent nothing to the system; give it the addresses with `env` in \
                [command] of the system file";
-    // Nodes may make their own load and assert its results. A scripted run is the user's choice.
-    if scenario.generated.contains(0) && result.assertions.count() == 0 {
+    // Nodes may make their own load and assert its results.
+    if !scenario.faults.is_empty() && result.assertions.count() == 0 {
         report.failures.push(Failure::CommandMissedFaults { why: why.to_owned() });
     } else {
         report.notes.push(why.to_owned());

@@ -100,8 +100,8 @@ impl Ledger {
         let what = telling.find_map(|Replies { best, transcript, .. }| {
             let advice = match best {
                 Evidence::Blank => "check its path, `reply` and `expect`",
-                Evidence::Error if !has_faults => "check its body and its headers",
-                Evidence::Error | Evidence::Fits => return None,
+                Evidence::Error => "check its body and its headers",
+                Evidence::Fits => return None,
             };
             Some(format!("[client.requests] {transcript}, and never anything better; {advice}"))
         })?;
