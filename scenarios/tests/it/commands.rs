@@ -103,6 +103,9 @@ fn mistakes_are_usage_errors() {
     site.line("run -- no-such-program").assert(2, &["not in PATH"]);
     site.line("run no-faults -s store.toml").assert(2, &["has no [client]"]);
     shell(&site, "", "no-such-program").assert(2, &["is missing"]);
+    shell(&site, "", "python3 missing.py").assert(2, &["is missing"]);
+    shell(&site, "", "python3 -m unittest").assert(2, &["has run no test"]);
+    shell(&site, "", "echo not ok 1 - sum").assert(2, &["reports that sum has failed"]);
 
     for host in ["192.0.2.1", "example.com"] {
         let script = format!("bash -c 'echo > /dev/tcp/{host}/80'");

@@ -54,6 +54,20 @@ fn soak_takes_turns_and_passes_only_with_all_workloads() {
     site.line(failed.after("replay: ")).assert(1, &["no_lost_write"]);
 }
 
+#[test]
+#[ignore = "long, needs virtual time"]
+fn writes_that_stop_working_fail_a_run_without_faults() {
+    let site = site();
+    site.write("api.py", include_str!("../files/worn_out.py"));
+    site.write(
+        "api.toml",
+        "nodes = 1\nprocess = [{ run = 'python3 api.py' }]\n\
+         [client]\nbuiltin = 'http'\naddress = '{ip}:8000'\n\
+         requests.g-counter = { add.post = '/{delta}', read.get = '/' }",
+    );
+    site.line("run brief.toml -s api.toml").assert(1, &["no add succeeded"]);
+}
+
 /// The server commits some charges, and then answers 503. By default that passes.
 #[test]
 #[ignore = "long, needs virtual time"]

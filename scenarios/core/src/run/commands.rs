@@ -45,6 +45,8 @@ const LEAD_IN: Duration = Duration::from_millis(1);
 /// Maximum number of characters of a command in a message.
 const SHOWN_CHARS_MAX: usize = 80;
 
+const NO_TEST: &str = "has run no test; check its arguments";
+
 /// The commands of one run. Several may run at once, each in a session of its own.
 pub(super) struct Commands<'a> {
     scenario: &'a Scenario,
@@ -134,7 +136,10 @@ impl<'a> Commands<'a> {
             Either::Right(_) => End::Stopped,
         };
         let completion = match end {
-            End::Exited(status) if status.success() => Completion::ok(Value::Null),
+            End::Exited(status) if status.success() => {
+                self.failures.lock().extend(false_pass(words, &Output::new(&command.output())));
+                Completion::ok(Value::Null)
+            }
             End::Exited(status) => {
                 self.report(words, &*command, Some(status));
                 Completion::fail(ending(status))
@@ -267,10 +272,27 @@ fn mistake(
     let why = match status?.code()? {
         126 => "needs a program that cannot be run (exit code 126); check its permissions",
         127 => "needs a program that is missing (exit code 127); install it, or correct its name",
-        4 | 5 if is_pytest => "has run no test; check its arguments",
+        4 | 5 if is_pytest => NO_TEST,
+        5 if output.reports_no_test() => NO_TEST,
+        _ if output.reports_missing_code() => {
+            "needs a script or a module that is missing; install it, or correct its name"
+        }
         _ => return None,
     };
     Some(why.to_owned())
+}
+
+/// Refuses an exit code of 0 that the output contradicts.
+fn false_pass(words: &[String], output: &Output) -> Option<Failure> {
+    let why = match output.surely_failed_test() {
+        Some(test) => format!(
+            "exits with 0, but reports that {} has failed; let it pass on the result of its tests",
+            test.name
+        ),
+        None if output.reports_no_test() => NO_TEST.to_owned(),
+        None => return None,
+    };
+    Some(Failure::BadWorkload { what: format!("{} {why}{}", shown(words), output.end()) })
 }
 
 /// Doubts a pass of a command that has never used its system. It probably has other addresses.

@@ -1,6 +1,7 @@
 //! Finds the failed tests in the output of a test runner, and the lines that say why.
 //!
-//! This only names a failure and chooses what to show of it. The exit code is the verdict.
+//! The exit code is the verdict. The output names a failure, and shows when a command has tested
+//! nothing or contradicts its exit code.
 
 use std::sync::LazyLock;
 
@@ -115,6 +116,29 @@ impl Output {
             tests.push(FailedTest { name: name.to_owned(), excerpt: excerpt(report, lines_max) });
         }
         tests
+    }
+
+    /// A test that has failed beyond doubt. The headings of pytest are no proof, since `-rA` prints
+    /// them for passed tests, too.
+    pub(super) fn surely_failed_test(&self) -> Option<FailedTest> {
+        FORMATS[1..].iter().find_map(|format| self.failed_in(format).into_iter().next())
+    }
+
+    /// Whether unittest, Go or Rust says that it has run no test. They exit with 0 then.
+    pub(super) fn reports_no_test(&self) -> bool {
+        self.has_line(r"^(Ran|running) 0 tests|^testing: warning: no tests to run")
+            && !self.has_line(r"^(Ran|running) [1-9]\d* test|^--- PASS")
+    }
+
+    /// Whether Python or Node.js has given up for lack of a script or a module.
+    pub(super) fn reports_missing_code(&self) -> bool {
+        self.has_line(r"^(E +)?ModuleNotFoundError: |^Error: Cannot find module ")
+            || self.has_line(r"^\S*python[\d.]*: (can't open file|No module named) ")
+    }
+
+    fn has_line(&self, pattern: &str) -> bool {
+        let pattern = regex(pattern);
+        self.0.iter().any(|line| pattern.is_match(line))
     }
 
     /// Whether the failed lookup of a name explains why the command has failed. Many libraries try

@@ -33,11 +33,10 @@ pub(super) struct Duty {
 
 /// The duties whose last call began before the last fault was over, or got no answer.
 pub(super) fn open(scenario: &Scenario, history: &History, faults: &FaultPeriods) -> Vec<Duty> {
-    // Without faults, `progress` decides. A soak and its shrunk files often waive that check.
+    // Without faults, `progress` decides about a function that has never worked. A soak and its
+    // shrunk files often waive that check.
     let expects_progress = scenario.expected(PROGRESS) != Expectation::Any;
-    if faults.0.is_empty() && expects_progress {
-        return Vec::new();
-    }
+    let is_baseline = faults.0.is_empty() && expects_progress;
     let calm_until = faults.0.values().map(|period| period.start).min().unwrap_or(u64::MAX);
     let healed_at = faults.end().unwrap_or(0);
 
@@ -52,9 +51,13 @@ pub(super) fn open(scenario: &Scenario, history: &History, faults: &FaultPeriods
         if function == Function::TXN.name() {
             all.retain(|call| !has_only_reads(call.input()));
         }
+        if is_baseline && !all.iter().any(|call| is_answered(call)) {
+            continue;
+        }
+
         let calls = Calls { scenario, all, calm_until, healed_at };
         let may_fail = matches!(scenario.workload.kind, WorkloadKind::Custom(_))
-            && calls.has_run_out().unwrap_or(expects_progress);
+            && (is_baseline || calls.has_run_out().unwrap_or(expects_progress));
 
         let is_open = |last: &&Operation| {
             last.invocation().time < healed_at
