@@ -57,9 +57,9 @@ const LEASE_MARGIN_PART: u32 = 20;
 /// Delay between a reply and the next lease write, in percent of the session timeout. It is a
 /// little more than a quarter, so that each write proves the one before
 /// ([`lease_renewal_interval`]) although clocks differ. One lost reply does not end the lease.
-const TOUCH_AFTER_PERCENT: u32 = 28;
+const RENEW_AFTER_PERCENT: u32 = 28;
 
-const _: () = assert!(3 * TOUCH_AFTER_PERCENT < 100 - 100 / LEASE_MARGIN_PART);
+const _: () = assert!(3 * RENEW_AFTER_PERCENT < 100 - 100 / LEASE_MARGIN_PART);
 
 /// Commands of the driver to the agent. The agent answers each with one [`AgentEvent`], after about
 /// a session timeout at the latest. Without a session, it refuses `Lock` and `Set` at once, and
@@ -258,8 +258,8 @@ pub fn lease_duration(session_timeout: Duration, clock_drift_ppm_max: u32) -> Du
 }
 
 /// Minimum time between the reply to one lease write and the next write, if a reply alone does not
-/// prove the lease (R16). By then the server that answered has told the server that keeps the
-/// sessions about this one. That takes a quarter of the timeout by the fastest clock. A margin is
+/// prove the lease (R16). By then, the server that answered has reported the session to the server
+/// that expires sessions. That takes a quarter of the timeout on the fastest clock. A margin is
 /// added, since messages may be late.
 fn lease_renewal_interval(session_timeout: Duration, clock_drift_ppm_max: u32) -> Duration {
     let report_interval = session_timeout / 4;
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn each_lease_write_proves_the_previous_one_on_a_slow_clock() {
         let timeout = Duration::from_secs(4);
-        let pause = timeout * TOUCH_AFTER_PERCENT / 100;
+        let pause = timeout * RENEW_AFTER_PERCENT / 100;
         assert!(lease_renewal_interval(timeout, 10_000) < pause * 990_000 / 1_000_000);
         assert!(lease_renewal_interval(timeout, 10_000) * 990_000 / 1_000_000 > timeout / 4);
     }

@@ -19,7 +19,7 @@ use crate::status::{ClusterMap, ShardView};
 /// Key of a cached entry, which one call reads. The order is that of reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CacheKey {
-    /// The mark of records that went back in time.
+    /// The mark that the service's records are older than some that a node has seen (R34).
     Outdated,
     Desired,
     Shards,
@@ -55,10 +55,12 @@ struct Content {
     is_new: bool,
 }
 
+/// A pass over the stale entries, and its result.
 #[derive(Debug)]
 pub(super) struct Refresh {
     content: Content,
-    left: BTreeSet<CacheKey>,
+    /// The entries that have not been read yet.
+    unread: BTreeSet<CacheKey>,
     /// Whether some data is not in a format that this version writes.
     pub(super) is_unreadable: bool,
     /// Error that ended the refresh early, if there was one.
@@ -90,6 +92,7 @@ impl Cache {
 
     pub(super) fn invalidate_all(&mut self) {
         let Content { records, nodes, .. } = &self.content;
+
         self.stale.extend([
             CacheKey::Outdated,
             CacheKey::Desired,
@@ -122,6 +125,7 @@ impl Cache {
             self.stale.insert(CacheKey::Shard(shard));
         } else if let Some(node) = registry::node_of(path) {
             self.stale.insert(CacheKey::Node(node));
+
             if let Some(ObservedRecord { record, .. }) = &self.content.own
                 && record.writer.is_some_and(|writer| writer.node == node)
             {
@@ -162,8 +166,11 @@ impl Cache {
 
     /// Returns the members that are not registered.
     pub(super) fn missing_members(&self) -> BTreeSet<NodeId> {
-        let members = self.content.shards().flat_map(ShardRecord::members);
-        members.filter(|member| !self.content.nodes.contains_key(member)).collect()
+        self.content
+            .shards()
+            .flat_map(ShardRecord::members)
+            .filter(|member| !self.content.nodes.contains_key(member))
+            .collect()
     }
 
     /// Whether a registered node is a member of no shard.
@@ -187,7 +194,7 @@ impl Cache {
     ) -> impl Future<Output = Refresh> + Send + 'static {
         let refresh = Refresh {
             content: self.content.clone(),
-            left: std::mem::take(&mut self.stale),
+            unread: std::mem::take(&mut self.stale),
             is_unreadable: false,
             error: None,
         };
@@ -196,17 +203,18 @@ impl Cache {
 
     /// Takes the result of a refresh. Returns whether the records or the nodes have changed.
     pub(super) fn learn(&mut self, refresh: Refresh) -> bool {
-        self.stale.extend(refresh.left);
+        self.stale.extend(refresh.unread);
         let before = std::mem::replace(&mut self.content, refresh.content);
         before.records != self.content.records || before.nodes != self.content.nodes
     }
 
     pub(super) fn cluster(&self, id: Option<u64>) -> ClusterMap {
-        // A writer that has registered again is none, although no election may have replaced it.
+        // A writer that has registered again under a new session has lost its role (R11), even if
+        // no election has replaced it yet.
         let writer = |record: &ShardRecord| {
             let writer = record.writer?;
             let registered = self.content.nodes.get(&writer.node);
-            let is_gone = registered.is_some_and(|it| it.session != writer.session);
+            let is_gone = registered.is_some_and(|node| node.session != writer.session);
             (!is_gone || record.fencing != Fencing::Epoch).then_some(writer.node)
         };
         let view = |record: &ShardRecord| ShardView {
@@ -219,14 +227,17 @@ impl Cache {
             migrations: record.migrations.clone(),
             fencing: record.fencing,
         };
+
         let content = &self.content;
         let members = content.last_known.iter().filter(|(node, _)| content.is_member(**node));
-        let registered = content.nodes.iter().map(|(node, r)| (node, &r.address));
-        let addresses = members.chain(registered); // The later one of a node counts.
+        let registered = content.nodes.iter().map(|(node, entry)| (node, &entry.address));
+        // The registered address comes last, so it replaces the last known one.
+        let addresses = members.chain(registered);
         let shards = content.shards().map(|record| (record.shard, view(record)));
+
         ClusterMap {
             id,
-            nodes: addresses.map(|(node, at)| (*node, at.clone())).collect(),
+            nodes: addresses.map(|(node, address)| (*node, address.clone())).collect(),
             shards: shards.collect(),
             down: self.missing_members(),
             nodes_needed: self.nodes_needed,
@@ -250,20 +261,20 @@ impl Refresh {
     }
 
     async fn run(mut self, session: Arc<dyn Session>) -> Self {
-        while let Some(key) = self.left.first().copied() {
-            let read = self.content.read(session.as_ref(), key, &mut self.left);
-            match read.await {
+        while let Some(key) = self.unread.first().copied() {
+            match self.content.read(session.as_ref(), key, &mut self.unread).await {
                 Ok(()) if key == CacheKey::Outdated => {}
                 Ok(()) => self.content.is_new = false,
-                // It stays unreadable until it changes, and then the watch fires. The rest is
-                // valid.
+                // The entry stays unreadable until it changes, and then its watch fires. The other
+                // entries are valid.
                 Err(CoordinationError::Unreadable) => self.is_unreadable = true,
                 Err(error) => {
                     self.error = Some(error);
                     break;
                 }
             }
-            self.left.remove(&key);
+
+            self.unread.remove(&key);
         }
         self
     }
@@ -275,19 +286,19 @@ impl Content {
     }
 
     fn shards(&self) -> impl Iterator<Item = &ShardRecord> {
-        self.records.shards.values().map(|it| &it.record)
+        self.records.shards.values().map(|revised| &revised.record)
     }
 
     fn is_member(&self, node: NodeId) -> bool {
         self.shards().any(|record| record.has_member(node))
     }
 
-    /// Reads one entry again. Adds the entries that a list names for the first time to `left`.
+    /// Reads one entry again. Adds the entries that a list names for the first time to `unread`.
     async fn read(
         &mut self,
         session: &dyn Session,
         key: CacheKey,
-        left: &mut BTreeSet<CacheKey>,
+        unread: &mut BTreeSet<CacheKey>,
     ) -> Result<(), CoordinationError> {
         match key {
             CacheKey::Outdated => self.went_back |= registry::is_outdated(session).await?,
@@ -299,25 +310,28 @@ impl Content {
             CacheKey::Shards => {
                 let ids = registry::shards(session).await?;
                 self.shards_listed = Some(ids.len());
+
                 let shards = &mut self.records.shards;
                 shards.retain(|shard, _| ids.contains(shard));
                 let new = ids.into_iter().filter(|id| !shards.contains_key(id));
-                left.extend(new.map(CacheKey::Shard));
+                unread.extend(new.map(CacheKey::Shard));
             }
-            CacheKey::Shard(shard) => self.read_shard(session, shard, left).await?,
+            CacheKey::Shard(shard) => self.read_shard(session, shard, unread).await?,
             CacheKey::Nodes => {
                 let ids = registry::nodes(session).await?;
+
                 let gone = self.nodes.extract_if(.., |node, _| !ids.contains(node));
-                self.last_known.extend(gone.map(|(node, r)| (node, r.address)));
+                self.last_known
+                    .extend(gone.map(|(node, registration)| (node, registration.address)));
                 let new = ids.into_iter().filter(|id| !self.nodes.contains_key(id));
-                left.extend(new.map(CacheKey::Node));
+                unread.extend(new.map(CacheKey::Node));
             }
             CacheKey::Node(node) => {
                 let old = match registry::registration(session, node).await? {
                     Some(registration) => self.nodes.insert(node, registration),
                     None => self.nodes.remove(&node),
                 };
-                self.last_known.extend(old.map(|r| (node, r.address)));
+                self.last_known.extend(old.map(|registration| (node, registration.address)));
             }
         }
         Ok(())
@@ -327,20 +341,23 @@ impl Content {
         &mut self,
         session: &dyn Session,
         shard: ShardId,
-        left: &mut BTreeSet<CacheKey>,
+        unread: &mut BTreeSet<CacheKey>,
     ) -> Result<(), CoordinationError> {
         let Some((revision, record)) = registry::record(session, shard).await? else {
             self.records.shards.remove(&shard);
             return Ok(());
         };
+
         let known = self.records.shards.get(&shard);
         self.went_back |= known.is_some_and(|known| (record.epoch, revision) < known.position());
+
         // R40: the known address may be that of the process on the earlier disk.
-        for node in record.replaced_since(known.map(|it| &it.record)) {
+        for node in record.replaced_since(known.map(|known| &known.record)) {
             self.nodes.remove(&node);
             self.last_known.remove(&node);
-            left.insert(CacheKey::Node(node));
+            unread.insert(CacheKey::Node(node));
         }
+
         // A former member still observes the record that removed it from the shard.
         let is_own = match self.home {
             Some(home) => home == shard,
@@ -351,10 +368,15 @@ impl Content {
             let observed = registry::observe(session, revision, record.clone()).await?;
             self.own = Some(observed);
         }
+
         // A restore needs the members of the other shard of each migration (R32).
-        let others = record.migrations.iter().flat_map(|it| [it.source, it.target]);
-        let unknown = others.filter(|it| *it != shard && !self.records.shards.contains_key(it));
-        left.extend(unknown.map(CacheKey::Shard));
+        let unknown = record
+            .migrations
+            .iter()
+            .flat_map(|migration| [migration.source, migration.target])
+            .filter(|other| *other != shard && !self.records.shards.contains_key(other));
+        unread.extend(unknown.map(CacheKey::Shard));
+
         self.records.shards.insert(shard, Revised { revision, record });
         Ok(())
     }

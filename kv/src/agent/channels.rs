@@ -35,6 +35,6 @@ impl AgentChannels {
     }
 }
 
-/// Result when the handle was dropped or closed. If it was closed, the sender reports the end of
-/// the session.
-pub(super) type Closed = Option<oneshot::Sender<()>>;
+/// Tells the caller of `AgentHandle::close` that the session has ended. `None` if the handle was
+/// dropped instead.
+pub(super) type CloseReply = Option<oneshot::Sender<()>>;

@@ -50,6 +50,7 @@ pub struct Disk {
     pub first_end: Version,
 }
 
+/// What the comparison with its record says about a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
     /// It holds all data that the node had synced, as far as that was recorded.
@@ -87,11 +88,13 @@ pub(super) async fn compare(
     let recorded = registry::disk(session, node).await?;
     let own_record = recorded.filter(|(_, record)| record.disk == identity.id);
     let home = shard.or(home).or(own_record.and_then(|(_, record)| record.shard).map(ShardId));
+
     let losses = match shard {
         Some(shard) => registry::losses(session, shard).await?.1.len() as u64,
-        // A former member keeps its number, by which it cannot return after a later loss.
+        // A former member keeps its old count, so that it cannot return after a later loss.
         None => own_record.map_or(identity.losses, |(_, record)| record.losses),
     };
+
     let end = disk.found_end.unwrap_or_else(|| disk.log.end());
     let is_own = |record: &DiskRecord| (record.disk, record.losses) == (identity.id, losses);
     let is_ahead = |record: &DiskRecord| record.end > end && !disk.sent_ends.contains(&record.end);
@@ -110,6 +113,7 @@ pub(super) async fn compare(
         None if shard.is_some() => Finding::DataLost,
         None => Finding::Intact,
     };
+
     let version = recorded.map(|(version, _)| version);
     Ok(Comparison { finding, shard, home, version, losses })
 }
@@ -159,10 +163,13 @@ impl RegisteredDisk {
         if known.disk != self.id {
             return Err(CoordinationError::Conflict);
         }
+
         self.is_loss_accepted = known.losses > self.losses && !known.is_repairing;
         self.losses = known.losses;
         self.shard = self.shard.or(known.shard.map(ShardId));
-        // Until the replica knows of an accepted loss, its log would undo the operator's change.
+
+        // Until the replica knows of an accepted loss, a record made from its log would undo the
+        // operator's change.
         let record = if self.is_loss_accepted { known } else { self.record() };
         self.recorded = Some((version, record));
         let change = registry::set_disk(self.node, Some(version), &record);

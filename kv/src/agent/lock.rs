@@ -25,32 +25,38 @@ pub(super) struct LockRequest {
     entered: bool,
     /// Whether a call to enter got no reply. It may still take effect, even after a release.
     may_enter_late: bool,
+    /// Whether this node is first in the queue.
     held: bool,
     /// Path of the position ahead of this node's.
     behind: Option<String>,
     /// Time at which everyone ahead has had the lock for `hold_max`.
     due_at: Option<Instant>,
-    under_way: bool,
+    /// Whether a call is in progress.
+    is_calling: bool,
     /// Whether the queue has changed since the call in progress began. The change may be newer than
     /// the call's result.
     has_changed: bool,
+    /// Earliest time of the next call, after a failure.
     retry_at: Option<Instant>,
 }
 
+/// What the requester wants from the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
     None,
     Waiting,
-    /// The requester was told to go on.
+    /// The requester was told to proceed.
     Granted,
 }
 
+/// The next action of the agent for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Call `lock::acquire`, then [`LockRequest::on_entered`].
     Enter,
     /// Call `lock::release`, then [`LockRequest::on_left`].
     Leave,
+    /// Tell the requester to proceed.
     Granted,
 }
 
@@ -66,7 +72,7 @@ impl LockRequest {
             held: false,
             behind: None,
             due_at: None,
-            under_way: false,
+            is_calling: false,
             has_changed: false,
             retry_at: None,
         }
@@ -87,7 +93,7 @@ impl LockRequest {
 
     /// Whether this node has no position in the queue and no call is in progress.
     pub(super) fn is_idle(&self) -> bool {
-        !self.entered && !self.under_way
+        !self.entered && !self.is_calling
     }
 
     /// Requests the lock. The result is `Granted`.
@@ -107,7 +113,8 @@ impl LockRequest {
             self.need = Need::Granted;
             return Some(Step::Granted);
         }
-        if self.under_way || self.retry_at.is_some_and(|at| now < at) {
+
+        if self.is_calling || self.retry_at.is_some_and(|at| now < at) {
             return None;
         }
         let step = match self.need {
@@ -115,8 +122,9 @@ impl LockRequest {
             Need::Waiting | Need::Granted if !self.held && self.behind.is_none() => Step::Enter,
             _ => return None,
         };
+
         self.retry_at = None;
-        self.under_way = true;
+        self.is_calling = true;
         self.has_changed = false;
         self.entered = true;
         self.held &= step != Step::Leave;
@@ -134,8 +142,9 @@ impl LockRequest {
         position: Result<LockPosition, CoordinationError>,
         now: Instant,
     ) {
-        self.under_way = false;
+        self.is_calling = false;
         self.may_enter_late |= position == Err(CoordinationError::Unknown);
+
         match position {
             Ok(LockPosition::Holder) => self.held = true,
             Ok(LockPosition::Behind { path, ahead }) => {
@@ -148,9 +157,10 @@ impl LockRequest {
     }
 
     pub(super) fn on_left(&mut self, result: Result<(), CoordinationError>, now: Instant) {
-        self.under_way = false;
+        self.is_calling = false;
         self.behind = None;
         self.due_at = None;
+
         match result {
             Ok(()) => self.entered = false,
             Err(_) => self.retry_at = Some(now + self.pause),
@@ -184,9 +194,11 @@ mod tests {
     fn position_of_an_unanswered_call_is_released_again() {
         let now = Instant::now();
         let mut lock = LockRequest::new("lock".to_owned(), Duration::ZERO, HOLD_MAX);
+
         lock.want();
         assert_eq!(lock.next(now), Some(Step::Enter));
         lock.on_entered(Err(CoordinationError::Unknown), now);
+
         lock.release();
         assert_eq!(lock.next(now), Some(Step::Leave));
         lock.on_left(Ok(()), now);
@@ -217,6 +229,7 @@ mod tests {
         queue.on_entered(Ok(LockPosition::Holder), now);
         assert_eq!(queue.next(now), Some(Step::Granted));
         assert_eq!(queue.next(now + PAUSE * 9), None);
+
         queue.release();
         assert_eq!(queue.next(now), Some(Step::Leave));
         queue.on_left(Ok(()), now);
@@ -231,11 +244,14 @@ mod tests {
         queue.on_entered(behind("locks/a/x1-0", 2), now);
         assert_eq!(queue.next(now + HOLD_MAX), None);
         assert_eq!(queue.next_at(), Some(now + HOLD_MAX * 2));
+
         queue.look_again();
         assert_eq!(queue.next(now + PAUSE), Some(Step::Enter));
         queue.on_entered(behind("locks/a/x1-0", 2), now + PAUSE);
+
         assert_eq!(queue.next(now + HOLD_MAX * 2), Some(Step::Granted));
         assert_eq!(queue.next(now + HOLD_MAX * 9), None);
+
         queue.release();
         assert_eq!(queue.next(now + HOLD_MAX * 9), Some(Step::Leave));
     }
@@ -269,6 +285,7 @@ mod tests {
         queue.on_entered(Err(CoordinationError::Unknown), now);
         assert_eq!(queue.next(now), None);
         assert_eq!(queue.next(now + PAUSE), Some(Step::Leave));
+
         queue.on_left(Err(CoordinationError::Unknown), now + PAUSE);
         assert_eq!(queue.next(now + PAUSE), None);
         assert_eq!(queue.next(now + PAUSE * 2), Some(Step::Leave));
@@ -279,8 +296,10 @@ mod tests {
         let (mut queue, now) = queue();
         queue.on_entered(Ok(LockPosition::Holder), now);
         assert_eq!(queue.next(now), Some(Step::Granted));
+
         queue.release();
         assert_eq!(queue.next(now), Some(Step::Leave));
+
         queue.want();
         assert_eq!(queue.next(now), None);
         queue.on_left(Ok(()), now);

@@ -5,7 +5,7 @@ use kv_core::placement::Setting;
 
 use super::Disk;
 use crate::config::{ClusterConfig, NodeConfig};
-use crate::coordination::records::Records;
+use crate::coordination::records::{Records, Revised};
 use crate::coordination::snapshot::read_records;
 use crate::coordination::{CoordinationError, Session, registry};
 use crate::error::Mismatch;
@@ -16,15 +16,18 @@ use crate::stored_records::StoredRecords;
 /// # Errors
 /// The first setting that contradicts them.
 pub fn check_settings(config: &ClusterConfig, records: &Records) -> Result<(), Mismatch> {
-    let Some(first) = records.shards.values().next().map(|it| &it.record) else {
+    let Some(Revised { record: first, .. }) = records.shards.values().next() else {
         return Ok(());
     };
     if first.fencing != config.fencing {
         return Err(Mismatch::Fencing(first.fencing));
     }
-    let Some(&stated) = config.stated.iter().find(|it| records.desired.excludes(**it)) else {
+
+    let Some(&stated) = config.stated.iter().find(|setting| records.desired.excludes(**setting))
+    else {
         return Ok(());
     };
+
     let cluster = match stated {
         Setting::Shards(_) => Setting::Shards(records.shards.len()),
         Setting::ReplicationFactor(_) => Setting::ReplicationFactor(first.voters.len()),
@@ -46,6 +49,9 @@ pub(super) async fn check(
     let known = stored.known();
     let ((_, mut records), is_outdated) =
         futures::try_join!(read_records(session), registry::is_outdated(session))?;
+
+    // The server that answered may only lag behind the others, so read again after it has caught
+    // up.
     if is_outdated || records.are_behind(&known.records) {
         registry::catch_up(session).await?;
         (_, records) = read_records(session).await?;
@@ -54,6 +60,7 @@ pub(super) async fn check(
             return Ok(Err(Mismatch::WentBack));
         }
     }
+
     if known.is_before_restore(&records) {
         let has_run_since = |end| disk.found_end.is_none() || disk.first_end > end;
         match records.desired.restored_logs.get(&config.id) {
@@ -65,10 +72,15 @@ pub(super) async fn check(
             Some(_) => {}
         }
     }
-    let mut shards = records.shards.values().map(|it| &it.record);
-    let member = shards.find(|record| record.has_member(config.id)).map(|record| record.shard);
+
+    let member = records
+        .shards
+        .values()
+        .find(|revised| revised.record.has_member(config.id))
+        .map(|revised| revised.record.shard);
     if let Some((dir, member)) = known.home.zip(member).filter(|(dir, member)| dir != member) {
         return Ok(Err(Mismatch::OtherShard { dir, member }));
     }
+
     Ok(check_settings(&config.cluster, &records).map(|()| records))
 }

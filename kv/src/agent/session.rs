@@ -8,17 +8,18 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use kv_core::migration::EndedMigration;
 use kv_core::placement::{self, PlacementMode};
 use kv_core::{Fencing, NodeId, ObservedRecord, SetResult, ShardRecord};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::cache::{Cache, Refresh};
-use super::channels::{AgentChannels, Closed};
+use super::channels::{AgentChannels, CloseReply};
 use super::disk::RegisteredDisk;
 use super::lock::{LockRequest, Step};
 use super::{
-    AgentEvent, AgentState, Command, Request, TOUCH_AFTER_PERCENT, check_settings, lease_duration,
+    AgentEvent, AgentState, Command, RENEW_AFTER_PERCENT, Request, check_settings, lease_duration,
     lease_renewal_interval,
 };
 use crate::config::{ClusterConfig, NodeConfig};
@@ -37,25 +38,27 @@ const POLLS_PER_FULL_READING: u32 = 16;
 /// A failed call is retried after the session timeout divided by this.
 const RETRIES_PER_TIMEOUT: u32 = 8;
 
-pub(super) enum Ended {
+/// Why the loop of a session has ended.
+pub(super) enum SessionEnd {
     Expired,
-    Closed(Closed),
+    Closed(CloseReply),
     /// The disk has failed, so the node must stop.
     DiskFailed,
     /// The node contradicts its cluster, so it must stop.
     Mismatch(Mismatch),
 }
 
-enum Done {
+/// The result of a call that ran beside the loop.
+enum CallResult {
     Refreshed(Box<Refresh>),
-    Touched {
-        /// Time at which it was sent, on the node's own clock.
+    LeaseWritten {
+        /// Time at which the write was sent, on the node's own clock.
         sent_at: Duration,
         /// The disk with its updated record.
         result: Result<RegisteredDisk, CoordinationError>,
     },
     /// A write to the data directory has ended.
-    Noted,
+    Stored,
     Set(SetResult),
     Entered(Lock, Result<LockPosition, CoordinationError>),
     Left(Lock, Result<(), CoordinationError>),
@@ -63,7 +66,7 @@ enum Done {
     Reconciled,
     /// The warnings about failure domains.
     DomainsChecked(Result<Vec<String>, CoordinationError>),
-    Ended(Ended),
+    Ended(SessionEnd),
 }
 
 /// One of the agent's two locks.
@@ -73,57 +76,84 @@ enum Lock {
     Coordinator,
 }
 
+/// What a refresh of the cache is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// It only reads the stale entries.
+    Update,
+    /// It also answers a [`Command::Read`]. Only a refresh that starts after the command can.
+    AnswerRead,
+}
+
+/// State of the renewal of the lease. One lease write is in flight at a time.
+#[derive(Clone, Copy)]
+enum Renewal {
+    DueAt(Instant),
+    InFlight,
+}
+
+impl Renewal {
+    fn due_at(self) -> Option<Instant> {
+        match self {
+            Self::DueAt(at) => Some(at),
+            Self::InFlight => None,
+        }
+    }
+}
+
 /// An acknowledged lease write of the session. Times are on the node's own clock.
-struct Touch {
+struct LeaseWrite {
     sent_at: Duration,
     answered_at: Duration,
 }
 
-type Call = Pin<Box<dyn Future<Output = Done> + Send>>;
+type Call = Pin<Box<dyn Future<Output = CallResult> + Send>>;
 
 pub(super) struct SessionLoop<'a> {
     config: &'a NodeConfig,
     environment: &'a Environment,
     channels: &'a AgentChannels,
     session: Arc<dyn Session>,
+    calls: FuturesUnordered<Call>,
+    /// Number of unanswered `Set`s.
+    sets_in_flight: usize,
+
+    cache: &'a mut Cache,
+    /// The refresh in progress. One runs at a time.
+    running_refresh: Option<Purpose>,
+    next_refresh: Purpose,
+    /// Earliest time of the next refresh, after a failure.
+    refresh_at: Instant,
+    next_poll: Instant,
+    poll_count: u32,
+    /// The last record that was sent to the driver.
+    notified: Option<ObservedRecord>,
+
+    renewal: Renewal,
+    /// The lease write that the next one proves, if a reply alone does not.
+    unproven_write: Option<LeaseWrite>,
+
     disk: RegisteredDisk,
     /// Number of accepted data losses that is stored on the disk.
-    noted_losses: u64,
-    cache: &'a mut Cache,
-    calls: FuturesUnordered<Call>,
-    refreshing: bool,
-    /// Earliest time of the next read, after a failure.
-    refresh_at: Instant,
-    touching: bool,
-    /// The lease write that the next one proves, if a reply alone does not.
-    touched: Option<Touch>,
-    /// Number of unanswered `Set`s.
-    sets_under_way: usize,
-    /// A `Read` waits for a refresh that has not begun yet.
-    read_asked: bool,
-    /// The refresh in progress answers a `Read`.
-    read_under_way: bool,
-    notified: Option<ObservedRecord>,
+    stored_losses: u64,
     /// Whether the record of the disk has to be read, since an operator may have changed it.
     must_read_disk: bool,
     /// Whether a write to the data directory is in progress.
-    writing: bool,
+    is_storing: bool,
+
     /// Lock for the own shard's elections, once the driver has requested it.
     election: Option<LockRequest>,
     coordinator: LockRequest,
-    /// Whether the reconciler runs.
-    reconciling: bool,
-    /// Whether the cluster may have changed since it last began.
+
+    is_reconciling: bool,
+    /// Whether the cluster may have changed since the reconciler last began.
     must_reconcile: bool,
+    /// The members that are not registered, and the time at which that was noticed.
+    missing: BTreeMap<NodeId, Instant>,
     /// Whether the cluster has changed since its failure domains were last checked.
     must_check_domains: bool,
     /// The warnings of that check. Each is logged once.
     domain_warnings: Vec<String>,
-    /// The members that are not registered, and the time at which that was noticed.
-    missing: BTreeMap<NodeId, Instant>,
-    next_touch: Instant,
-    next_poll: Instant,
-    poll_count: u32,
 }
 
 /// Releases the writer role on the newest record, after a release was refused (R17).
@@ -156,48 +186,51 @@ impl<'a> SessionLoop<'a> {
         let timeout = session.timeout();
         let pause = timeout / RETRIES_PER_TIMEOUT;
         let coordinator_lock = registry::COORDINATOR_LOCK.to_string();
+
         Self {
             config,
             environment,
             channels,
             session,
-            noted_losses: disk.losses,
-            disk,
-            cache,
             calls: FuturesUnordered::new(),
-            refreshing: false,
+            sets_in_flight: 0,
+            cache,
+            running_refresh: None,
+            next_refresh: Purpose::Update,
             refresh_at: now,
-            touching: false,
-            touched: None,
-            sets_under_way: 0,
-            read_asked: false,
-            read_under_way: false,
-            notified: None,
-            must_read_disk: false,
-            writing: false,
-            election: None,
-            coordinator: LockRequest::new(coordinator_lock, pause, timeout),
-            reconciling: false,
-            must_reconcile: false,
-            must_check_domains: false,
-            domain_warnings: Vec::new(),
-            missing: BTreeMap::new(),
-            next_touch: now,
             next_poll: now,
             poll_count: 0,
+            notified: None,
+            renewal: Renewal::DueAt(now),
+            unproven_write: None,
+            stored_losses: disk.losses,
+            disk,
+            must_read_disk: false,
+            is_storing: false,
+            election: None,
+            coordinator: LockRequest::new(coordinator_lock, pause, timeout),
+            is_reconciling: false,
+            must_reconcile: false,
+            missing: BTreeMap::new(),
+            must_check_domains: false,
+            domain_warnings: Vec::new(),
         }
     }
 
-    pub(super) async fn run(mut self, requests: &mut mpsc::UnboundedReceiver<Request>) -> Ended {
+    pub(super) async fn run(
+        mut self,
+        requests: &mut mpsc::UnboundedReceiver<Request>,
+    ) -> SessionEnd {
         let session = self.session.clone();
         loop {
             self.on_time(Instant::now());
             let wake_at = self.wake_at();
+
             tokio::select! {
                 biased;
                 request = requests.recv() => match request {
-                    None => return Ended::Closed(None),
-                    Some(Request::Close(closed)) => return Ended::Closed(Some(closed)),
+                    None => return SessionEnd::Closed(None),
+                    Some(Request::Close(closed)) => return SessionEnd::Closed(Some(closed)),
                     Some(Request::Command(command)) => self.on_command(command),
                 },
                 event = session.event() => match event {
@@ -213,7 +246,7 @@ impl<'a> SessionLoop<'a> {
                     }
                 },
                 Some(done) = self.calls.next() => match done {
-                    Done::Ended(ended) => return ended,
+                    CallResult::Ended(ended) => return ended,
                     done => self.on_done(done),
                 },
                 () = tokio::time::sleep_until(wake_at) => {}
@@ -223,37 +256,40 @@ impl<'a> SessionLoop<'a> {
 
     /// Starts all actions that are due.
     fn on_time(&mut self, now: Instant) {
-        let timeout = self.session.timeout();
-        if !self.touching && now >= self.next_touch {
-            self.touch();
+        if self.renewal.due_at().is_some_and(|due_at| now >= due_at) {
+            self.renew_lease();
         }
+
         if now >= self.next_poll {
-            self.next_poll = now + timeout / POLLS_PER_TIMEOUT;
+            self.next_poll = now + self.session.timeout() / POLLS_PER_TIMEOUT;
             self.poll();
             self.check_domains();
             self.must_reconcile = true;
         }
-        if self.must_reconcile && !self.reconciling {
+
+        if self.must_reconcile && !self.is_reconciling {
             self.reconcile(now);
         }
+
         if self.wants_refresh() && now >= self.refresh_at {
             self.refresh();
         }
+
         self.drive_lock(Lock::Election, now);
         self.drive_lock(Lock::Coordinator, now);
     }
 
     /// Whether a refresh should start. A `Read` of a node without a shard waits until there is one.
     fn wants_refresh(&self) -> bool {
-        let read_asked = self.read_asked && self.cache.own().is_some();
-        (self.cache.is_stale() || read_asked) && !self.refreshing
+        let can_answer_read =
+            self.next_refresh == Purpose::AnswerRead && self.cache.own().is_some();
+        (self.cache.is_stale() || can_answer_read) && self.running_refresh.is_none()
     }
 
     fn wake_at(&self) -> Instant {
         let election = self.election.as_ref().and_then(LockRequest::next_at);
         let refresh = self.wants_refresh().then_some(self.refresh_at);
-        let touch = (!self.touching).then_some(self.next_touch);
-        [election, self.coordinator.next_at(), refresh, touch]
+        [election, self.coordinator.next_at(), refresh, self.renewal.due_at()]
             .into_iter()
             .flatten()
             .fold(self.next_poll, Instant::min)
@@ -261,19 +297,21 @@ impl<'a> SessionLoop<'a> {
 
     /// Retries failed calls at once after the connection to the service is restored.
     fn on_connected(&mut self, now: Instant) {
-        self.next_touch = now;
+        if let Renewal::DueAt(due_at) = &mut self.renewal {
+            *due_at = now;
+        }
         self.refresh_at = now;
     }
 
     /// Ends the session. Calls in progress end with it, but every command gets its reply.
-    fn on_expired(self) -> Ended {
-        for _ in 0..self.sets_under_way {
+    fn on_expired(self) -> SessionEnd {
+        for _ in 0..self.sets_in_flight {
             self.channels.notify(AgentEvent::Set(SetResult::Unknown));
         }
         if self.election.is_some_and(|queue| queue.is_waiting()) {
             self.channels.notify(AgentEvent::Lock(false));
         }
-        Ended::Expired
+        SessionEnd::Expired
     }
 
     /// Returns the queue of the own shard's lock. None without a shard, or while the node leaves
@@ -287,6 +325,7 @@ impl<'a> SessionLoop<'a> {
             }
             self.election = None;
         }
+
         let pause = self.session.timeout() / RETRIES_PER_TIMEOUT;
         let hold_max = self.config.timing.election_timeout;
         let queue = self.election.get_or_insert_with(|| LockRequest::new(path, pause, hold_max));
@@ -304,32 +343,37 @@ impl<'a> SessionLoop<'a> {
                     queue.release();
                 }
             }
-            Command::Read => self.read_asked = true,
-            Command::Set { revision, record, ends } => {
-                let session = self.session.clone();
-                self.sets_under_way += 1;
-                // An elector also sets a record without a writer, but in a higher epoch.
-                let is_release = record.writer.is_none()
-                    && self.notified.as_ref().is_some_and(|seen| {
-                        seen.revision <= revision && seen.record.epoch == record.epoch
-                    });
-                let stored = self.channels.stored.clone();
-                self.call(async move {
-                    let set =
-                        registry::set_shard(session.as_ref(), revision, &record, ends.as_ref());
-                    let result = set.await;
-                    if is_release && result == SetResult::Conflict {
-                        repeat_release(session.as_ref(), &record).await;
-                    }
-                    if let SetResult::Done(revision) = result
-                        && stored.note_own(&Revised { revision, record: *record }).await.is_err()
-                    {
-                        return Done::Ended(Ended::DiskFailed);
-                    }
-                    Done::Set(result)
-                });
-            }
+            Command::Read => self.next_refresh = Purpose::AnswerRead,
+            Command::Set { revision, record, ends } => self.set_record(revision, *record, ends),
         }
+    }
+
+    /// Starts a conditional set of the own shard's record.
+    fn set_record(&mut self, revision: u64, record: ShardRecord, ends: Option<EndedMigration>) {
+        // An elector also sets a record without a writer, but in a higher epoch.
+        let is_release = record.writer.is_none()
+            && self
+                .notified
+                .as_ref()
+                .is_some_and(|seen| seen.revision <= revision && seen.record.epoch == record.epoch);
+
+        self.sets_in_flight += 1;
+        let session = self.session.clone();
+        let stored = self.channels.stored.clone();
+        self.call(async move {
+            let result =
+                registry::set_shard(session.as_ref(), revision, &record, ends.as_ref()).await;
+            if is_release && result == SetResult::Conflict {
+                repeat_release(session.as_ref(), &record).await;
+            }
+
+            if let SetResult::Done(revision) = result
+                && stored.note_own(&Revised { revision, record }).await.is_err()
+            {
+                return CallResult::Ended(SessionEnd::DiskFailed);
+            }
+            CallResult::Set(result)
+        });
     }
 
     fn on_changed(&mut self, path: &str) {
@@ -340,57 +384,59 @@ impl<'a> SessionLoop<'a> {
         }
     }
 
-    fn on_done(&mut self, done: Done) {
+    fn on_done(&mut self, done: CallResult) {
         let now = Instant::now();
         match done {
-            Done::Refreshed(found) => self.on_refreshed(*found, now),
-            Done::Touched { sent_at, result } => self.on_touched(sent_at, result, now),
-            Done::Set(result) => {
-                self.sets_under_way -= 1;
+            CallResult::Refreshed(refresh) => self.on_refreshed(*refresh, now),
+            CallResult::LeaseWritten { sent_at, result } => {
+                self.on_lease_written(sent_at, result, now)
+            }
+            CallResult::Set(result) => {
+                self.sets_in_flight -= 1;
                 self.channels.notify(AgentEvent::Set(result));
             }
-            Done::Entered(lock, position) => {
+            CallResult::Entered(lock, position) => {
                 if let Some(queue) = self.queue(lock) {
                     queue.on_entered(position, now);
                 }
             }
-            Done::Left(lock, result) => {
+            CallResult::Left(lock, result) => {
                 if let Some(queue) = self.queue(lock) {
                     queue.on_left(result, now);
                 }
             }
-            Done::Noted => {
-                self.writing = false;
-                self.write_record();
+            CallResult::Stored => {
+                self.is_storing = false;
+                self.store_changes();
             }
-            Done::Reconciled => self.reconciling = false,
-            Done::DomainsChecked(Ok(warnings)) => self.log_domain_warnings(warnings),
-            Done::DomainsChecked(Err(_)) => self.must_check_domains = true,
-            Done::Ended(_) => unreachable!("it ends the loop"),
-            Done::Placed => {
+            CallResult::Reconciled => self.is_reconciling = false,
+            CallResult::DomainsChecked(Ok(warnings)) => self.log_domain_warnings(warnings),
+            CallResult::DomainsChecked(Err(_)) => self.must_check_domains = true,
+            CallResult::Ended(_) => unreachable!("it ends the loop"),
+            CallResult::Placed => {
                 self.coordinator.release();
                 self.cache.invalidate_all();
             }
         }
     }
 
-    fn on_touched(
+    fn on_lease_written(
         &mut self,
         sent_at: Duration,
         result: Result<RegisteredDisk, CoordinationError>,
         now: Instant,
     ) {
         let timeout = self.session.timeout();
-        self.touching = false;
         match result {
             Ok(disk) => self.on_recorded(disk),
             Err(_) => {
                 self.disk.recorded = None; // The write may have happened, or may still happen.
-                self.next_touch = now + timeout / RETRIES_PER_TIMEOUT;
+                self.renewal = Renewal::DueAt(now + timeout / RETRIES_PER_TIMEOUT);
                 return;
             }
         }
-        self.next_touch = now + timeout * TOUCH_AFTER_PERCENT / 100;
+
+        self.renewal = Renewal::DueAt(now + timeout * RENEW_AFTER_PERCENT / 100);
         if let Some(kept_from) = self.kept_from(sent_at) {
             let drift = self.config.timing.clock_drift_ppm_max;
             let until = kept_from + lease_duration(timeout, drift);
@@ -405,18 +451,20 @@ impl<'a> SessionLoop<'a> {
         if self.disk.is_loss_accepted {
             self.channels.notify(AgentEvent::LossAccepted);
         }
-        self.write_record();
+        self.store_changes();
     }
 
     /// Stores the newest records, and the number of accepted data losses that the disk has seen.
     /// One write is in progress at a time.
-    fn write_record(&mut self) {
-        let losses = (self.disk.losses != self.noted_losses).then_some(self.disk.losses);
-        if self.writing || (losses.is_none() && !self.channels.stored.has_changes()) {
+    fn store_changes(&mut self) {
+        let losses = (self.disk.losses != self.stored_losses).then_some(self.disk.losses);
+        if self.is_storing || (losses.is_none() && !self.channels.stored.has_changes()) {
             return;
         }
-        self.writing = true;
-        self.noted_losses = self.disk.losses;
+
+        self.is_storing = true;
+        self.stored_losses = self.disk.losses;
+
         let file_system = self.environment.file_system.clone();
         let stored = self.channels.stored.clone();
         self.call(async move {
@@ -424,7 +472,7 @@ impl<'a> SessionLoop<'a> {
             if let Some(losses) = losses {
                 is_ok &= data_dir::registered(file_system.as_ref(), losses).await.is_ok();
             }
-            if is_ok { Done::Noted } else { Done::Ended(Ended::DiskFailed) }
+            if is_ok { CallResult::Stored } else { CallResult::Ended(SessionEnd::DiskFailed) }
         });
     }
 
@@ -434,59 +482,77 @@ impl<'a> SessionLoop<'a> {
         if self.environment.coordination.lease_proof() == LeaseProof::Write {
             return Some(sent_at);
         }
+
         let answered_at = self.environment.clock.now();
-        let this = Touch { sent_at, answered_at };
+        let write = LeaseWrite { sent_at, answered_at };
         let drift = self.config.timing.clock_drift_ppm_max;
         let apart = lease_renewal_interval(self.session.timeout(), drift);
-        // Counted from the reply to the write before: that write may have arrived just before its
-        // reply.
-        match &self.touched {
-            // Too early to prove that one.
+
+        // The interval counts from the reply to the previous write, which may have reached the
+        // service just before that reply.
+        match &self.unproven_write {
+            // This write came too early to prove the previous one.
             Some(before) if sent_at < before.answered_at + apart => None,
-            _ => self.touched.replace(this).map(|before| before.sent_at),
+            _ => self.unproven_write.replace(write).map(|before| before.sent_at),
         }
     }
 
-    fn on_refreshed(&mut self, found: Refresh, now: Instant) {
-        self.refreshing = false;
-        let failed = found.error.is_some();
-        if found.is_unreadable && self.cache.is_new() {
+    fn on_refreshed(&mut self, refresh: Refresh, now: Instant) {
+        let purpose = self.running_refresh.take();
+        let failed = refresh.error.is_some();
+        if refresh.is_unreadable && self.cache.is_new() {
             let refused = AgentState::Refused(CoordinationError::Unreadable);
             self.channels.set_state(refused);
         }
-        let has_changed = self.cache.learn(found);
+
+        let has_changed = self.cache.learn(refresh);
         self.must_reconcile |= has_changed;
         self.must_check_domains |= has_changed;
         if failed {
             self.refresh_at = now + self.session.timeout() / RETRIES_PER_TIMEOUT;
         }
+
         // The driver needs the addresses before the record (R40).
+        self.publish_cluster();
+
+        let asked = purpose == Some(Purpose::AnswerRead);
+        let is_answer = asked && !failed && self.cache.own().is_some();
+        if asked && !is_answer {
+            self.next_refresh = Purpose::AnswerRead;
+        }
+        if is_answer || self.notified.as_ref() != self.cache.own() {
+            self.notify_record();
+        }
+
+        self.store_changes();
+        self.consider_placement();
+    }
+
+    fn publish_cluster(&self) {
         let cluster = self.cache.cluster(*self.channels.joined.borrow());
         self.channels.cluster.send_if_modified(|map| {
             let differs = *map != cluster;
             *map = cluster;
             differs
         });
-        let asked = std::mem::take(&mut self.read_under_way);
-        let is_answer = asked && !failed && self.cache.own().is_some();
-        self.read_asked |= asked && !is_answer;
-        if let Some(own) = self.cache.own()
-            && (is_answer || self.notified.as_ref() != Some(own))
-        {
-            let notified = self.notified.replace(own.clone());
-            self.channels.notify(AgentEvent::Shard(own.clone()));
-            let loss_epoch = notified.map(|it| it.record.loss_epoch).unwrap_or_default();
-            self.must_read_disk |= loss_epoch != own.record.loss_epoch;
-        }
-        self.write_record();
-        self.consider_placement();
+    }
+
+    /// Sends the record of the own shard to the driver, if there is one.
+    fn notify_record(&mut self) {
+        let Some(own) = self.cache.own() else { return };
+        let previous = self.notified.replace(own.clone());
+        self.channels.notify(AgentEvent::Shard(own.clone()));
+
+        // An operator who accepts a loss also changes the record of the disk.
+        let loss_epoch = previous.map(|seen| seen.record.loss_epoch).unwrap_or_default();
+        self.must_read_disk |= loss_epoch != own.record.loss_epoch;
     }
 
     /// Requests the lock for the creation of the shards, if there are no shards and enough nodes.
     fn consider_placement(&mut self) {
         let ClusterConfig { shards, replication_factor, .. } = self.config.cluster;
         let needed = placement::nodes_needed(shards, replication_factor);
-        let is_due = self.cache.nodes_without_shards().is_some_and(|n| n >= needed);
+        let is_due = self.cache.nodes_without_shards().is_some_and(|count| count >= needed);
         if is_due && !self.coordinator.is_wanted() {
             self.coordinator.want();
         }
@@ -496,14 +562,8 @@ impl<'a> SessionLoop<'a> {
     /// registered node does this, to save calls: two nodes would do no harm.
     fn reconcile(&mut self, now: Instant) {
         self.must_reconcile = false;
-        let missing = self.cache.missing_members();
-        self.missing.retain(|node, _| missing.contains(node));
-        for node in missing {
-            self.missing.entry(node).or_insert(now);
-        }
-        let ClusterConfig { placement: mode, replace_after, .. } = self.config.cluster;
-        let lost = self.missing.iter().filter(|(_, since)| **since + replace_after <= now);
-        let lost: BTreeSet<NodeId> = lost.map(|(node, _)| *node).collect();
+        let lost = self.lost_members(now);
+
         let desired = self.cache.desired();
         let has_work = match desired.mode {
             _ if desired.pending().next().is_some() || !desired.kept.is_empty() => true,
@@ -512,15 +572,33 @@ impl<'a> SessionLoop<'a> {
             Some(PlacementMode::Automatic) => !lost.is_empty() || self.cache.has_spare_nodes(),
             None => true,
         };
+
         if has_work && self.cache.is_first_node() {
             let commands = self.channels.commands.clone();
-            self.reconciling = true;
+            let mode = self.config.cluster.placement;
+            self.is_reconciling = true;
             self.call(async move {
                 // After a failure, the next poll or the next change leads to another attempt.
                 let _ = commands.reconcile(mode, &lost).await;
-                Done::Reconciled
+                CallResult::Reconciled
             });
         }
+    }
+
+    /// Notes which members are not registered. Returns those that have been missing for so long
+    /// that they may be replaced.
+    fn lost_members(&mut self, now: Instant) -> BTreeSet<NodeId> {
+        let missing = self.cache.missing_members();
+        self.missing.retain(|node, _| missing.contains(node));
+        for node in missing {
+            self.missing.entry(node).or_insert(now);
+        }
+
+        self.missing
+            .iter()
+            .filter(|(_, since)| **since + self.config.cluster.replace_after <= now)
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Looks for shards that depend on one failure domain. Only the first node does this.
@@ -532,7 +610,7 @@ impl<'a> SessionLoop<'a> {
         let session = self.session.clone();
         self.call(async move {
             let snapshot = Snapshot::read(session.as_ref()).await;
-            Done::DomainsChecked(snapshot.map(|snapshot| snapshot.cluster.domain_warnings()))
+            CallResult::DomainsChecked(snapshot.map(|snapshot| snapshot.cluster.domain_warnings()))
         });
     }
 
@@ -543,33 +621,39 @@ impl<'a> SessionLoop<'a> {
         self.domain_warnings = warnings;
     }
 
-    fn touch(&mut self) {
-        self.touching = true;
-        let (session, mut disk) = (self.session.clone(), self.disk.clone());
+    /// Starts a lease write, which also updates the record of the disk and the node's report.
+    fn renew_lease(&mut self) {
+        self.renewal = Renewal::InFlight;
+
+        let mut disk = self.disk.clone();
         disk.shard = self.cache.own_shard().or(disk.shard);
         if std::mem::take(&mut self.must_read_disk) {
             disk.recorded = None;
         }
+
+        let session = self.session.clone();
         let clock = self.environment.clock.clone();
         let report = self.channels.report.borrow().clone();
         self.call(async move {
             let change = disk.change(session.as_ref()).await;
+
             // Taken before the write is sent, so the service receives it later than this (R16).
             let sent_at = clock.now();
-            let touched = match change {
+            let written = match change {
                 Ok(change) => {
                     registry::renew_lease(session.as_ref(), disk.node, report.as_ref(), change)
                         .await
                 }
                 Err(error) => Err(error),
             };
-            let result = touched.map(|version| {
-                if let (Some(version), Some(recorded)) = (version, &mut disk.recorded) {
-                    recorded.0 = version;
+
+            let result = written.map(|version| {
+                if let (Some(version), Some((known_version, _))) = (version, &mut disk.recorded) {
+                    *known_version = version;
                 }
                 disk
             });
-            Done::Touched { sent_at, result }
+            CallResult::LeaseWritten { sent_at, result }
         });
     }
 
@@ -580,6 +664,7 @@ impl<'a> SessionLoop<'a> {
         } else {
             self.cache.invalidate_own();
         }
+
         self.coordinator.look_again();
         if let Some(queue) = &mut self.election {
             queue.look_again();
@@ -587,22 +672,27 @@ impl<'a> SessionLoop<'a> {
     }
 
     fn refresh(&mut self) {
-        self.refreshing = true;
-        if std::mem::take(&mut self.read_asked) {
-            self.read_under_way = true;
+        let purpose = std::mem::replace(&mut self.next_refresh, Purpose::Update);
+        self.running_refresh = Some(purpose);
+        if purpose == Purpose::AnswerRead {
             self.cache.invalidate_own();
         }
+
         let reading = self.cache.refresh(self.session.clone());
-        let (stored, config) = (self.channels.stored.clone(), self.config.cluster.clone());
+        let stored = self.channels.stored.clone();
+        let config = self.config.cluster.clone();
         self.call(async move {
-            let found = reading.await;
-            if let Err(mismatch) = found.check().and(check_settings(&config, found.records())) {
-                return Done::Ended(Ended::Mismatch(mismatch));
+            let refresh = reading.await;
+            if let Err(mismatch) = refresh.check().and(check_settings(&config, refresh.records())) {
+                return CallResult::Ended(SessionEnd::Mismatch(mismatch));
             }
-            stored.note(found.records());
-            match found.own() {
-                Some(own) if stored.note_own(own).await.is_err() => Done::Ended(Ended::DiskFailed),
-                _ => Done::Refreshed(Box::new(found)),
+
+            stored.note(refresh.records());
+            match refresh.own() {
+                Some(own) if stored.note_own(own).await.is_err() => {
+                    CallResult::Ended(SessionEnd::DiskFailed)
+                }
+                _ => CallResult::Refreshed(Box::new(refresh)),
             }
         });
     }
@@ -622,10 +712,13 @@ impl<'a> SessionLoop<'a> {
             let session = self.session.clone();
             match (step, lock) {
                 (Step::Enter, _) => self.call(async move {
-                    Done::Entered(lock, lock::acquire(session.as_ref(), &path).await)
+                    CallResult::Entered(lock, lock::acquire(session.as_ref(), &path).await)
                 }),
                 (Step::Leave, _) => self.call(async move {
-                    Done::Left(lock, lock::release(session.as_ref(), &path, session.id()).await)
+                    CallResult::Left(
+                        lock,
+                        lock::release(session.as_ref(), &path, session.id()).await,
+                    )
                 }),
                 (Step::Granted, Lock::Election) => self.channels.notify(AgentEvent::Lock(true)),
                 (Step::Granted, Lock::Coordinator) => {
@@ -633,14 +726,14 @@ impl<'a> SessionLoop<'a> {
                     self.call(async move {
                         // The shards are read again whatever the result is.
                         let _ = place(session.as_ref(), &config).await;
-                        Done::Placed
+                        CallResult::Placed
                     });
                 }
             }
         }
     }
 
-    fn call(&mut self, call: impl Future<Output = Done> + Send + 'static) {
+    fn call(&mut self, call: impl Future<Output = CallResult> + Send + 'static) {
         self.calls.push(Box::pin(call));
     }
 }
@@ -651,6 +744,7 @@ async fn place(session: &dyn Session, config: &ClusterConfig) -> Result<(), Coor
     if !registry::shards(session).await?.is_empty() {
         return Ok(());
     }
+
     let mut sessions = BTreeMap::new();
     for node in registry::nodes(session).await? {
         match registry::registration(session, node).await {
@@ -659,6 +753,7 @@ async fn place(session: &dyn Session, config: &ClusterConfig) -> Result<(), Coor
             Err(error) => return Err(error),
         }
     }
+
     let nodes = sessions.keys().copied().collect::<BTreeSet<NodeId>>();
     let domains = registry::domains(session, &nodes).await?;
     match placement::first_assignment(&nodes, &domains, config.shards, config.replication_factor) {

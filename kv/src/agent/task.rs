@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kv_core::{SessionId, SetResult};
+use kv_core::{NodeId, SessionId, SetResult};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::cache::Cache;
-use super::channels::{AgentChannels, Closed};
+use super::channels::{AgentChannels, CloseReply};
 use super::disk::{self, Disk, Finding, RegisteredDisk};
-use super::session::{Ended, SessionLoop};
+use super::session::{SessionEnd, SessionLoop};
 use super::{AgentEvent, AgentState, Command, Request, mismatch};
 use crate::config::NodeConfig;
 use crate::coordination::registry::{self, Registered};
@@ -43,6 +43,7 @@ pub(super) async fn run(
     let mut rng = StdRng::seed_from_u64(environment.seed);
     let nodes_needed = usize::from(config.cluster.shards) * config.cluster.replication_factor;
     let mut cache = Cache::new(config.id, channels.stored.known().home, nodes_needed);
+
     let closed = loop {
         channels.set_state(AgentState::Connecting);
         let opening = Opening {
@@ -52,13 +53,15 @@ pub(super) async fn run(
             channels: &channels,
         };
         let opening = opening.run(&mut rng);
-        let opened = answering(&mut requests, &channels, opening).await;
+        let opened = without_session(&mut requests, &channels, opening).await;
         let (session, registered): (Arc<dyn Session>, _) = match opened {
             Ok((session, registered)) => (Arc::from(session), registered),
             Err(closed) => break closed,
         };
+
         channels.set_state(AgentState::Registered(session.id()));
         channels.notify(AgentEvent::Session(Some(session.id())));
+
         cache.forget();
         let serving = SessionLoop::new(
             &config,
@@ -71,8 +74,9 @@ pub(super) async fn run(
         channels.session.send_replace(Some(session.clone()));
         let ended = serving.run(&mut requests).await;
         channels.session.send_replace(None);
+
         match ended {
-            Ended::Mismatch(mismatch) => {
+            SessionEnd::Mismatch(mismatch) => {
                 if mismatch == Mismatch::WentBack {
                     // If this fails, the next start of the node repeats it.
                     let _ = registry::mark_outdated(session.as_ref(), config.id).await;
@@ -80,19 +84,20 @@ pub(super) async fn run(
                 channels.set_state(AgentState::Mismatch(mismatch));
                 break None;
             }
-            Ended::Expired => channels.notify(AgentEvent::Session(None)),
-            Ended::DiskFailed => {
+            SessionEnd::Expired => channels.notify(AgentEvent::Session(None)),
+            SessionEnd::DiskFailed => {
                 // The session ends by its timeout: until the node has stopped, it may rely on its
                 // lease (R16).
                 channels.set_state(AgentState::NoDir);
                 break None;
             }
-            Ended::Closed(closed) => {
+            SessionEnd::Closed(closed) => {
                 session.close().await;
                 break closed;
             }
         }
     };
+
     if let Some(closed) = closed {
         // The caller may have stopped waiting.
         let _ = closed.send(());
@@ -101,11 +106,11 @@ pub(super) async fn run(
 
 /// Waits for a future that runs without a session. Meanwhile, answers the commands that need a
 /// session.
-async fn answering<T>(
+async fn without_session<T>(
     requests: &mut mpsc::UnboundedReceiver<Request>,
     channels: &AgentChannels,
     future: impl Future<Output = T>,
-) -> Result<T, Closed> {
+) -> Result<T, CloseReply> {
     let mut future = std::pin::pin!(future);
     loop {
         let request = tokio::select! {
@@ -113,6 +118,7 @@ async fn answering<T>(
             request = requests.recv() => request,
             done = &mut future => return Ok(done),
         };
+
         let answer = match request {
             None => return Err(None),
             Some(Request::Close(closed)) => return Err(Some(closed)),
@@ -134,6 +140,22 @@ struct Attempts {
     lease_writes: BTreeMap<SessionId, u64>,
 }
 
+impl Attempts {
+    /// Whether another process keeps renewing the lease of the node.
+    async fn sees_live_process(
+        &mut self,
+        session: &dyn Session,
+        node: NodeId,
+    ) -> Result<bool, CoordinationError> {
+        let Some((owner, writes)) = registry::lease_writes(session, node).await? else {
+            return Ok(false);
+        };
+
+        let first = *self.lease_writes.entry(owner).or_insert(writes);
+        Ok(writes >= first + LEASE_WRITES_OF_LIVE_PROCESS)
+    }
+}
+
 /// Opens a session and registers the node under it.
 struct Opening<'a> {
     config: &'a NodeConfig,
@@ -147,28 +169,41 @@ impl Opening<'_> {
     async fn run(mut self, rng: &mut StdRng) -> (Box<dyn Session>, RegisteredDisk) {
         loop {
             let connect = self.environment.coordination.connect();
-            let bound = self.config.timing.session_timeout;
-            match tokio::time::timeout(bound, connect).await {
+            let timeout = self.config.timing.session_timeout;
+            match tokio::time::timeout(timeout, connect).await {
                 Ok(Ok(session)) => {
-                    if self.join(session.as_ref(), rng).await
-                        && self.matches(session.as_ref()).await
-                    {
-                        self.channels.set_state(AgentState::Registering);
-                        match self.register(session.as_ref()).await {
-                            Ok(registered) => return (session, registered),
-                            Err(error) => {
-                                self.channels.set_state(AgentState::Connecting);
-                                self.refuse(error);
-                            }
-                        }
+                    if let Some(registered) = self.enter_cluster(session.as_ref(), rng).await {
+                        return (session, registered);
                     }
                     session.close().await;
                 }
                 Ok(Err(error)) => self.refuse(error),
-                Err(_) => {}
+                Err(_timed_out) => {}
             }
+
             let jitter = rng.random_range(0.5..1.5);
             tokio::time::sleep(self.config.timing.election_backoff.mul_f64(jitter)).await;
+        }
+    }
+
+    /// Checks the node against its cluster, and registers it. Returns `None` if either fails.
+    async fn enter_cluster(
+        &mut self,
+        session: &dyn Session,
+        rng: &mut StdRng,
+    ) -> Option<RegisteredDisk> {
+        if !self.join(session, rng).await || !self.matches(session).await {
+            return None;
+        }
+
+        self.channels.set_state(AgentState::Registering);
+        match self.register(session).await {
+            Ok(registered) => Some(registered),
+            Err(error) => {
+                self.channels.set_state(AgentState::Connecting);
+                self.refuse(error);
+                None
+            }
         }
     }
 
@@ -183,6 +218,7 @@ impl Opening<'_> {
                 return false;
             }
         };
+
         match data_dir::join(self.environment.file_system.as_ref(), service).await {
             Ok(dir) if dir == service => {
                 self.environment.transport.set_cluster_id(service);
@@ -204,7 +240,8 @@ impl Opening<'_> {
     async fn matches(&self, session: &dyn Session) -> bool {
         let stored = &self.channels.stored;
         match mismatch::check(session, self.config, self.disk, stored).await {
-            // The check of a restore holds only until the log grows.
+            // The comparison with a restore is valid only until the log grows, so the restored
+            // records are stored before the node takes part.
             Ok(Ok(records)) if stored.known().is_before_restore(&records) => {
                 stored.note(&records);
                 return stored.store().await.map_err(|_| self.dir_failed()).is_ok();
@@ -230,8 +267,9 @@ impl Opening<'_> {
         }
     }
 
-    /// Registers the node after its earlier session has ended. This ends only the session of a
-    /// process that used the same directory. Any other session may live and hold a lease.
+    /// Registers the node after its earlier session has ended. The agent ends that session itself
+    /// only if its process used the same directory. Any other session may be alive and hold a
+    /// lease.
     async fn register(
         &mut self,
         session: &dyn Session,
@@ -240,6 +278,7 @@ impl Opening<'_> {
         let earlier = data_dir::earlier_sessions(self.environment.file_system.as_ref());
         let mut taken_since: Option<(SessionId, Instant)> = None;
         let mut attempts = Attempts::default();
+
         loop {
             let retry_at = Instant::now() + pause; // A call that has timed out is repeated at once.
             match self.try_to_register(session, &earlier, &mut attempts).await {
@@ -264,6 +303,7 @@ impl Opening<'_> {
                 // timeout of each.
                 Err(_) => taken_since = None,
             }
+
             wait_for_change(session, retry_at).await?;
         }
     }
@@ -277,8 +317,9 @@ impl Opening<'_> {
         attempts: &mut Attempts,
     ) -> Result<(Registered, RegisteredDisk), CoordinationError> {
         let file_system = self.environment.file_system.as_ref();
-        let identity = data_dir::disk(file_system, self.disk_id(0)).await;
-        let mut identity = identity.map_err(|_| self.dir_failed())?;
+        let mut identity =
+            data_dir::disk(file_system, self.disk_id(0)).await.map_err(|_| self.dir_failed())?;
+
         let node = self.config.id;
         let home = self.channels.stored.known().home;
         let domain = registry::set_domain(session, node, &self.config.domain()).await?;
@@ -291,12 +332,14 @@ impl Opening<'_> {
                 self.channels.notify(AgentEvent::LossAccepted);
             }
             Finding::Abandoned => {
-                let abandoned = data_dir::abandon(file_system, compared.losses).await;
-                abandoned.map_err(|_| self.dir_failed())?;
+                data_dir::abandon(file_system, compared.losses)
+                    .await
+                    .map_err(|_| self.dir_failed())?;
                 self.channels.set_state(AgentState::Abandoned);
                 std::future::pending::<()>().await; // The program that runs the node restarts it.
             }
         }
+
         let registered = RegisteredDisk {
             node,
             id: identity.id,
@@ -312,31 +355,30 @@ impl Opening<'_> {
             changes.extend(registry::replace_disk(session, shard, node, identity.id).await?);
         }
         changes.extend(domain);
+
         let address = &self.config.advertise;
-        let noted = data_dir::add_session(file_system, session.id());
-        noted.map_err(|_| self.dir_failed())?;
+        // The session is noted first, so that the next process can end it after a crash.
+        data_dir::add_session(file_system, session.id()).map_err(|_| self.dir_failed())?;
         let answer = registry::register(session, node, address, earlier, changes).await;
         if answer.is_err() {
             self.disk.sent_ends.insert(record.end);
         }
+
         let answer = answer?;
         if answer == Registered::Yes {
             self.disk.found_end = None;
             self.disk.sent_ends.clear();
-            let noted = data_dir::registered(file_system, compared.losses).await;
-            noted.map_err(|_| self.dir_failed())?;
-            let noted = data_dir::remember_session(file_system, session.id()).await;
-            noted.map_err(|_| self.dir_failed())?;
-        } else if !attempts.is_marked
-            && let Some((owner, writes)) = registry::lease_writes(session, node).await?
-        {
-            let first = *attempts.lease_writes.entry(owner).or_insert(writes);
-            if writes >= first + LEASE_WRITES_OF_LIVE_PROCESS {
-                // This disk is a copy. The other process may sync writes that it never records
-                // (R40).
-                self.mark_data_lost(session, attempts).await?;
-            }
+            data_dir::registered(file_system, compared.losses)
+                .await
+                .map_err(|_| self.dir_failed())?;
+            data_dir::remember_session(file_system, session.id())
+                .await
+                .map_err(|_| self.dir_failed())?;
+        } else if !attempts.is_marked && attempts.sees_live_process(session, node).await? {
+            // This disk is a copy. The other process may sync writes that it never records (R40).
+            self.mark_data_lost(session, attempts).await?;
         }
+
         Ok((answer, registered))
     }
 
@@ -351,9 +393,11 @@ impl Opening<'_> {
         // Without a reply, the node is stopping.
         marked.await.map_err(|_| CoordinationError::Unreachable)?;
         attempts.is_marked = true;
+
         let file_system = self.environment.file_system.as_ref();
-        let renewed = data_dir::renew_disk(file_system, self.disk_id(session.id().0)).await;
-        renewed.map_err(|_| self.dir_failed())
+        data_dir::renew_disk(file_system, self.disk_id(session.id().0))
+            .await
+            .map_err(|_| self.dir_failed())
     }
 
     /// Draws an id for the disk. Each `stream` gives another one.
@@ -376,6 +420,7 @@ async fn wait_for_change(
             }
         }
     };
+
     let pause = deadline.saturating_duration_since(Instant::now());
     tokio::time::timeout(pause, changed).await.unwrap_or(Ok(()))
 }
