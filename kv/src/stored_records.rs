@@ -45,6 +45,7 @@ impl Known {
                 ))
             });
         }
+
         let mut known = Self::default();
         let earlier = files::read(file_system, EARLIER_FILE)?;
         if let Some(record) = earlier.and_then(|bytes| decode_shard(&bytes).ok()) {
@@ -108,7 +109,9 @@ impl StoredRecords {
     /// Notes a record of the node's own shard, and stores it if the replica must not get it before
     /// that.
     pub async fn note_own(&self, own: &Revised) -> io::Result<()> {
-        let shape = |it: &ShardRecord| (it.membership(), it.slots.clone(), it.migrations.clone());
+        let shape = |record: &ShardRecord| {
+            (record.membership(), record.slots.clone(), record.migrations.clone())
+        };
         let is_stored = {
             let mut state = self.state.lock();
             state.newest.home = Some(own.record.shard);
@@ -135,6 +138,7 @@ impl StoredRecords {
         if self.state.lock().has_failed {
             return Err(io::Error::other(format!("an earlier write of the file `{FILE}` failed")));
         }
+
         if self.has_changes() {
             let known = self.known();
             self.write(&known).await.inspect_err(|_| self.state.lock().has_failed = true)?;

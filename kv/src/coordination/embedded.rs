@@ -89,8 +89,8 @@ impl Embedded {
     /// Returns an [`OpenError`] if the file of the znodes is unreadable or damaged.
     pub fn open(session_timeout: Duration, store: Arc<dyn FileSystem>) -> Result<Self, OpenError> {
         let dir = || store.describe();
-        let bytes = files::read(store.as_ref(), FILE);
-        let bytes = bytes.map_err(|error| OpenError::Io { dir: dir(), error })?;
+        let bytes = files::read(store.as_ref(), FILE)
+            .map_err(|error| OpenError::Io { dir: dir(), error })?;
         let tree = match bytes {
             None => Tree::default(),
             Some(bytes) => decode(&bytes).ok_or_else(|| OpenError::Damaged { dir: dir() })?,
@@ -136,8 +136,7 @@ impl Coordination for Embedded {
         // The handle exists before the save is awaited. So if the caller is cancelled there, the
         // session ends like any other.
         let open = |tree: &mut Tree| {
-            let (id, shared) = (tree.open_session(None), self.shared.clone());
-            Ok(EmbeddedSession { id, shared })
+            Ok(EmbeddedSession { id: tree.open_session(None), shared: self.shared.clone() })
         };
         let session = self.shared.perform(open).await.map_err(|error| match error {
             CoordinationError::Unknown => CoordinationError::Unreachable,
@@ -171,18 +170,15 @@ impl Session for EmbeddedSession {
     }
 
     async fn read(&self, path: &str) -> Result<Option<Znode>, CoordinationError> {
-        let read = |tree: &mut Tree| tree.read(self.id, path);
-        self.shared.perform(read).await
+        self.shared.perform(|tree| tree.read(self.id, path)).await
     }
 
     async fn children(&self, path: &str) -> Result<Vec<String>, CoordinationError> {
-        let children = |tree: &mut Tree| tree.children(self.id, path);
-        self.shared.perform(children).await
+        self.shared.perform(|tree| tree.children(self.id, path)).await
     }
 
     async fn multi(&self, changes: Vec<Change>) -> Result<Vec<Changed>, CoordinationError> {
-        let multi = |tree: &mut Tree| tree.multi(self.id, changes);
-        let changed = self.shared.perform(multi).await;
+        let changed = self.shared.perform(|tree| tree.multi(self.id, changes)).await;
         self.shared.announce();
         changed
     }
@@ -192,7 +188,7 @@ impl Session for EmbeddedSession {
         loop {
             changes.borrow_and_update();
             let next_deadline = {
-                let mut state = self.shared.settled().await;
+                let mut state = self.shared.lock_up_to_date().await;
                 if !state.tree.is_alive(self.id) {
                     return SessionEvent::Expired;
                 }
@@ -202,6 +198,7 @@ impl Session for EmbeddedSession {
                 }
                 state.tree.next_deadline()
             };
+
             let ends_at = next_deadline.map(|at| self.shared.started + at);
             tokio::select! {
                 biased;
@@ -229,6 +226,7 @@ async fn sleep_until_some(at: Option<Instant>) {
 }
 
 impl Shared {
+    /// Wakes the sessions that wait for an event.
     fn announce(&self) {
         self.changes.send_modify(|count| *count += 1);
     }
@@ -237,8 +235,9 @@ impl Shared {
     /// possible.
     ///
     /// If a caller is cancelled while it waits for the disk, the next one saves the state.
-    async fn settled(&self) -> tokio::sync::MutexGuard<'_, State> {
+    async fn lock_up_to_date(&self) -> tokio::sync::MutexGuard<'_, State> {
         let mut state = self.state.lock().await;
+
         let dropped = std::mem::take(&mut *self.dropped.lock());
         for (session, ends_at) in dropped {
             // The session may already have ended.
@@ -247,6 +246,7 @@ impl Shared {
         if !state.tree.expire(self.started.elapsed()).is_empty() {
             self.announce();
         }
+
         self.save(&mut state).await;
         state
     }
@@ -256,10 +256,11 @@ impl Shared {
         &self,
         operation: impl FnOnce(&mut Tree) -> Result<T, CoordinationError>,
     ) -> Result<T, CoordinationError> {
-        let mut state = self.settled().await;
+        let mut state = self.lock_up_to_date().await;
         if self.is_broken() {
             return Err(CoordinationError::Unreachable);
         }
+
         let result = operation(&mut state.tree);
         self.save(&mut state).await;
         if self.is_broken() {
@@ -277,6 +278,7 @@ impl Shared {
         if self.is_broken() || state.saved == revision {
             return;
         }
+
         if let Some(store) = &self.store {
             // A failure is permanent. A cancelled save is not a failure, and is repeated.
             if let Err(error) = write(store.as_ref(), &encode(&state.tree)).await {
@@ -297,8 +299,11 @@ fn decode(bytes: &[u8]) -> Option<Tree> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (checksum, rest) = text.split_at_checked(CHECKSUM_LEN)?;
     let json = rest.strip_prefix('\n')?.strip_suffix('\n')?;
+
     let expected = u32::from_str_radix(checksum, 16).ok()?;
-    (crc32fast::hash(json.as_bytes()) == expected).then_some(())?;
+    if crc32fast::hash(json.as_bytes()) != expected {
+        return None;
+    }
     serde_json::from_str(json).ok()
 }
 

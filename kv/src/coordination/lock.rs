@@ -30,10 +30,11 @@ pub enum LockPosition {
 /// call finds out.
 pub async fn acquire(session: &dyn Session, lock: &str) -> Result<LockPosition, CoordinationError> {
     loop {
-        match look(session, lock).await? {
+        match find_position(session, lock).await? {
             LockPosition::Absent => {}
-            place => return Ok(place),
+            position => return Ok(position),
         }
+
         let create = Change::Create {
             path: format!("{lock}/x{}-", session.id().0),
             data: Vec::new(),
@@ -53,7 +54,7 @@ pub async fn release(
     lock: &str,
     owner: SessionId,
 ) -> Result<(), CoordinationError> {
-    for (_, name) in queue(session, lock).await? {
+    for QueueEntry { name, .. } in queue(session, lock).await? {
         if owner_of(&name) == Some(owner) {
             let path = format!("{lock}/{name}");
             let delete = Change::Delete { path, version: None };
@@ -75,32 +76,51 @@ pub async fn holder(
     lock: &str,
 ) -> Result<Option<SessionId>, CoordinationError> {
     let queue = queue(session, lock).await?;
-    Ok(queue.first().and_then(|(_, name)| owner_of(name)))
+    Ok(queue.first().and_then(|entry| owner_of(&entry.name)))
 }
 
-async fn look(session: &dyn Session, lock: &str) -> Result<LockPosition, CoordinationError> {
+/// Returns the session's position in the queue, and watches the child before it.
+async fn find_position(
+    session: &dyn Session,
+    lock: &str,
+) -> Result<LockPosition, CoordinationError> {
     loop {
         let queue = queue(session, lock).await?;
-        let own = queue.iter().position(|(_, name)| owner_of(name) == Some(session.id()));
+        let own = queue.iter().position(|entry| owner_of(&entry.name) == Some(session.id()));
         let Some(own) = own else {
             return Ok(LockPosition::Absent);
         };
         let Some(before) = own.checked_sub(1) else {
             return Ok(LockPosition::Holder);
         };
-        let path = format!("{lock}/{}", queue[before].1);
+
+        let path = format!("{lock}/{}", queue[before].name);
         if session.read(&path).await?.is_some() {
             let ahead = u32::try_from(own).unwrap_or(u32::MAX);
             return Ok(LockPosition::Behind { path, ahead });
-        } // It was deleted meanwhile: retry.
+        }
+        // That child was deleted meanwhile, so the queue is read again.
+    }
+}
+
+/// A child of the lock's znode. Entries are ordered by their numbers.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct QueueEntry {
+    number: u64,
+    name: String,
+}
+
+impl QueueEntry {
+    fn parse(name: String) -> Option<Self> {
+        let (_, number) = name.rsplit_once('-')?;
+        Some(Self { number: number.parse().ok()?, name })
     }
 }
 
 /// The children of the lock in the order of their numbers.
-async fn queue(session: &dyn Session, lock: &str) -> Result<Vec<(u64, String)>, CoordinationError> {
-    let names = session.children(lock).await?.into_iter();
-    let mut queue: Vec<(u64, String)> =
-        names.filter_map(|name| Some((name.rsplit_once('-')?.1.parse().ok()?, name))).collect();
+async fn queue(session: &dyn Session, lock: &str) -> Result<Vec<QueueEntry>, CoordinationError> {
+    let names = session.children(lock).await?;
+    let mut queue: Vec<QueueEntry> = names.into_iter().filter_map(QueueEntry::parse).collect();
     queue.sort();
     Ok(queue)
 }

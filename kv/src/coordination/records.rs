@@ -52,10 +52,13 @@ impl Records {
             Ordering::Equal => {}
             Ordering::Greater => self.shards.clear(),
         }
+
         if other.desired.position() >= self.desired.position() {
             self.desired.clone_from(&other.desired);
         }
-        other.shards.values().for_each(|shard| self.merge_shard(shard));
+        for shard in other.shards.values() {
+            self.merge_shard(shard);
+        }
         self.shards.retain(|shard, _| !self.desired.is_removed(*shard));
     }
 
@@ -167,7 +170,8 @@ enum SlotsJson {
 
 impl From<&OwnedSlots> for SlotsJson {
     fn from(owned: &OwnedSlots) -> Self {
-        let (start, end) = (owned.range.start(), owned.range.end());
+        let start = owned.range.start();
+        let end = owned.range.end();
         match owned.since {
             OwnedSlots::FIRST => Self::First(start, end),
             since => Self::Moved(start, end, since.0),
@@ -213,12 +217,11 @@ fn serialize_shard<S: Serializer>(record: &ShardRecord, to: S) -> Result<S::Ok, 
 }
 
 fn deserialize_shard<'de, D: Deserializer<'de>>(from: D) -> Result<ShardRecord, D::Error> {
-    let record = shard_from_json(ShardJson::deserialize(from)?);
-    record.map_err(|_| serde::de::Error::custom("a shard record has invalid quorums or slots"))
+    shard_from_json(ShardJson::deserialize(from)?)
+        .map_err(|_| serde::de::Error::custom("a shard record has invalid quorums or slots"))
 }
 
 fn shard_to_json(record: &ShardRecord) -> ShardJson {
-    let disks = record.replaced_disks.iter();
     ShardJson {
         shard: record.shard.0,
         epoch: record.epoch.0,
@@ -234,7 +237,7 @@ fn shard_to_json(record: &ShardRecord) -> ShardJson {
         fencing: record.fencing.name().to_owned(),
         requested: record.requested.clone(),
         migrations: record.migrations.clone(),
-        replaced_disks: disks.map(|(node, disk)| (node.0, *disk)).collect(),
+        replaced_disks: record.replaced_disks.iter().map(|(node, disk)| (node.0, *disk)).collect(),
         loss_epoch: Some(record.loss_epoch).filter(|epoch| *epoch != Epoch(0)),
     }
 }
@@ -248,16 +251,17 @@ pub fn decode_shard(data: &[u8]) -> Result<ShardRecord, CoordinationError> {
 }
 
 fn shard_from_json(json: ShardJson) -> Result<ShardRecord, CoordinationError> {
-    let (n, q, e) = (json.voters.len(), json.write_quorum, json.election_quorum);
-    election_quorum(n, q, Some(e)).map_err(|_| CoordinationError::Unreadable)?;
+    election_quorum(json.voters.len(), json.write_quorum, Some(json.election_quorum))
+        .map_err(|_| CoordinationError::Unreadable)?;
     if let Some(requested) = &json.requested {
         election_quorum(requested.voters.len(), requested.write_quorum, None)
             .map_err(|_| CoordinationError::Unreadable)?;
     }
+
     let slots: Option<Vec<_>> = json.slots.into_iter().map(SlotsJson::decode).collect();
     let fencing =
         [Fencing::Epoch, Fencing::None].into_iter().find(|mode| mode.name() == json.fencing);
-    let disks = json.replaced_disks.into_iter();
+
     Ok(ShardRecord {
         shard: ShardId(json.shard),
         epoch: Epoch(json.epoch),
@@ -268,14 +272,18 @@ fn shard_from_json(json: ShardJson) -> Result<ShardRecord, CoordinationError> {
         released_by: json.released_by.map(NodeId),
         last_writer: json.last_writer.map(NodeId),
         voters: json.voters.into_iter().map(NodeId).collect(),
-        write_quorum: q,
-        election_quorum: e,
+        write_quorum: json.write_quorum,
+        election_quorum: json.election_quorum,
         slots: slots.ok_or(CoordinationError::Unreadable)?,
         fencing: fencing.ok_or(CoordinationError::Unreadable)?,
         requested: json.requested,
         loss_epoch: json.loss_epoch.unwrap_or_default(),
         migrations: json.migrations,
-        replaced_disks: disks.map(|(node, disk)| (NodeId(node), disk)).collect(),
+        replaced_disks: json
+            .replaced_disks
+            .into_iter()
+            .map(|(node, disk)| (NodeId(node), disk))
+            .collect(),
     })
 }
 
@@ -332,6 +340,7 @@ mod tests {
             }],
             ..record()
         };
+
         for record in [record(), released, changing, moving] {
             assert_eq!(decode_shard(&encode_shard(&record)), Ok(record));
         }

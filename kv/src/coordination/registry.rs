@@ -134,9 +134,10 @@ pub fn encode_cluster(cluster: u64) -> Vec<u8> {
 
 /// Decodes a cluster's id from text. `Unreadable`, if it is not a hexadecimal number.
 pub fn decode_cluster(data: &[u8]) -> Result<u64, CoordinationError> {
-    let text = std::str::from_utf8(data).ok();
-    let id = text.and_then(|text| u64::from_str_radix(text, 16).ok());
-    id.ok_or(CoordinationError::Unreadable)
+    std::str::from_utf8(data)
+        .ok()
+        .and_then(|text| u64::from_str_radix(text, 16).ok())
+        .ok_or(CoordinationError::Unreadable)
 }
 
 /// Registers the session as the node, in one step with other changes. If the id is taken, it sets a
@@ -159,17 +160,20 @@ pub async fn register(
         |path: String, data: Vec<u8>| Change::Create { path, data, mode: CreateMode::Ephemeral };
     let mut changes = vec![ephemeral(path.clone(), data), ephemeral(lease_path(node), Vec::new())];
     changes.extend(with);
+
     match session.multi(changes.clone()).await {
         Ok(_) => return Ok(Registered::Yes),
         Err(CoordinationError::Conflict) => {}
         Err(error) => return Err(error),
     }
+
+    // The id is taken, perhaps by an earlier call of this session that got no reply.
     match session.read(&path).await?.and_then(|znode| znode.owner) {
         Some(owner) if owner == session.id() => Ok(Registered::Yes),
         Some(owner) if ended.contains(&owner) => {
             let delete = |path| Change::Delete { path, version: None };
-            let gone = [path, lease_path(node)].map(delete).into_iter();
-            session.multi(gone.chain(changes).collect()).await?;
+            let deletions = [path, lease_path(node)].map(delete);
+            session.multi(deletions.into_iter().chain(changes).collect()).await?;
             release_locks(session, owner).await?;
             Ok(Registered::Yes)
         }
@@ -222,8 +226,7 @@ async fn read<T: DeserializeOwned>(
     path: &str,
 ) -> Result<Option<(u64, T)>, CoordinationError> {
     let znode = session.read(path).await?;
-    let read = znode.map(|znode| Ok((znode.version, decode(&znode.data)?)));
-    read.transpose()
+    znode.map(|znode| Ok((znode.version, decode(&znode.data)?))).transpose()
 }
 
 /// Writes a persistent znode if it still has this version. `None` creates it.
@@ -291,7 +294,7 @@ pub async fn replace_disk(
     let fenced = found.filter(|(_, record)| record.fencing == Fencing::Epoch);
     Ok(fenced.map(|(revision, mut record)| {
         let members = record.members();
-        record.replaced_disks.retain(|of, _| members.contains(of));
+        record.replaced_disks.retain(|member, _| members.contains(member));
         record.replaced_disks.insert(node, disk);
         change_shard(revision, &record)
     }))
@@ -331,8 +334,8 @@ async fn ids(
     session: &dyn Session,
     parent: &str,
 ) -> Result<impl Iterator<Item = u64> + use<>, CoordinationError> {
-    let names = session.children(parent).await?.into_iter();
-    Ok(names.filter_map(|name| name.parse().ok()))
+    let names = session.children(parent).await?;
+    Ok(names.into_iter().filter_map(|name| name.parse().ok()))
 }
 
 /// The registered nodes. Sets a watch on the list.
@@ -478,6 +481,7 @@ pub async fn set_shard(
             Err(_) => return SetResult::Conflict, // Nothing was changed yet.
         }
     }
+
     let count = changes.len();
     match session.multi(changes).await {
         Ok(changed) => {
@@ -497,10 +501,12 @@ async fn end_in_other(
     shard: ShardId,
     end: &EndedMigration,
 ) -> Result<Change, CoordinationError> {
-    let shards = [end.migration.source, end.migration.target];
-    let other = shards.into_iter().find(|other| *other != shard);
-    let known = record(session, other.ok_or(CoordinationError::Conflict)?).await?;
-    let (revision, record) = known.ok_or(CoordinationError::Conflict)?;
+    let other = [end.migration.source, end.migration.target]
+        .into_iter()
+        .find(|other| *other != shard)
+        .ok_or(CoordinationError::Conflict)?;
+
+    let (revision, record) = record(session, other).await?.ok_or(CoordinationError::Conflict)?;
     let record = record.after_end(end).ok_or(CoordinationError::Conflict)?;
     Ok(change_shard(revision, &record))
 }
@@ -526,6 +532,7 @@ pub async fn create_shards(
             ..ShardRecord::new(assignment.shard, members, writer)
         })
     });
+
     let settings = [
         Setting::Shards(plan.len()),
         Setting::ReplicationFactor(config.replication_factor),
@@ -541,6 +548,7 @@ pub async fn create_shards(
         settings: settings.into(),
         ..Desired::default()
     };
+
     session.multi(changes.chain([set_desired(None, &desired)]).collect()).await.map(drop)
 }
 
@@ -554,33 +562,39 @@ mod tests {
     use std::time::Duration;
 
     /// Returns predefined znodes, and records the order of the reads.
-    struct Script {
+    struct ScriptedSession {
         znodes: BTreeMap<String, Znode>,
         read: Mutex<Vec<String>>,
         multi: Result<Vec<Changed>, CoordinationError>,
     }
 
     #[async_trait]
-    impl Session for Script {
+    impl Session for ScriptedSession {
         fn id(&self) -> SessionId {
             SessionId(1)
         }
+
         fn timeout(&self) -> Duration {
             Duration::from_secs(1)
         }
+
         async fn read(&self, path: &str) -> Result<Option<Znode>, CoordinationError> {
             self.read.lock().unwrap().push(path.to_string());
             Ok(self.znodes.get(path).cloned())
         }
+
         async fn children(&self, _path: &str) -> Result<Vec<String>, CoordinationError> {
             Ok(Vec::new())
         }
+
         async fn multi(&self, _: Vec<Change>) -> Result<Vec<Changed>, CoordinationError> {
             self.multi.clone()
         }
+
         async fn event(&self) -> SessionEvent {
             std::future::pending().await
         }
+
         async fn close(&self) {}
     }
 
@@ -603,11 +617,11 @@ mod tests {
         }
     }
 
-    fn script(multi: Result<Vec<Changed>, CoordinationError>) -> Script {
+    fn script(multi: Result<Vec<Changed>, CoordinationError>) -> ScriptedSession {
         let znode = |data, owner| Znode { data, version: 9, owner };
         let record = znode(encode_shard(&shard_record()), None);
         let node = znode(Vec::new(), Some(SessionId(6)));
-        Script {
+        ScriptedSession {
             znodes: [("shards/0".to_string(), record), ("nodes/7".to_string(), node)].into(),
             read: Mutex::new(Vec::new()),
             multi,
@@ -618,6 +632,7 @@ mod tests {
     async fn the_record_is_read_before_the_liveness_of_its_writer() {
         let session = script(Err(CoordinationError::Unknown));
         let observed = read_shard(&session, ShardId(0)).await.unwrap().unwrap();
+
         assert_eq!(*session.read.lock().unwrap(), ["shards/0", "nodes/7"]);
         assert_eq!(observed.revision, 9);
         assert_eq!(observed.record, shard_record());

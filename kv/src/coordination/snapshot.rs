@@ -33,9 +33,13 @@ pub async fn read_records(
     let (version, desired) = registry::desired(session).await?;
     let ids = registry::shards(session).await?;
     let records = try_join_all(ids.into_iter().map(|id| registry::record(session, id))).await?;
-    let revised = records.into_iter().flatten();
-    let shards = revised.map(|(revision, record)| (record.shard, Revised { revision, record }));
-    Ok((version, Records { desired, shards: shards.collect() }))
+
+    let shards = records
+        .into_iter()
+        .flatten()
+        .map(|(revision, record)| (record.shard, Revised { revision, record }))
+        .collect();
+    Ok((version, Records { desired, shards }))
 }
 
 impl Snapshot {
@@ -47,6 +51,7 @@ impl Snapshot {
     pub async fn read(session: &dyn Session) -> Result<Self, CoordinationError> {
         let ((desired_version, records), ids) =
             try_join!(read_records(session), registry::known_nodes(session))?;
+
         let node = async |id| {
             let (registration, disk) =
                 try_join!(registry::registration(session, id), registry::disk(session, id))?;
@@ -58,27 +63,31 @@ impl Snapshot {
             try_join_all(losses),
             registry::domains(session, &ids)
         )?;
-        let shards = records.shards.iter().map(|(shard, it)| (*shard, it.record.clone()));
+
+        let shards = records.shards.iter().map(|(shard, revised)| (*shard, revised.record.clone()));
         let mut cluster = Cluster {
             desired: records.desired.clone(),
             shards: shards.collect(),
             domains,
             ..Cluster::default()
         };
-        let (mut disks, mut losses_versions) = (BTreeMap::new(), BTreeMap::new());
+
+        let mut disks = BTreeMap::new();
         for (id, registration, disk) in nodes {
             let Some((version, disk)) = disk else { continue };
             let DiskRecord { shard, is_repairing, losses, .. } = disk;
-            let session = registration.map(|it| it.session);
-            cluster
-                .nodes
-                .insert(id, Node { session, home: shard.map(ShardId), is_repairing, losses });
+            let session = registration.map(|registration| registration.session);
+            let node = Node { session, home: shard.map(ShardId), is_repairing, losses };
+            cluster.nodes.insert(id, node);
             disks.insert(id, (version, disk));
         }
+
+        let mut losses_versions = BTreeMap::new();
         for (shard, (version, list)) in records.shards.keys().zip(losses) {
             cluster.losses.insert(*shard, list);
             losses_versions.insert(*shard, version);
         }
+
         if !cluster.is_consistent() {
             return Err(CoordinationError::Conflict);
         }
@@ -99,6 +108,7 @@ impl Snapshot {
         if next == self.cluster {
             return Ok(self.records.clone());
         }
+
         next.desired.revision += 1;
         let mut changes = vec![registry::set_desired(self.desired_version, &next.desired)];
         changes.extend(self.disk_changes(&next));
@@ -107,6 +117,7 @@ impl Snapshot {
                 changes.push(registry::remove_shard(*shard, *revision));
             }
         }
+
         let mut shards = BTreeMap::new();
         for (shard, record) in next.shards {
             let revision = match self.records.shards.get(&shard) {
@@ -122,6 +133,7 @@ impl Snapshot {
             };
             shards.insert(shard, Revised { revision, record });
         }
+
         session.multi(changes).await?;
         Ok(Records { desired: next.desired, shards })
     }
@@ -131,14 +143,18 @@ impl Snapshot {
         // A member that registers while a loss is accepted has compared its disk without that loss.
         // Both steps write its disk record, so one of them fails and is repeated.
         let has_loss = |shard: &ShardId| self.cluster.losses.get(shard) != next.losses.get(shard);
-        let is_affected =
-            |id| next.shards.values().any(|it| it.has_member(id) && has_loss(&it.shard));
+        let is_affected = |id| {
+            next.shards.values().any(|record| record.has_member(id) && has_loss(&record.shard))
+        };
+
         let disks = self.disks.iter().filter_map(|(id, (version, disk))| {
             let Node { home, is_repairing, losses, .. } = *next.nodes.get(id)?;
-            let changed = DiskRecord { shard: home.map(|it| it.0), is_repairing, losses, ..*disk };
+            let changed =
+                DiskRecord { shard: home.map(|shard| shard.0), is_repairing, losses, ..*disk };
             (changed != *disk || is_affected(*id))
                 .then(|| registry::set_disk(*id, Some(*version), &changed))
         });
+
         let losses = self.losses_versions.iter().filter_map(|(shard, version)| {
             let list = next.losses.get(shard)?;
             has_loss(shard).then(|| registry::set_losses(*shard, *version, list))

@@ -24,7 +24,7 @@ pub struct Tree {
     /// Number of sessions that were ever opened, so that no id is used twice.
     sessions_opened: u64,
     #[serde(serialize_with = "serialize_persistent")]
-    znodes: BTreeMap<String, Stored>,
+    znodes: BTreeMap<String, StoredZnode>,
     #[serde(skip)]
     sessions: BTreeMap<SessionId, SessionState>,
     /// Sessions that watch the creation, change or deletion of a znode, by path.
@@ -39,7 +39,7 @@ pub struct Tree {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored {
+struct StoredZnode {
     #[serde(with = "text")]
     data: Vec<u8>,
     version: u64,
@@ -50,7 +50,7 @@ struct Stored {
 }
 
 fn serialize_persistent<S: Serializer>(
-    znodes: &BTreeMap<String, Stored>,
+    znodes: &BTreeMap<String, StoredZnode>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     serializer.collect_map(znodes.iter().filter(|(_, znode)| znode.owner.is_none()))
@@ -122,7 +122,7 @@ impl Tree {
         session: SessionId,
         deadline: Option<Duration>,
     ) -> Result<(), CoordinationError> {
-        self.living(session)?.deadline = deadline;
+        self.live_session(session)?.deadline = deadline;
         Ok(())
     }
 
@@ -131,40 +131,46 @@ impl Tree {
         if self.sessions.remove(&session).is_none() {
             return;
         }
+
         for watches in [&mut self.data_watches, &mut self.child_watches] {
             watches.retain(|_, watchers| {
                 watchers.remove(&session);
                 !watchers.is_empty()
             });
         }
+
         let owned: Vec<String> = self
             .znodes
             .iter()
             .filter(|(_, znode)| znode.owner == Some(session))
             .map(|(path, _)| path.clone())
             .collect();
-        let mut touched = Touched::default();
+        let mut triggers = Triggers::default();
         for path in owned {
             self.znodes.remove(&path);
-            touched.created_or_deleted(&path);
+            triggers.created_or_deleted(&path);
         }
-        self.fire(&touched);
+        self.fire(&triggers);
     }
 
     /// Ends the sessions whose deadline has passed, and returns them.
     pub fn expire(&mut self, now: Duration) -> Vec<SessionId> {
-        let is_over = |state: &SessionState| state.deadline.is_some_and(|at| at <= now);
-        let over = self.sessions.iter().filter(|(_, state)| is_over(state));
-        let over: Vec<SessionId> = over.map(|(session, _)| *session).collect();
-        for session in &over {
+        let expired: Vec<SessionId> = self
+            .sessions
+            .iter()
+            .filter(|(_, state)| state.deadline.is_some_and(|deadline| deadline <= now))
+            .map(|(session, _)| *session)
+            .collect();
+
+        for session in &expired {
             self.end_session(*session);
         }
-        over
+        expired
     }
 
     #[must_use]
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.sessions.values().filter_map(|s| s.deadline).min()
+        self.sessions.values().filter_map(|state| state.deadline).min()
     }
 
     /// Reads a znode and watches it, in one step.
@@ -176,7 +182,7 @@ impl Tree {
         session: SessionId,
         path: &str,
     ) -> Result<Option<Znode>, CoordinationError> {
-        self.living(session)?;
+        self.live_session(session)?;
         assert_valid(path);
         watch(&mut self.data_watches, path, session);
         Ok(self.peek(path))
@@ -206,7 +212,7 @@ impl Tree {
         session: SessionId,
         path: &str,
     ) -> Result<Vec<String>, CoordinationError> {
-        self.living(session)?;
+        self.live_session(session)?;
         assert_valid(path);
         watch(&mut self.child_watches, path, session);
         Ok(children_of(&self.znodes, path).map(str::to_string).collect())
@@ -221,16 +227,18 @@ impl Tree {
         session: SessionId,
         changes: Vec<Change>,
     ) -> Result<Vec<Changed>, CoordinationError> {
-        self.living(session)?;
+        self.live_session(session)?;
+
         let mut draft =
-            Draft { znodes: self.znodes.clone(), touched: Touched::default(), durable: false };
+            Draft { znodes: self.znodes.clone(), triggers: Triggers::default(), is_durable: false };
         let changed = changes
             .into_iter()
             .map(|change| draft.apply(session, change))
             .collect::<Result<Vec<Changed>, CoordinationError>>()?;
+
         self.znodes = draft.znodes;
-        self.revision += u64::from(draft.durable);
-        self.fire(&draft.touched);
+        self.revision += u64::from(draft.is_durable);
+        self.fire(&draft.triggers);
         Ok(changed)
     }
 
@@ -240,8 +248,11 @@ impl Tree {
         let persistent = backup.znodes.iter().filter(|(_, znode)| znode.owner.is_none());
         self.znodes.extend(persistent.map(|(path, znode)| (path.clone(), znode.clone())));
         self.revision += 1;
-        let data = self.data_watches.keys().cloned().collect();
-        self.fire(&Touched { data, children: self.child_watches.keys().cloned().collect() });
+
+        self.fire(&Triggers {
+            data: self.data_watches.keys().cloned().collect(),
+            children: self.child_watches.keys().cloned().collect(),
+        });
     }
 
     /// The events that a session has not acknowledged yet, oldest first, each with its number.
@@ -265,21 +276,23 @@ impl Tree {
         self.sessions.contains_key(&session)
     }
 
-    fn living(&mut self, session: SessionId) -> Result<&mut SessionState, CoordinationError> {
+    fn live_session(&mut self, session: SessionId) -> Result<&mut SessionState, CoordinationError> {
         self.sessions.get_mut(&session).ok_or(CoordinationError::Expired)
     }
 
     /// Fires and removes the watches on changed paths, with one event for each session and path.
-    fn fire(&mut self, touched: &Touched) {
+    fn fire(&mut self, triggers: &Triggers) {
         let mut events: BTreeSet<(SessionId, &String)> = BTreeSet::new();
-        for (watches, paths) in
-            [(&mut self.data_watches, &touched.data), (&mut self.child_watches, &touched.children)]
-        {
+        for (watches, paths) in [
+            (&mut self.data_watches, &triggers.data),
+            (&mut self.child_watches, &triggers.children),
+        ] {
             for path in paths {
                 let watchers = watches.remove(path).unwrap_or_default();
                 events.extend(watchers.into_iter().map(|session| (session, path)));
             }
         }
+
         for (session, path) in events {
             if let Some(state) = self.sessions.get_mut(&session) {
                 state.event_count += 1;
@@ -289,11 +302,12 @@ impl Tree {
     }
 }
 
+/// A copy of the znodes, to which a `multi` applies its changes.
 struct Draft {
-    znodes: BTreeMap<String, Stored>,
-    touched: Touched,
+    znodes: BTreeMap<String, StoredZnode>,
+    triggers: Triggers,
     /// Whether the persistent state has changed.
-    durable: bool,
+    is_durable: bool,
 }
 
 impl Draft {
@@ -305,8 +319,8 @@ impl Draft {
                 stored.data = data;
                 stored.version += 1;
                 let version = stored.version;
-                self.durable |= stored.owner.is_none();
-                self.touched.set(&path);
+                self.is_durable |= stored.owner.is_none();
+                self.triggers.set(&path);
                 Ok(Changed { path, version })
             }
             Change::Delete { path, version } => {
@@ -314,9 +328,10 @@ impl Draft {
                 if children_of(&self.znodes, &path).next().is_some() {
                     return Err(CoordinationError::Conflict);
                 }
+
                 self.znodes.remove(&path);
-                self.durable |= owner.is_none();
-                self.touched.created_or_deleted(&path);
+                self.is_durable |= owner.is_none();
+                self.triggers.created_or_deleted(&path);
                 Ok(Changed { path, version: 0 })
             }
         }
@@ -331,18 +346,21 @@ impl Draft {
     ) -> Result<Changed, CoordinationError> {
         assert_valid(&path);
         self.create_parents(&path)?;
+
         if mode == CreateMode::EphemeralSequential {
-            let parent = parent_of(&path).and_then(|parent| self.znodes.get_mut(parent));
-            let parent = parent.expect("a sequential znode has a parent");
+            let parent = parent_of(&path)
+                .and_then(|parent| self.znodes.get_mut(parent))
+                .expect("a sequential znode has a parent");
             path = format!("{path}{:010}", parent.sequence);
             parent.sequence += 1;
-            self.durable = true;
+            self.is_durable = true;
         }
+
         if self.znodes.contains_key(&path) {
             return Err(CoordinationError::Conflict);
         }
         let owner = (mode != CreateMode::Persistent).then_some(session);
-        self.durable |= owner.is_none();
+        self.is_durable |= owner.is_none();
         self.insert(path.clone(), data, owner);
         Ok(Changed { path, version: 0 })
     }
@@ -355,7 +373,7 @@ impl Draft {
                 Some(stored) if stored.owner.is_some() => return Err(CoordinationError::Conflict),
                 Some(_) => {}
                 None => {
-                    self.durable = true;
+                    self.is_durable = true;
                     self.insert(parent.to_string(), Vec::new(), None);
                 }
             }
@@ -364,8 +382,8 @@ impl Draft {
     }
 
     fn insert(&mut self, path: String, data: Vec<u8>, owner: Option<SessionId>) {
-        self.touched.created_or_deleted(&path);
-        let stored = Stored { data, version: 0, owner, sequence: 0 };
+        self.triggers.created_or_deleted(&path);
+        let stored = StoredZnode { data, version: 0, owner, sequence: 0 };
         self.znodes.insert(path, stored);
     }
 
@@ -373,7 +391,7 @@ impl Draft {
         &mut self,
         path: &str,
         version: Option<u64>,
-    ) -> Result<&mut Stored, CoordinationError> {
+    ) -> Result<&mut StoredZnode, CoordinationError> {
         assert_valid(path);
         self.znodes
             .get_mut(path)
@@ -384,12 +402,12 @@ impl Draft {
 
 /// The paths whose watches a change fires.
 #[derive(Default)]
-struct Touched {
+struct Triggers {
     data: BTreeSet<String>,
     children: BTreeSet<String>,
 }
 
-impl Touched {
+impl Triggers {
     fn set(&mut self, path: &str) {
         self.data.insert(path.to_string());
     }
@@ -413,7 +431,7 @@ fn parent_of(path: &str) -> Option<&str> {
 
 /// The names of the direct children of a path, sorted.
 fn children_of<'a>(
-    znodes: &'a BTreeMap<String, Stored>,
+    znodes: &'a BTreeMap<String, StoredZnode>,
     path: &str,
 ) -> impl Iterator<Item = &'a str> {
     let prefix = format!("{path}/");
@@ -458,6 +476,7 @@ mod tests {
             set("shards/0", "record 2"),
         ];
         tree.multi(session, changes).unwrap();
+
         let json = serde_json::to_string(&tree).unwrap();
         let mut restored: Tree = serde_json::from_str(&json).unwrap();
         assert_eq!(restored.peek("nodes/1"), None);
@@ -474,9 +493,11 @@ mod tests {
         let first = create("leases/1", "", CreateMode::Ephemeral);
         tree.multi(session, vec![first]).unwrap();
         let revision = tree.revision();
+
         let again = create("leases/2", "", CreateMode::Ephemeral);
         tree.multi(session, vec![again, set("leases/1", "1"), delete("leases/2")]).unwrap();
         assert_eq!(tree.revision(), revision);
+
         tree.multi(session, vec![set("leases", "")]).unwrap();
         assert!(tree.revision() > revision);
     }
@@ -486,6 +507,7 @@ mod tests {
         let mut tree = Tree::default();
         let session = tree.open_session(None);
         tree.read(session, "a").unwrap();
+
         let changes = vec![create("a", "", CreateMode::Persistent), set("b", "")];
         assert_eq!(tree.multi(session, changes), Err(CoordinationError::Conflict));
         assert_eq!(tree.peek("a"), None);
@@ -502,10 +524,12 @@ mod tests {
         tree.multi(quiet, vec![mine]).unwrap();
         tree.read(other, "nodes/1").unwrap();
         tree.children(other, "nodes").unwrap();
+
         assert_eq!(tree.next_deadline(), Some(second));
         assert!(tree.expire(second / 2).is_empty());
         tree.keep_session(quiet, Some(second * 2)).unwrap();
         assert!(tree.expire(second).is_empty());
+
         assert_eq!(tree.expire(second * 2), [quiet]);
         assert_eq!(paths(&tree, other), ["nodes", "nodes/1"]);
         assert_eq!(tree.read(quiet, "nodes"), Err(CoordinationError::Expired));
@@ -521,6 +545,7 @@ mod tests {
             let made = create(path, "", CreateMode::Persistent);
             tree.multi(session, vec![made]).unwrap();
         }
+
         assert_eq!(tree.events(session).len(), 2);
         tree.acknowledge(session, 1);
         assert_eq!(tree.events(session), [(2, "b".to_string())]);
@@ -532,10 +557,12 @@ mod tests {
         let session = tree.open_session(None);
         let made = create("a/b", "", CreateMode::Ephemeral);
         tree.multi(session, vec![made]).unwrap();
+
         let refused = tree.multi(session, vec![delete("a")]);
         assert_eq!(refused, Err(CoordinationError::Conflict));
         let below = create("a/b/c", "", CreateMode::Persistent);
         assert_eq!(tree.multi(session, vec![below]), Err(CoordinationError::Conflict));
+
         tree.multi(session, vec![delete("a/b"), delete("a")]).unwrap();
         assert_eq!(tree.peek("a"), None);
     }
