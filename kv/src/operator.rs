@@ -30,7 +30,7 @@ use crate::coordination::snapshot::Snapshot;
 use crate::coordination::{CoordinationError, Session};
 use crate::stored_records::StoredRecords;
 
-/// Attempts to change data that others change, too.
+/// Maximum number of attempts at a change that conflicts with the changes of other nodes.
 const ATTEMPTS_MAX: u32 = 20;
 
 /// Why a node could not complete a command.
@@ -141,6 +141,7 @@ impl Commands {
                 Err(CoordinationError::Conflict) => continue,
                 Err(_) => break,
             };
+
             let mut cluster = snapshot.cluster.clone();
             let result = change(&mut cluster)?;
             match snapshot.write(session, cluster).await {

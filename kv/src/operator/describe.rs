@@ -43,10 +43,12 @@ impl Description {
         let identity = data_dir::disk(files, seed).await?;
         let log = inspect(files, &mut |_, _, _| {})?;
         let known = Known::read(files).map_err(DataDirError::Io)?;
+
         // A node stores records once it is registered. Before that, it has not compared its disk
         // with the one that it had (R40).
         let is_unchecked = known == Known::default();
         let (log_names, slots) = replay(directory, &log)?;
+
         Ok(Self {
             node,
             cluster: data_dir::cluster(files)?,
@@ -74,12 +76,16 @@ fn replay(
         Some(generation) => store::inspect(directory, generation, EngineConfig::default())?.0,
         None => store::Position::default(), // The node has never applied an entry.
     };
-    let (applied, mut slots) = (position.names.end(), position.slots);
+    let applied = position.names.end();
+    let mut slots = position.slots;
+
     // After a crash during the installation of a snapshot, the engine is ahead of the log.
     if !log.names.holds(applied) {
         return Ok((position.names, slots));
     }
-    for (version, entry) in log.slots.iter().filter(|(it, _)| it.offset > applied.offset) {
+
+    for (version, entry) in log.slots.iter().filter(|(version, _)| version.offset > applied.offset)
+    {
         slots.apply(version.epoch, entry);
     }
     Ok((log.names.clone(), slots))

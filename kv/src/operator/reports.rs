@@ -1,6 +1,8 @@
-//! What the records do not show, from the reports of the nodes: full disks, and refused messages.
+//! Adds to an overview what the records do not show, such as full disks and refused messages. The
+//! facts come from the reports of the nodes.
 //!
-//! A report is a fraction of a session timeout old. It only explains, and decides nothing.
+//! A report may be a fraction of a session timeout old. So it only serves to explain, and no
+//! decision depends on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,17 +71,25 @@ impl<'a> Reports<'a> {
 
     /// Warns of each change of a new request whose data may not fit.
     pub(super) fn warnings(&self, request: u64) -> Vec<String> {
-        let request = self.cluster.desired.pending().find(|pending| pending.number == request);
-        let changes = request.into_iter().flat_map(|request| &request.changes);
-        changes.filter_map(|change| self.warning(change)).collect()
+        self.cluster
+            .desired
+            .pending()
+            .find(|pending| pending.number == request)
+            .into_iter()
+            .flat_map(|request| &request.changes)
+            .filter_map(|change| self.warning(change))
+            .collect()
     }
 
     fn warning(&self, change: &Change) -> Option<String> {
         let shards = &self.cluster.shards;
-        let (bytes, small) = match change {
+        let (bytes, short_of_space) = match change {
             Change::MoveSlots(to, slots) => {
-                let sources = shards.values().filter(|record| record.shard != *to);
-                let bytes = sources.map(|source| self.bytes_of(source, slots)).sum();
+                let bytes = shards
+                    .values()
+                    .filter(|record| record.shard != *to)
+                    .map(|source| self.bytes_of(source, slots))
+                    .sum();
                 (bytes, self.members_with(*to, |report| report.room_bytes <= bytes))
             }
             Change::Members(shard, members) => {
@@ -87,8 +97,8 @@ impl<'a> Reports<'a> {
                     shards.get(shard).filter(|record| !members.voters.is_subset(&record.voters))?;
                 let bytes = self.bytes_of(record, &record.ranges());
 
-                // The writer makes a snapshot. A new member has it beside the engine that it makes
-                // of it.
+                // The writer needs room for a snapshot. A new member needs room for the snapshot
+                // and for the engine that it builds from it.
                 let joining = &self.members_with(*shard, |report| report.room_bytes <= 2 * bytes)
                     - &record.voters;
                 let mut writer = self.members_with(*shard, |report| report.room_bytes <= bytes);
@@ -98,10 +108,10 @@ impl<'a> Reports<'a> {
             Change::AddShard(..) | Change::RemoveShard(_) => return None,
         };
 
-        let room = small.iter().map(|node| self.of_nodes[node].room_bytes).min()?;
+        let room = short_of_space.iter().map(|node| self.of_nodes[node].room_bytes).min()?;
         Some(format!(
             "the data may not fit at {}: it needs about {} MiB, and {} MiB are available; the request waits when a disk runs low",
-            names(&small),
+            names(&short_of_space),
             bytes.div_ceil(MIB),
             room / MIB,
         ))
@@ -109,8 +119,14 @@ impl<'a> Reports<'a> {
 
     /// Estimates the size of a shard's data in some slots. Keys are spread evenly over slots.
     fn bytes_of(&self, shard: &ShardRecord, slots: &[SlotRange]) -> u64 {
-        let reports = shard.voters.iter().filter_map(|voter| self.of_nodes.get(voter));
-        let bytes = reports.map(|report| report.data_bytes).max().unwrap_or(0);
+        let bytes = shard
+            .voters
+            .iter()
+            .filter_map(|voter| self.of_nodes.get(voter))
+            .map(|report| report.data_bytes)
+            .max()
+            .unwrap_or(0);
+
         let owned = shard.ranges();
         let chosen = SlotRange::count(&SlotRange::common(slots, &owned));
         bytes.saturating_mul(chosen.into()) / u64::from(SlotRange::count(&owned).max(1))

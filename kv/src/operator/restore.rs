@@ -129,6 +129,7 @@ pub async fn restore_records(
     registry::catch_up(session).await?;
     let present = restore.read_service(session).await?;
     let (restored, znodes) = restore.plan(&present)?;
+
     if !is_dry_run {
         session.multi(replace(session, znodes).await?).await?;
     }
@@ -150,9 +151,13 @@ struct Restore<'a> {
 
 impl<'a> Restore<'a> {
     fn new(descriptions: &'a [Description], lost: &Lost) -> Result<Self, RestoreError> {
-        let first = descriptions.iter().find_map(|it| Some((it.node, it.cluster?)));
-        let (first, cluster) = first.ok_or(RestoreError::NoRecord)?;
-        let (mut nodes, mut newest) = (BTreeMap::new(), Records::default());
+        let (first, cluster) = descriptions
+            .iter()
+            .find_map(|description| Some((description.node, description.cluster?)))
+            .ok_or(RestoreError::NoRecord)?;
+
+        let mut nodes = BTreeMap::new();
+        let mut newest = Records::default();
         for description in descriptions {
             let node = description.node;
             if description.cluster.is_some_and(|other| other != cluster) {
@@ -163,28 +168,30 @@ impl<'a> Restore<'a> {
             }
             newest.merge(&description.known.records);
         }
+
         if newest.shards.is_empty() {
             return Err(RestoreError::NoRecord);
         }
-        let records = descriptions.iter().flat_map(|it| it.known.records.shards.values());
-        let mut missing: BTreeSet<NodeId> = records.flat_map(|it| it.record.members()).collect();
-        missing.retain(|node| !nodes.contains_key(node));
+
+        let missing: BTreeSet<NodeId> = descriptions
+            .iter()
+            .flat_map(|description| description.known.records.shards.values())
+            .flat_map(|revised| revised.record.members())
+            .filter(|node| !nodes.contains_key(node))
+            .collect();
         if let Lost::Nodes(lost) = lost {
-            match lost.difference(&missing).next() {
-                Some(node) if nodes.contains_key(node) => {
-                    return Err(RestoreError::DescribedAndLost(*node));
-                }
-                Some(node) => return Err(RestoreError::UnknownLost(*node)),
-                None if missing != *lost => {
-                    return Err(RestoreError::MissingNodes(&missing - lost));
-                }
-                None => {}
-            }
+            check_lost(lost, &missing, &nodes)?;
         }
-        let disks = nodes.iter().filter(|(_, it)| it.known != Default::default());
+
+        // A node that has stored no records has never compared its disk with its earlier one.
+        let disks = nodes
+            .iter()
+            .filter(|(_, description)| description.known != Default::default())
+            .map(|(node, description)| (*node, description.disk))
+            .collect();
         Ok(Self {
             cluster,
-            disks: disks.map(|(node, it)| (*node, it.disk)).collect(),
+            disks,
             nodes,
             lost: missing,
             are_others_lost: *lost == Lost::Others,
@@ -199,20 +206,26 @@ impl<'a> Restore<'a> {
         if !running.is_empty() {
             return Err(RestoreError::Running(running));
         }
+
         let (_, present) = read_records(session).await?;
-        let service = session.read(registry::CLUSTER).await?;
-        let service = service.map(|it| registry::decode_cluster(&it.data)).transpose()?;
+        let service = session
+            .read(registry::CLUSTER)
+            .await?
+            .map(|znode| registry::decode_cluster(&znode.data))
+            .transpose()?;
         // A node that started after the loss has created an id for a cluster without shards.
         if let Some(service) =
             service.filter(|id| *id != self.cluster && !present.shards.is_empty())
         {
             return Err(RestoreError::OtherService { service, directories: self.cluster });
         }
+
         for (node, Description { disk, .. }) in &self.nodes {
             let Some((_, recorded)) = registry::disk(session, *node).await? else { continue };
             if recorded.disk == disk.disk && recorded.end > disk.end {
                 return Err(RestoreError::Outdated(*node));
             }
+
             let is_of_shard = recorded.shard.is_some() && recorded.shard == disk.shard;
             if is_of_shard && recorded.disk != disk.disk && recorded.losses > disk.losses {
                 return Err(RestoreError::GivenUp([*node].into()));
@@ -221,7 +234,7 @@ impl<'a> Restore<'a> {
         Ok(present)
     }
 
-    /// The result, and the content of all znodes.
+    /// Returns the summary for the operator, and the content of all znodes by path.
     fn plan(
         &mut self,
         present: &Records,
@@ -230,6 +243,7 @@ impl<'a> Restore<'a> {
         if !unknown.is_empty() && !self.are_others_lost {
             return Err(RestoreError::MissingShard(unknown));
         }
+
         let mut znodes = BTreeMap::new();
         let mut shards = Vec::new();
         for newest in self.newest.shards.clone().into_values() {
@@ -241,61 +255,77 @@ impl<'a> Restore<'a> {
             }
             shards.push(self.shard(newest.record, losses));
         }
-        let records = self.newest.shards.values().chain(present.shards.values());
-        let promises = self.nodes.values().map(|it| it.promised);
-        let highest = records.map(|it| it.record.epoch).chain(promises).max().unwrap_or_default();
-        let epoch = Epoch(highest.0 + NUMBERS_AHEAD);
+
         let mut desired = self.newest.desired.clone();
-        let known =
-            [last_migration(&shards), desired.last_migration, present.desired.last_migration];
-        let last = known.into_iter().max().unwrap_or_default();
+        let last =
+            last_migration(&shards).max(desired.last_migration).max(present.desired.last_migration);
+
+        let epoch = Epoch(self.highest_epoch(present).0 + NUMBERS_AHEAD);
         let missing = restore_slots(&mut shards, epoch);
         let mut shards: Vec<ShardRecord> = shards.into_iter().map(|(record, _)| record).collect();
         self.give_up(&missing, &unknown, &mut shards)?;
 
         desired.generation = desired.generation.max(present.desired.generation) + 1;
         desired.last_migration = MigrationId(last.0 + NUMBERS_AHEAD);
-        desired.restored_logs = self.nodes.iter().map(|(id, it)| (*id, it.log.end())).collect();
+        desired.restored_logs =
+            self.nodes.iter().map(|(node, description)| (*node, description.log.end())).collect();
         // Records of an earlier version of the program have no such numbers yet.
         if desired.revision > 0 {
             desired.shards = shards.iter().map(|record| record.shard).collect();
             let next = shards.last().map(|last| ShardId(last.shard.0 + 1)).unwrap_or_default();
             desired.next_shard = next.max(desired.next_shard).max(present.desired.next_shard);
         }
+
         znodes.insert(registry::CLUSTER.to_owned(), registry::encode_cluster(self.cluster));
         znodes.insert(registry::PLACEMENT.to_owned(), encode(&desired));
-        znodes.extend(shards.iter().map(|it| (registry::shard_path(it.shard), encode_shard(it))));
-        znodes.extend(self.disks.iter().map(|(id, it)| (registry::disk_path(*id), encode(it))));
+        znodes.extend(
+            shards.iter().map(|record| (registry::shard_path(record.shard), encode_shard(record))),
+        );
+        znodes.extend(self.disks.iter().map(|(id, disk)| (registry::disk_path(*id), encode(disk))));
         Ok((self.summary(&shards), znodes))
+    }
+
+    /// The highest epoch in any record or promise.
+    fn highest_epoch(&self, present: &Records) -> Epoch {
+        let records = self.newest.shards.values().chain(present.shards.values());
+        let promises = self.nodes.values().map(|description| description.promised);
+        records.map(|revised| revised.record.epoch).chain(promises).max().unwrap_or_default()
     }
 
     /// The slots that no known record gives to its shard, or that move to or from an unknown shard.
     fn slots_of_unknown_shards(&self) -> Vec<SlotRange> {
-        let records = self.newest.shards.values().map(|it| &it.record);
+        let records = self.newest.shards.values().map(|revised| &revised.record);
         let is_known = |shard: &ShardId| {
             self.newest.shards.contains_key(shard) || self.newest.desired.is_removed(*shard)
         };
-        let migrations = records.clone().flat_map(|record| &record.migrations);
-        let (known, unknown): (Vec<_>, Vec<_>) =
-            migrations.partition(|it| is_known(&it.source) && is_known(&it.target));
+        let (known, unknown): (Vec<_>, Vec<_>) = records
+            .clone()
+            .flat_map(|record| &record.migrations)
+            .partition(|migration| is_known(&migration.source) && is_known(&migration.target));
+
         let owned = records.flat_map(ShardRecord::ranges);
         let named: Vec<SlotRange> =
-            owned.chain(known.iter().flat_map(|it| it.slots.clone())).collect();
+            owned.chain(known.iter().flat_map(|migration| migration.slots.clone())).collect();
         let mut slots = SlotRange::without(&SlotRange::with(|_| true), &named);
-        slots.extend(unknown.iter().flat_map(|it| &it.slots));
+        slots.extend(unknown.iter().flat_map(|migration| &migration.slots));
         SlotRange::joined(slots)
     }
 
-    /// Compares a record with the directories of its voters. If it has a writer, that has promised
-    /// its epoch, or was about to. A directory that lacks the promise may be an older copy.
+    /// Compares a record with the directories of its voters. If the record has a writer, that
+    /// writer has promised the record's epoch, or was about to. So directories that lack the
+    /// promise may be older copies.
     fn check_promises(&mut self, record: &ShardRecord) -> Result<(), RestoreError> {
-        let voters = record.voters.iter().map(|node| self.nodes.get(node));
-        let Some(voters) = voters.collect::<Option<Vec<_>>>() else { return Ok(()) };
-        let promised = voters.iter().map(|it| it.promised).max().unwrap_or_default();
-        let has_data = voters.iter().any(|it| it.promised > Epoch(0) && !it.disk.is_repairing);
+        let voters: Option<Vec<_>> =
+            record.voters.iter().map(|node| self.nodes.get(node)).collect();
+        let Some(voters) = voters else { return Ok(()) };
+
+        let promised = voters.iter().map(|voter| voter.promised).max().unwrap_or_default();
+        let has_data =
+            voters.iter().any(|voter| voter.promised > Epoch(0) && !voter.disk.is_repairing);
         if record.writer.is_none() || !has_data {
             return Ok(());
         }
+
         if promised < record.loss_epoch {
             return Err(RestoreError::GivenUp(record.voters.clone()));
         }
@@ -309,63 +339,92 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    /// The number of a shard's accepted losses. The disks that have seen the last one count. The
-    /// nodes of the others abandon their data when they start.
+    /// Returns the number of a shard's accepted losses. Only the disks that have seen the last loss
+    /// get that number. The nodes with other disks abandon their data when they start.
     fn count_losses(&mut self, shard: ShardId) -> u64 {
-        let of_shard = self.nodes.values().filter(|it| it.known.home == Some(shard));
-        let seen = |it: &Description| it.known.own().map(|record| record.loss_epoch);
-        let last = of_shard.clone().map(|it| seen(it)).max().flatten();
-        let counts = of_shard.clone().map(|it| it.disk.losses + u64::from(seen(it) < last));
-        let count = counts.max().unwrap_or(0);
-        for description in of_shard.filter(|it| seen(it) == last && last > Some(Epoch(0))) {
-            self.disks.entry(description.node).and_modify(|disk| disk.losses = count);
+        let members = self.nodes.values().filter(|node| node.known.home == Some(shard));
+        let loss_epoch = |node: &Description| node.known.own().map(|record| record.loss_epoch);
+        let last = members.clone().map(|node| loss_epoch(node)).max().flatten();
+
+        // A disk that has not seen the last loss has missed at least one.
+        let count = members
+            .clone()
+            .map(|node| node.disk.losses + u64::from(loss_epoch(node) < last))
+            .max()
+            .unwrap_or(0);
+
+        for node in members.filter(|node| loss_epoch(node) == last && last > Some(Epoch(0))) {
+            self.disks.entry(node.node).and_modify(|disk| disk.losses = count);
         }
         count
     }
 
     /// The record of a shard without a writer, and the states of the slots by its best log.
     fn shard(&mut self, newest: ShardRecord, losses: u64) -> (ShardRecord, SlotTable) {
-        let (shard, voters) = (newest.shard, &newest.voters);
-        let counts = |node: &NodeId| self.disks.get(node).is_some_and(|it| it.losses == losses);
-        let logs = voters.iter().filter(|node| counts(node)).map(|node| self.nodes[node]);
-        let logs: Vec<&Description> = logs.collect();
+        let logs: Vec<&Description> = newest
+            .voters
+            .iter()
+            .filter(|node| self.disks.get(node).is_some_and(|disk| disk.losses == losses))
+            .map(|node| self.nodes[node])
+            .collect();
         let mut intact = logs.clone();
-        intact.retain(|it| !it.disk.is_repairing);
+        intact.retain(|node| !node.disk.is_repairing);
+
         let can_elect = intact.len() >= newest.election_quorum;
-        let candidates = if can_elect { &intact } else { &logs };
-        let best = candidates.iter().copied().max_by_key(|it| it.log.end());
-        let others = voters - &intact.iter().map(|it| it.node).collect();
         if !can_elect {
-            self.warnings.push(format!(
-                "shard {shard} may have lost acknowledged writes: the data of {} is missing or incomplete, and a write \
-                 needed {} of its replicas. It serves nothing until these nodes run, with new directories if they have none, \
-                 and `kv admin accept-loss --shard {} --lost {}` gives those writes up",
-                names(&others),
-                newest.write_quorum,
-                shard.0,
-                others.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(","),
-            ));
+            self.warn_of_lost_writes(&newest, &intact);
         }
-        // Some of the logs that lack entries may be older copies, so they must not elect a writer
-        // by themselves. Nor may one be elected whose slots have other states. These are repaired.
+
+        let candidates = if can_elect { &intact } else { &logs };
+        let best = candidates.iter().copied().max_by_key(|node| node.log.end());
         if let Some(best) = best {
-            let lacks_end = |it: &Description| !it.log.holds(best.log.end());
-            let can_outvote =
-                intact.iter().filter(|it| lacks_end(it)).count() >= newest.election_quorum;
-            for other in intact {
-                let differs = !best.log.holds(other.log.end()) && best.slots != other.slots;
-                if differs || (can_outvote && lacks_end(other)) {
-                    self.disks.remove(&other.node);
-                }
-            }
+            self.mark_for_repair(best, &intact, newest.election_quorum);
         }
+
         // Like a last writer, the best of E intact logs has every committed entry (R42).
-        let last_writer = best.filter(|_| can_elect).map(|it| it.node);
-        // The reconciler repeats what is still wanted. An earlier version has no other note of it.
+        let last_writer = best.filter(|_| can_elect).map(|best| best.node);
+        // The reconciler requests a change of members again if it is still wanted. In the records
+        // of an earlier version, the request is stored only here.
         let requested = newest.requested.clone().filter(|_| self.newest.desired.revision == 0);
         let record =
             ShardRecord { writer: None, released_by: None, last_writer, requested, ..newest };
-        (record, best.map(|it| it.slots.clone()).unwrap_or_default())
+        (record, best.map(|best| best.slots.clone()).unwrap_or_default())
+    }
+
+    /// Warns that a shard has too few intact logs for an election.
+    fn warn_of_lost_writes(&mut self, record: &ShardRecord, intact: &[&Description]) {
+        let shard = record.shard;
+        let others = &record.voters - &intact.iter().map(|voter| voter.node).collect();
+        self.warnings.push(format!(
+            "shard {shard} may have lost acknowledged writes: the data of {} is missing or incomplete, and a write \
+             needed {} of its replicas. It serves nothing until these nodes run, with new directories if they have none, \
+             and `kv admin accept-loss --shard {} --lost {}` gives those writes up",
+            names(&others),
+            record.write_quorum,
+            shard.0,
+            others.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(","),
+        ));
+    }
+
+    /// Removes the disk records of the voters that must be repaired before they vote.
+    ///
+    /// Logs that lack entries of the best one may be older copies, so they must not elect a writer
+    /// by themselves. Nor may a log be elected whose slots have other states.
+    fn mark_for_repair(
+        &mut self,
+        best: &Description,
+        intact: &[&Description],
+        election_quorum: usize,
+    ) {
+        let lacks_end = |node: &Description| !node.log.holds(best.log.end());
+        let can_outvote = intact.iter().filter(|node| lacks_end(node)).count() >= election_quorum;
+
+        for other in intact {
+            let differs = !best.log.holds(other.log.end()) && best.slots != other.slots;
+            if differs || (can_outvote && lacks_end(other)) {
+                self.disks.remove(&other.node);
+            }
+        }
     }
 
     /// R35: lets the shards serve the `missing` slots, of which no log has all data. Those without
@@ -380,19 +439,25 @@ impl<'a> Restore<'a> {
         if affected.is_empty() {
             return Ok(());
         }
-        let is_damaged = self.nodes.values().any(|it| it.disk.is_repairing);
+
+        let is_damaged = self.nodes.values().any(|node| node.disk.is_repairing);
         if self.lost.is_empty() && !self.are_others_lost && !is_damaged {
             return Err(RestoreError::MissingData(affected));
         }
+
         let slots = slot_list(&affected);
         self.warnings.push(format!("the data of slots {slots} is lost, or older than it was"));
+
         let owned: Vec<SlotRange> = shards.iter().flat_map(ShardRecord::ranges).collect();
         let mut without_owner = SlotRange::without(missing, &owned);
         for record in shards {
             let slots = [record.ranges(), std::mem::take(&mut without_owner)].concat();
             if !SlotRange::common(&slots, missing).is_empty() {
-                let (slots, since) = (SlotRange::joined(slots).into_iter(), record.epoch);
-                record.slots = slots.map(|range| OwnedSlots { range, since }).collect();
+                let since = record.epoch;
+                record.slots = SlotRange::joined(slots)
+                    .into_iter()
+                    .map(|range| OwnedSlots { range, since })
+                    .collect();
                 record.loss_epoch = since;
             }
         }
@@ -415,6 +480,7 @@ impl<'a> Restore<'a> {
                 names(&self.lost)
             ));
         }
+
         let shard = |record: &ShardRecord| RestoredShard {
             shard: record.shard,
             epoch: record.epoch,
@@ -432,6 +498,20 @@ impl<'a> Restore<'a> {
     }
 }
 
+/// Checks that the nodes that the operator has declared lost are exactly the `missing` ones.
+fn check_lost(
+    lost: &BTreeSet<NodeId>,
+    missing: &BTreeSet<NodeId>,
+    described: &BTreeMap<NodeId, &Description>,
+) -> Result<(), RestoreError> {
+    match lost.difference(missing).next() {
+        Some(node) if described.contains_key(node) => Err(RestoreError::DescribedAndLost(*node)),
+        Some(node) => Err(RestoreError::UnknownLost(*node)),
+        None if missing != lost => Err(RestoreError::MissingNodes(missing - lost)),
+        None => Ok(()),
+    }
+}
+
 /// The changes after which the service has these persistent znodes, and no others of their kinds.
 async fn replace(
     session: &dyn Session,
@@ -443,6 +523,7 @@ async fn replace(
         let children = session.children(parent).await?;
         paths.extend(children.into_iter().map(|name| format!("{parent}/{name}")));
     }
+
     let mut changes = Vec::new();
     for path in paths {
         let version = session.read(&path).await?.map(|znode| znode.version);
