@@ -26,6 +26,7 @@ use crate::error::{ClientError, Indeterminate, OtherCluster, Outcome};
 use crate::request::{Reply, Request};
 use crate::scan::{Page, Scan};
 use crate::status::{ClusterMap, Status};
+use crate::wire::proto::InfoRequest;
 use crate::wire::{Info, check_request};
 
 mod admin;
@@ -307,7 +308,9 @@ impl Client {
         digest: bool,
         access: &Credentials,
     ) -> Result<Info, ClientError> {
-        ConnectionPool::with_access(access).info(address, timeout, digest).await
+        ConnectionPool::with_access(access)
+            .request_info(address, timeout, InfoRequest { digest })
+            .await
     }
 
     /// Concurrently fetches the status of every voter in `map`. Nodes that do not reply within the
@@ -316,7 +319,7 @@ impl Client {
         let voters: Vec<NodeId> =
             map.shards.values().flat_map(|view| &view.voters).copied().collect();
         let requests = voters.into_iter().map(|id| async move {
-            let info = self.pool.info(map.nodes.get(&id)?, self.config.timeout, false).await;
+            let info = self.pool.info(map.nodes.get(&id)?, self.config.timeout).await;
             Some((id, info.ok()?.status?))
         });
         futures::future::join_all(requests).await.into_iter().flatten().collect()
@@ -467,6 +470,7 @@ impl Client {
         if !writer.is_some_and(|writer| self.routes.redirect(slot, writer)) {
             return ClientError::NoWriter { slot };
         }
+
         retry.moved_count += 1;
         ClientError::RedirectLoop { slot }
     }
@@ -561,7 +565,7 @@ impl Client {
 
     /// Requests the map of the node at an address. The first map decides the client's cluster.
     async fn map_at(&self, address: &str, retry: &RetryState) -> Result<ClusterMap, ClientError> {
-        let map = self.pool.info(address, retry.attempt_time(), false).await?.cluster;
+        let map = self.pool.info(address, retry.attempt_time()).await?.cluster;
         if let Some(cluster) = map.id {
             self.join(cluster).map_err(|mismatch| ClientError::OtherCluster {
                 address: address.to_owned(),
@@ -580,7 +584,7 @@ impl Client {
 
         // A node that hangs must leave time for the operation.
         let wait = retry.attempt_time().min(retry.time() / 4);
-        let requests = self.seeds.iter().map(|seed| self.pool.info(seed, wait, false));
+        let requests = self.seeds.iter().map(|seed| self.pool.info(seed, wait));
         let replies = futures::future::join_all(requests).await;
 
         let mut clusters = BTreeMap::new();

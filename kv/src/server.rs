@@ -145,16 +145,18 @@ pub async fn serve(
     let address = resolve(listen).await?;
     let shutdown = Shutdown::default();
     let (ended, ends) = mpsc::channel(2);
+
     let peer = PeerService::new(handle.clone(), deliver, shutdown.clone());
     let config = ClientConfig { access: server.access(), ..ClientConfig::default() };
     let forwarder = Forwarder::new(handle.clone(), Client::new(Vec::new(), config));
     let kv = KvService::new(handle.clone(), forwarder, allow_kill, ended.clone(), shutdown.clone());
     let services = Services { kv, peer, node: handle, shutdown: shutdown.clone() };
+
     let (address, serving) = server.serve(address, listen, services).await?;
     let listen = listen.to_owned();
     tokio::spawn(async move {
         if let Err(error) = serving.await {
-            let end = ServerEnd::Failed(broken(&listen, error));
+            let end = ServerEnd::Failed(server_error(&listen, error));
             let _ = ended.try_send(end); // If it is full or closed, the node stops anyway.
         }
     });
@@ -164,8 +166,11 @@ pub async fn serve(
 /// The cluster that a request names, if it does.
 fn named_cluster<T>(request: &tonic::Request<T>) -> Result<Option<u64>, tonic::Status> {
     let malformed = || tonic::Status::invalid_argument(MALFORMED_CLUSTER);
-    let name = request.metadata().get(CLUSTER_HEADER);
-    name.map(|name| parse_cluster(name.as_bytes()).ok_or_else(malformed)).transpose()
+    request
+        .metadata()
+        .get(CLUSTER_HEADER)
+        .map(|name| parse_cluster(name.as_bytes()).ok_or_else(malformed))
+        .transpose()
 }
 
 /// Refuses a request that is meant for another cluster, whose node may have had this address.
@@ -184,7 +189,7 @@ pub async fn resolve(listen: &str) -> Result<SocketAddr, ServerError> {
 }
 
 /// Converts an error of the server. Prefers an I/O error among its causes.
-fn broken(listen: &str, error: tonic::transport::Error) -> ServerError {
+fn server_error(listen: &str, error: tonic::transport::Error) -> ServerError {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(&error);
     while let Some(current) = cause {
         if let Some(io) = current.downcast_ref::<std::io::Error>() {
@@ -192,5 +197,6 @@ fn broken(listen: &str, error: tonic::transport::Error) -> ServerError {
         }
         cause = current.source();
     }
+
     ServerError::Broken { listen: listen.to_owned(), source: error }
 }

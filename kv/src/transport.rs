@@ -39,8 +39,11 @@ const QUEUE_MESSAGES_MAX: usize = 256;
 /// Maximum number of messages that have been passed to the connection but not written yet.
 const STREAM_MESSAGES_MAX: usize = 4;
 
-/// First and longest wait before reconnecting. The longest is well below the quorum timeout.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(250));
+/// First wait before reconnecting.
+const BACKOFF_FIRST: Duration = Duration::from_millis(50);
+
+/// Longest wait before reconnecting. It is well below the quorum timeout.
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -160,6 +163,7 @@ impl Transport for GrpcTransport {
     fn set_addresses(&self, addresses: &BTreeMap<NodeId, String>) {
         let mut peers = self.peers.lock();
         peers.links.retain(|peer, _| addresses.contains_key(peer));
+
         for (peer, address) in addresses.iter().filter(|(peer, _)| **peer != self.node) {
             if let Some(link) = peers.links.get(peer) {
                 link.address.send_if_modified(|known| {
@@ -208,7 +212,8 @@ impl Transport for GrpcTransport {
     }
 }
 
-/// Makes a text that a peer has chosen fit for an operator's terminal.
+/// Removes control characters from a text that a peer has chosen, and limits its length, so that it
+/// is safe to show in an operator's terminal.
 fn printable(reason: &str) -> String {
     reason.chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect()
 }
@@ -223,6 +228,16 @@ enum LinkEnd {
     Closed,
 }
 
+/// Reason why a link could not connect.
+#[derive(Debug, thiserror::Error)]
+enum ConnectError {
+    #[error("{}", error_chain(.0))]
+    Transport(#[from] tonic::transport::Error),
+    #[error("timeout")]
+    Timeout,
+}
+
+/// The task that sends the messages of one lane to one peer.
 struct Link {
     from: NodeId,
     to: NodeId,
@@ -239,8 +254,8 @@ struct Link {
 
 impl Link {
     async fn run(mut self) {
-        let (first, max) = BACKOFF;
-        let mut backoff = Backoff::new(first, max);
+        let mut backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX);
+
         loop {
             let address = self.address.borrow_and_update().clone();
             let renewed = self.access.renewed();
@@ -262,8 +277,9 @@ impl Link {
                     }
                     end
                 }
-                Err(error) => LinkEnd::Lost(Some(error)),
+                Err(error) => LinkEnd::Lost(Some(error.to_string())),
             };
+
             match end {
                 LinkEnd::Moved => {}
                 LinkEnd::Closed => {
@@ -285,16 +301,18 @@ impl Link {
     async fn connect(
         &self,
         address: &str,
-    ) -> Result<PeerClient<tonic::transport::Channel>, String> {
-        let endpoint = self.access.endpoint(address).map_err(|e| error_chain(&e))?;
-        let endpoint = endpoint
+    ) -> Result<PeerClient<tonic::transport::Channel>, ConnectError> {
+        let endpoint = self
+            .access
+            .endpoint(address)?
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(self.stalled_after())
             .keep_alive_while_idle(true);
-        let connecting = timeout(CONNECT_TIMEOUT, endpoint.connect());
-        let connected = connecting.await.map_err(|_| "timeout".to_owned())?;
-        let channel = connected.map_err(|error| error_chain(&error))?;
+
+        let channel = timeout(CONNECT_TIMEOUT, endpoint.connect())
+            .await
+            .map_err(|_| ConnectError::Timeout)??;
         Ok(PeerClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
@@ -344,20 +362,23 @@ impl Link {
 
     /// Passes messages to the stream until it ends.
     async fn forward(&mut self, mut peer: PeerClient<tonic::transport::Channel>) -> LinkEnd {
-        let (written, unwritten) = mpsc::channel::<Envelope>(STREAM_MESSAGES_MAX);
-        let envelopes = stream::unfold(unwritten, |mut unwritten| async {
-            let envelope = unwritten.recv().await?;
-            Some((envelope, unwritten))
+        let (to_stream, queued) = mpsc::channel::<Envelope>(STREAM_MESSAGES_MAX);
+        let envelopes = stream::unfold(queued, |mut queued| async {
+            let envelope = queued.recv().await?;
+            Some((envelope, queued))
         });
+
         let request = for_cluster(self.access.request(envelopes), *self.cluster.borrow());
-        let call = peer.deliver(request);
-        let mut call = std::pin::pin!(call);
+        let mut call = std::pin::pin!(peer.deliver(request));
+
         let stalled_after = self.stalled_after();
         let mut control_lost = self.state.control_lost.subscribe();
+
         loop {
+            // Passes one message to the stream, or returns why the connection has ended.
             let next = async {
-                let place = match timeout(stalled_after, written.reserve()).await {
-                    Ok(Ok(place)) => place,
+                let permit = match timeout(stalled_after, to_stream.reserve()).await {
+                    Ok(Ok(permit)) => permit,
                     Ok(Err(_)) => return Some(LinkEnd::Lost(None)),
                     Err(_) => {
                         let error = "the stream accepts no messages".to_owned();
@@ -367,7 +388,7 @@ impl Link {
                 let Some(message) = self.messages.recv().await else {
                     return Some(LinkEnd::Closed);
                 };
-                place.send(envelope_to_proto(self.from, self.to, &message));
+                permit.send(envelope_to_proto(self.from, self.to, &message));
                 None
             };
             tokio::select! {
@@ -452,8 +473,10 @@ mod tests {
         let server =
             tonic::transport::Server::builder().add_service(PeerServer::new(StalledPeer(called)));
         tokio::spawn(server.serve(address));
+
         let transport = GrpcTransport::new(NodeId(1), 7);
         transport.set_addresses(&BTreeMap::from([(NodeId(2), address.to_string())]));
+
         let talking = async {
             loop {
                 let body = Body::Commit { upto: Offset(1) };

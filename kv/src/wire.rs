@@ -28,8 +28,8 @@ mod tests;
 pub use change::{command_from_proto, command_to_proto};
 pub use cluster::{Info, info_from_proto, info_to_proto};
 pub use many::{
-    pipeline_rejected_to_proto, pipeline_reply_from_proto, pipeline_reply_to_proto,
-    pipeline_request_from_proto, pipeline_request_to_proto,
+    Rejection, RequestKind, pipeline_rejected_to_proto, pipeline_reply_from_proto,
+    pipeline_reply_to_proto, pipeline_request_from_proto, pipeline_request_to_proto,
 };
 pub use peer::{chunk_from_proto, chunk_to_proto, envelope_from_proto, envelope_to_proto};
 pub use request::{
@@ -146,6 +146,7 @@ pub fn check_request(request: &Request) -> Result<(), WireError> {
         Request::WriteIf { condition: Condition::Value(expected), .. } => check_value(expected)?,
         _ => {}
     }
+
     request.value().map_or(Ok(()), |value| check_value(value))?;
     check_key(request.key())
 }
@@ -153,10 +154,11 @@ pub fn check_request(request: &Request) -> Result<(), WireError> {
 /// Copies a key and a value into separate memory. A received field is a slice of its network
 /// buffer, which has kilobytes even for a request of a hundred bytes. The slice would keep the
 /// whole buffer in memory as long as the value exists.
-fn own(key: &[u8], value: &[u8]) -> (Bytes, Bytes) {
+fn detach(key: &[u8], value: &[u8]) -> (Bytes, Bytes) {
     let mut both = Vec::with_capacity(key.len() + value.len());
     both.extend_from_slice(key);
     both.extend_from_slice(value);
+
     let mut value = Bytes::from(both);
     let key = value.split_to(key.len());
     (key, value)

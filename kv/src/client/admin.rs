@@ -42,6 +42,13 @@ pub enum AdminError {
     Withdrawn(u64),
 }
 
+/// Whether a call may change the cluster. Only then can its outcome be unknown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CallKind {
+    Query,
+    Change,
+}
+
 impl Client {
     /// Fetches a summary of the cluster.
     ///
@@ -50,7 +57,7 @@ impl Client {
     /// [`AdminError::Unavailable`] if no node can provide the summary.
     pub async fn overview(&mut self) -> Result<Overview, AdminError> {
         let call = async |mut rpc: Rpc, request| rpc.placement(request).await;
-        let reply = self.operate(proto::PlacementRequest {}, false, call).await?;
+        let reply = self.operate(proto::PlacementRequest {}, CallKind::Query, call).await?;
         serde_json::from_str(&reply.json).map_err(|error| {
             AdminError::Refused(format!("the node's reply is unreadable: {error}; use its version"))
         })
@@ -72,8 +79,10 @@ impl Client {
         let change = Some(command_to_proto(command));
         let message = proto::ChangeRequest { change, token: Some(token), dry_run: is_dry_run };
         let call = async |mut rpc: Rpc, request| rpc.change(request).await;
+
+        let kind = if is_dry_run { CallKind::Query } else { CallKind::Change };
         let proto::ChangeReply { plan, request, warnings } =
-            self.operate(message, !is_dry_run, call).await?;
+            self.operate(message, kind, call).await?;
         Ok(Accepted { request, plan, warnings })
     }
 
@@ -94,6 +103,7 @@ impl Client {
     ) -> Result<Overview, AdminError> {
         let deadline = Instant::now() + limit;
         let mut last = AdminError::Unknown(format!("no node knows request {request}"));
+
         loop {
             match self.overview().await {
                 Ok(overview) => match progress(&overview, request, command) {
@@ -110,6 +120,7 @@ impl Client {
                 },
                 Err(error) => last = AdminError::Unknown(error.to_string()),
             }
+
             if Instant::now() >= deadline {
                 return Err(last);
             }
@@ -121,7 +132,7 @@ impl Client {
     async fn operate<M: Clone, R, F>(
         &mut self,
         message: M,
-        is_change: bool,
+        kind: CallKind,
         call: impl Fn(Rpc, tonic::Request<M>) -> F,
     ) -> Result<R, AdminError>
     where
@@ -133,45 +144,53 @@ impl Client {
                 error => AdminError::Unavailable(error.to_string()),
             })?;
         }
+
         let deadline = Instant::now() + self.config.timeout;
         let connect_timeout = self.config.attempt_timeout;
         let reply_timeout = self.config.timeout / 2;
         let mut may_have_happened = false;
+
         loop {
-            let mut addresses = self.seeds.clone();
-            addresses
-                .extend(self.addresses().into_iter().filter(|known| !self.seeds.contains(known)));
+            let addresses = self.addresses_seeds_first();
             let address = &addresses[self.admin_node % addresses.len()];
             let pending =
                 self.pool.operate(address, connect_timeout, reply_timeout, message.clone(), &call);
-            let why = match pending.await {
+
+            let reason = match pending.await {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(status)) => {
-                    let mut why = status.message().to_owned();
+                    let mut reason = status.message().to_owned();
                     match status.code() {
                         Code::Aborted => {}
                         Code::Unimplemented => {
-                            why = format!(
+                            reason = format!(
                                 "{address} runs an earlier version; upgrade the nodes, or use the `kv admin` of their version"
                             );
                         }
-                        code if !is_refusal(code) => may_have_happened |= is_change,
+                        code if !is_refusal(code) => may_have_happened |= kind == CallKind::Change,
                         // The earlier attempt may still take effect.
-                        _ if may_have_happened => return Err(AdminError::Unknown(why)),
-                        _ => return Err(AdminError::Refused(why)),
+                        _ if may_have_happened => return Err(AdminError::Unknown(reason)),
+                        _ => return Err(AdminError::Refused(reason)),
                     }
-                    why
+                    reason
                 }
                 Err(error) => error.to_string(),
             };
+
             self.admin_node += 1;
             if Instant::now() >= deadline {
                 let error =
                     if may_have_happened { AdminError::Unknown } else { AdminError::Unavailable };
-                return Err(error(why));
+                return Err(error(reason));
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns all addresses that this client knows, beginning with those it was created with.
+    fn addresses_seeds_first(&self) -> Vec<String> {
+        let others = self.addresses().into_iter().filter(|known| !self.seeds.contains(known));
+        self.seeds.iter().cloned().chain(others).collect()
     }
 }
 
@@ -184,8 +203,11 @@ fn is_refusal(code: Code) -> bool {
 /// The state of a request. `None` if the overview does not have it.
 fn progress(overview: &Overview, number: u64, command: &Command) -> Option<Result<(), AdminError>> {
     // After a restore without some nodes, another request may have the number.
-    let request =
-        overview.requests.iter().find(|it| it.number == number && it.command == *command)?;
+    let request = overview
+        .requests
+        .iter()
+        .find(|request| request.number == number && request.command == *command)?;
+
     Some(match (request.state, &request.command) {
         (RequestState::Withdrawn, _) => Err(AdminError::Withdrawn(number)),
         (RequestState::Pending, _) => {
@@ -193,11 +215,14 @@ fn progress(overview: &Overview, number: u64, command: &Command) -> Option<Resul
             Err(AdminError::Pending { request: number, awaited })
         }
         (RequestState::Done, Command::AcceptLoss { lost, .. }) => {
-            let mut shards = overview.shards.iter();
-            match shards.find(|it| lost.is_subset(&it.voters) && it.writer.is_none()) {
-                Some(it) => Err(AdminError::Unknown(format!(
+            match overview
+                .shards
+                .iter()
+                .find(|shard| lost.is_subset(&shard.voters) && shard.writer.is_none())
+            {
+                Some(shard) => Err(AdminError::Unknown(format!(
                     "the loss is accepted, but shard {} has not elected a writer yet",
-                    it.shard
+                    shard.shard
                 ))),
                 None => Ok(()),
             }

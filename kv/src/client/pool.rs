@@ -129,15 +129,20 @@ impl ConnectionPool {
     }
 
     /// Requests the cluster map and the status from an address.
-    pub(super) async fn info(
+    pub(super) async fn info(&self, address: &str, timeout: Duration) -> Result<Info, ClientError> {
+        self.request_info(address, timeout, proto::InfoRequest { digest: false }).await
+    }
+
+    /// Like [`Self::info`], with a request that may also ask for a digest of the node's data.
+    pub(super) async fn request_info(
         &self,
         address: &str,
         timeout: Duration,
-        digest: bool,
+        request: proto::InfoRequest,
     ) -> Result<Info, ClientError> {
         let mut connection = self.connect(address, timeout).await?;
 
-        let pending = connection.client.info(self.caller.request(proto::InfoRequest { digest }));
+        let pending = connection.client.info(self.caller.request(request));
         let info = match tokio::time::timeout(timeout, pending).await {
             Ok(Ok(reply)) => wire::info_from_proto(reply.into_inner()).map_err(ClientError::from),
             Ok(Err(status)) => Err(self.refused(address, status)),
@@ -225,8 +230,11 @@ impl ConnectionPool {
         }
 
         let failed = |error: tonic::transport::Error| self.unreachable(address, &error);
-        let endpoint = self.caller.access.endpoint(address).map_err(failed)?;
-        let endpoint = endpoint
+        let endpoint = self
+            .caller
+            .access
+            .endpoint(address)
+            .map_err(failed)?
             .connect_timeout(timeout)
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE);
@@ -300,7 +308,7 @@ fn deadline_in(time: Duration) -> Duration {
 }
 
 /// Reply of a node, or the outcome of a request without a reply.
-type Replied = Result<kv_core::Outcome<Reply>, Outcome<Reply>>;
+type AttemptResult = Result<kv_core::Outcome<Reply>, Outcome<Reply>>;
 
 /// Sends a request as a separate call.
 async fn call(
@@ -309,7 +317,7 @@ async fn call(
     address: &str,
     request: &Request,
     time: Duration,
-) -> Replied {
+) -> AttemptResult {
     let deadline = deadline_in(time);
     let replied = match request.clone() {
         Request::Get { key, level, token, since } => {
@@ -354,8 +362,7 @@ async fn send_over(
     address: &str,
     request: &Request,
     time: Duration,
-) -> Replied {
-    let is_read = request.is_read();
+) -> AttemptResult {
     let reply = match stream.send(request.clone(), deadline_in(time)).await {
         Ok(reply) => reply,
         Err(StreamError::Congested) => return Ok(kv_core::Outcome::Fail(Refusal::Busy)),
@@ -365,9 +372,11 @@ async fn send_over(
         }
     };
 
-    match wire::pipeline_reply_from_proto(is_read, reply) {
+    match wire::pipeline_reply_from_proto(request.into(), reply) {
         Ok(Ok(outcome)) => Ok(outcome),
-        Ok(Err(why)) => Err(Outcome::Fail(ClientError::Rejected(Status::invalid_argument(why)))),
+        Ok(Err(wire::Rejection(why))) => {
+            Err(Outcome::Fail(ClientError::Rejected(Status::invalid_argument(why))))
+        }
         Err(error) => Err(broken(address, Status::internal(error.to_string()))),
     }
 }

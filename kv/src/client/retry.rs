@@ -105,11 +105,15 @@ impl RetryState {
         &self.failed
     }
 
-    /// Returns the error that names every address that was tried. If there is none, it names `or`.
-    pub(super) fn unreachable(&self, or: Vec<String>) -> ClientError {
-        let tried = if self.failed.is_empty() { or } else { self.failed.iter().cloned().collect() };
-        let answered = self.answered.clone();
-        match answered.filter(|answered| !tried.contains(answered) && !tried.is_empty()) {
+    /// Returns the error that names every address that was tried, or `fallback` if none was.
+    pub(super) fn unreachable(&self, fallback: Vec<String>) -> ClientError {
+        let tried =
+            if self.failed.is_empty() { fallback } else { self.failed.iter().cloned().collect() };
+        match self
+            .answered
+            .clone()
+            .filter(|answered| !tried.contains(answered) && !tried.is_empty())
+        {
             Some(answered) => ClientError::Unresolved { answered, tried },
             None => ClientError::Unreachable { tried },
         }

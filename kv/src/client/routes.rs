@@ -18,6 +18,13 @@ pub(super) struct Routes {
     moved: BTreeMap<Slot, String>,
 }
 
+/// Orders the members of a shard for a read of level `replica`. The lowest rank is the best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    has_failed: bool,
+    is_writer: bool,
+}
+
 impl Routes {
     /// Returns the map, without its corrections.
     pub(super) fn map(&self) -> &ClusterMap {
@@ -32,11 +39,11 @@ impl Routes {
     /// Returns the address of a slot's writer, for writes and for reads of every level but
     /// `replica`.
     pub(super) fn writer(&self, slot: Slot) -> Option<String> {
-        let redirected = self.moved.get(&slot);
-        let redirected = redirected.or_else(|| self.writers.get(&self.map.owner(slot)?));
+        let redirected = self.moved.get(&slot).or_else(|| self.writers.get(&self.map.owner(slot)?));
         if let Some(address) = redirected {
             return Some(address.clone());
         }
+
         let writer = self.view(slot)?.writer?;
         self.map.nodes.get(&writer).cloned()
     }
@@ -54,14 +61,22 @@ impl Routes {
         if let ReplicaChoice::Node(node) = choice {
             return self.map.nodes.get(&node).cloned();
         }
-        let members = view.voters.iter().filter_map(|voter| {
-            let address = self.map.nodes.get(voter)?;
-            let rank = (failed.contains(address), view.writer == Some(*voter));
-            Some((rank, address))
-        });
-        let members: Vec<_> = members.collect();
-        let best = members.iter().map(|(rank, _)| *rank).min()?;
-        let best: Vec<_> = members.iter().filter(|(rank, _)| *rank == best).collect();
+
+        let members: Vec<(Rank, &String)> = view
+            .voters
+            .iter()
+            .filter_map(|voter| {
+                let address = self.map.nodes.get(voter)?;
+                let rank = Rank {
+                    has_failed: failed.contains(address),
+                    is_writer: view.writer == Some(*voter),
+                };
+                Some((rank, address))
+            })
+            .collect();
+
+        let best_rank = members.iter().map(|(rank, _)| *rank).min()?;
+        let best: Vec<_> = members.iter().filter(|(rank, _)| *rank == best_rank).collect();
         let (_, address) = best.get(rng.random_range(0..best.len()))?;
         Some((*address).clone())
     }
@@ -76,6 +91,7 @@ impl Routes {
             self.map.down = map.down;
             self.map.nodes_needed = map.nodes_needed;
         }
+
         let listed: BTreeSet<ShardId> = map.shards.keys().copied().collect();
         for (shard, view) in map.shards {
             let known = self.map.shards.get(&shard).map(|known| known.epoch);
@@ -102,6 +118,7 @@ impl Routes {
         let Some(address) = self.map.nodes.get(&writer).cloned() else {
             return false;
         };
+
         let shard = self.map.owner(slot);
         let is_member = |shard: &ShardId| self.map.shards[shard].voters.contains(&writer);
         match shard.filter(is_member) {
@@ -109,6 +126,8 @@ impl Routes {
                 self.moved.remove(&slot);
                 self.writers.insert(shard, address);
             }
+            // The writer is not a known voter of the slot's shard, so only this slot may have
+            // moved.
             None => {
                 self.moved.insert(slot, address);
             }
@@ -116,8 +135,9 @@ impl Routes {
         true
     }
 
-    /// A node has served a request. If a redirect led there, and the slot has not moved, that node
-    /// is the writer of the whole shard. Its members have changed since the map was made.
+    /// Notes that a node has served a request. If a redirect led there and the slot has not moved,
+    /// the shard's members have changed since the map was made, and that node is the writer of the
+    /// whole shard.
     pub(super) fn served(&mut self, slot: Slot, shard: ShardId, address: &str) {
         let is_redirect = self.moved.get(&slot).is_some_and(|to| to == address);
         if is_redirect && self.map.owner(slot) == Some(shard) {

@@ -74,11 +74,13 @@ impl RequestStream {
     ) -> Result<Self, Status> {
         let (requests, outgoing) = mpsc::channel(QUEUE_MAX);
         let pending = Arc::new(Mutex::new(PendingRequests::default()));
+
         let outgoing =
             stream::unfold((outgoing, pending.clone()), |(mut outgoing, pending)| async {
                 let request = next_request(&mut outgoing, &pending).await?;
                 Some((request, (outgoing, pending)))
             });
+
         let replies = client.pipeline(identity.request(outgoing)).await?.into_inner();
         tokio::spawn(receive(replies, Arc::clone(&pending)));
         Ok(Self { requests, pending })
@@ -101,11 +103,12 @@ impl RequestStream {
             pending.waiting.insert(number, reply);
             PendingGuard { number, pending: &self.pending }
         };
+
         let request =
             QueuedRequest { number: guard.number, request, queued_at: Instant::now(), timeout };
         // A request that the queue no longer accepts was not sent.
-        let sent = self.requests.send(request).await;
-        sent.map_err(|_| StreamError::NotTaken)?;
+        self.requests.send(request).await.map_err(|_| StreamError::NotTaken)?;
+
         let reply = replied.await;
         drop(guard);
         reply.unwrap_or(Err(StreamError::Broken))
@@ -160,6 +163,7 @@ async fn receive(
             Err(_) => break StreamError::Broken,
         }
     };
+
     let mut pending = pending.lock();
     pending.is_over = true;
     for waiting in std::mem::take(&mut pending.waiting).into_values() {

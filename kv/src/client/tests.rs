@@ -48,9 +48,11 @@ async fn replies_contain_the_result_and_the_node() {
     };
     let _node = MockNode::start(1, &address, cluster, Box::new(handler)).await;
     let mut client = Client::connect(vec![address], config(2000)).await.unwrap();
+
     let written = client.set(key(), Bytes::from_static(b"v")).await.ok().unwrap();
     assert_eq!((written.token, written.node), (version(1, 5), NodeId(1)));
     let read = client.get(key(), Level::Lease).await.ok().unwrap();
+
     assert_eq!(read.value, Some(Bytes::from_static(b"v")));
     assert_eq!(read.version, Some(version(1, 5)));
 }
@@ -63,8 +65,10 @@ async fn a_moved_write_follows_to_the_writer() {
     let first = MockNode::start(1, &a, stale, Box::new(|_, _| Some(moved(Some(2))))).await;
     let second = MockNode::start(2, &b, fresh, Box::new(|_, _| Some(written(9)))).await;
     let mut client = Client::connect(vec![a], config(2000)).await.unwrap();
+
     let outcome = client.delete(key()).await;
     assert_eq!(outcome.ok().unwrap().node, NodeId(2));
+
     let other = Bytes::from_static(b"another key of the shard");
     client.delete(other).await.ok().unwrap();
     assert_eq!(first.arrived_count(), 1, "the second write knew where to go");
@@ -83,6 +87,7 @@ async fn a_writer_that_has_joined_the_shard_serves_all_its_slots() {
     let first = MockNode::start(1, &a, stale, Box::new(|_, _| Some(moved(Some(2))))).await;
     let _second = MockNode::start(2, &b, fresh, Box::new(|_, _| Some(written(9)))).await;
     let mut client = Client::connect(vec![a], config(2000)).await.unwrap();
+
     for key in ["key", "another key of the shard", "a third one"] {
         client.delete(Bytes::from(key)).await.ok().unwrap();
     }
@@ -104,6 +109,7 @@ async fn a_redirect_that_leads_nowhere_does_not_hide_the_writer() {
     };
     let _new = MockNode::start(2, &b, fresh, Box::new(elected)).await;
     let mut client = Client::connect(vec![b], config(2000)).await.unwrap();
+
     let outcome = client.delete(key()).await;
     assert_eq!(outcome.ok().unwrap().node, NodeId(2));
 }
@@ -118,8 +124,10 @@ async fn write_after_unanswered_write_finds_the_new_writer() {
     let paused = MockNode::start(1, &a, stale, Box::new(|_, _| None)).await;
     let _elected = MockNode::start(2, &b, fresh, Box::new(|_, _| Some(written(9)))).await;
     let mut client = Client::connect(vec![a], config(500)).await.unwrap();
+
     let outcome = client.delete(key()).await;
     assert!(matches!(outcome, Outcome::Info(_)), "{outcome:?}");
+
     let outcome = client.delete(key()).await;
     assert_eq!(outcome.ok().unwrap().node, NodeId(2));
     assert_eq!(paused.arrived_count(), 1);
@@ -134,6 +142,7 @@ async fn redirect_loop_fails_after_moved_max() {
     let patient =
         ClientConfig { moved_max: 5, backoff_max: Duration::from_millis(20), ..config(60_000) };
     let mut client = Client::connect(vec![a], patient).await.unwrap();
+
     let outcome = client.delete(key()).await;
     assert!(matches!(outcome, Outcome::Fail(ClientError::RedirectLoop { .. })), "{outcome:?}");
     assert_eq!(at_a.arrived_count() + at_b.arrived_count(), 6);
@@ -146,8 +155,10 @@ async fn unready_writer_is_retried_until_the_deadline() {
     let handler = Box::new(|_, _: &Request| Some(refused(Refusal::NotReady)));
     let node = MockNode::start(1, &address, cluster, handler).await;
     let mut client = Client::connect(vec![address], config(400)).await.unwrap();
+
     let began = Instant::now();
     let outcome = client.delete(key()).await;
+
     assert!(
         matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::NotReady))),
         "{outcome:?}"
@@ -168,6 +179,7 @@ async fn a_writer_that_becomes_ready_gets_the_write_once_more() {
     };
     let node = MockNode::start(1, &address, cluster, Box::new(handler)).await;
     let mut client = Client::connect(vec![address], config(5000)).await.unwrap();
+
     client.delete(key()).await.ok().unwrap();
     assert_eq!(node.arrived_count(), 3);
 }
@@ -178,6 +190,7 @@ async fn a_write_waits_for_a_writer_to_be_elected() {
     let no_writer = one_shard(&[&address], None, 1);
     let node = MockNode::start(1, &address, no_writer, Box::new(|_, _| Some(written(1)))).await;
     let mut client = Client::connect(vec![address.clone()], config(5000)).await.unwrap();
+
     let statuses = node.status_count.clone();
     let elected = async {
         while statuses.load(Ordering::SeqCst) < 3 {
@@ -195,6 +208,7 @@ async fn without_a_writer_the_write_fails_and_was_never_sent() {
     let no_writer = one_shard(&[&address], None, 1);
     let node = MockNode::start(1, &address, no_writer, Box::new(|_, _| Some(written(1)))).await;
     let mut client = Client::connect(vec![address], config(200)).await.unwrap();
+
     let outcome = client.delete(key()).await;
     assert!(matches!(outcome, Outcome::Fail(ClientError::NoWriter { .. })), "{outcome:?}");
     assert_eq!(node.arrived_count(), 0);
@@ -208,6 +222,7 @@ async fn a_write_to_a_dead_node_goes_to_the_next_writer() {
     let node = MockNode::start(2, &alive, before, Box::new(|_, _| Some(written(1)))).await;
     let seeds = vec![dead, alive];
     let mut client = Client::connect(seeds, config(5000)).await.unwrap();
+
     let statuses = node.status_count.clone();
     let elected = async {
         while statuses.load(Ordering::SeqCst) < 3 {
@@ -226,6 +241,7 @@ async fn unreachable_nodes_are_named_in_the_error() {
     let failed = Client::connect(vec![unused.clone()], config(500)).await;
     let error = failed.err().unwrap().to_string();
     assert!(error.contains(&unused), "{error}");
+
     let mut client = Client::new(vec![unused.clone()], config(200));
     let outcome = client.delete(key()).await;
     assert!(
@@ -242,6 +258,7 @@ async fn unresolvable_writer_differs_from_a_node_that_is_down() {
     let map = one_shard(&["no-such-host.invalid:7001"], Some(1), 1);
     let _node = MockNode::start(1, &address, map, Box::new(|_, _| None)).await;
     let mut client = Client::new(vec![address.clone()], config(500));
+
     let Outcome::Fail(fail) = client.delete(key()).await else { panic!("nothing was sent") };
     let message = fail.to_string();
     for part in [address.as_str(), "no-such-host.invalid:7001", "--advertise"] {
@@ -256,6 +273,7 @@ async fn hangs_up_after(until: &'static [u8]) -> (String, Arc<AtomicUsize>) {
     let address = listener.local_addr().unwrap().to_string();
     let seen_count = Arc::new(AtomicUsize::new(0));
     let seen = seen_count.clone();
+
     tokio::spawn(async move {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -280,6 +298,7 @@ async fn a_write_over_a_connection_that_breaks_is_info_and_is_not_repeated() {
     let cluster = one_shard(&[&broken, &map_server], Some(1), 1);
     let other = MockNode::start(2, &map_server, cluster, Box::new(|_, _| Some(written(1)))).await;
     let mut client = Client::connect(vec![map_server], config(2000)).await.unwrap();
+
     let outcome = client.set(key(), Bytes::from_static(b"precious")).await;
     assert!(matches!(outcome, Outcome::Info(Indeterminate::Broken { .. })), "{outcome:?}");
     assert_eq!(sent_count.load(Ordering::SeqCst), 1);
@@ -294,10 +313,12 @@ async fn read_is_retried_after_a_broken_connection() {
     let handler = Box::new(|_, _: &Request| Some(value(None, 4)));
     let _other = MockNode::start(2, &map_server, cluster, handler).await;
     let mut client = Client::connect(vec![map_server], config(5000)).await.unwrap();
+
     for _ in 0..10 {
         let read = client.get(key(), Level::Replica).await.ok().unwrap();
         assert_eq!((read.value, read.node), (None, NodeId(2)));
     }
+
     let sent_count = sent_count.load(Ordering::SeqCst);
     assert!(sent_count > 0, "vacuous: the broken node was never asked");
 }
@@ -308,6 +329,7 @@ async fn a_write_that_is_not_answered_is_info_and_is_not_repeated() {
     let cluster = one_shard(&[&address], Some(1), 1);
     let node = MockNode::start(1, &address, cluster, Box::new(|_, _| None)).await;
     let mut client = Client::connect(vec![address], config(400)).await.unwrap();
+
     let outcome = client.delete(key()).await;
     assert!(matches!(outcome, Outcome::Info(_)), "{outcome:?}");
     assert_eq!(node.arrived_count(), 1);
@@ -319,6 +341,7 @@ async fn a_write_whose_server_stops_under_it_is_info_and_is_not_repeated() {
     let cluster = one_shard(&[&address], Some(1), 1);
     let node = MockNode::start(1, &address, cluster, Box::new(|_, _| None)).await;
     let mut client = Client::connect(vec![address], config(5000)).await.unwrap();
+
     let MockNode { server, arrived, cluster, .. } = node;
     let stop = async {
         while arrived.lock().unwrap().is_empty() {
@@ -342,8 +365,10 @@ async fn an_unknown_write_is_info_and_a_rolled_back_one_fails() {
     };
     let node = MockNode::start(1, &address, cluster, Box::new(handler)).await;
     let mut client = Client::connect(vec![address], config(2000)).await.unwrap();
+
     let first = client.delete(key()).await;
     assert!(matches!(first, Outcome::Info(Indeterminate::Undecided)), "{first:?}");
+
     let second = client.delete(key()).await;
     assert!(
         matches!(second, Outcome::Fail(ClientError::Refused(Refusal::RolledBack))),
@@ -363,10 +388,12 @@ async fn a_replica_read_carries_what_the_session_has_seen() {
     let handler = Box::new(|_, _: &Request| Some(value(None, 11)));
     let replica = MockNode::start(2, &b, cluster, handler).await;
     let mut client = Client::connect(vec![a], config(2000)).await.unwrap();
+
     client.delete(key()).await.ok().unwrap();
     for _ in 0..2 {
         client.get(key(), Level::Replica).await.ok().unwrap();
     }
+
     let tokens = replica.arrived.lock().unwrap().clone();
     let tokens = tokens.into_iter().map(|request| match request {
         Request::Get { token, level: Level::Replica, .. } => token,
@@ -385,6 +412,7 @@ async fn read_at_a_lagging_replica_is_retried_elsewhere() {
     let _b = MockNode::start(2, &b, cluster.clone(), behind()).await;
     let _c = MockNode::start(3, &c, cluster, behind()).await;
     let mut client = Client::connect(vec![a], config(5000)).await.unwrap();
+
     let read = client.get(key(), Level::Replica).await.ok().unwrap();
     assert_eq!(read.node, NodeId(1), "only the writer has caught up");
 }
@@ -399,6 +427,7 @@ async fn a_chosen_replica_is_the_only_one_asked() {
     let _c = MockNode::start(3, &c, cluster, handler()).await;
     let chosen = ClientConfig { replica: ReplicaChoice::Node(NodeId(3)), ..config(2000) };
     let mut client = Client::connect(vec![a], chosen).await.unwrap();
+
     for _ in 0..5 {
         let read = client.get(key(), Level::Replica).await.ok().unwrap();
         assert_eq!(read.node, NodeId(3));
@@ -421,6 +450,7 @@ async fn request_that_the_node_rejects_is_not_repeated() {
     let cluster = one_shard(&[&address], Some(1), 1);
     let node = MockNode::start(1, &address, cluster, Box::new(|_, _| None)).await;
     let mut client = Client::connect(vec![address], config(5000)).await.unwrap();
+
     client.resume(ShardId(0), version(u64::MAX, 1));
     let outcome = client.get(key(), Level::Replica).await;
     assert!(matches!(outcome, Outcome::Fail(ClientError::Rejected(_))), "{outcome:?}");

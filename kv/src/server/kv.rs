@@ -49,10 +49,11 @@ impl KvService {
         // The future is copied into its box, so it holds as little as possible.
         match wire::pipeline_request_from_proto(request) {
             Ok((request, deadline)) => Box::pin(async move {
-                let is_read = request.is_read();
+                let kind = wire::RequestKind::from(&request);
                 let slot = request.slot();
-                let (outcome, permit) = self.handle.request(request, limited(deadline)).await;
-                (wire::pipeline_reply_to_proto(number, is_read, self.node(), slot, outcome), permit)
+                let (outcome, permit) =
+                    self.handle.request(request, bounded_timeout(deadline)).await;
+                (wire::pipeline_reply_to_proto(number, kind, self.node(), slot, outcome), permit)
             }),
             Err(error) => Box::pin(ready((wire::pipeline_rejected_to_proto(number, &error), None))),
         }
@@ -87,15 +88,18 @@ impl KvService {
 
         let answered = async {
             if is_direct {
-                let (outcome, permit) = self.handle.request(request, limited(deadline)).await;
+                let (outcome, permit) =
+                    self.handle.request(request, bounded_timeout(deadline)).await;
                 return Ok(respond(encode(self.node(), slot, outcome), permit));
             }
 
-            let (outcome, permit) = self.forwarder.perform(request, limited(deadline)).await;
+            let (outcome, permit) =
+                self.forwarder.perform(request, bounded_timeout(deadline)).await;
             let reply = reply_or_status(outcome)?;
             let node = wire::ReplyingNode { id: reply.node, ..self.node() };
             Ok(respond(encode(node, slot, Outcome::Ok(reply)), permit))
         };
+
         tokio::select! {
             biased;
             answered = answered => answered,
@@ -168,6 +172,7 @@ impl Kv for KvService {
         if !is_operator(&request) {
             return Err(Status::permission_denied(ONLY_OPERATORS));
         }
+
         let proto::ChangeRequest { change, token, dry_run } = request.into_inner();
         let command = wire::command_from_proto(change)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -184,6 +189,7 @@ impl Kv for KvService {
         if !is_operator(&request) {
             return Err(Status::permission_denied(ONLY_OPERATORS));
         }
+
         let overview = self.handle.commands()?.overview().await?;
         let json = serde_json::to_string(&overview).expect("text and numbers are JSON");
         Ok(Response::new(proto::PlacementReply { json }))
@@ -204,6 +210,7 @@ impl Kv for KvService {
                  certificate or token",
             ));
         }
+
         let status = async {
             if digest {
                 tokio::time::timeout(DEADLINE_MAX, self.handle.status_with_digest()).await
@@ -216,6 +223,7 @@ impl Kv for KvService {
             status = status => status.ok().flatten(),
             () = self.stop.clone().wait() => return Err(stopping()),
         };
+
         let cluster = self.handle.cluster();
         Ok(Response::new(wire::info_to_proto(&Info { cluster, status })))
     }
@@ -230,6 +238,7 @@ impl Kv for KvService {
                 "this node may not be killed by clients; it was started without --allow-kill",
             ));
         }
+
         let ended = self.ended.clone();
         tokio::spawn(async move {
             tokio::time::sleep(KILL_DELAY).await;
@@ -250,12 +259,12 @@ impl From<CommandError> for Status {
     }
 }
 
-/// The timeout of a request that asks for this one.
-fn limited(deadline: Option<Duration>) -> Duration {
+/// Returns the timeout of a request: the one that its client asks for, within the limit.
+fn bounded_timeout(deadline: Option<Duration>) -> Duration {
     deadline.unwrap_or(DEADLINE_DEFAULT).min(DEADLINE_MAX)
 }
 
-/// A reply with its permit. `net/auth.rs` holds that until the reply has been sent.
+/// Attaches a permit to a reply. The server holds the permit until the reply has been sent.
 fn respond<T>(reply: T, permit: Option<ReplyPermit>) -> Response<T> {
     let mut response = Response::new(reply);
     if let Some(permit) = permit {
@@ -266,6 +275,5 @@ fn respond<T>(reply: T, permit: Option<ReplyPermit>) -> Response<T> {
 
 /// Whether the caller may do what only operators may. Without admission control, any caller may.
 fn is_operator<T>(request: &Request<T>) -> bool {
-    let caller = request.extensions().get::<Caller>();
-    caller.is_none_or(|caller| caller.is_operator())
+    request.extensions().get::<Caller>().is_none_or(|caller| caller.is_operator())
 }

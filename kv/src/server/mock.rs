@@ -52,7 +52,9 @@ impl MockNode {
         let (cluster, known) = watch::channel(cluster);
         let arrived = Arc::new(Mutex::new(Vec::new()));
         let status_count = Arc::new(AtomicUsize::new(0));
-        let (arrivals, statuses) = (arrived.clone(), status_count.clone());
+        let arrivals = arrived.clone();
+        let statuses = status_count.clone();
+
         tokio::spawn(async move {
             let mut unanswered = Vec::new();
             while let Some(request) = receiver.recv().await {
@@ -79,6 +81,7 @@ impl MockNode {
                 }
             }
         });
+
         let handle = NodeHandle::new(NodeId(node), sender, known);
         let server =
             serve(address, handle, Arc::new(|_, _| {}), allow_kill, &PlainServer).await.unwrap();

@@ -33,17 +33,19 @@ impl PeerService {
         if named.is_none() {
             return Ok(());
         }
+
         let own = tokio::select! {
             biased;
             () = self.stop.clone().wait() => return Err(stopping()),
             own = self.handle.joined() => own,
         };
-        let checked = OtherCluster::check(own, named);
-        Ok(checked.inspect_err(|mismatch| tracing::warn!("refused a peer: {mismatch}"))?)
+        OtherCluster::check(own, named)
+            .inspect_err(|mismatch| tracing::warn!("refused a peer: {mismatch}"))
+            .map_err(Status::from)
     }
 
     /// Delivers a message, if it is for this node.
-    fn open(&self, caller: Caller, envelope: proto::Envelope) -> Result<(), Status> {
+    fn deliver_envelope(&self, caller: Caller, envelope: proto::Envelope) -> Result<(), Status> {
         // The connection of a peer that sends invalid messages is closed with the reason, which its
         // operator sees, too.
         let (from, to, message) = wire::envelope_from_proto(envelope)
@@ -51,12 +53,13 @@ impl PeerService {
         if let Caller::Peer(Some(node)) = caller
             && node != from
         {
-            let who = format!(
+            let reason = format!(
                 "the certificate identifies {node}, but the message claims to be from {from}"
             );
-            tracing::warn!("disconnected a peer: {who}");
-            return Err(Status::permission_denied(who));
+            tracing::warn!("disconnected a peer: {reason}");
+            return Err(Status::permission_denied(reason));
         }
+
         if to == self.handle.node {
             (self.deliver)(from, message);
         }
@@ -66,8 +69,7 @@ impl PeerService {
 
 /// Returns the caller. Without admission control, that is `Anyone`.
 fn caller<T>(request: &Request<T>) -> Caller {
-    let caller = request.extensions().get::<Caller>();
-    caller.copied().unwrap_or_default()
+    request.extensions().get::<Caller>().copied().unwrap_or_default()
 }
 
 /// Reads a snapshot in chunks.
@@ -79,6 +81,7 @@ fn parts(offered: OfferedSnapshot) -> impl Stream<Item = Result<proto::SnapshotC
             Ok(bytes) => bytes,
             Err(error) => return Some((Err(Status::data_loss(error.to_string())), None)),
         };
+
         let next = position + bytes.len() as u64;
         let chunk = SnapshotChunk::new(offered.at, position, bytes);
         Some((Ok(wire::chunk_to_proto(chunk)), Some((offered, next))))
@@ -111,6 +114,7 @@ impl Peer for PeerService {
     ) -> Result<Response<proto::DeliverReply>, Status> {
         let cluster = named_cluster(&request)?;
         self.check_cluster(cluster).await?;
+
         let caller = caller(&request);
         let mut envelopes = request.into_inner();
         let mut stop = std::pin::pin!(self.stop.clone().wait());
@@ -121,7 +125,7 @@ impl Peer for PeerService {
                 envelope = envelopes.message() => envelope?,
             };
             match envelope {
-                Some(envelope) => self.open(caller, envelope)?,
+                Some(envelope) => self.deliver_envelope(caller, envelope)?,
                 None => return Ok(Response::new(proto::DeliverReply {})),
             }
         }

@@ -25,10 +25,20 @@ const IN_FLIGHT_MAX: usize = 1024;
 
 /// Time that a stopping server waits for the last replies. If the node has stopped before, all
 /// requests are already answered.
-const LAST_REPLIES: Duration = Duration::from_millis(500);
+const LAST_REPLIES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The reply to a request, once it is known.
 pub(super) type Answer = BoxFuture<'static, (proto::PipelineReply, Option<ReplyPermit>)>;
+
+/// State of a stream. It only moves forward.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Accepting,
+    /// The client has sent its last request.
+    Draining,
+    /// The server is stopping, and waits a short time for the last replies.
+    Stopping,
+}
 
 /// Server side of one stream.
 struct Requests<F> {
@@ -38,11 +48,9 @@ struct Requests<F> {
     /// The requests in flight. Each reply holds its permit until it is part of the stream, which
     /// counts its bytes from then on.
     in_flight: FuturesUnordered<Answer>,
-    /// No more requests are accepted.
-    is_over: bool,
+    phase: Phase,
     /// Completes when the server stops, and again when the time for the last replies is over.
     stop: BoxFuture<'static, ()>,
-    is_stopping: bool,
 }
 
 /// Returns the replies to a stream of requests. The stream ends when the requests have ended and
@@ -53,12 +61,11 @@ pub(super) fn replies(
     answer: impl Fn(proto::PipelineRequest) -> Answer,
 ) -> impl Stream<Item = Result<proto::PipelineReply, Status>> {
     let requests = Requests {
-        stop,
-        is_stopping: false,
         answer,
         incoming,
         in_flight: FuturesUnordered::new(),
-        is_over: false,
+        phase: Phase::Accepting,
+        stop,
     };
     stream::unfold(requests, Requests::next)
 }
@@ -66,31 +73,32 @@ pub(super) fn replies(
 impl<F: Fn(proto::PipelineRequest) -> Answer> Requests<F> {
     async fn next(mut self) -> Option<(Result<proto::PipelineReply, Status>, Self)> {
         loop {
-            if self.is_over && self.in_flight.is_empty() {
+            let is_accepting = self.phase == Phase::Accepting;
+            if !is_accepting && self.in_flight.is_empty() {
                 return None;
             }
-            let takes_more = !self.is_over && self.in_flight.len() < IN_FLIGHT_MAX;
+
+            let takes_more = is_accepting && self.in_flight.len() < IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
                 Some((reply, _permit)) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     return Some((Ok(reply), self));
                 }
                 () = &mut self.stop => {
-                    self.is_over = true;
-                    if self.is_stopping {
+                    if self.phase == Phase::Stopping {
                         self.in_flight.clear(); // Dropped without a reply, like a separate call.
                         self.stop = std::future::pending().boxed();
                         return Some((Err(stopping()), self));
                     }
-                    self.is_stopping = true;
-                    self.stop = tokio::time::sleep(LAST_REPLIES).boxed();
+                    self.phase = Phase::Stopping;
+                    self.stop = tokio::time::sleep(LAST_REPLIES_TIMEOUT).boxed();
                 }
                 request = self.incoming.message(), if takes_more => match request {
                     Ok(Some(request)) => self.in_flight.push((self.answer)(request)),
-                    Ok(None) => self.is_over = true,
+                    Ok(None) => self.phase = Phase::Draining,
                     Err(status) => {
                         // The client has ended the stream and reads no more replies.
-                        self.is_over = true;
+                        self.phase = Phase::Draining;
                         self.in_flight.clear();
                         return Some((Err(status), self));
                     }

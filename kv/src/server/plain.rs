@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures::FutureExt as _;
 use tonic::transport::Server;
 
-use super::{GrpcServer, Services, Serving, broken};
+use super::{GrpcServer, Services, Serving, server_error};
 use crate::error::ServerError;
 use crate::wire::proto::kv_server::KvServer;
 use crate::wire::proto::peer_server::PeerServer;
@@ -33,10 +33,11 @@ impl GrpcServer for PlainServer {
             .add_service(peer)
             .serve_with_shutdown(address, services.shutdown.wait());
         let mut serving: Pin<Box<_>> = Box::pin(serving);
+
         // The first poll binds a real socket, so that an address in use is reported before the node
         // starts.
         if let Some(Err(error)) = (&mut serving).now_or_never() {
-            return Err(broken(listen, error));
+            return Err(server_error(listen, error));
         }
         Ok((address, serving))
     }

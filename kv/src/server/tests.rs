@@ -34,9 +34,8 @@ async fn always_written(address: &str, allow_kill: bool) -> MockNode {
     MockNode::start_with(1, address, one_shard(&[address], Some(1), 1), handler, allow_kill).await
 }
 
-fn set(key: usize, value: usize) -> proto::SetRequest {
-    let (key, value) = (vec![b'k'; key].into(), vec![b'v'; value].into());
-    crate::wire::set_to_proto(key, value, SECOND)
+fn set(key_bytes: usize, value_bytes: usize) -> proto::SetRequest {
+    crate::wire::set_to_proto(vec![b'k'; key_bytes].into(), vec![b'v'; value_bytes].into(), SECOND)
 }
 
 #[tokio::test]
@@ -44,16 +43,18 @@ async fn a_request_beyond_the_limits_never_reaches_the_node() {
     let address = free_address();
     let node = always_written(&address, false).await;
     let mut client = client(&address).await;
-    for (key, value, says) in [
+
+    for (key, value, message) in [
         (0, 1, "the key has 0 bytes; allowed: 1 to 4096"),
         (KEY_BYTES_MAX + 1, 1, "the key has 4097 bytes; allowed: 1 to 4096"),
         (1, VALUE_BYTES_MAX + 1, "the value has 1048577 bytes; allowed: up to 1048576"),
     ] {
         let refused = client.set(set(key, value)).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
-        assert_eq!(refused.message(), says);
+        assert_eq!(refused.message(), message);
     }
     assert_eq!(node.arrived_count(), 0);
+
     client.set(set(KEY_BYTES_MAX, VALUE_BYTES_MAX)).await.unwrap();
     assert_eq!(node.arrived_count(), 1);
 }
@@ -62,26 +63,28 @@ async fn a_request_beyond_the_limits_never_reaches_the_node() {
 async fn a_bad_request_on_a_stream_is_refused_alone() {
     let address = free_address();
     let node = always_written(&address, false).await;
+
     let requests = [(7, Some(set(0, 1))), (8, Some(set(1, 1))), (9, None)];
     let requests = requests.map(|(number, set)| proto::PipelineRequest {
         number,
         request: set.map(proto::pipeline_request::Request::Set),
     });
     let requests = futures::stream::iter(requests);
-    let replies = client(&address).await.pipeline(requests).await.unwrap();
-    let mut replies = replies.into_inner();
-    let mut told = std::collections::BTreeMap::new();
+
+    let mut replies = client(&address).await.pipeline(requests).await.unwrap().into_inner();
+    let mut by_number = std::collections::BTreeMap::new();
     while let Some(reply) = replies.message().await.unwrap() {
-        told.insert(reply.number, reply.reply.unwrap());
+        by_number.insert(reply.number, reply.reply.unwrap());
     }
-    let rejected = |number| match &told[&number] {
+
+    let rejected = |number| match &by_number[&number] {
         proto::pipeline_reply::Reply::Rejected(why) => why.as_str(),
         other => panic!("{other:?}"),
     };
     assert_eq!(rejected(7), "the key has 0 bytes; allowed: 1 to 4096");
     assert_eq!(rejected(9), "the field `request` is missing or unknown");
-    assert!(matches!(told[&8], proto::pipeline_reply::Reply::Write(_)));
-    assert_eq!((told.len(), node.arrived_count()), (3, 1));
+    assert!(matches!(by_number[&8], proto::pipeline_reply::Reply::Write(_)));
+    assert_eq!((by_number.len(), node.arrived_count()), (3, 1));
 }
 
 #[tokio::test]
@@ -89,6 +92,7 @@ async fn a_write_that_the_node_leaves_unanswered_is_unknown_when_its_deadline_ha
     let address = free_address();
     let cluster = one_shard(&[&address], Some(1), 1);
     let node = MockNode::start(1, &address, cluster, Box::new(|_, _| None)).await;
+
     let mut request = set(1, 1);
     request.deadline_ms = 50;
     let call = crate::credentials::direct(tonic::Request::new(request.clone()));
@@ -127,18 +131,20 @@ async fn every_refusal_of_a_unary_call_is_a_definite_status() {
 
 #[tokio::test]
 async fn write_beyond_the_limit_is_refused_at_once() {
-    let (asks, mut asked) = mpsc::channel(1);
+    let (to_driver, mut requests) = mpsc::channel(1);
     let (_cluster, known) = watch::channel(ClusterMap::default());
-    let handle = NodeHandle::new(NodeId(1), asks, known);
+    let handle = NodeHandle::new(NodeId(1), to_driver, known);
     let key = Bytes::from_static(b"k");
     let delete = || Request::Delete { key: key.clone() };
+
     let (first, _) = handle.request(delete(), Duration::from_millis(20)).await;
     // It does not wait for a free slot: a wait would hang the test.
     let (second, _) = handle.request(delete(), Duration::MAX / 2).await;
+
     assert_eq!(first, Outcome::Info(()));
     assert_eq!(second, Outcome::Fail(Refusal::Busy));
-    assert!(matches!(asked.recv().await, Some(DriverRequest::Request(..))));
-    assert!(asked.try_recv().is_err(), "the refused write was queued");
+    assert!(matches!(requests.recv().await, Some(DriverRequest::Request(..))));
+    assert!(requests.try_recv().is_err(), "the refused write was queued");
 }
 
 #[tokio::test]
@@ -162,9 +168,10 @@ async fn a_kill_is_answered_before_the_node_ends() {
 async fn a_port_in_use_is_named() {
     let address = free_address();
     let _first = always_written(&address, false).await;
-    let (asks, _asked) = mpsc::channel(1);
+    let (to_driver, _requests) = mpsc::channel(1);
     let (_cluster, known) = watch::channel(ClusterMap::default());
-    let handle = NodeHandle::new(NodeId(2), asks, known);
+    let handle = NodeHandle::new(NodeId(2), to_driver, known);
+
     let second = serve(&address, handle, Arc::new(|_, _| {}), false, &PlainServer).await;
     let error = second.err().unwrap();
     assert!(matches!(error, ServerError::InUse { .. }), "{error:?}");
@@ -173,9 +180,9 @@ async fn a_port_in_use_is_named() {
 
 #[tokio::test]
 async fn invalid_address_is_named_in_the_error() {
-    let (asks, _asked) = mpsc::channel(1);
+    let (to_driver, _requests) = mpsc::channel(1);
     let (_cluster, known) = watch::channel(ClusterMap::default());
-    let handle = NodeHandle::new(NodeId(2), asks, known);
+    let handle = NodeHandle::new(NodeId(2), to_driver, known);
     let server = serve("nonsense", handle, Arc::new(|_, _| {}), false, &PlainServer).await;
     assert!(matches!(server, Err(ServerError::Address { .. })));
 }
@@ -186,6 +193,7 @@ async fn dropped_server_releases_its_port() {
     let node = always_written(&address, false).await;
     let mut kept = client(&address).await;
     kept.set(set(1, 1)).await.unwrap();
+
     drop(node);
     while std::net::TcpListener::bind(&address).is_err() {
         // Succeeds as soon as the old server is gone. A bug would hang the test.
@@ -196,16 +204,16 @@ async fn dropped_server_releases_its_port() {
 #[tokio::test]
 async fn messages_reach_only_their_recipient() {
     let address = free_address();
-    let heard = Arc::new(Mutex::new(Vec::new()));
-    let (told, mut tells) = mpsc::unbounded_channel();
-    let (asks, _asked) = mpsc::channel(1);
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let (sender, mut receiver) = mpsc::unbounded_channel();
+    let (to_driver, _requests) = mpsc::channel(1);
     let (_cluster, known) = watch::channel(ClusterMap::default());
-    let ears = heard.clone();
+    let inbox = received.clone();
     let deliver = Arc::new(move |from, message| {
-        ears.lock().unwrap().push((from, message));
-        told.send(()).unwrap();
+        inbox.lock().unwrap().push((from, message));
+        sender.send(()).unwrap();
     });
-    let handle = NodeHandle::new(NodeId(2), asks, known);
+    let handle = NodeHandle::new(NodeId(2), to_driver, known);
     let _server = serve(&address, handle, deliver, false, &PlainServer).await.unwrap();
 
     let transport = GrpcTransport::new(NodeId(1), 7);
@@ -213,10 +221,12 @@ async fn messages_reach_only_their_recipient() {
     // node.
     transport.set_addresses(&[(NodeId(2), address.clone()), (NodeId(3), address)].into());
     let commit = |upto| {
-        let (epoch, upto) = (Epoch(1), Offset(upto));
-        let body = Body::Commit { upto };
-        PeerMessage::Protocol(Message { epoch, body })
+        PeerMessage::Protocol(Message {
+            epoch: Epoch(1),
+            body: Body::Commit { upto: Offset(upto) },
+        })
     };
+
     transport.send(NodeId(3), commit(99));
     transport.send(NodeId(9), commit(98)); // Its address is unknown, so the message is dropped.
     let prepare = PeerMessage::Protocol(Message {
@@ -227,13 +237,13 @@ async fn messages_reach_only_their_recipient() {
     transport.send(NodeId(2), commit(2));
     transport.send(NodeId(2), commit(3));
     for _ in 0..3 {
-        tells.recv().await.unwrap();
+        receiver.recv().await.unwrap();
     }
 
     // Each lane keeps its own order.
-    let mut heard = heard.lock().unwrap().clone();
-    heard.sort_by_key(|(_, message)| message.lane());
-    assert_eq!(heard, [commit(2), commit(3), prepare].map(|message| (NodeId(1), message)));
+    let mut received = received.lock().unwrap().clone();
+    received.sort_by_key(|(_, message)| message.lane());
+    assert_eq!(received, [commit(2), commit(3), prepare].map(|message| (NodeId(1), message)));
 }
 
 #[tokio::test]
@@ -252,27 +262,30 @@ async fn a_link_comes_back_when_its_peer_does() {
     let address = free_address();
     let transport = GrpcTransport::new(NodeId(1), 7);
     transport.set_addresses(&[(NodeId(2), address.clone())].into());
+
     for incarnation in 1..=2 {
-        let (told, mut tells) = mpsc::unbounded_channel();
-        let deliver = Arc::new(move |_, message| told.send(message).unwrap());
-        let (asks, _asked) = mpsc::channel(1);
+        let (sender, mut receiver) = mpsc::unbounded_channel();
+        let deliver = Arc::new(move |_, message| sender.send(message).unwrap());
+        let (to_driver, _requests) = mpsc::channel(1);
         let (_cluster, known) = watch::channel(ClusterMap::default());
-        let handle = NodeHandle::new(NodeId(2), asks, known);
+        let handle = NodeHandle::new(NodeId(2), to_driver, known);
         let server = serve(&address, handle, deliver, false, &PlainServer).await.unwrap();
+
         let body = Body::Commit { upto: Offset(incarnation) };
         let epoch = Epoch(1);
         let message = PeerMessage::Protocol(Message { epoch, body });
         // Messages are dropped while the link is down, so the test repeats them, as the protocol
         // does.
         let mut ticks = tokio::time::interval(Duration::from_millis(20));
-        let heard = loop {
+        let received = loop {
             tokio::select! {
                 biased;
-                heard = tells.recv() => break heard.unwrap(),
+                received = receiver.recv() => break received.unwrap(),
                 _ = ticks.tick() => transport.send(NodeId(2), message.clone()),
             }
         };
-        assert_eq!(heard, message);
+        assert_eq!(received, message);
+
         drop(server);
         while std::net::TcpListener::bind(&address).is_err() {
             tokio::task::yield_now().await;

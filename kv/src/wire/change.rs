@@ -11,12 +11,18 @@ use super::{WireError, proto};
 /// Encodes a command.
 #[must_use]
 pub fn command_to_proto(command: &Command) -> Change {
-    let replicas = |shard: Option<ShardId>, add: Option<NodeId>, remove: Option<NodeId>, quorum| {
-        let write_quorum = Option::map(quorum, |q: usize| u32::try_from(q).unwrap_or(u32::MAX));
-        let (shard, add, remove) =
-            (shard.map(|it| it.0), add.map(|it| it.0), remove.map(|it| it.0));
-        Change::Replicas(proto::ChangeReplicas { shard, add, remove, write_quorum })
+    let replicas = |shard: Option<ShardId>,
+                    add: Option<NodeId>,
+                    remove: Option<NodeId>,
+                    quorum: Option<usize>| {
+        Change::Replicas(proto::ChangeReplicas {
+            shard: shard.map(|shard| shard.0),
+            add: add.map(|node| node.0),
+            remove: remove.map(|node| node.0),
+            write_quorum: quorum.map(|quorum| u32::try_from(quorum).unwrap_or(u32::MAX)),
+        })
     };
+
     match *command {
         Command::Rebalance => Change::Rebalance(proto::Rebalance {}),
         Command::AddShards => Change::AddShards(proto::Rebalance {}),
@@ -35,7 +41,8 @@ pub fn command_to_proto(command: &Command) -> Change {
         Command::Withdraw(number) => Change::Withdraw(number),
         Command::Abort(migration) => Change::Abort(migration.0),
         Command::AcceptLoss { shard, ref lost, at } => {
-            let (shard, lost) = (shard.map(|it| it.0), lost.iter().map(|it| it.0).collect());
+            let shard = shard.map(|shard| shard.0);
+            let lost = lost.iter().map(|node| node.0).collect();
             Change::AcceptLoss(proto::AcceptLoss { shard, lost, at })
         }
     }
@@ -69,7 +76,8 @@ pub fn command_from_proto(change: Option<Change>) -> Result<Command, WireError> 
 }
 
 fn replicas(change: &proto::ChangeReplicas) -> Result<Command, WireError> {
-    let (shard, quorum) = (change.shard.map(ShardId), change.write_quorum.map(|q| q as usize));
+    let shard = change.shard.map(ShardId);
+    let quorum = change.write_quorum.map(|quorum| quorum as usize);
     match (change.add.map(NodeId), change.remove.map(NodeId), quorum) {
         (Some(node), None, _) => Ok(Command::AddReplica { shard, node, quorum }),
         (None, Some(node), _) => Ok(Command::RemoveReplica { shard, node, quorum }),

@@ -20,19 +20,16 @@ pub struct Info {
 /// Encodes an [`Info`].
 #[must_use]
 pub fn info_to_proto(info: &Info) -> proto::InfoReply {
-    let nodes = info
-        .cluster
-        .nodes
-        .iter()
-        .map(|(id, address)| proto::Node { id: id.0, address: address.clone() });
-    let shards = info.cluster.shards.iter();
+    let map = &info.cluster;
+    let nodes =
+        map.nodes.iter().map(|(id, address)| proto::Node { id: id.0, address: address.clone() });
     proto::InfoReply {
         cluster: Some(proto::ClusterMap {
-            id: info.cluster.id,
+            id: map.id,
             nodes: nodes.collect(),
-            down: info.cluster.down.iter().map(|node| node.0).collect(),
-            shards: shards.map(|(id, view)| shard_to_proto(*id, view)).collect(),
-            nodes_needed: u32::try_from(info.cluster.nodes_needed).unwrap_or(u32::MAX),
+            down: map.down.iter().map(|node| node.0).collect(),
+            shards: map.shards.iter().map(|(id, view)| shard_to_proto(*id, view)).collect(),
+            nodes_needed: u32::try_from(map.nodes_needed).unwrap_or(u32::MAX),
         }),
         status: info.status.as_ref().map(status_to_proto),
     }
@@ -44,13 +41,11 @@ pub fn info_to_proto(info: &Info) -> proto::InfoReply {
 /// Names the field that is missing or out of range.
 pub fn info_from_proto(reply: proto::InfoReply) -> Result<Info, WireError> {
     let cluster = reply.cluster.ok_or(WireError::Missing("cluster"))?;
-    let nodes = cluster.nodes.into_iter();
-    let shards = cluster.shards.into_iter();
     Ok(Info {
         cluster: ClusterMap {
             id: cluster.id,
-            nodes: nodes.map(|node| (NodeId(node.id), node.address)).collect(),
-            shards: shards.map(shard_from_proto).collect::<Result<_, _>>()?,
+            nodes: cluster.nodes.into_iter().map(|node| (NodeId(node.id), node.address)).collect(),
+            shards: cluster.shards.into_iter().map(shard_from_proto).collect::<Result<_, _>>()?,
             down: cluster.down.into_iter().map(NodeId).collect(),
             nodes_needed: cluster.nodes_needed as usize,
         },
@@ -64,6 +59,7 @@ fn shard_to_proto(id: ShardId, view: &ShardView) -> proto::Shard {
         Fencing::None => proto::Fencing::None,
     };
     let slots = view.slots.iter().map(|owned| range_to_proto(owned.range, owned.since));
+
     proto::Shard {
         id: id.0,
         epoch: view.epoch.0,
@@ -83,6 +79,7 @@ fn shard_from_proto(shard: proto::Shard) -> Result<(ShardId, ShardView), WireErr
         Ok(proto::Fencing::None) => Fencing::None,
         Ok(proto::Fencing::Unspecified) | Err(_) => return Err(WireError::Missing("fencing")),
     };
+
     let quorum = u64::from(shard.write_quorum);
     let quorum_max = u64::from(u16::MAX);
     let view = ShardView {
@@ -92,15 +89,7 @@ fn shard_from_proto(shard: proto::Shard) -> Result<(ShardId, ShardView), WireErr
         joining: shard.joining.into_iter().map(NodeId).collect(),
         write_quorum: usize::try_from(in_range("write_quorum", quorum, 0, quorum_max)?)
             .map_err(|_| WireError::Missing("write_quorum"))?,
-        slots: shard
-            .slots
-            .iter()
-            .map(|range| {
-                let since = epoch("slots.since", range.since)?;
-                let range = slot_range(range)?;
-                Ok(OwnedSlots { range, since })
-            })
-            .collect::<Result<_, WireError>>()?,
+        slots: shard.slots.iter().map(owned_slots).collect::<Result<_, _>>()?,
         migrations: shard
             .migrations
             .into_iter()
@@ -109,6 +98,11 @@ fn shard_from_proto(shard: proto::Shard) -> Result<(ShardId, ShardView), WireErr
         fencing,
     };
     Ok((ShardId(shard.id), view))
+}
+
+fn owned_slots(range: &proto::SlotRange) -> Result<OwnedSlots, WireError> {
+    let since = epoch("slots.since", range.since)?;
+    Ok(OwnedSlots { range: slot_range(range)?, since })
 }
 
 pub(super) fn range_to_proto(range: SlotRange, since: Epoch) -> proto::SlotRange {
@@ -120,12 +114,11 @@ pub(super) fn range_to_proto(range: SlotRange, since: Epoch) -> proto::SlotRange
 }
 
 pub(super) fn migration_to_proto(migration: &Migration) -> proto::Migration {
-    let slots = migration.slots.iter();
     proto::Migration {
         id: migration.id.0,
         source: migration.source.0,
         target: migration.target.0,
-        slots: slots.map(|range| range_to_proto(*range, Epoch(0))).collect(),
+        slots: migration.slots.iter().map(|range| range_to_proto(*range, Epoch(0))).collect(),
         since: migration.since.0,
     }
 }
@@ -145,6 +138,7 @@ pub(super) fn slot_range(range: &proto::SlotRange) -> Result<SlotRange, WireErro
     in_range("slots.end", end, 1, u64::from(SLOT_COUNT))?;
     let start = u64::from(range.start);
     in_range("slots.start", start, 0, end - 1)?;
+
     u16::try_from(range.start)
         .ok()
         .zip(u16::try_from(range.end).ok())
@@ -158,6 +152,7 @@ fn status_to_proto(status: &Status) -> proto::Status {
         first: first.0,
         last: last.0,
     });
+
     proto::Status {
         node: status.node.0,
         shard: status.shard.map(|shard| shard.0),
@@ -195,6 +190,7 @@ fn status_from_proto(status: proto::Status) -> Result<Status, WireError> {
             offset("runs.last", run.last)?,
         ))
     };
+
     Ok(Status {
         node: NodeId(status.node),
         shard: status.shard.map(ShardId),
@@ -233,6 +229,7 @@ fn gauges_to_proto(gauges: &NodeStats) -> proto::NodeStats {
         matched: follower.matched.0,
         committed: follower.committed.0,
     });
+
     proto::NodeStats {
         applied: gauges.applied.0,
         checkpoint: gauges.checkpoint.0,
@@ -253,6 +250,7 @@ fn gauges_from_proto(gauges: proto::NodeStats) -> Result<NodeStats, WireError> {
             committed: offset("followers.committed", follower.committed)?,
         })
     };
+
     Ok(NodeStats {
         applied: offset("applied", gauges.applied)?,
         checkpoint: offset("checkpoint", gauges.checkpoint)?,

@@ -19,9 +19,10 @@ pub(super) fn change_from_proto(change: proto::SlotsOperation) -> Result<SlotEnt
     let rows = Bytes::copy_from_slice(&change.rows);
     let decoded = decode_copied(rows.clone()).map_err(|_| WireError::Missing("rows"))?;
     let entry = decode_change(&change.change, rows).ok_or(WireError::Missing("change"))?;
+
     let is_of_slots =
-        |slot: u16| entry.slots.iter().any(|it| (it.start()..it.end()).contains(&slot));
-    // In order and without overlaps, or a count of them could overflow.
+        |slot: u16| entry.slots.iter().any(|range| (range.start()..range.end()).contains(&slot));
+    // The ranges must be in order and must not overlap, or a count of their slots could overflow.
     let are_ordered = entry.slots.is_sorted_by(|one, next| one.end() <= next.start());
     if !are_ordered || !decoded.iter().all(|(row, _)| is_of_slots(slot_of_row(row))) {
         return Err(WireError::Missing("slots"));
@@ -59,6 +60,7 @@ pub(super) fn reply_to_proto(reply: &CopyReply) -> proto::CopyReply {
         last: copied.last.clone(),
         caught_up: copied.is_caught_up,
     });
+
     proto::CopyReply {
         migration: reply.migration.0,
         from: Some(position_to_proto(&reply.from)),
@@ -77,6 +79,7 @@ pub(super) fn reply_from_proto(reply: proto::CopyReply) -> Result<CopyReply, Wir
             is_caught_up: copied.caught_up,
         })
     };
+
     Ok(CopyReply {
         migration: MigrationId(reply.migration),
         from: position_from_proto(reply.from)?,

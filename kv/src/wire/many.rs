@@ -15,6 +15,24 @@ use crate::request::{Reply, Request};
 type ProtoRequest = proto::pipeline_request::Request;
 type ProtoReply = proto::pipeline_reply::Reply;
 
+/// The kind of a request, which decides the message that answers it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestKind {
+    Read,
+    Write,
+}
+
+impl From<&Request> for RequestKind {
+    fn from(request: &Request) -> Self {
+        if request.is_read() { Self::Read } else { Self::Write }
+    }
+}
+
+/// The reason why a node has rejected a request of a stream as invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Rejection(pub String);
+
 /// Encodes a request for a stream. The sender sets its number.
 ///
 /// # Panics
@@ -54,15 +72,14 @@ pub fn pipeline_request_from_proto(
 #[must_use]
 pub fn pipeline_reply_to_proto(
     number: u64,
-    is_read: bool,
+    kind: RequestKind,
     node: ReplyingNode<'_>,
     slot: Slot,
     outcome: Outcome<Reply>,
 ) -> proto::PipelineReply {
-    let reply = if is_read {
-        ProtoReply::Read(read_reply_to_proto(node, slot, outcome))
-    } else {
-        ProtoReply::Write(write_reply_to_proto(node, slot, outcome))
+    let reply = match kind {
+        RequestKind::Read => ProtoReply::Read(read_reply_to_proto(node, slot, outcome)),
+        RequestKind::Write => ProtoReply::Write(write_reply_to_proto(node, slot, outcome)),
     };
     proto::PipelineReply { number, reply: Some(reply) }
 }
@@ -74,20 +91,19 @@ pub fn pipeline_rejected_to_proto(number: u64, error: &WireError) -> proto::Pipe
     proto::PipelineReply { number, reply: Some(reply) }
 }
 
-/// Decodes the reply to a request of a stream. The inner error is the reason why the request was
-/// invalid.
+/// Decodes the reply to a request of a stream. The inner error means that the request was invalid.
 ///
 /// # Errors
 /// Names the field that is missing or exceeds the limits. `Mismatch` if the reply does not match
 /// the request.
 pub fn pipeline_reply_from_proto(
-    is_read: bool,
+    kind: RequestKind,
     reply: proto::PipelineReply,
-) -> Result<Result<Outcome<Reply>, String>, WireError> {
-    match (is_read, reply.reply.ok_or(WireError::Missing("reply"))?) {
-        (true, ProtoReply::Read(read)) => read_reply_from_proto(read).map(Ok),
-        (false, ProtoReply::Write(written)) => write_reply_from_proto(written).map(Ok),
-        (_, ProtoReply::Rejected(why)) => Ok(Err(why)),
+) -> Result<Result<Outcome<Reply>, Rejection>, WireError> {
+    match (kind, reply.reply.ok_or(WireError::Missing("reply"))?) {
+        (RequestKind::Read, ProtoReply::Read(read)) => read_reply_from_proto(read).map(Ok),
+        (RequestKind::Write, ProtoReply::Write(written)) => write_reply_from_proto(written).map(Ok),
+        (_, ProtoReply::Rejected(why)) => Ok(Err(Rejection(why))),
         _ => Err(WireError::Mismatch),
     }
 }

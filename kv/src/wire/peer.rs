@@ -6,7 +6,7 @@ use kv_core::limits::BATCH_ENTRIES_MAX;
 use kv_core::{Body, Entry, Message, NodeId, Operation, SessionId};
 
 use super::copy::{self, change_from_proto, change_to_proto};
-use super::{WireError, check_key, check_value, epoch, in_range, offset, own, proto};
+use super::{WireError, check_key, check_value, detach, epoch, in_range, offset, proto};
 use super::{version, version_to_proto};
 use crate::message::{Lane, PeerMessage, SnapshotChunk};
 
@@ -67,7 +67,8 @@ pub(super) fn message_to_proto(message: &PeerMessage) -> proto::PeerMessage {
         PeerMessage::LowSpace { epoch } => {
             (*epoch, ProtoBody::LowSpace(proto::LowSpace { stalled: false }))
         }
-        // Version 0.3 closes a link at an unknown message. It takes these two for harmless others.
+        // Version 0.3 closes a link when it gets an unknown message. So `Stalled` and `Ping` are
+        // encoded as messages that it knows, and that do no harm there.
         PeerMessage::Stalled { epoch } => {
             (*epoch, ProtoBody::LowSpace(proto::LowSpace { stalled: true }))
         }
@@ -82,8 +83,12 @@ pub(super) fn message_to_proto(message: &PeerMessage) -> proto::PeerMessage {
             (*epoch, ProtoBody::Probe(proto::Probe { sent: micros(*sent), nonce: None }))
         }
         PeerMessage::ProbeReply { epoch, sent, sync, commit } => {
-            let (sent, sync, commit) = (micros(*sent), micros(*sync), commit.map(micros));
-            (*epoch, ProtoBody::ProbeReply(proto::ProbeReply { sent, sync, commit }))
+            let reply = proto::ProbeReply {
+                sent: micros(*sent),
+                sync: micros(*sync),
+                commit: commit.map(micros),
+            };
+            (*epoch, ProtoBody::ProbeReply(reply))
         }
         PeerMessage::SnapshotRequest { epoch, at, position, bytes_max } => {
             let request = proto::SnapshotRequest {
@@ -148,6 +153,7 @@ fn body_to_proto(body: &Body) -> ProtoBody {
 
 pub(super) fn message_from_proto(message: proto::PeerMessage) -> Result<PeerMessage, WireError> {
     let message_epoch = epoch("epoch", message.epoch)?;
+
     let body = match message.body.ok_or(WireError::Missing("body"))? {
         ProtoBody::Prepare(body) => prepare_from_proto(body)?,
         ProtoBody::Prepared(body) => Body::Prepared {
@@ -175,6 +181,8 @@ pub(super) fn message_from_proto(message: proto::PeerMessage) -> Result<PeerMess
         ProtoBody::SnapshotOffer(body) => {
             Body::SnapshotOffer { at: version("at", body.at)?, bytes: body.bytes }
         }
+
+        // The remaining messages belong to the node, not to the protocol.
         ProtoBody::SnapshotRequest(body) => {
             return Ok(PeerMessage::SnapshotRequest {
                 epoch: message_epoch,
@@ -226,8 +234,8 @@ pub(super) fn message_from_proto(message: proto::PeerMessage) -> Result<PeerMess
             });
         }
     };
-    let epoch = message_epoch;
-    Ok(Message { epoch, body }.into())
+
+    Ok(Message { epoch: message_epoch, body }.into())
 }
 
 fn prepare_from_proto(body: proto::Prepare) -> Result<Body, WireError> {
@@ -260,12 +268,12 @@ fn entry_from_proto(entry: proto::Entry) -> Result<Entry, WireError> {
         ProtoOperation::Set(proto::SetOperation { key, value }) => {
             check_key(&key)?;
             check_value(&value)?;
-            let (key, value) = own(&key, &value);
+            let (key, value) = detach(&key, &value);
             Operation::Set { key, value }
         }
         ProtoOperation::Delete(proto::DeleteOperation { key }) => {
             check_key(&key)?;
-            let (key, _) = own(&key, &[]);
+            let (key, _) = detach(&key, &[]);
             Operation::Delete { key }
         }
         ProtoOperation::Slots(change) => Operation::Slots(Box::new(change_from_proto(change)?)),

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use kv_core::{Condition, Epoch, Etag, Level, NodeId, Outcome, Refusal, ShardId, Slot, Version};
 
 use super::{
-    ReplyingNode, WireError, check_key, check_value, epoch, own, proto, version, version_to_proto,
+    ReplyingNode, WireError, check_key, check_value, detach, epoch, proto, version,
+    version_to_proto,
 };
 use crate::request::{Reply, ReplyKind, Request};
 
@@ -30,6 +31,7 @@ pub fn get_to_proto(
         Level::Quorum => proto::Level::Quorum,
         Level::Replica => proto::Level::Replica,
     };
+
     proto::GetRequest {
         key,
         level: level.into(),
@@ -52,10 +54,10 @@ pub fn get_from_proto(
         Some(token) => Some(version("token", Some(token))?),
         None => None,
     };
-    let request_deadline = deadline_from_proto(request.deadline_ms);
-    let get =
-        Request::Get { key: request.key, level, token, since: epoch("since", request.since)? };
-    Ok((get, request_deadline))
+    let since = epoch("since", request.since)?;
+
+    let deadline = deadline_from_proto(request.deadline_ms);
+    Ok((Request::Get { key: request.key, level, token, since }, deadline))
 }
 
 pub(super) fn level_from_proto(level: i32) -> Result<Level, WireError> {
@@ -83,7 +85,7 @@ pub fn set_from_proto(
 ) -> Result<(Request, Option<Duration>), WireError> {
     check_key(&request.key)?;
     check_value(&request.value)?;
-    let (key, value) = own(&request.key, &request.value);
+    let (key, value) = detach(&request.key, &request.value);
     let deadline = deadline_from_proto(request.deadline_ms);
     Ok((Request::Set { key, value }, deadline))
 }
@@ -103,7 +105,7 @@ pub fn delete_from_proto(
 ) -> Result<(Request, Option<Duration>), WireError> {
     check_key(&request.key)?;
     let deadline = deadline_from_proto(request.deadline_ms);
-    let (key, _) = own(&request.key, &[]);
+    let (key, _) = detach(&request.key, &[]);
     Ok((Request::Delete { key }, deadline))
 }
 
@@ -124,6 +126,7 @@ pub fn write_if_to_proto(
         Condition::OtherVersion(etag) => encoded.other_version = Some(etag.to_string()),
         Condition::Value(value) => encoded.value = Some(value),
     }
+
     let write = match value {
         Some(value) => Write::Set(set_to_proto(key, value, deadline)),
         None => Write::Delete(delete_to_proto(key, deadline)),
@@ -141,6 +144,7 @@ pub fn write_if_from_proto(
     let proto::Condition { absent, exists, version, other_version, value, unwritten } =
         request.condition.unwrap_or_default();
     value.as_deref().map_or(Ok(()), check_value)?;
+
     let stated = [
         absent.then_some(Condition::Absent),
         exists.then_some(Condition::Exists),
@@ -149,14 +153,21 @@ pub fn write_if_from_proto(
         value.map(Condition::Value),
         unwritten.then_some(Condition::Unwritten),
     ];
+
     let count = stated.iter().flatten().count();
-    let condition = stated.into_iter().flatten().next().filter(|_| count == 1);
-    let condition = condition.ok_or(WireError::Conditions(count))?;
+    let condition = stated
+        .into_iter()
+        .flatten()
+        .next()
+        .filter(|_| count == 1)
+        .ok_or(WireError::Conditions(count))?;
+
     let (write, deadline) = match request.write.ok_or(WireError::Missing("write"))? {
         Write::Set(set) => set_from_proto(set)?,
         Write::Delete(delete) => delete_from_proto(delete)?,
     };
-    let (key, value) = (write.key().clone(), write.value().cloned());
+    let key = write.key().clone();
+    let value = write.value().cloned();
     Ok((Request::WriteIf { key, value, condition }, deadline))
 }
 
@@ -184,6 +195,7 @@ fn value_from_proto(read: proto::Value, kind: ReplyKind, node: u64) -> Result<Re
     if let Some(value) = &read.value {
         check_value(value)?;
     }
+
     let found = read.version.map(|found| version("version", Some(found)));
     Ok(Reply {
         kind,
@@ -307,6 +319,7 @@ pub(super) fn refusal_from_proto(refusal: &proto::Refusal) -> Result<Refusal, Wi
         RefusalKind::Moved(moved) => return Ok(Refusal::NotWriter(moved.writer.map(NodeId))),
         RefusalKind::Reason(reason) => proto::Reason::try_from(*reason),
     };
+
     match reason {
         Ok(proto::Reason::TryAgain) => Ok(Refusal::NotReady),
         Ok(proto::Reason::Behind) => Ok(Refusal::Behind),

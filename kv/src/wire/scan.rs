@@ -56,6 +56,7 @@ pub fn scan_reply_to_proto(
 ) -> proto::ScanReply {
     let refused = |refusal| ScanResult::Refusal(refusal_to_proto(node, slot, refusal));
     let row = |Row { key, value, etag }| proto::Row { key, value, etag: etag.to_string() };
+
     let result = match outcome {
         Outcome::Ok(Reply { kind: ReplyKind::Page(page), token, shard, .. }) => {
             ScanResult::Page(proto::Page {
@@ -80,11 +81,13 @@ pub fn scan_reply_from_proto(reply: proto::ScanReply) -> Result<Outcome<Reply>, 
         ScanResult::Page(page) => page,
         ScanResult::Refusal(refusal) => return refusal_from_proto(&refusal).map(Outcome::Fail),
     };
+
     let row = |proto::Row { key, value, etag }| {
         check_key(&key)?;
         Ok(Row { key, value, etag: etag.parse()? })
     };
     let rows = page.rows.into_iter().map(row).collect::<Result<_, WireError>>()?;
+
     let kind = ReplyKind::Page(Box::new(Page { rows, cursor: cursor_from_proto(&page.cursor)? }));
     let token = version("token", page.token)?;
     let head = Reply::written(token, ShardId(page.shard), Epoch(0), NodeId(reply.node));

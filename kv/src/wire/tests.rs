@@ -29,7 +29,8 @@ fn node(cluster: &watch::Receiver<ClusterMap>) -> ReplyingNode<'_> {
 }
 
 fn any_version() -> impl Strategy<Value = Version> {
-    (0..=NUMBER_MAX, 0..=NUMBER_MAX).prop_map(|(e, o)| Version::new(Epoch(e), Offset(o)))
+    (0..=NUMBER_MAX, 0..=NUMBER_MAX)
+        .prop_map(|(epoch, offset)| Version::new(Epoch(epoch), Offset(offset)))
 }
 
 fn any_offset() -> impl Strategy<Value = Offset> {
@@ -91,10 +92,10 @@ fn any_copy() -> impl Strategy<Value = PeerMessage> {
             any_offset().prop_map(|after| CopyPosition::Entries { after }),
         ]
     };
-    let copied = (any_change(), any_value(), any::<bool>());
-    let copied =
-        copied.prop_map(|(entry, last, is_caught_up)| Copied { entry, last, is_caught_up });
+    let copied = (any_change(), any_value(), any::<bool>())
+        .prop_map(|(entry, last, is_caught_up)| Copied { entry, last, is_caught_up });
     let epoch = || (0..=NUMBER_MAX).prop_map(Epoch);
+
     prop_oneof![
         (epoch(), any_migration(), position(), any::<bool>()).prop_map(
             |(epoch, migration, from, is_caught_up)| PeerMessage::CopyRequest {
@@ -143,13 +144,12 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         let epoch = Epoch(epoch);
         Message { epoch, body }.into()
     });
-    let request = (0..=NUMBER_MAX, any_version(), any::<u64>());
-    let request = request.prop_map(|(epoch, at, position)| PeerMessage::SnapshotRequest {
-        bytes_max: 7,
-        epoch: Epoch(epoch),
-        at,
-        position,
-    });
+
+    let request =
+        (0..=NUMBER_MAX, any_version(), any::<u64>()).prop_map(|(epoch, at, position)| {
+            PeerMessage::SnapshotRequest { bytes_max: 7, epoch: Epoch(epoch), at, position }
+        });
+
     let chunk = (any_version(), any::<u64>(), any_value(), any::<u32>());
     let chunk = (0..=NUMBER_MAX, chunk).prop_map(|(epoch, (at, position, bytes, crc))| {
         PeerMessage::SnapshotChunk {
@@ -158,12 +158,14 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             chunk: SnapshotChunk { at, position, bytes, crc },
         }
     });
+
     let time = || any::<u32>().prop_map(|micros| Duration::from_micros(micros.into()));
     let probe = (0..=NUMBER_MAX, time(), option::of((time(), option::of(time()))));
     let probe = probe.prop_map(|(epoch, sent, reply)| match reply {
         None => PeerMessage::Probe { epoch: Epoch(epoch), sent },
         Some((sync, commit)) => PeerMessage::ProbeReply { epoch: Epoch(epoch), sent, sync, commit },
     });
+
     let flow = (0..=NUMBER_MAX, any::<u64>()).prop_flat_map(|(epoch, nonce)| {
         let epoch = Epoch(epoch);
         proptest::sample::select(vec![
@@ -174,6 +176,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             PeerMessage::Pong { epoch, nonce, lane: Lane::Data },
         ])
     });
+
     prop_oneof![14 => body, 1 => request, 1 => chunk, 1 => probe, 2 => flow]
 }
 
@@ -209,8 +212,7 @@ fn any_read_outcome() -> impl Strategy<Value = Outcome<Reply>> {
 }
 
 fn any_write_outcome() -> impl Strategy<Value = Outcome<Reply>> {
-    let written = (any_version(), any::<u64>());
-    let written = written.prop_map(|(version, shard)| {
+    let written = (any_version(), any::<u64>()).prop_map(|(version, shard)| {
         Outcome::Ok(Reply::written(version, ShardId(shard), Epoch(4), NODE))
     });
     prop_oneof![written, Just(Outcome::Info(())), any_refusal()]
@@ -278,7 +280,8 @@ fn any_gauges() -> impl Strategy<Value = NodeStats> {
 
 fn any_status() -> impl Strategy<Value = Status> {
     let number = || 0..=NUMBER_MAX;
-    let run = (number(), any_offset(), any_offset()).prop_map(|(e, f, l)| (Epoch(e), f, l));
+    let run = (number(), any_offset(), any_offset())
+        .prop_map(|(epoch, first, last)| (Epoch(epoch), first, last));
     (
         (any::<u64>(), option::of(any::<u64>()), option::of(any::<u32>()), any::<bool>()),
         option::of(number()),
@@ -375,6 +378,7 @@ proptest! {
             set_from_proto(over_the_wire(&sent)).unwrap(),
             (Request::Set { key: key.clone(), value }, Some(deadline))
         );
+
         let sent = delete_to_proto(key.clone(), deadline);
         prop_assert_eq!(
             delete_from_proto(over_the_wire(&sent)).unwrap(),
@@ -388,6 +392,7 @@ proptest! {
         let slot = Slot::new(0).unwrap();
         let sent = read_reply_to_proto(node(&cluster), slot, read.clone());
         prop_assert_eq!(read_reply_from_proto(over_the_wire(&sent)).unwrap(), read);
+
         let sent = write_reply_to_proto(node(&cluster), slot, write.clone());
         prop_assert_eq!(write_reply_from_proto(over_the_wire(&sent)).unwrap(), write);
     }
@@ -424,12 +429,15 @@ proptest! {
 
 #[test]
 fn copied_rows_of_other_slots_are_refused() {
-    let (key, value) = (Bytes::from("k"), Bytes::from("v"));
+    let key = Bytes::from("k");
+    let value = Bytes::from("v");
     let slot = kv_core::slot_of(&key);
     let entry = Entry { version: Version::default(), operation: Operation::Set { key, value } };
     let rows = copied_entries(&[entry], &SlotRange::partition(1).unwrap(), ShardId(3));
+
     for half in SlotRange::partition(2).unwrap() {
-        let (slots, change) = (vec![half], SlotChange::Begin { at: Offset(1) });
+        let slots = vec![half];
+        let change = SlotChange::Begin { at: Offset(1) };
         let entry = SlotEntry { migration: MigrationId(1), slots, change, rows: rows.clone() };
         let read = copy::change_from_proto(copy::change_to_proto(&entry));
         assert_eq!(read.is_ok(), half.contains(slot));
@@ -446,6 +454,7 @@ fn keys_and_values_beyond_the_limits_are_refused() {
             deadline,
         ))
     };
+
     assert!(set(1, 0).is_ok());
     assert!(set(KEY_BYTES_MAX, VALUE_BYTES_MAX).is_ok());
     assert_eq!(set(0, 0), Err(WireError::KeyLength(0)));
@@ -453,6 +462,7 @@ fn keys_and_values_beyond_the_limits_are_refused() {
     assert_eq!(set(long, 0), Err(WireError::KeyLength(long)));
     let large = VALUE_BYTES_MAX + 1;
     assert_eq!(set(1, large), Err(WireError::ValueLength(large)));
+
     let get = get_to_proto(Bytes::new(), Level::Lease, None, Epoch(0), deadline);
     assert_eq!(get_from_proto(get), Err(WireError::KeyLength(0)));
     let delete = delete_to_proto(Bytes::new(), deadline);
@@ -476,6 +486,7 @@ fn a_prepare_beyond_the_limits_is_refused() {
         };
         decode(encode(&message.into()))
     };
+
     assert!(prepare(BATCH_ENTRIES_MAX, 1).is_ok());
     assert!(prepare(BATCH_ENTRIES_MAX + 1, 1).is_err());
     assert!(prepare(1, 0).is_err());
@@ -488,6 +499,7 @@ fn numbers_near_overflow_are_refused() {
         let message = Message { epoch: Epoch(epoch), body: Body::Commit { upto: Offset(upto) } };
         decode(encode(&message.into()))
     };
+
     assert!(commit(NUMBER_MAX, NUMBER_MAX).is_ok());
     assert!(commit(u64::MAX, 1).is_err());
     assert!(commit(1, u64::MAX).is_err());
@@ -503,6 +515,7 @@ fn redirect_contains_the_address_of_the_writer() {
     let refusal = proto::Refusal { kind: Some(proto::refusal::Kind::Moved(moved)) };
     let (_, cluster) = watch::channel(map);
     let reply = write_reply_to_proto(node(&cluster), slot, outcome);
+
     let expected = proto::write_reply::Result::Refusal(refusal);
     assert_eq!(reply.result, Some(expected));
 }
@@ -512,7 +525,8 @@ fn reply_of_another_kind_than_the_request_is_refused() {
     let outcome = Outcome::Ok(Reply::written(Version::ZERO, ShardId(0), Epoch(1), NODE));
     let slot = Slot::new(0).unwrap();
     let (_, cluster) = watch::channel(ClusterMap::default());
-    let reply = pipeline_reply_to_proto(1, false, node(&cluster), slot, outcome);
-    assert!(pipeline_reply_from_proto(false, reply.clone()).is_ok());
-    assert_eq!(pipeline_reply_from_proto(true, reply), Err(WireError::Mismatch));
+
+    let reply = pipeline_reply_to_proto(1, RequestKind::Write, node(&cluster), slot, outcome);
+    assert!(pipeline_reply_from_proto(RequestKind::Write, reply.clone()).is_ok());
+    assert_eq!(pipeline_reply_from_proto(RequestKind::Read, reply), Err(WireError::Mismatch));
 }

@@ -21,8 +21,8 @@ async fn each_of_many_clients_gets_its_own_answer() {
     let cluster = one_shard(&[&address], Some(1), 1);
     let handler = |_, request: &Request| answer_by_key(request);
     let node = MockNode::start(1, &address, cluster, Box::new(handler)).await;
-    let first = Client::connect(vec![address], over_a_stream(5000));
-    let first = first.await.unwrap();
+    let first = Client::connect(vec![address], over_a_stream(5000)).await.unwrap();
+
     let asking = (1..=100).map(|number| {
         let mut client = first.new_session(number);
         async move {
@@ -42,9 +42,9 @@ async fn unanswered_request_is_info_and_blocks_no_other() {
     let cluster = one_shard(&[&address], Some(1), 1);
     let handler = |_, request: &Request| answer_by_key(request);
     let node = MockNode::start(1, &address, cluster, Box::new(handler)).await;
-    let silent = Client::connect(vec![address], over_a_stream(400));
-    let mut silent = silent.await.unwrap();
+    let mut silent = Client::connect(vec![address], over_a_stream(400)).await.unwrap();
     let mut other = silent.new_session(1);
+
     let (unanswered, answered) = tokio::join!(silent.delete(key()), other.delete("7".into()));
     assert!(matches!(unanswered, Outcome::Info(_)), "{unanswered:?}");
     assert_eq!(answered.ok().unwrap().token, version(1, 7));
@@ -56,9 +56,10 @@ async fn writes_whose_server_stops_under_them_are_info_and_are_not_repeated() {
     let address = free_address();
     let cluster = one_shard(&[&address], Some(1), 1);
     let node = MockNode::start(1, &address, cluster, Box::new(|_, _| None)).await;
-    let first = Client::connect(vec![address], over_a_stream(5000));
-    let first = first.await.unwrap();
-    let (mut one, mut two) = (first.new_session(1), first.new_session(2));
+    let first = Client::connect(vec![address], over_a_stream(5000)).await.unwrap();
+    let mut one = first.new_session(1);
+    let mut two = first.new_session(2);
+
     let MockNode { server, arrived, cluster, .. } = node;
     let stop = async {
         while arrived.lock().unwrap().len() < 2 {
@@ -67,6 +68,7 @@ async fn writes_whose_server_stops_under_them_are_info_and_are_not_repeated() {
         drop(server);
     };
     let (first, second, ()) = tokio::join!(one.delete(key()), two.delete(key()), stop);
+
     for outcome in [first, second] {
         assert!(matches!(outcome, Outcome::Info(Indeterminate::Broken { .. })), "{outcome:?}");
     }
@@ -83,7 +85,8 @@ async fn a_refused_write_is_repeated_over_the_same_stream() {
         _ => Some(written(3)),
     };
     let node = MockNode::start(1, &address, cluster, Box::new(handler)).await;
-    let client = Client::connect(vec![address], over_a_stream(5000));
-    client.await.unwrap().delete(key()).await.ok().unwrap();
+
+    let mut client = Client::connect(vec![address], over_a_stream(5000)).await.unwrap();
+    client.delete(key()).await.ok().unwrap();
     assert_eq!(node.arrived_count(), 3);
 }
