@@ -47,10 +47,12 @@ mod tests {
         let ms = Duration::from_millis;
         let mut backoff = Backoff::new(ms(20), ms(100));
         let mut rng = StdRng::seed_from_u64(1);
+
         for bound in [20, 40, 80, 100, 100] {
             let wait = backoff.draw(&mut rng);
             assert!(wait >= ms(bound) / 2 && wait <= ms(bound), "{wait:?}");
         }
+
         backoff.reset();
         assert!(backoff.draw(&mut rng) <= ms(20));
     }
@@ -62,6 +64,7 @@ mod tests {
             let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(9));
             [backoff.draw(&mut rng), backoff.draw(&mut rng)]
         };
+
         assert_eq!(draw(7), draw(7));
         assert_ne!(draw(7), draw(8));
     }

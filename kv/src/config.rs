@@ -51,14 +51,15 @@ impl ClusterConfig {
         shards: u16,
         replication_factor: usize,
         write_quorum: usize,
-        election_quorum_by_hand: Option<usize>,
+        explicit_election_quorum: Option<usize>,
         fencing: Fencing,
     ) -> Result<Self, ConfigError> {
         if shards == 0 || shards > SLOT_COUNT {
             return Err(ConfigError::Shards(shards));
         }
+
         let election_quorum =
-            election_quorum(replication_factor, write_quorum, election_quorum_by_hand)?;
+            election_quorum(replication_factor, write_quorum, explicit_election_quorum)?;
         Ok(Self {
             shards,
             replication_factor,
@@ -203,6 +204,7 @@ impl NodeConfig {
     pub fn fitting(mut self, disk: Option<DiskSpace>) -> Self {
         let part = disk.map_or(u64::MAX, |disk| disk.total / DISK_PARTS);
         let segment = part.max(SEGMENT_BYTES_MIN);
+
         self.wal.segment_bytes = self.wal.segment_bytes.min(segment);
         self.wal.preallocate_bytes = self.wal.preallocate_bytes.min(segment / 8);
         self.store.checkpoint_bytes = self.store.checkpoint_bytes.min(segment);

@@ -31,8 +31,10 @@ pub fn cluster_name(cluster: u64) -> String {
 /// Parses the result of [`cluster_name`].
 #[must_use]
 pub fn parse_cluster(name: &[u8]) -> Option<u64> {
-    let is_well_formed = name.len() == 16 && name.iter().all(u8::is_ascii_hexdigit);
-    u64::from_str_radix(std::str::from_utf8(name).ok().filter(|_| is_well_formed)?, 16).ok()
+    if name.len() != 16 || !name.iter().all(u8::is_ascii_hexdigit) {
+        return None;
+    }
+    u64::from_str_radix(std::str::from_utf8(name).ok()?, 16).ok()
 }
 
 /// Names the cluster for which a request is meant, if that is known. Every other one refuses it.
@@ -62,6 +64,7 @@ pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut cause = error.source();
     while let Some(error) = cause {
         let why = error.to_string();
+        // Some errors already include the text of their cause.
         if !text.contains(&why) {
             text = format!("{text}: {why}");
         }
@@ -82,7 +85,9 @@ pub fn is_loopback(address: &str) -> bool {
 pub trait Connector: Send + Sync {
     /// Returns the endpoint for an address, `HOST:PORT`.
     fn endpoint(&self, address: &str) -> Result<Endpoint, tonic::transport::Error>;
+
     fn is_encrypted(&self) -> bool;
+
     /// Returns the TLS error in a chain of errors, if there is one.
     fn tls_error(&self, error: &(dyn std::error::Error + 'static)) -> Option<String>;
 }
@@ -156,8 +161,7 @@ impl Credentials {
 
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
-        let connector = self.connector.as_ref();
-        connector.is_some_and(|connector| connector.is_encrypted())
+        self.connector.as_ref().is_some_and(|connector| connector.is_encrypted())
     }
 
     /// Whether a request to an address would send the token in plain text over the network.
@@ -187,8 +191,7 @@ impl Credentials {
     pub fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         if let Some(token) = self.token() {
-            let metadata = request.metadata_mut();
-            metadata.insert("authorization", token);
+            request.metadata_mut().insert("authorization", token);
         }
         request
     }

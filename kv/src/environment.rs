@@ -34,25 +34,30 @@ pub type MessageHandler = Arc<dyn Fn(NodeId, PeerMessage) + Send + Sync>;
 /// Links to the other members. Delivery is not guaranteed.
 ///
 /// Contract: `send` never blocks. It may drop, duplicate, delay or reorder messages. The protocol
-/// tolerates that. Flow control wastes nothing if each [`PeerMessage::lane`] keeps its order, and
-/// does not wait for the other one.
+/// tolerates that. Flow control works best if each [`PeerMessage::lane`] keeps the order of its
+/// messages, and does not wait for the other lane.
 pub trait Transport: Send + Sync {
     /// Starts passing incoming messages to `deliver`. Returns the handler for messages that arrive
     /// through the node's server.
     fn listen(&self, deliver: MessageHandler) -> MessageHandler {
         deliver
     }
+
     /// Sets the id of the node's cluster, once it is known. For transports that send it to the
     /// peer.
     fn set_cluster_id(&self, _cluster: u64) {}
+
     /// Sets the addresses of the cluster's nodes. Called whenever they change.
     fn set_addresses(&self, addresses: &BTreeMap<NodeId, String>);
+
     /// Sends a message; it may be lost.
     fn send(&self, to: NodeId, message: PeerMessage);
+
     /// The peers to which this node cannot connect, each with the last error.
     fn failures(&self) -> BTreeMap<NodeId, String> {
         BTreeMap::new()
     }
+
     /// The peers that keep refusing this node's messages, each with its reason.
     fn refusals(&self) -> BTreeMap<NodeId, String> {
         BTreeMap::new()

@@ -24,8 +24,8 @@ use crate::handle::NodeHandle;
 use crate::request::{Reply, ReplyKind, Request};
 use crate::scan::{Page, Scan};
 
-/// A reply joins the pages of nodes until it has this many pages or bytes. So a small store with a
-/// few shards fits into one.
+/// A reply to a scan joins pages until it has this many pages or bytes, so that a small store with
+/// a few shards fits into one reply.
 const JOINED_PAGES_MAX: usize = 16;
 const JOINED_BYTES: usize = 128 * 1024;
 

@@ -57,7 +57,7 @@ pub enum PeerMessage {
         epoch: Epoch,
     },
     /// Receiver of a snapshot or a move to its sender, while a part is overdue (R47). Also writer
-    /// to replica, while entries are (R45).
+    /// to replica, while entries are overdue (R45).
     Ping {
         /// Epoch of the request for that part.
         epoch: Epoch,
@@ -157,7 +157,7 @@ pub struct CopyReply {
     pub copied: Option<Copied>,
     /// Requests per second of the source's clients, to which the migration yields (R47).
     pub client_rate: u32,
-    /// Whether they write so much that a migration which yields would never end.
+    /// Whether those clients write so much that a migration which yields to them would never end.
     pub is_outpaced: bool,
 }
 

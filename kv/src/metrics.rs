@@ -125,11 +125,11 @@ impl Metrics {
             Outcome::Fail(refusal) => refusal.name(),
             Outcome::Ok(_) | Outcome::Info(()) => "",
         };
+
         let operation = ("operation", operation);
         let labels = [operation, ("outcome", outcome.name()), ("reason", reason)];
         self.requests.get_or_create(&labels).inc();
-        let duration = self.request_duration.get_or_create(&[operation]);
-        duration.observe(took.as_secs_f64());
+        self.request_duration.get_or_create(&[operation]).observe(took.as_secs_f64());
     }
 
     pub(crate) fn observe_phase(&self, phase: Phase, took: Duration) {
@@ -138,8 +138,8 @@ impl Metrics {
             Phase::Commit => "commit",
             Phase::Acknowledge => "acknowledge",
         };
-        let duration = self.write_phase_duration.get_or_create(&[("phase", phase)]);
-        duration.observe(took.as_secs_f64());
+
+        self.write_phase_duration.get_or_create(&[("phase", phase)]).observe(took.as_secs_f64());
     }
 
     /// Returns all metrics as text, with gauges from the status report. Without a report, the
@@ -150,6 +150,7 @@ impl Metrics {
         if let Some(status) = status {
             *last = Some(status.clone());
         }
+
         let mut current = current_values(&self.admission, last.as_ref());
 
         let unhealthy = Gauges::default();
@@ -165,10 +166,10 @@ impl Metrics {
         );
 
         let mut text = String::new();
-        let encoded = encode_registry(&mut text, &self.registry)
+        encode_registry(&mut text, &self.registry)
             .and_then(|()| encode_registry(&mut text, &current))
-            .and_then(|()| encode_eof(&mut text));
-        encoded.expect("writing to a string does not fail");
+            .and_then(|()| encode_eof(&mut text))
+            .expect("writing to a string does not fail");
         text
     }
 }
@@ -187,6 +188,7 @@ fn current_values(admission: &Counters, status: Option<&Status>) -> Registry {
         };
         counter.inc_by(admission.get(result));
     }
+
     registry.register(
         "connections",
         "Connections, by the result of admission control",
@@ -197,6 +199,7 @@ fn current_values(admission: &Counters, status: Option<&Status>) -> Registry {
         "Requests refused or dropped by admission control, by reason",
         denied,
     );
+
     if let Some(status) = status {
         register_status(&mut registry, status);
     }
@@ -229,28 +232,39 @@ fn register_status(registry: &mut Registry, status: &Status) {
     ] {
         registry.register(name, help, ConstGauge::new(value));
     }
+
     for (name, help, bytes) in [
         ("log", "Size of the log's files", stats.log_bytes),
         ("engine", "Size of the engine's files", stats.engine_bytes),
     ] {
         registry.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(bytes));
     }
-    let (queued, matched, lag) = (Gauges::default(), Gauges::default(), Gauges::default());
+
+    let queued = Gauges::default();
     for (queue, length) in
         [("requests", stats.requests_queued), ("messages", stats.messages_queued)]
     {
         queued.get_or_create(&[("queue", queue)]).set(length);
-    }
-    for replica in &stats.followers {
-        let labels = [("replica", replica.node.0)];
-        matched.get_or_create(&labels).set(replica.matched.0);
-        lag.get_or_create(&labels).set(status.lag(replica));
     }
     registry.register(
         "queue_length",
         "Client requests and peer messages waiting for the driver, by queue",
         queued,
     );
+
+    register_replicas(registry, status);
+}
+
+/// Registers the progress of a writer's replicas.
+fn register_replicas(registry: &mut Registry, status: &Status) {
+    let matched = Gauges::default();
+    let lag = Gauges::default();
+    for replica in &status.gauges.followers {
+        let labels = [("replica", replica.node.0)];
+        matched.get_or_create(&labels).set(replica.matched.0);
+        lag.get_or_create(&labels).set(status.lag(replica));
+    }
+
     registry.register(
         "replica_matched_offset",
         "Last entry that a replica holds durably, as its writer knows it",
@@ -267,8 +281,11 @@ fn register_status(registry: &mut Registry, status: &Status) {
 /// name in all lines.
 #[must_use]
 pub fn as_prometheus_text(metrics: &str) -> String {
-    let types = metrics.lines().filter_map(|l| l.strip_prefix("# TYPE "));
-    let counters: BTreeSet<&str> = types.filter_map(|t| t.strip_suffix(" counter")).collect();
+    let counters: BTreeSet<&str> = metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"))
+        .collect();
+
     let mut text = String::with_capacity(metrics.len());
     for line in metrics.lines() {
         let parts: Vec<&str> = line.splitn(4, ' ').collect();

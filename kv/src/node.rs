@@ -66,54 +66,46 @@ impl Node {
         let metrics = Arc::new(Metrics::new(requests.counters().clone()));
         environment.events =
             Arc::new(CountedEvents { metrics: metrics.clone(), events: environment.events });
+
         let file_system = &environment.file_system;
         let config = config.fitting(file_system.disk_space());
         let dir_lock = Arc::new(data_dir::lock_dir(&**file_system, config.id).await?);
         let stored = StoredRecords::open(file_system.clone()).map_err(DataDirError::Io)?;
-        // Before the store is opened for the wrong protocol. The other settings may have changed.
+
+        // The protocol is checked before the store is opened for the wrong one. The other settings
+        // may have changed in the cluster, so the agent checks them later.
         let fencing_only = ClusterConfig { stated: Vec::new(), ..config.cluster.clone() };
         check_settings(&fencing_only, &stored.known().records)?;
+
         integrity::check_or_begin(&**file_system).await?;
-        let cleaned = driver::snapshots::clean_up(&**file_system);
-        cleaned.context("remove old snapshots").map_err(StoreError::Io)?;
+        driver::snapshots::clean_up(&**file_system)
+            .context("remove old snapshots")
+            .map_err(StoreError::Io)?;
+
         // Under the unfenced protocol, committed entries can change, so there are no checkpoints.
         let is_kept = config.cluster.fencing == Fencing::Epoch;
         let store = Store::open(file_system, config.engine, config.store, is_kept).await?;
         environment.events.stored(store.applied(), &store.view()?);
+
         let checkpoint = &store.durable().names;
         let (log, log_writer, recovered) = wal::open(file_system, config.wal, checkpoint).await?;
-        let applied = checkpoint.end().offset;
-        let mut slots = LogSlots::new(store.durable().slots.clone());
-        let changes = recovered.slots.iter();
-        for (version, change) in changes.filter(|(version, _)| version.offset > applied) {
-            slots.append(*version, change);
-        }
-        let replica = Replica::new(Recovered {
-            node: config.id,
-            fencing: config.cluster.fencing,
-            promised: recovered.promised,
-            log: recovered.log,
-            slots,
-            applied,
-            suspect: recovered.suspect.is_some(),
-        });
-        let end = replica.log().end();
-        let event = Event::Started { cut: recovered.cut, suspect: recovered.suspect };
-        let started = ShardEvent { shard: None, event };
-        environment.events.record(started, &replica);
+        let found_end = recovered.found_end;
+        let replica = recover_replica(&config, &environment, &store, recovered);
 
         let (to_driver, driver_requests) =
             mpsc::channel(requests.requests_max() + CONTROL_REQUESTS_MAX);
         let (messages_sender, messages) = mpsc::channel(MESSAGES_MAX);
         let (synced_sender, synced) = mpsc::unbounded_channel();
         let (done_sender, done) = mpsc::unbounded_channel();
+
         let disk = Disk {
-            found_end: Some(recovered.found_end),
+            found_end: Some(found_end),
             sent_ends: [].into(),
             log: log.durable(),
-            first_end: end,
+            first_end: replica.log().end(),
         };
         let (agent, agent_events) = AgentHandle::start(&config, &environment, disk, stored);
+
         let counters = requests.counters().clone();
         let deliver: MessageHandler = Arc::new(move |from, message| {
             // If the queue is full, the message is dropped, as on a lossy network.
@@ -121,6 +113,7 @@ impl Node {
                 counters.add(AdmissionResult::QueueFull);
             }
         });
+
         let mut handle = NodeHandle::new(config.id, to_driver, agent.cluster())
             .with_cluster_id(agent.joined())
             .with_commands(agent.commands())
@@ -130,7 +123,9 @@ impl Node {
         let server =
             server::serve(&config.listen, handle.clone(), deliver, config.allow_kill, server)
                 .await?;
-        let (cluster, agent_state) = (agent.cluster(), agent.state());
+
+        let cluster = agent.cluster();
+        let agent_state = agent.state();
         let parts = Parts { replica, log, store, agent, dir_lock, done: done_sender, metrics };
         let driver = Driver::new(config, &environment, parts);
         let sources =
@@ -161,6 +156,7 @@ impl Node {
         for task in [&self.driver.abort_handle(), &self.log_task.abort_handle()] {
             task.abort();
         }
+
         while !(self.driver.is_finished() && self.log_task.is_finished()) {
             tokio::task::yield_now().await;
         }
@@ -169,7 +165,7 @@ impl Node {
     /// Waits until the node stops by itself, and returns the reason.
     pub async fn stopped(&mut self) -> NodeError {
         let id = self.handle.node;
-        let is_refused = |state: &AgentState| match state {
+        let fatal_error = |state: &AgentState| match state {
             AgentState::IdTaken(_) => Some(NodeError::IdTaken(id)),
             AgentState::OtherCluster { dir, service } => {
                 Some(NodeError::OtherCluster { dir: *dir, service: *service })
@@ -180,10 +176,11 @@ impl Node {
             AgentState::Refused(error) => Some(NodeError::Coordination(*error)),
             _ => None,
         };
+
         tokio::select! {
             biased;
-            Ok(state) = self.agent.wait_for(|state| is_refused(state).is_some()) => {
-                is_refused(&state).unwrap_or(NodeError::Panicked)
+            Ok(state) = self.agent.wait_for(|state| fatal_error(state).is_some()) => {
+                fatal_error(&state).unwrap_or(NodeError::Panicked)
             }
             error = &mut self.driver => error.unwrap_or(NodeError::Panicked),
             end = self.server.ended() => match end {
@@ -192,6 +189,36 @@ impl Node {
             },
         }
     }
+}
+
+/// Builds the replica from the store's checkpoint and the recovered log, and records the start.
+fn recover_replica(
+    config: &NodeConfig,
+    environment: &Environment,
+    store: &Store,
+    recovered: wal::Recovered,
+) -> Replica {
+    // The checkpoint already contains the changes of slots up to its last entry.
+    let applied = store.durable().names.end().offset;
+    let mut slots = LogSlots::new(store.durable().slots.clone());
+    for (version, change) in recovered.slots.iter().filter(|(version, _)| version.offset > applied)
+    {
+        slots.append(*version, change);
+    }
+
+    let replica = Replica::new(Recovered {
+        node: config.id,
+        fencing: config.cluster.fencing,
+        promised: recovered.promised,
+        log: recovered.log,
+        slots,
+        applied,
+        suspect: recovered.suspect.is_some(),
+    });
+
+    let event = Event::Started { cut: recovered.cut, suspect: recovered.suspect };
+    environment.events.record(ShardEvent { shard: None, event }, &replica);
+    replica
 }
 
 impl Drop for Node {

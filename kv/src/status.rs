@@ -65,11 +65,11 @@ impl ClusterMap {
     /// later owner wins.
     #[must_use]
     pub fn owner(&self, slot: Slot) -> Option<ShardId> {
-        let owners = self
-            .shards
+        self.shards
             .iter()
-            .filter_map(|(shard, view)| Some((OwnedSlots::since(&view.slots, slot)?, *shard)));
-        owners.max().map(|(_, shard)| shard)
+            .filter_map(|(shard, view)| Some((OwnedSlots::since(&view.slots, slot)?, *shard)))
+            .max()
+            .map(|(_, shard)| shard)
     }
 }
 
@@ -134,8 +134,8 @@ pub struct ImportProgress {
 }
 
 impl Status {
-    /// Whether the node is a writer. A node that is cut off may not know that its role has ended;
-    /// only without fencing can it still act in it.
+    /// Whether the node is a writer. A node that is cut off may not know that its role has ended,
+    /// but it can keep acting as the writer only without fencing.
     #[must_use]
     pub fn is_writer(&self, map: &ClusterMap) -> bool {
         self.writer_of.zip(self.view(map)).is_some_and(|(epoch, view)| {

@@ -65,8 +65,11 @@ impl FromStr for ByteSize {
             text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(bytes)
         };
 
-        let size = BYTE_UNITS.iter().find_map(in_unit).map(Self);
-        size.ok_or_else(|| ParseQuantityError { text: text.to_owned(), expected: BYTE_SIZE })
+        BYTE_UNITS
+            .iter()
+            .find_map(in_unit)
+            .map(Self)
+            .ok_or_else(|| ParseQuantityError { text: text.to_owned(), expected: BYTE_SIZE })
     }
 }
 
@@ -106,24 +109,28 @@ impl Serialize for ByteSize {
 
 impl<'de> Deserialize<'de> for HumanDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_str(Text(DURATION, PhantomData))
+        deserializer.deserialize_str(TextVisitor { expected: DURATION, value: PhantomData })
     }
 }
 
 impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_str(Text(BYTE_SIZE, PhantomData))
+        deserializer.deserialize_str(TextVisitor { expected: BYTE_SIZE, value: PhantomData })
     }
 }
 
-/// Parses a value from text. Holds the description of a valid text.
-struct Text<T>(&'static str, PhantomData<T>);
+/// Parses a value from text.
+struct TextVisitor<T> {
+    /// Description of a valid text.
+    expected: &'static str,
+    value: PhantomData<T>,
+}
 
-impl<T: FromStr<Err = ParseQuantityError>> Visitor<'_> for Text<T> {
+impl<T: FromStr<Err = ParseQuantityError>> Visitor<'_> for TextVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
+        f.write_str(self.expected)
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {

@@ -87,12 +87,13 @@ impl RequestLimiter {
 
     /// Takes a permit for a request. Returns nothing if a limit is reached.
     pub(crate) fn request(&self, request: &Request) -> Option<RequestPermit> {
-        let bytes = request.bytes();
-        let Ok(request) = self.requests.clone().try_acquire_owned() else {
+        let Ok(permit) = self.requests.clone().try_acquire_owned() else {
             self.count(AdmissionResult::Busy);
             return None;
         };
-        Some(RequestPermit { _request: request, _bytes: self.reserve(bytes)? })
+
+        let bytes = self.reserve(request.bytes())?;
+        Some(RequestPermit { _request: permit, _bytes: bytes })
     }
 
     /// Adds the permit that a reply needs, if it needs one. If a limit is reached, the outcome is
@@ -105,6 +106,7 @@ impl RequestLimiter {
             Outcome::Ok(reply) => reply.bytes(),
             Outcome::Fail(_) | Outcome::Info(_) => 0,
         };
+
         match self.reply(bytes) {
             Some(permit) => (outcome, permit),
             None => (Outcome::Fail(Refusal::Busy.into()), None),
@@ -123,6 +125,7 @@ impl RequestLimiter {
         if bytes <= SMALL_BYTES {
             return Some(None);
         }
+
         let share = self.share(None);
         share.resize(bytes as u64).then_some(Some(share))
     }
@@ -134,9 +137,10 @@ impl RequestLimiter {
 
     fn share(&self, stop: Option<Arc<StopSignal>>) -> ByteShare {
         let mut shares = self.budget.shares.lock();
-        shares.last += 1;
-        let number = shares.last;
-        let share = Share { bytes: 0, noted: 0, progress: Instant::now(), stop };
+        shares.last_number += 1;
+        let number = shares.last_number;
+
+        let share = Share { bytes: 0, bytes_at_progress: 0, progress_at: Instant::now(), stop };
         shares.by_number.insert(number, share);
         ByteShare { budget: Arc::clone(&self.budget), number }
     }
@@ -153,16 +157,17 @@ struct Budget {
 #[derive(Debug, Default)]
 struct Shares {
     used: u64,
-    last: u64,
+    last_number: u64,
     by_number: BTreeMap<u64, Share>,
 }
 
 #[derive(Debug)]
 struct Share {
     bytes: u64,
-    /// Bytes at the last progress.
-    noted: u64,
-    progress: Instant,
+    /// Size of the share at `progress_at`.
+    bytes_at_progress: u64,
+    /// Time of the last progress.
+    progress_at: Instant,
     /// Set when the limiter releases the share. `None` if it may not, because the progress does not
     /// depend on the caller.
     stop: Option<Arc<StopSignal>>,
@@ -172,13 +177,10 @@ impl Shares {
     /// Releases stalled shares until there is room for more bytes. Returns whether there is.
     fn make_room(&mut self, bytes: u64, budget: &Budget) -> bool {
         while self.used.saturating_add(bytes) > budget.max {
-            let stallable =
-                self.by_number.iter().filter(|(_, share)| share.stop.is_some() && share.bytes > 0);
-            let stalled = stallable.min_by_key(|(_, share)| share.progress);
-            let stalled = stalled.filter(|(_, share)| share.progress.elapsed() >= STALL_TIME);
-            let Some((&number, _)) = stalled else {
+            let Some(number) = self.longest_stalled() else {
                 return false;
             };
+
             let released = self.by_number.remove(&number);
             self.used -= released.as_ref().map_or(0, |share| share.bytes);
             if let Some(stop) = released.and_then(|share| share.stop) {
@@ -187,6 +189,17 @@ impl Shares {
             budget.counters.add(AdmissionResult::Stalled);
         }
         true
+    }
+
+    /// Returns the number of the share that has been stalled longest, among those that the limiter
+    /// may release.
+    fn longest_stalled(&self) -> Option<u64> {
+        self.by_number
+            .iter()
+            .filter(|(_, share)| share.stop.is_some() && share.bytes > 0)
+            .min_by_key(|(_, share)| share.progress_at)
+            .filter(|(_, share)| share.progress_at.elapsed() >= STALL_TIME)
+            .map(|(number, _)| *number)
     }
 }
 
@@ -204,15 +217,20 @@ impl ByteShare {
         let Some(share) = shares.by_number.get_mut(&self.number) else {
             return false; // Released.
         };
-        if bytes >= share.noted + PROGRESS_BYTES {
-            (share.noted, share.progress) = (bytes, Instant::now());
+
+        // A caller that sends only a few bytes at a time still counts as stalled.
+        if bytes >= share.bytes_at_progress + PROGRESS_BYTES {
+            share.bytes_at_progress = bytes;
+            share.progress_at = Instant::now();
         }
+
         let more = bytes.saturating_sub(share.bytes);
         if more > 0 && !shares.make_room(more, &self.budget) {
             drop(shares);
             self.budget.counters.add(AdmissionResult::Busy);
             return false;
         }
+
         self.set(&mut shares, bytes)
     }
 
@@ -221,9 +239,10 @@ impl ByteShare {
         self.set(&mut self.budget.shares.lock(), bytes);
     }
 
+    /// Records progress that does not change the size of the share.
     pub fn touch(&self) {
         if let Some(share) = self.budget.shares.lock().by_number.get_mut(&self.number) {
-            share.progress = Instant::now();
+            share.progress_at = Instant::now();
         }
     }
 
@@ -231,6 +250,7 @@ impl ByteShare {
         let Some(share) = shares.by_number.get_mut(&self.number) else {
             return false; // Released.
         };
+
         shares.used = shares.used - share.bytes + bytes;
         share.bytes = bytes;
         true
@@ -263,6 +283,7 @@ mod tests {
         let second = limiter.request(&set(1));
         assert!(first.is_some() && second.is_some());
         assert!(limiter.request(&set(1)).is_none());
+
         drop(first);
         assert!(limiter.request(&set(1)).is_some());
     }
@@ -274,12 +295,15 @@ mod tests {
         assert!(request.is_some());
         assert!(limiter.request(&set(900_000)).is_none());
         assert!(limiter.reply(900_000).is_none());
+
         assert!(limiter.request(&set(1000)).is_some());
         assert!(limiter.reply(1000).is_some());
+
         drop(request);
         let reply = limiter.reply(900_000);
         assert!(reply.is_some());
         assert!(limiter.request(&set(900_000)).is_none());
+
         drop(reply);
         assert!(limiter.request(&set(900_000)).is_some());
     }
@@ -291,15 +315,18 @@ mod tests {
         let [stalled, active] = stops.clone().map(|stop| limiter.stallable(stop));
         assert!(stalled.resize(500_000) && active.resize(400_000));
         assert!(limiter.request(&set(900_000)).is_none(), "both are new");
+
         tokio::time::sleep(STALL_TIME).await;
         assert!(active.resize(410_000));
         assert!(limiter.request(&set(500_000)).is_some());
+
         let is_set = |stop: &StopSignal| {
             let waker = futures::task::noop_waker();
             stop.poll(&mut std::task::Context::from_waker(&waker))
         };
         assert!(is_set(&stops[0]) && !is_set(&stops[1]));
         assert!(!stalled.resize(1), "it has been given up");
+
         drop((stalled, active));
         assert!(limiter.request(&set(1 << 20 >> 1)).is_some());
         assert_eq!(limiter.budget.shares.lock().used, 0);

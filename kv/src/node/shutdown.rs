@@ -22,10 +22,10 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// Poll interval for the new writer.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time for which clients are redirected to the new writer before the session ends.
-const DRAIN: Duration = Duration::from_millis(500);
+const DRAIN_TIME: Duration = Duration::from_millis(500);
 /// Timeout for sending the last replies and closing the connections, so that an unresponsive
 /// client does not delay the shutdown.
-const CLOSE: Duration = Duration::from_millis(250);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// What happened to the writer role during a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,13 +52,15 @@ impl Node {
             result = transfer(&handle, timeout) => result,
             error = self.stopped() => return Err(error),
         };
+
         handle.leave().await;
         match (&mut self.driver).await {
             Ok(NodeError::Left) => {}
             Ok(error) => return Err(error),
             Err(_) => return Err(NodeError::Panicked),
         }
-        self.server.drain(CLOSE).await;
+
+        self.server.drain(CLOSE_TIMEOUT).await;
         Ok(result)
     }
 }
@@ -67,7 +69,7 @@ impl Node {
 async fn transfer(node: &NodeHandle, timeout: Duration) -> ShutdownResult {
     let result = step_down(node, timeout).await;
     if let ShutdownResult::SteppedDown(_) = result {
-        tokio::time::sleep(DRAIN).await;
+        tokio::time::sleep(DRAIN_TIME).await;
     }
     result
 }
@@ -80,11 +82,13 @@ async fn step_down(node: &NodeHandle, timeout: Duration) -> ShutdownResult {
         let Some(status) = node.status().await else {
             return ShutdownResult::NotWriter; // The node has stopped by itself.
         };
+
         let map = node.cluster();
         let view = status.shard.and_then(|shard| map.shards.get(&shard));
         let Some(view) = view.filter(|view| view.voters.contains(&node.node)) else {
             return ShutdownResult::NotWriter;
         };
+
         match view.writer {
             Some(writer) if writer == node.node => {
                 if view.voters.len() == 1 {
@@ -96,18 +100,23 @@ async fn step_down(node: &NodeHandle, timeout: Duration) -> ShutdownResult {
                 }
             }
             _ if requested_at.is_none() => return ShutdownResult::NotWriter,
-            // Until then, a quorum may need this node.
+            // A quorum may need this node until the new writer has committed in its own epoch.
             Some(writer) if epoch_of(&status, status.committed) >= Some(view.epoch) => {
                 return ShutdownResult::SteppedDown(writer);
             }
             _ => {}
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     ShutdownResult::NoSuccessor
 }
 
+/// Returns the epoch of the log's entry at an offset.
 fn epoch_of(status: &Status, offset: Offset) -> Option<Epoch> {
-    let run = status.runs.iter().find(|(_, first, last)| (*first..=*last).contains(&offset));
-    run.map(|(epoch, _, _)| *epoch)
+    status
+        .runs
+        .iter()
+        .find(|(_, first, last)| (*first..=*last).contains(&offset))
+        .map(|(epoch, _, _)| *epoch)
 }

@@ -72,14 +72,22 @@ impl ClusterMap {
     #[must_use]
     pub fn outages(&self) -> Vec<String> {
         if self.shards.is_empty() {
-            let (up, needed) = (self.nodes.len(), self.nodes_needed);
+            let up = self.nodes.len();
+            let needed = self.nodes_needed;
             return vec![format!("there are no shards yet: {up} of {needed} nodes are up")];
         }
-        let with_slots = self.shards.iter().filter(|(_, view)| !view.slots.is_empty());
-        let outages = with_slots.filter_map(|(shard, view)| self.outage(*shard, view));
-        let mut outages: Vec<String> = outages.map(|problem| problem.why).collect();
-        let owned = self.shards.values().flat_map(|view| OwnedSlots::ranges(&view.slots));
-        let orphans = SlotRange::without(&SlotRange::with(|_| true), &owned.collect::<Vec<_>>());
+
+        let mut outages: Vec<String> = self
+            .shards
+            .iter()
+            .filter(|(_, view)| !view.slots.is_empty())
+            .filter_map(|(shard, view)| self.outage(*shard, view))
+            .map(|problem| problem.why)
+            .collect();
+
+        let owned: Vec<SlotRange> =
+            self.shards.values().flat_map(|view| OwnedSlots::ranges(&view.slots)).collect();
+        let orphans = SlotRange::without(&SlotRange::with(|_| true), &owned);
         if !orphans.is_empty() {
             outages.push(unserved(&orphans, "no shard owns them"));
         }
@@ -95,6 +103,7 @@ impl ClusterMap {
             let Some(writer) = view.writer.filter(|writer| !self.down.contains(writer)) else {
                 continue;
             };
+
             let answering = view.voters.iter().filter_map(&status).count();
             let why = match status(&writer).map(|status| status.problem(self)) {
                 Some(Some(problem)) => problem.why,
@@ -119,6 +128,7 @@ impl ClusterMap {
         } else {
             return None;
         };
+
         if !down.is_empty() {
             why += &format!("; not registered: {}", names(&down));
         }
@@ -137,16 +147,21 @@ impl Status {
     /// The reason that the node does not serve the slots of its shard, if there is one.
     #[must_use]
     pub fn problem(&self, map: &ClusterMap) -> Option<Problem> {
-        // These two may only be effects of the states below.
+        // Being cut off or behind may only be an effect of one of the states below.
         let is_cause =
             |own: &Problem| !matches!(own.kind, ProblemKind::CutOff | ProblemKind::Behind);
         if self.own_problem.as_ref().is_some_and(is_cause) {
             return self.own_problem.clone();
         }
 
-        let (shard, view, node) = (self.shard?, self.view(map)?, self.node);
-        let is_committed = |first| first <= self.committed;
-        let has_started = self.runs.iter().any(|it| it.0 >= view.epoch && is_committed(it.1));
+        let shard = self.shard?;
+        let view = self.view(map)?;
+        let node = self.node;
+        let has_started = self
+            .runs
+            .iter()
+            .any(|&(epoch, first, _)| epoch >= view.epoch && first <= self.committed);
+
         let (kind, why) = if self.is_repairing {
             (
                 ProblemKind::Repairing,

@@ -11,8 +11,7 @@ impl ClusterMap {
         let shards = self.shards.iter().map(|(shard, view)| {
             let voters = view.voters.iter().map(|voter| voter.0);
             let joining = view.joining.iter().map(|node| node.0);
-            let slots = view.slots.iter().map(|owned| owned.range);
-            let slots = slots.map(|range| [range.start(), range.end()]);
+            let slots = view.slots.iter().map(|owned| [owned.range.start(), owned.range.end()]);
             json!({
                 "shard": shard.0,
                 "epoch": view.epoch.0,
