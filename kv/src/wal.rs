@@ -70,7 +70,7 @@ pub(crate) use read::operation_bytes;
 pub use writer::{Synced, WalWriter};
 
 use progress::Progress;
-use read::{Picked, entry_bytes, read_files};
+use read::{ReadBatch, entry_bytes, read_files};
 use segment::named;
 use torn_tail::Tail;
 
@@ -141,9 +141,10 @@ pub async fn open(
 ) -> Result<(Wal, WalWriter, Recovered), WalError> {
     let (state, segments) = recovery::recover(file_system.as_ref(), checkpoint).await?;
     let last = segments.last().expect("a log has a file").clone();
+
     let recovered = Recovered {
         promised: state.log_state.promised,
-        log: state.log_state.names.clone(),
+        log: state.log_state.versions.clone(),
         first: state.first,
         slots: state.slots,
         found_end: state.found_end,
@@ -392,20 +393,20 @@ impl Wal {
             self.tail.front().map_or(self.end().offset.next(), |front| front.entry.version.offset);
 
         // Only entries before the tail come from the files, which may lag behind it.
-        let mut picked = Picked::new(bytes_max);
+        let mut batch = ReadBatch::new(bytes_max);
         if first < tail_first {
             let last_in_file = last.min(tail_first.previous());
-            read_files(&self.shared, first, last_in_file, &mut picked)?;
+            read_files(&self.shared, first, last_in_file, &mut batch)?;
         }
 
         let skipped = usize::try_from(first.0.saturating_sub(tail_first.0)).unwrap_or(usize::MAX);
         for cached in self.tail.iter().skip(skipped) {
-            if picked.is_full || cached.entry.version.offset > last {
+            if batch.is_full || cached.entry.version.offset > last {
                 break;
             }
-            picked.push(cached.entry.clone());
+            batch.push(cached.entry.clone());
         }
-        Ok(picked.entries)
+        Ok(batch.entries)
     }
 
     /// Queues a command that [`Synced`] counts.

@@ -27,9 +27,11 @@ pub(super) struct OffsetIndex {
 /// The range from an indexed entry to the next one.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct IndexRange {
-    /// The indexed entry and its position.
-    pub(super) start: (Offset, LogPosition),
-    /// The indexed entry after it.
+    /// The indexed entry.
+    pub(super) first: Offset,
+    /// The position of that entry.
+    pub(super) position: LogPosition,
+    /// The next indexed entry.
     pub(super) next: Option<Offset>,
 }
 
@@ -61,16 +63,18 @@ impl OffsetIndex {
 
     /// Position of the last indexed entry up to `offset`; `None` if there is none.
     pub(super) fn position(&self, offset: Offset) -> Option<LogPosition> {
-        let before = self.positions.range(..=offset).next_back();
-        before.map(|(_, &position)| position)
+        self.positions.range(..=offset).next_back().map(|(_, &position)| position)
     }
 
     /// The indexed range that contains a written entry.
     pub(super) fn range(&self, wanted: Offset) -> IndexRange {
-        let start = self.positions.range(..=wanted).next_back();
-        let (&offset, &position) = start.expect("the first entry of a log is indexed");
-        let next = self.positions.range(wanted.next()..).next();
-        IndexRange { start: (offset, position), next: next.map(|(&offset, _)| offset) }
+        let (&first, &position) = self
+            .positions
+            .range(..=wanted)
+            .next_back()
+            .expect("the first entry of a log is indexed");
+        let next = self.positions.range(wanted.next()..).next().map(|(&offset, _)| offset);
+        IndexRange { first, position, next }
     }
 }
 
@@ -82,6 +86,10 @@ mod tests {
         LogPosition { file, byte }
     }
 
+    fn start(range: &IndexRange) -> (Offset, LogPosition) {
+        (range.first, range.position)
+    }
+
     #[test]
     fn the_first_entry_of_a_file_is_indexed() {
         let mut index = OffsetIndex::default();
@@ -91,10 +99,11 @@ mod tests {
         index.on_file(2);
         index.on_entry(Offset(3), 100);
         index.on_entry(Offset(4), 200);
+
         let first = index.range(Offset(2));
-        assert_eq!(first.start, (Offset(1), at(1, 100)));
+        assert_eq!(start(&first), (Offset(1), at(1, 100)));
         assert_eq!(first.next, Some(Offset(3)));
-        assert_eq!(index.range(Offset(4)).start, (Offset(3), at(2, 100)));
+        assert_eq!(start(&index.range(Offset(4))), (Offset(3), at(2, 100)));
     }
 
     #[test]
@@ -106,10 +115,12 @@ mod tests {
             }
             index.on_entry(Offset(offset), 100 * offset);
         }
+
         assert_eq!(index.drop_before(3), Some(Offset(3)));
         assert_eq!(index.position(Offset(2)), None);
         assert_eq!(index.position(Offset(4)), Some(at(3, 300)));
         assert_eq!(index.drop_before(3), Some(Offset(3)));
+
         // The file after the last one has no entry yet.
         assert_eq!(index.drop_before(7), None);
         assert_eq!(index.position(Offset(6)), None);
@@ -121,16 +132,19 @@ mod tests {
         for offset in 1..=10 {
             index.on_entry(Offset(offset), offset * 100);
         }
-        let whole = IndexRange { start: (Offset(1), at(0, 100)), next: None };
+        let whole = IndexRange { first: Offset(1), position: at(0, 100), next: None };
         assert_eq!(index.range(Offset(7)), whole);
+
         index.on_truncate(Offset(4));
         for offset in 5..=8 {
             index.on_entry(Offset(offset), offset * 100 + 1000);
         }
-        let (old, new) = (index.range(Offset(4)), index.range(Offset(5)));
-        assert_eq!(old.start, (Offset(1), at(0, 100)));
+        let old = index.range(Offset(4));
+        let new = index.range(Offset(5));
+        assert_eq!(start(&old), (Offset(1), at(0, 100)));
         assert_eq!(old.next, Some(Offset(5)));
-        assert_eq!((new.start, new.next), ((Offset(5), at(0, 1500)), None));
+        assert_eq!((start(&new), new.next), ((Offset(5), at(0, 1500)), None));
+
         index.on_truncate(Offset(4));
         assert_eq!(index.range(Offset(4)), whole);
     }
@@ -141,8 +155,9 @@ mod tests {
         for offset in 1..=300 {
             index.on_entry(Offset(offset), offset * 1024);
         }
+
         let range = index.range(Offset(200));
-        assert_eq!(range.start, (Offset(193), at(0, 193 * 1024)));
+        assert_eq!(start(&range), (Offset(193), at(0, 193 * 1024)));
         assert_eq!(range.next, Some(Offset(257)));
     }
 }

@@ -47,28 +47,29 @@ pub fn inspect(
     file_system: &dyn FileSystem,
     visit: &mut Visit<'_>,
 ) -> Result<Inspection, WalError> {
-    let found = segment::find(file_system)?;
-    let Some(last) = found.segments.last() else {
-        let dir = file_system.describe();
-        return Err(WalError::NoLog { dir });
+    let files = segment::find(file_system)?;
+    let Some(last) = files.segments.last() else {
+        return Err(WalError::NoLog { dir: file_system.describe() });
     };
-    let state = recovery::replay(&found, visit)?;
-    let sizes = found.segments.iter().map(|segment| {
+    let state = recovery::replay(&files, visit)?;
+
+    let sizes = files.segments.iter().map(|segment| {
         let bytes = segment.file.len().context("read the log")?;
         Ok((segment.name.clone(), bytes))
     });
+
     let end_if = |tail| (state.tail == tail).then(|| (last.name.clone(), state.end));
-    let suspect = state.log_state.suspect;
+
     Ok(Inspection {
         files: sizes.collect::<Result<_, WalError>>()?,
         promised: state.log_state.promised,
         first: state.first,
-        end: state.log_state.names.end(),
-        names: state.log_state.names,
+        end: state.log_state.versions.end(),
+        names: state.log_state.versions,
         found_end: state.found_end,
         torn: end_if(Tail::Torn),
         damaged: end_if(Tail::MaybeSynced),
-        suspect: suspect.map(named),
+        suspect: state.log_state.suspect.map(named),
         slots: state.slots,
     })
 }

@@ -17,7 +17,7 @@ pub(super) struct LogState {
     /// The highest promised epoch (R3).
     pub(super) promised: Epoch,
     /// The versions of all entries from the first one on, including dropped ones.
-    pub(super) names: LogEpochs,
+    pub(super) versions: LogEpochs,
     /// Start of a damaged tail that may have been synced. `None` once the repair has finished.
     pub(super) suspect: Option<LogPosition>,
 }
@@ -27,7 +27,7 @@ impl LogState {
     /// whether it did.
     pub(super) fn apply(&mut self, record: &Record<'_>, position: LogPosition) -> bool {
         match *record {
-            Record::Truncate(end) if self.names.holds(end) => self.names.truncate(end.offset),
+            Record::Truncate(end) if self.versions.holds(end) => self.versions.truncate(end.offset),
             Record::Promise(epoch) if epoch >= self.promised => self.promised = epoch,
             Record::Truncate(_) | Record::Promise(_) => return false,
             Record::SyncMark(_) => {}
@@ -37,10 +37,10 @@ impl LogState {
             | Record::Set { version, .. }
             | Record::Delete { version, .. }
             | Record::Slots { version, .. } => {
-                if !follows(self.names.end(), version) {
+                if !follows(self.versions.end(), version) {
                     return false;
                 }
-                self.names.append(version);
+                self.versions.append(version);
             }
         }
         true
@@ -48,8 +48,8 @@ impl LogState {
 }
 
 /// Encodes the runs of a log.
-pub(crate) fn encode_runs(names: &LogEpochs) -> Vec<u8> {
-    let runs = names.runs();
+pub(crate) fn encode_runs(versions: &LogEpochs) -> Vec<u8> {
+    let runs = versions.runs();
     let mut bytes = Vec::with_capacity(runs.len() * RUN_BYTES);
     for (epoch, first, _) in runs {
         bytes.extend_from_slice(&epoch.0.to_le_bytes());
@@ -109,9 +109,10 @@ mod tests {
                     (Epoch(epoch), Offset(first), Offset(last))
                 })
                 .collect();
-            let names = LogEpochs::from_runs(&runs);
-            let bytes = encode_runs(&names);
-            prop_assert_eq!(decode_runs(&bytes, names.end().offset), Some(names.clone()));
+            let versions = LogEpochs::from_runs(&runs);
+
+            let bytes = encode_runs(&versions);
+            prop_assert_eq!(decode_runs(&bytes, versions.end().offset), Some(versions.clone()));
             prop_assert_eq!(decode_runs(&bytes, Offset::ZERO).is_some(), runs.is_empty());
         }
 
@@ -121,19 +122,21 @@ mod tests {
             end in prop_oneof![0..8_u64, any::<u64>()],
             odd in 0..8_usize,
         ) {
-            let mut bytes: Vec<u8> = numbers.iter().flat_map(|n| n.to_le_bytes()).collect();
+            let mut bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
             bytes.resize(bytes.len() + odd, 0);
-            if let Some(names) = decode_runs(&bytes, Offset(end)) {
-                prop_assert_eq!(encode_runs(&names), bytes);
-                prop_assert_eq!(names.end().offset, Offset(end));
+
+            if let Some(versions) = decode_runs(&bytes, Offset(end)) {
+                prop_assert_eq!(encode_runs(&versions), bytes);
+                prop_assert_eq!(versions.end().offset, Offset(end));
             }
         }
     }
 
     #[test]
     fn million_epochs_are_supported() {
-        let runs: Vec<_> = (1..=1_000_000).map(|n| (Epoch(n), Offset(n), Offset(n))).collect();
-        let names = LogEpochs::from_runs(&runs);
-        assert_eq!(decode_runs(&encode_runs(&names), Offset(1_000_000)), Some(names));
+        let runs: Vec<_> =
+            (1..=1_000_000).map(|number| (Epoch(number), Offset(number), Offset(number))).collect();
+        let versions = LogEpochs::from_runs(&runs);
+        assert_eq!(decode_runs(&encode_runs(&versions), Offset(1_000_000)), Some(versions));
     }
 }

@@ -37,7 +37,7 @@ impl DurableLog {
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) index: OffsetIndex,
-    /// In order.
+    /// The files, oldest first.
     pub(super) segments: Vec<Segment>,
     /// End of the records in the last file.
     pub(super) end: u64,
@@ -54,9 +54,11 @@ impl Progress {
     /// The indexed range that contains a written entry, and its file.
     pub(super) fn range(&self, wanted: Offset) -> (IndexRange, Segment) {
         let range = self.index.range(wanted);
-        let file = range.start.1.file;
-        let segment = self.segments.iter().find(|segment| segment.header.sequence == file);
-        let segment = segment.expect("an indexed entry is in a file of the log");
+        let segment = self
+            .segments
+            .iter()
+            .find(|segment| segment.header.sequence == range.position.file)
+            .expect("an indexed entry is in a file of the log");
         (range, segment.clone())
     }
 
@@ -79,11 +81,11 @@ impl Progress {
     pub(super) fn drop_upto(&mut self, upto: Offset) -> Option<(Vec<String>, Offset)> {
         // Entries above `upto` in an earlier file had been truncated by then.
         let kept = self.segments.iter().rposition(|segment| segment.header.end <= upto)?;
-        let names = self.segments.drain(..kept).map(|segment| segment.name);
-        let names: Vec<_> = names.collect();
-        let sequence = self.segments[0].header.sequence;
-        let first = self.index.drop_before(sequence);
-        Some((names, first.unwrap_or(self.last.next()))).filter(|(names, _)| !names.is_empty())
+        let names: Vec<_> = self.segments.drain(..kept).map(|segment| segment.name).collect();
+
+        let first = self.index.drop_before(self.segments[0].header.sequence);
+        let first = first.unwrap_or(self.last.next());
+        (!names.is_empty()).then_some((names, first))
     }
 
     /// Size in bytes of the files from an entry on. Slightly too large, since not every entry is
@@ -92,10 +94,12 @@ impl Progress {
         if offset > self.last {
             return 0;
         }
+
+        // The end of each file's records is in the header of its successor.
+        let ends =
+            self.segments.iter().skip(1).map(|next| next.header.previous_end).chain([self.end]);
+
         let position = self.index.position(offset);
-        let next_ends = self.segments.iter().skip(1);
-        let ends = next_ends.map(|next| next.header.previous_end);
-        let ends = ends.chain([self.end]);
         let bytes = self.segments.iter().zip(ends).map(|(segment, end)| {
             let header = &segment.header;
             match position {

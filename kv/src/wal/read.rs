@@ -3,7 +3,7 @@
 use kv_core::{Entry, Offset, Operation};
 
 use super::record::Refusal;
-use super::scan::{Scanned, Scanner};
+use super::scan::{ScanResult, Scanner};
 use super::{DurableLog, WalError};
 use crate::fs::Context as _;
 
@@ -12,23 +12,25 @@ const READ_CHUNK_BYTES: usize = 64 * 1024;
 const ENTRY_OVERHEAD_BYTES: usize = 32;
 
 /// The entries that a read has collected.
-pub(super) struct Picked {
+pub(super) struct ReadBatch {
     pub(super) entries: Vec<Entry>,
     pub(super) is_full: bool,
     bytes_left: usize,
 }
 
-impl Picked {
+impl ReadBatch {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self { entries: Vec::new(), is_full: false, bytes_left: bytes_max }
     }
 
+    /// Adds an entry, or marks the batch as full. The first entry always fits.
     pub(super) fn push(&mut self, entry: Entry) {
         let bytes = entry_bytes(&entry);
         if bytes > self.bytes_left && !self.entries.is_empty() {
             self.is_full = true;
             return;
         }
+
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
         self.entries.push(entry);
     }
@@ -56,37 +58,40 @@ pub(super) fn read_files(
     log: &DurableLog,
     first: Offset,
     last: Offset,
-    picked: &mut Picked,
+    batch: &mut ReadBatch,
 ) -> Result<(), WalError> {
     let mut wanted = first;
-    while wanted <= last && !picked.is_full {
+    while wanted <= last && !batch.is_full {
         let (range, segment) = log.progress().range(wanted);
-        let (mut expected, start) = range.start;
         let range_last = range.next.map_or(last, |next| next.previous().min(last));
-        let scanner = Scanner::new(segment.file.as_ref(), start.byte, READ_CHUNK_BYTES);
-        let mut scanner = scanner.context("read the log")?;
-        let mut byte = start.byte;
-        while expected <= range_last && !picked.is_full {
-            let why = match scanner.next().context("read the log")? {
-                Scanned::Record(record, end) => match record.to_entry() {
-                    Some(entry) if entry.version.offset != expected => Refusal::Order,
-                    entry => {
-                        byte = end;
-                        if let Some(entry) = entry {
-                            expected = expected.next();
-                            if entry.version.offset >= first {
-                                picked.push(entry);
-                            }
-                        }
-                        continue;
-                    }
-                },
-                Scanned::Refused(refusal) => refusal,
-                Scanned::End => Refusal::Short,
+        let mut expected = range.first;
+        let mut byte = range.position.byte;
+        let mut scanner =
+            Scanner::new(segment.file.as_ref(), byte, READ_CHUNK_BYTES).context("read the log")?;
+
+        while expected <= range_last && !batch.is_full {
+            let damaged = |why| WalError::Damaged { file: segment.name.clone(), byte, why };
+            let (record, end) = match scanner.next().context("read the log")? {
+                ScanResult::Record { record, end } => (record, end),
+                ScanResult::Refused(why) => return Err(damaged(why)),
+                ScanResult::End => return Err(damaged(Refusal::Short)),
             };
-            let file = segment.name.clone();
-            return Err(WalError::Damaged { file, byte, why });
+
+            // Other records, such as promises and sync marks, lie between the entries.
+            if let Some(entry) = record.to_entry() {
+                if entry.version.offset != expected {
+                    return Err(damaged(Refusal::Order));
+                }
+                expected = expected.next();
+
+                // The index is sparse, so the range may begin before the first wanted entry.
+                if entry.version.offset >= first {
+                    batch.push(entry);
+                }
+            }
+            byte = end;
         }
+
         wanted = expected;
     }
     Ok(())

@@ -397,6 +397,7 @@ mod tests {
             bytes.extend([0; 40]);
             assert_eq!(Record::decode(POSITION, &bytes), Err(Refusal::Length));
         }
+
         assert_eq!(Record::decode(POSITION, &[0; 100]), Err(Refusal::Length));
     }
 
@@ -413,14 +414,17 @@ mod tests {
                 let mut bytes = encoded(&record);
                 let taken = bytes.len();
                 prop_assert_eq!(taken % ALIGN_BYTES, 0);
+
                 bytes.extend(&behind);
                 prop_assert_eq!(Record::decode(POSITION, &bytes), Ok((record.clone(), taken)));
                 let elsewhere = Record::decode(POSITION + 1, &bytes);
                 prop_assert_eq!(elsewhere, Err(Refusal::Checksum));
+
                 let entry = record.to_entry();
                 if let Some(entry) = &entry {
                     prop_assert_eq!(Record::of(entry), record);
                 }
+
                 for cut in 0..taken {
                     let refusal = Record::decode(POSITION, &bytes[..cut]).unwrap_err();
                     prop_assert_eq!(refusal, Refusal::Short, "cut at {}", cut);
@@ -437,6 +441,7 @@ mod tests {
                 let mut bytes = encoded(&record);
                 let bit = bit.index(bytes.len() * 8);
                 bytes[bit / 8] ^= 1 << (bit % 8);
+
                 prop_assert!(matches!(
                     Record::decode(POSITION, &bytes),
                     Err(Refusal::Length | Refusal::Checksum)
@@ -450,6 +455,7 @@ mod tests {
             body_crc_is_right: bool,
         ) {
             let _ = Record::decode(POSITION, &bytes);
+
             // The same bytes as a body with valid checksums reach the last checks.
             if body_crc_is_right && bytes.len() >= BODY_BYTES_MIN {
                 let length = (bytes.len() as u32).to_le_bytes();
@@ -459,6 +465,7 @@ mod tests {
                 whole.extend(&bytes);
                 whole.resize(record_bytes(bytes.len()) - 1, 0);
                 whole.push(END);
+
                 let crc = crc_at(POSITION, &whole[HEAD_BYTES..]).to_le_bytes();
                 whole[8..HEAD_BYTES].copy_from_slice(&crc);
                 if let Ok((record, taken)) = Record::decode(POSITION, &whole) {

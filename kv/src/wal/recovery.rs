@@ -40,8 +40,8 @@ use kv_core::{Epoch, LogEpochs, Offset, Version};
 use super::index::OffsetIndex;
 use super::log_state::LogState;
 use super::record::{Record, Refusal, decode_change};
-use super::scan::{Scanned, Scanner};
-use super::segment::{self, Found, Kind, Segment, named};
+use super::scan::{ScanResult, Scanner};
+use super::segment::{self, Kind, LogFiles, Segment, named};
 use super::torn_tail::{Tail, classify_tail};
 use super::{LogPosition, WalError};
 use crate::fs::files::copy;
@@ -51,8 +51,8 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 /// Directory with backups of damaged bytes.
 const DAMAGED_DIR: &str = "damaged";
 
-/// A replayed log.
-pub(super) struct State {
+/// The result of replaying the files of a log.
+pub(super) struct ReplayedLog {
     pub(super) log_state: LogState,
     /// The first entry that the files hold; the offset after the last entry if there is none.
     pub(super) first: Offset,
@@ -72,64 +72,74 @@ pub(super) struct State {
 pub(super) async fn recover(
     file_system: &dyn FileSystem,
     checkpoint: &LogEpochs,
-) -> Result<(State, Vec<Segment>), WalError> {
-    let mut found = segment::find(file_system)?;
-    let mut state = replay(&found, &mut |_, _, _| {})?;
+) -> Result<(ReplayedLog, Vec<Segment>), WalError> {
+    // Nothing on the disk changes until the log is known to be usable.
+    let mut files = segment::find(file_system)?;
+    let mut state = replay(&files, &mut |_, _, _| {})?;
     let is_restarted = state.must_restart(checkpoint)?;
-    if found.segments.is_empty() && checkpoint.end().offset > Offset::ZERO {
+    if files.segments.is_empty() && checkpoint.end().offset > Offset::ZERO {
         let file = segment::name_of(segment::FIRST);
         return Err(WalError::Missing { file });
     }
-    tidy(file_system, &found).await?;
-    let Some(last) = found.segments.last().cloned() else {
+
+    tidy(file_system, &files).await?;
+    let Some(last) = files.segments.last().cloned() else {
         let first = segment::begin_first(file_system).await?;
         state.on_file(&first);
         return Ok((state, vec![first]));
     };
+
     state.repair_tail(file_system, &last).await?;
+
+    // A restart needs a new file, and so does a damaged tail, which must not be overwritten.
     let previous_end = state.end;
     let kind = match state.tail {
         _ if is_restarted => Kind::Restart,
         Tail::MaybeSynced => Kind::Next { previous_end },
-        Tail::Unwritten | Tail::Torn => return Ok((state, found.segments)),
+        Tail::Unwritten | Tail::Torn => return Ok((state, files.segments)),
     };
     if is_restarted {
-        state.log_state.names = checkpoint.clone();
+        state.log_state.versions = checkpoint.clone();
         state.first = checkpoint.end().offset.next();
         state.index = OffsetIndex::default();
         state.slots.clear();
     }
+
     let sequence = last.header.sequence + 1;
-    let next = segment::begin(file_system, sequence, kind, &state.log_state).await;
-    let next = next.context("start a new log segment")?;
+    let next = segment::begin(file_system, sequence, kind, &state.log_state)
+        .await
+        .context("start a new log segment")?;
     state.on_file(&next);
+
+    // The old files go only now that the new one is durable: its header has the promise.
     if is_restarted {
-        let old = found.segments.drain(..).map(|segment| segment.name);
-        let removed = segment::remove(file_system, &old.collect::<Vec<_>>()).await;
-        removed.context("remove old log segments")?;
+        let old: Vec<_> = files.segments.drain(..).map(|segment| segment.name).collect();
+        segment::remove(file_system, &old).await.context("remove old log segments")?;
     }
-    found.segments.push(next);
-    Ok((state, found.segments))
+
+    files.segments.push(next);
+    Ok((state, files.segments))
 }
 
 /// Makes the names of the files durable, and removes unfinished and outdated files.
-async fn tidy(file_system: &dyn FileSystem, found: &Found) -> Result<(), WalError> {
-    for file in &found.unfinished {
-        let removed = file_system.remove(file);
-        removed.context("remove incomplete log segments")?;
+async fn tidy(file_system: &dyn FileSystem, files: &LogFiles) -> Result<(), WalError> {
+    for file in &files.unfinished {
+        file_system.remove(file).context("remove incomplete log segments")?;
     }
+
     // If a process was killed between a rename and the sync of the names, the new name is not
     // durable yet.
-    let synced = file_system.sync_names().await;
-    synced.context("sync the log directory")?;
-    let removed = segment::remove(file_system, &found.outdated).await;
-    Ok(removed.context("remove old log segments")?)
+    file_system.sync_names().await.context("sync the log directory")?;
+
+    segment::remove(file_system, &files.outdated).await.context("remove old log segments")?;
+    Ok(())
 }
 
 /// Callback for the start of each file and for each accepted record: the file, the first byte and
 /// the content.
 pub type Visit<'a> = dyn FnMut(&str, u64, Part<'_>) + 'a;
 
+/// A part of a log file, as a [`Visit`] sees it.
 #[derive(Clone, Debug)]
 pub enum Part<'a> {
     /// The start of the file, with the state of the log before it.
@@ -147,10 +157,10 @@ pub enum Part<'a> {
 }
 
 /// Replays the files of a log, and changes nothing.
-pub(super) fn replay(found: &Found, visit: &mut Visit<'_>) -> Result<State, WalError> {
-    let mut state = State {
-        log_state: found.log_state.clone(),
-        first: found.log_state.names.end().offset.next(),
+pub(super) fn replay(files: &LogFiles, visit: &mut Visit<'_>) -> Result<ReplayedLog, WalError> {
+    let mut state = ReplayedLog {
+        log_state: files.log_state.clone(),
+        first: files.log_state.versions.end().offset.next(),
         index: OffsetIndex::default(),
         slots: Vec::new(),
         end: 0,
@@ -158,10 +168,12 @@ pub(super) fn replay(found: &Found, visit: &mut Visit<'_>) -> Result<State, WalE
         found_end: LogPosition::default(),
         synced: 0,
     };
-    let segments = &found.segments;
+
+    let segments = &files.segments;
     for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
         state.replay_sealed(segment, next, visit)?;
     }
+
     if let Some(last) = segments.last() {
         state.replay_last(last, visit)?;
         state.found_end = LogPosition { file: last.header.sequence, byte: state.end };
@@ -169,7 +181,7 @@ pub(super) fn replay(found: &Found, visit: &mut Visit<'_>) -> Result<State, WalE
     Ok(state)
 }
 
-impl State {
+impl ReplayedLog {
     /// Replays a file that has a successor, so all of it had been synced.
     fn replay_sealed(
         &mut self,
@@ -180,6 +192,7 @@ impl State {
         let end = next.header.previous_end;
         let refusal = self.replay(segment, end, visit).context("read the log")?;
         let len = segment.file.len().context("read the log")?;
+
         // Only a tail that was found damaged may follow the end.
         let is_end = self.end == end && (len == end || next.header.follows_damage());
         match refusal {
@@ -192,6 +205,7 @@ impl State {
                 });
             }
         }
+
         if next.header.follows_damage() {
             self.log_state.suspect = next.header.suspect;
         }
@@ -200,13 +214,13 @@ impl State {
 
     /// Replays the last file, which a crash may have torn.
     fn replay_last(&mut self, segment: &Segment, visit: &mut Visit<'_>) -> Result<(), WalError> {
-        let refusal = self.replay(segment, u64::MAX, visit);
-        let Some(why) = refusal.context("read the log")? else {
+        let Some(why) = self.replay(segment, u64::MAX, visit).context("read the log")? else {
             return Ok(());
         };
-        let (file, byte) = (segment.name.clone(), self.end);
+
+        let byte = self.end;
         let tail = classify_tail(segment.file.as_ref(), byte).context("read the log")?;
-        self.tail = tail.ok_or(WalError::Damaged { file, byte, why })?;
+        self.tail = tail.ok_or(WalError::Damaged { file: segment.name.clone(), byte, why })?;
         Ok(())
     }
 
@@ -220,24 +234,23 @@ impl State {
         self.on_file(segment);
         let start = Part::Start {
             is_restart: segment.header.is_restart,
-            end: self.log_state.names.end(),
+            end: self.log_state.versions.end(),
             promised: self.log_state.promised,
             suspect: self.log_state.suspect.map(named),
         };
         visit(&segment.name, 0, start);
+
         let mut scanner = Scanner::new(segment.file.as_ref(), self.end, CHUNK_BYTES)?;
         while self.end < end {
-            let refusal = match scanner.next()? {
-                Scanned::Record(record, end) if self.accept(segment, &record) => {
+            match scanner.next()? {
+                ScanResult::Record { record, end } if self.accept(segment, &record) => {
                     visit(&segment.name, self.end, Part::Record(&record));
                     self.end = end;
-                    continue;
                 }
-                Scanned::Record(..) => Some(Refusal::Order),
-                Scanned::Refused(refusal) => Some(refusal),
-                Scanned::End => None,
-            };
-            return Ok(refusal);
+                ScanResult::Record { .. } => return Ok(Some(Refusal::Order)),
+                ScanResult::Refused(refusal) => return Ok(Some(refusal)),
+                ScanResult::End => return Ok(None),
+            }
         }
         Ok(None)
     }
@@ -252,14 +265,18 @@ impl State {
     /// Applies the next record if it follows the records before it. Returns whether it did.
     fn accept(&mut self, segment: &Segment, record: &Record<'_>) -> bool {
         let position = LogPosition { file: segment.header.sequence, byte: self.end };
+
+        // The synced end never goes back, and never lies beyond the mark that records it.
         if let Record::SyncMark(synced) = *record {
             let is_valid = (self.synced..=self.end).contains(&synced);
             self.synced = if is_valid { synced } else { self.synced };
             return is_valid;
         }
+
         if !self.log_state.apply(record, position) {
             return false;
         }
+
         if let Some(version) = record.entry_version() {
             self.index.on_entry(version.offset, position.byte);
             if let Record::Slots { change, .. } = record {
@@ -267,6 +284,7 @@ impl State {
                 self.slots.extend(change.map(|change| (version, change)));
             }
         }
+
         if let Record::Truncate(end) = *record {
             self.index.on_truncate(end.offset);
             self.slots.retain(|(version, _)| version.offset <= end.offset);
@@ -284,7 +302,8 @@ impl State {
                 upto: self.first.previous(),
             });
         }
-        Ok(!self.log_state.names.holds(applied))
+
+        Ok(!self.log_state.versions.holds(applied))
     }
 
     /// Repairs the end of the last file, and makes all bytes before it durable.
@@ -298,13 +317,15 @@ impl State {
             Tail::Unwritten => {}
             Tail::Torn => file.set_len(self.end).context("cut the log")?,
             Tail::MaybeSynced => {
-                let backed_up = back_up(file_system, file, self.found_end).await;
-                backed_up.context("back up the damaged end of the log")?;
+                back_up(file_system, file, self.found_end)
+                    .await
+                    .context("back up the damaged end of the log")?;
                 self.log_state.suspect = Some(self.found_end);
             }
         }
-        let rewritten = copy(file, self.synced..self.end, file, self.synced);
-        rewritten.context("write the log")?;
+
+        // A sync alone would skip pages that a failed sync has left marked as clean.
+        copy(file, self.synced..self.end, file, self.synced).context("write the log")?;
         Ok(file.sync().await.context("sync the log")?)
     }
 }

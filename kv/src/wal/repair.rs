@@ -20,38 +20,46 @@ use crate::fs::{Context as _, FileSystem};
 /// Fails if the file system fails.
 pub async fn start_over(
     file_system: &dyn FileSystem,
-    names: &LogEpochs,
+    versions: &LogEpochs,
     aside: &str,
 ) -> Result<Vec<String>, WalError> {
     let files = file_system.list(DIR).context("find the log")?;
-    let (mut old, mut copies) = (Vec::new(), Vec::new());
+    let mut old = Vec::new();
+    let mut copies = Vec::new();
     for file in &files {
-        let (from, to) = (format!("{DIR}/{file}"), format!("{aside}/{file}"));
-        let copied = back_up(file_system, &from, &to).await;
-        copied.context("back up the log")?;
+        let from = format!("{DIR}/{file}");
+        let to = format!("{aside}/{file}");
+        back_up(file_system, &from, &to).await.context("back up the log")?;
+
         if !file.ends_with(UNFINISHED) {
             old.push(from); // The next start removes unfinished files.
         }
         copies.push(to);
     }
-    let sequences = files.iter().filter_map(|file| segment::sequence_of(file));
-    let sequence = sequences.max().unwrap_or(0) + 1;
+
+    let last = files.iter().filter_map(|file| segment::sequence_of(file)).max();
+    let sequence = last.unwrap_or(0) + 1;
     let log_state = LogState {
-        names: names.clone(),
+        versions: versions.clone(),
         suspect: Some(LogPosition { file: sequence, byte: 0 }),
         ..LogState::default()
     };
-    let begun = segment::begin(file_system, sequence, Kind::Restart, &log_state).await;
-    begun.context("restart the log")?;
-    let removed = segment::remove(file_system, &old).await;
-    removed.context("remove the damaged log segments")?;
+    segment::begin(file_system, sequence, Kind::Restart, &log_state)
+        .await
+        .context("restart the log")?;
+
+    // Recovery ignores the files before a restart, so a crash from here on does no harm.
+    segment::remove(file_system, &old).await.context("remove the damaged log segments")?;
     Ok(copies)
 }
 
+/// Copies a file. The copy and its name are durable afterwards.
 async fn back_up(file_system: &dyn FileSystem, from: &str, to: &str) -> io::Result<()> {
-    let (source, target) = (file_system.open(from)?, file_system.open(to)?);
+    let source = file_system.open(from)?;
+    let target = file_system.open(to)?;
     target.set_len(0)?;
     copy(source.as_ref(), 0..source.len()?, target.as_ref(), 0)?;
+
     target.sync().await?;
     file_system.sync_names().await
 }

@@ -11,16 +11,18 @@ use crate::fs::File;
 pub(super) struct Scanner<'file> {
     file: &'file dyn File,
     chunk_bytes: usize,
-    /// Start of the next record in the file. `at` is its start in the buffer.
+    /// Start of the next record in the file.
     position: u64,
+    /// Start of the next record in the buffer.
     at: usize,
     buffer: Vec<u8>,
     file_end: u64,
 }
 
-pub(super) enum Scanned<'buffer> {
+/// What a [`Scanner`] finds at its position.
+pub(super) enum ScanResult<'buffer> {
     /// A record, and its end.
-    Record(Record<'buffer>, u64),
+    Record { record: Record<'buffer>, end: u64 },
     /// No valid record. The scanner does not advance.
     Refused(Refusal),
     /// The end of the file, right behind a record.
@@ -38,23 +40,25 @@ impl<'file> Scanner<'file> {
         Ok(Self { file, chunk_bytes, position, at: 0, buffer: Vec::new(), file_end: file.len()? })
     }
 
-    pub(super) fn next(&mut self) -> io::Result<Scanned<'_>> {
+    pub(super) fn next(&mut self) -> io::Result<ScanResult<'_>> {
         self.fill(HEAD_BYTES)?;
         if self.at == self.buffer.len() {
-            return Ok(Scanned::End);
+            return Ok(ScanResult::End);
         }
+
         // The length is already checked, so the limits and the size of the file bound the
         // allocation.
         if let Ok(needed) = length_of(&self.buffer[self.at..]) {
             self.fill(needed)?;
         }
+
         Ok(match Record::decode(self.position, &self.buffer[self.at..]) {
             Ok((record, taken)) => {
                 self.at += taken;
                 self.position += taken as u64;
-                Scanned::Record(record, self.position)
+                ScanResult::Record { record, end: self.position }
             }
-            Err(refusal) => Scanned::Refused(refusal),
+            Err(refusal) => ScanResult::Refused(refusal),
         })
     }
 
@@ -64,11 +68,14 @@ impl<'file> Scanner<'file> {
         if present >= needed {
             return Ok(());
         }
+
         self.buffer.drain(..self.at);
         self.at = 0;
+
         let from = self.position + present as u64;
         let left = usize::try_from(self.file_end.saturating_sub(from)).unwrap_or(usize::MAX);
         let more = (needed - present).max(self.chunk_bytes).min(left);
+
         self.buffer.resize(present + more, 0);
         let count = self.file.read_at(from, &mut self.buffer[present..])?;
         self.buffer.truncate(present + count);

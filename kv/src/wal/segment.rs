@@ -70,12 +70,13 @@ impl Header {
             Kind::Next { previous_end } => (false, previous_end),
             Kind::Restart => (true, 0),
         };
+
         Self {
             sequence,
             is_restart,
             previous_end,
             promised: log_state.promised,
-            end: log_state.names.end().offset,
+            end: log_state.versions.end().offset,
             suspect: log_state.suspect,
             runs: (runs.len() / RUN_BYTES) as u64,
             runs_crc: crc32fast::hash(runs),
@@ -91,7 +92,7 @@ impl Header {
     pub(super) fn agrees(&self, log_state: &LogState) -> bool {
         let kind = Kind::Next { previous_end: self.previous_end };
         let mut expected =
-            Self::new(self.sequence, kind, log_state, &encode_runs(&log_state.names));
+            Self::new(self.sequence, kind, log_state, &encode_runs(&log_state.versions));
         if self.follows_damage() {
             expected.suspect = self.suspect;
         }
@@ -109,6 +110,7 @@ impl Header {
         bytes[..8].copy_from_slice(MAGIC);
         bytes[8] = VERSION;
         bytes[9] = u8::from(self.is_restart);
+
         let suspect = self.suspect.unwrap_or_default();
         let numbers = [
             self.sequence,
@@ -123,6 +125,7 @@ impl Header {
             place.copy_from_slice(&number.to_le_bytes());
         }
         bytes[72..76].copy_from_slice(&self.runs_crc.to_le_bytes());
+
         let crc = crc32fast::hash(&bytes[..CHECKED_BYTES]);
         bytes[CHECKED_BYTES..].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -141,6 +144,8 @@ impl Header {
             runs: numbers.get_u64_le(),
             runs_crc: numbers.get_u32_le(),
         };
+
+        // Encoding it again checks the magic, the version, the zeros and the checksum at once.
         (header.encode() == *bytes).then_some(header)
     }
 }
@@ -154,6 +159,7 @@ pub(super) enum Kind {
     Restart,
 }
 
+/// An open file of the log.
 #[derive(Clone)]
 pub(super) struct Segment {
     pub(super) header: Header,
@@ -164,29 +170,29 @@ pub(super) struct Segment {
 /// Reads a file's header, and the state of the log before the file.
 fn read_header(name: &str, sequence: u64, file: &dyn File) -> Result<(Header, LogState), WalError> {
     let damaged = || WalError::Header { file: name.to_owned() };
+
     let mut bytes = [0; HEADER_BYTES];
     let count = file.read_at(0, &mut bytes).context("read the log")?;
     if let Some(version) = other_version(&bytes) {
-        let file = name.to_owned();
-        return Err(WalError::Version { file, version });
+        return Err(WalError::Version { file: name.to_owned(), version });
     }
-    let header = Header::decode(&bytes).filter(|header| header.sequence == sequence);
-    let header = header.filter(|_| count == HEADER_BYTES).ok_or_else(damaged)?;
-    let len = file.len().context("read the log")?;
+    let header = Header::decode(&bytes)
+        .filter(|header| header.sequence == sequence && count == HEADER_BYTES)
+        .ok_or_else(damaged)?;
+
     // The size of the file bounds the allocation.
+    let len = file.len().context("read the log")?;
     if header.runs > (len - HEADER_BYTES as u64) / RUN_BYTES as u64 {
         return Err(damaged());
     }
     let mut runs = vec![0; header.runs as usize * RUN_BYTES];
-    let count = file.read_at(HEADER_BYTES as u64, &mut runs);
-    count.context("read the log")?;
-    let is_intact = crc32fast::hash(&runs) == header.runs_crc;
-    let names = is_intact.then(|| decode_runs(&runs, header.end)).flatten();
-    let log_state = LogState {
-        promised: header.promised,
-        names: names.ok_or_else(damaged)?,
-        suspect: header.suspect,
-    };
+    file.read_at(HEADER_BYTES as u64, &mut runs).context("read the log")?;
+    if crc32fast::hash(&runs) != header.runs_crc {
+        return Err(damaged());
+    }
+
+    let versions = decode_runs(&runs, header.end).ok_or_else(damaged)?;
+    let log_state = LogState { promised: header.promised, versions, suspect: header.suspect };
     Ok((header, log_state))
 }
 
@@ -201,7 +207,7 @@ fn other_version(bytes: &[u8; HEADER_BYTES]) -> Option<u8> {
 
 /// The files of a log in a directory.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct LogFiles {
     /// The files to replay, in order.
     pub(super) segments: Vec<Segment>,
     /// State of the log before the first of them.
@@ -212,12 +218,14 @@ pub(super) struct Found {
 }
 
 /// Finds the files of a log. Changes nothing.
-pub(super) fn find(file_system: &dyn FileSystem) -> Result<Found, WalError> {
+pub(super) fn find(file_system: &dyn FileSystem) -> Result<LogFiles, WalError> {
     let top = file_system.list("").context("find the log")?;
     if let Some(file) = top.into_iter().find(|name| name.starts_with(OLD_PREFIX)) {
         return Err(WalError::UnknownFile { file });
     }
-    let (mut sequences, mut found) = (Vec::new(), Found::default());
+
+    let mut found = LogFiles::default();
+    let mut sequences = Vec::new();
     for file in file_system.list(DIR).context("find the log")? {
         let name = format!("{DIR}/{file}");
         match sequence_of(&file) {
@@ -226,24 +234,28 @@ pub(super) fn find(file_system: &dyn FileSystem) -> Result<Found, WalError> {
             None => return Err(WalError::UnknownFile { file: name }),
         }
     }
+
     // From the last file back to the first, or to the one that restarted the log.
-    let mut after = None;
+    let mut successor = None;
     while let Some(sequence) = sequences.pop() {
-        if let Some(missing) = after.filter(|after| sequence + 1 < *after) {
-            let file = name_of(missing - 1);
-            return Err(WalError::Missing { file });
+        if let Some(successor) = successor
+            && sequence + 1 < successor
+        {
+            return Err(WalError::Missing { file: name_of(successor - 1) });
         }
+
         let name = name_of(sequence);
         let file = file_system.open(&name).context("open the log")?;
         let (header, log_state) = read_header(&name, sequence, file.as_ref())?;
         found.log_state = log_state;
-        let segment = Segment { header, name, file };
-        found.segments.push(segment);
+        found.segments.push(Segment { header, name, file });
+
         if header.is_restart {
             break;
         }
-        after = Some(sequence);
+        successor = Some(sequence);
     }
+
     found.segments.reverse();
     found.outdated = sequences.into_iter().map(name_of).collect();
     Ok(found)
@@ -252,8 +264,7 @@ pub(super) fn find(file_system: &dyn FileSystem) -> Result<Found, WalError> {
 /// Creates the first file of a log.
 pub(super) async fn begin_first(file_system: &dyn FileSystem) -> Result<Segment, WalError> {
     let kind = Kind::Next { previous_end: 0 };
-    let begun = begin(file_system, FIRST, kind, &LogState::default()).await;
-    Ok(begun.context("create the log")?)
+    Ok(begin(file_system, FIRST, kind, &LogState::default()).await.context("create the log")?)
 }
 
 /// Creates a file. It and its name are durable afterwards.
@@ -263,14 +274,16 @@ pub(super) async fn begin(
     kind: Kind,
     log_state: &LogState,
 ) -> io::Result<Segment> {
-    let runs = encode_runs(&log_state.names);
+    let runs = encode_runs(&log_state.versions);
     let header = Header::new(sequence, kind, log_state, &runs);
     let name = name_of(sequence);
+
     write_whole(file_system, &name, |file| {
         file.write_at(0, &header.encode())?;
         file.write_at(HEADER_BYTES as u64, &runs)
     })
     .await?;
+
     let file = file_system.open(&name)?;
     Ok(Segment { header, name, file })
 }
@@ -305,6 +318,7 @@ pub(super) fn named(position: LogPosition) -> (String, u64) {
     (name_of(position.file), position.byte)
 }
 
+/// The number of a file, if its name is exactly that of a log file.
 pub(super) fn sequence_of(file: &str) -> Option<u64> {
     let sequence = file.parse().ok().filter(|sequence| *sequence >= FIRST)?;
     (format!("{sequence:010}") == file).then_some(sequence)
@@ -324,7 +338,7 @@ mod tests {
         let run = |epoch, first, last| (Epoch(epoch), Offset(first), Offset(last));
         LogState {
             promised: Epoch(4),
-            names: LogEpochs::from_runs(&[run(1, 1, 3), run(3, 4, 5)]),
+            versions: LogEpochs::from_runs(&[run(1, 1, 3), run(3, 4, 5)]),
             suspect: Some(LogPosition { file: 1, byte: 80 }),
         }
     }
@@ -354,13 +368,15 @@ mod tests {
         let dir = dir(&[7]).await;
         let found = find(&dir).unwrap();
         assert_eq!(found.log_state, log_state());
+
         let header = found.segments[0].header;
         assert!(header.agrees(&log_state()));
         assert_eq!((header.sequence, header.previous_end), (7, 80));
         assert_eq!(header.records_from(), content(&dir, "wal/0000000007").len() as u64);
+
         for other in [
             LogState { promised: Epoch(5), ..log_state() },
-            LogState { names: LogEpochs::default(), ..log_state() },
+            LogState { versions: LogEpochs::default(), ..log_state() },
             LogState { suspect: None, ..log_state() },
         ] {
             assert!(!header.agrees(&other));
@@ -374,6 +390,7 @@ mod tests {
         begin(&dir, 7, NEXT, &log_state()).await.unwrap();
         // Not even if they are damaged.
         dir.open("wal/0000000005").unwrap().set_len(10).unwrap();
+
         let found = find(&dir).unwrap();
         let names: Vec<_> = found.segments.iter().map(|segment| &segment.name).collect();
         assert_eq!(names, ["wal/0000000006", "wal/0000000007"]);
@@ -384,6 +401,7 @@ mod tests {
     async fn leading_files_may_be_gone_and_others_may_not() {
         let found = find(&dir(&[3, 4, 5]).await).unwrap();
         assert_eq!(found.segments.len(), 3);
+
         for sequences in [&[3, 5][..], &[1, 3, 5, 6], &[1, 2, 5, 6]] {
             let error = refusal(&dir(sequences).await);
             assert!(matches!(error, WalError::Missing { .. }), "{error}");
@@ -401,6 +419,7 @@ mod tests {
             header[checked..checked + 4].copy_from_slice(&crc.to_le_bytes());
             let file = dir.open("wal/0000000001").unwrap();
             file.write_at(0, &header).unwrap();
+
             let error = refusal(&dir);
             let is_named = |named: u8| named == version;
             assert!(matches!(error, WalError::Version { version, .. } if is_named(version)));
@@ -412,6 +431,7 @@ mod tests {
         let dir = dir(&[1]).await;
         let whole = content(&dir, "wal/0000000001");
         let file = dir.open("wal/0000000001").unwrap();
+
         for bit in 0..whole.len() * 8 {
             let mut header = whole.clone();
             header[bit / 8] ^= 1 << (bit % 8);
@@ -420,6 +440,7 @@ mod tests {
             assert!(matches!(error, WalError::Header { .. }), "{error}");
             assert!(error.to_string().contains("wal/0000000001"));
         }
+
         for len in 0..whole.len() {
             file.write_at(0, &whole).unwrap();
             file.set_len(len as u64).unwrap();
@@ -434,6 +455,7 @@ mod tests {
         let header = content(&dir, "wal/0000000001");
         let file = dir.open("wal/0000000002").unwrap();
         file.write_at(0, &header).unwrap();
+
         let error = refusal(&dir);
         assert!(matches!(error, WalError::Header { .. }), "{error}");
     }
@@ -451,11 +473,13 @@ mod tests {
     #[tokio::test]
     async fn a_log_of_very_many_epochs_goes_into_a_header() {
         let runs = (1..=1_000_000).map(|number| (Epoch(number), Offset(number), Offset(number)));
-        let names = LogEpochs::from_runs(&runs.collect::<Vec<_>>());
+        let versions = LogEpochs::from_runs(&runs.collect::<Vec<_>>());
         let dir = MemoryFileSystem::default();
-        let log_state = LogState { names, ..LogState::default() };
+        let log_state = LogState { versions, ..LogState::default() };
         begin(&dir, 1, Kind::Restart, &log_state).await.unwrap();
+
         assert!(find(&dir).unwrap().log_state == log_state);
+
         // A header with more runs than the file has causes no allocation.
         let file = dir.open("wal/0000000001").unwrap();
         file.set_len(1000).unwrap();

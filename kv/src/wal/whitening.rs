@@ -20,6 +20,7 @@ const WORD_BYTES: u64 = 8;
 
 /// XORs bytes at `position` of a file with noise. A second call restores them.
 pub fn apply(position: u64, bytes: &mut [u8]) {
+    // Noise comes in words. The bytes before the first word boundary use the end of a word.
     let skipped = (position % WORD_BYTES) as usize;
     let head = match skipped {
         0 => 0,
@@ -27,6 +28,7 @@ pub fn apply(position: u64, bytes: &mut [u8]) {
     };
     let (first, rest) = bytes.split_at_mut(head);
     xor(first, &word(position / WORD_BYTES).to_le_bytes()[skipped..]);
+
     let mut number = (position + head as u64) / WORD_BYTES;
     let (words, last) = rest.as_chunks_mut::<{ WORD_BYTES as usize }>();
     for bytes in words {
@@ -65,12 +67,14 @@ mod tests {
         ) {
             let mut whole = bytes.clone();
             apply(position, &mut whole);
+
             let at = at.index(bytes.len() + 1);
             let mut parts = bytes.clone();
             let (first, second) = parts.split_at_mut(at);
             apply(position, first);
             apply(position + at as u64, second);
             prop_assert_eq!(&parts, &whole);
+
             apply(position, &mut whole);
             prop_assert_eq!(whole, bytes);
         }
@@ -80,6 +84,7 @@ mod tests {
     fn fixed_bits_are_set_and_the_others_are_uniform() {
         let mut noise = vec![0; 1 << 20];
         apply(0, &mut noise);
+
         let count = |bit: u32| noise.iter().filter(|byte| *byte >> bit & 1 == 1).count();
         for bit in 0..8 {
             let share = count(bit) as f64 / noise.len() as f64;

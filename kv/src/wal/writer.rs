@@ -26,7 +26,7 @@ use crate::fs::{Context as _, FileSystem};
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// A batch is small if it is at least this many times smaller than the preallocated zeros. For a
 /// large one, writing the zeros would cost more than they save.
-const SMALL: u64 = 8;
+const SMALL_BATCH_FACTOR: u64 = 8;
 
 /// Number of further commands that are durable now, in the order in which they were issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,8 +118,8 @@ impl WalWriter {
 
     async fn perform(&mut self, command: Command) -> Result<Synced, WalError> {
         match command {
-            Command::Restart(names) => {
-                self.restart(names).await.context("restart the log")?;
+            Command::Restart(versions) => {
+                self.restart(versions).await.context("restart the log")?;
                 Ok(Synced(1))
             }
             Command::Remove(files) => {
@@ -188,7 +188,7 @@ impl WalWriter {
 
         self.allocated = batch_end;
         let ahead = self.config.preallocate_bytes;
-        if (batch_end - self.end).saturating_mul(SMALL) <= ahead {
+        if (batch_end - self.end).saturating_mul(SMALL_BATCH_FACTOR) <= ahead {
             self.allocated = (batch_end + ahead).min(self.full_from()).max(batch_end);
             let bytes = (self.allocated - self.end) as usize;
             self.batch.bytes.resize(bytes, 0);
@@ -210,8 +210,8 @@ impl WalWriter {
     }
 
     /// Restarts the log with other versions in a new file, and then removes the older files.
-    async fn restart(&mut self, names: LogEpochs) -> io::Result<()> {
-        self.written.names = names;
+    async fn restart(&mut self, versions: LogEpochs) -> io::Result<()> {
+        self.written.versions = versions;
         self.begin(Kind::Restart).await?;
 
         let mut progress = self.shared.progress();
@@ -219,7 +219,7 @@ impl WalWriter {
         self.next = Some(Command::Remove(old.collect()));
         progress.index = OffsetIndex::default();
         progress.on_file(self.segment.clone());
-        progress.last = self.written.names.end().offset;
+        progress.last = self.written.versions.end().offset;
         progress.commands_written += 1;
         Ok(())
     }
@@ -298,7 +298,7 @@ impl WalWriter {
         }
 
         progress.end = batch_end;
-        progress.last = self.written.names.end().offset;
+        progress.last = self.written.versions.end().offset;
         progress.commands_written += self.batch.commands as u64;
     }
 }
