@@ -64,7 +64,7 @@ use pace::Pace;
 use perform::Chains;
 use phases::Phases;
 use reclaim::Reclaims;
-use requests::Waiting;
+use requests::PendingRequest;
 use snapshots::Snapshots;
 use space::{Shortages, Space};
 use transfer::RequestRate;
@@ -110,7 +110,7 @@ struct Lease {
 
 /// Lengths of the driver's queues when it last took requests.
 #[derive(Clone, Copy, Debug, Default)]
-struct Queued {
+struct QueueLengths {
     requests: u64,
     messages: u64,
 }
@@ -146,7 +146,7 @@ pub(crate) struct Driver {
     timers: BTreeMap<Timer, Instant>,
     elections: ElectionRate,
     /// The clients that wait for a reply, and their deadlines.
-    waiting: BTreeMap<RequestId, Box<Waiting>>,
+    waiting: BTreeMap<RequestId, Box<PendingRequest>>,
     deadlines: BTreeSet<(Instant, RequestId)>,
     backlog: Backlog,
     outboxes: BTreeMap<NodeId, Outbox>,
@@ -170,8 +170,8 @@ pub(crate) struct Driver {
     pace: Pace,
     /// Time at which files that are no longer needed are removed next.
     next_clean_up: Instant,
-    queued: Queued,
-    /// Notified when the node has stopped after a `Leave`.
+    queued: QueueLengths,
+    /// Present after a `Leave`. It is notified when the node has stopped.
     leaving: Option<oneshot::Sender<()>>,
 }
 
@@ -179,6 +179,7 @@ impl Driver {
     pub(crate) fn new(config: NodeConfig, environment: &Environment, parts: Parts) -> Self {
         let Parts { replica, log, store, agent, dir_lock, done, metrics } = parts;
         let file_system = Arc::clone(&environment.file_system);
+
         Self {
             jobs: Jobs::new(file_system, dir_lock, done),
             snapshots: Snapshots::default(),
@@ -219,7 +220,7 @@ impl Driver {
             recorded_revision: None,
             phases: Phases::new(metrics),
             pace: Pace::new(),
-            queued: Queued::default(),
+            queued: QueueLengths::default(),
             leaving: None,
         }
     }
@@ -301,7 +302,7 @@ impl Driver {
             requests.push(request);
         }
 
-        self.queued = Queued {
+        self.queued = QueueLengths {
             requests: sources.requests.len() as u64,
             messages: sources.messages.len() as u64,
         };
@@ -383,13 +384,13 @@ impl Driver {
             .is_some_and(|at| at.elapsed() < self.config.timing.quorum_timeout)
     }
 
-    /// Whether this member and the other voters that count are a write quorum.
+    /// Whether this member and the voters for which `counts` holds are a write quorum.
     fn has_quorum_of(&self, counts: impl Fn(NodeId) -> bool) -> bool {
-        self.replica.observed().is_some_and(|seen| {
-            let voters = seen.record.voters.iter();
-            voters.filter(|&&voter| voter == self.config.id || counts(voter)).count()
-                >= seen.record.write_quorum
-        })
+        let Some(seen) = self.replica.observed() else { return false };
+
+        let is_counted = |voter: NodeId| voter == self.config.id || counts(voter);
+        let votes = seen.record.voters.iter().filter(|&&voter| is_counted(voter)).count();
+        votes >= seen.record.write_quorum
     }
 
     /// Records an event. Events that concern the shard are dropped until it is known.
@@ -446,6 +447,7 @@ impl Driver {
     fn reconnect_replaced(&self, record: &ShardRecord, cluster: &ClusterMap) {
         let replaced = record.replaced_since(self.replica.observed().map(|seen| &seen.record));
         if !replaced.is_empty() {
+            // The transport drops the link to a node that is missing from the addresses.
             let mut others = cluster.nodes.clone();
             others.retain(|node, _| !replaced.contains(node));
             self.transport.set_addresses(&others);
@@ -554,6 +556,7 @@ impl Driver {
                 Some(index) => self.refuse_held(index),
                 None => self.step(Input::DeadlineExceeded(request))?,
             }
+
             assert!(
                 !self.waiting.contains_key(&request),
                 "every request has a reply by its deadline"

@@ -143,7 +143,7 @@ pub struct Store {
     active: Arc<MemTable>,
     /// Rows that the running checkpoint writes.
     frozen: Option<Arc<MemTable>>,
-    /// Incremented before the engine's content changes.
+    /// Incremented before the engine's content changes, so that a [`View`] notices it.
     changes: Arc<AtomicU64>,
     applied: Applied,
     /// The states of the slots by the applied log.
@@ -364,14 +364,17 @@ impl Store {
             || self.active.memory_bytes() >= times * MEMTABLE_BYTES_MAX
     }
 
-    /// Begins a checkpoint, which [`Flush::run`] writes on any thread. `names` are the versions of
-    /// the applied log. Returns `None` if there is nothing to write or a checkpoint is running.
+    /// Begins a checkpoint, which [`Flush::run`] writes on any thread. `versions` are those of the
+    /// applied log. Returns `None` if there is nothing to write or a checkpoint is running.
     ///
     /// # Panics
-    /// If `names` do not end at the last applied entry.
-    pub fn begin_checkpoint(&mut self, names: LogEpochs) -> Option<Flush> {
-        assert!(names.end() == self.applied.version, "the versions end at the last applied entry");
-        let is_idle = names.end() == self.durable.names.end() && !self.has_stale_rows();
+    /// If `versions` do not end at the last applied entry.
+    pub fn begin_checkpoint(&mut self, versions: LogEpochs) -> Option<Flush> {
+        assert!(
+            versions.end() == self.applied.version,
+            "the versions end at the last applied entry"
+        );
+        let is_idle = versions.end() == self.durable.names.end() && !self.has_stale_rows();
         if !self.takes_checkpoints || self.frozen.is_some() || is_idle {
             return None;
         }
@@ -385,7 +388,7 @@ impl Store {
             engine: Arc::clone(&self.engine),
             changes: frozen,
             position: Position {
-                names,
+                names: versions,
                 chain: self.applied.chain,
                 tombstones: self.durable.tombstones,
                 slots: self.slots.clone(),

@@ -31,7 +31,8 @@ use crate::window::{self, Inflights};
 /// Longest wait in the backlog of a congested writer. Its queue is gone this soon after a burst.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// Wait after which the backlog is no short burst. Its throughput has been measured by then.
+/// Wait from which the backlog counts as a standing queue, and no longer as a short burst. The
+/// throughput has been measured by then.
 const STANDING_AFTER: Duration = Duration::from_millis(250);
 
 /// Time for which a writer counts as congested after a write has found no room.
@@ -40,7 +41,7 @@ const CONGESTED_FOR: Duration = Duration::from_secs(1);
 /// Maximum size of the backlog, in bytes.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The writes that wait for the log, and what decides when they may enter it.
+/// The writes that wait for the log, and the measurements that decide when they enter it.
 #[derive(Default)]
 pub(super) struct Backlog {
     writes: VecDeque<HeldWrite>,
@@ -103,26 +104,27 @@ impl Backlog {
         let is_slow = self.is_congested()
             && self.writes.front().is_some_and(is_standing)
             && self.uncommitted.time_for(self.bytes) > write.half_timeout().min(WAIT_MAX);
+
         is_slow || self.bytes + write.bytes() > BYTES_MAX
     }
 
-    /// Whether the first write has waited for too long, or would not be committed by its deadline
-    /// behind `ahead` bytes.
+    /// Whether the first write of the backlog has waited for too long, or would not be committed by
+    /// its deadline behind `ahead` bytes.
     fn is_too_late_for(&self, write: &HeldWrite, ahead: usize, now: Instant) -> bool {
-        // It shares a sync with the writes behind it that fit into the window.
+        // The write shares a sync with the writes behind it that fit into the window.
         let with_batch = (ahead + self.bytes).min(self.uncommitted.limit());
-        let commit = self.uncommitted.time_for(with_batch.max(ahead + write.bytes()));
-        let commit = commit.max(self.uncommitted.age());
+        let by_throughput = self.uncommitted.time_for(with_batch.max(ahead + write.bytes()));
+        let commit_time = by_throughput.max(self.uncommitted.age());
 
         let waited = now.saturating_duration_since(write.arrived);
-        waited > write.half_timeout().min(WAIT_MAX + commit)
-            || now + commit * 3 / 2 > write.deadline
+        waited > write.half_timeout().min(WAIT_MAX + commit_time)
+            || now + commit_time * 3 / 2 > write.deadline
     }
 }
 
 impl Driver {
     /// Holds a write for a later batch, unless it would wait for too long or the disk has no space
-    /// for it. A node that is not the writer needs none to redirect it.
+    /// for it. Only the writer checks that: any other node just redirects the client.
     pub(super) fn hold(&mut self, request: RequestId, operation: Operation) {
         let waiting = &self.waiting[&request];
         let write = HeldWrite {
@@ -157,9 +159,9 @@ impl Driver {
             if batch.is_empty() {
                 break;
             }
-            self.propose(
-                batch.into_iter().map(|write| (write.request, write.operation)).collect(),
-            )?;
+
+            let writes = batch.into_iter().map(|write| (write.request, write.operation)).collect();
+            self.propose(writes)?;
         }
         Ok(())
     }
@@ -177,9 +179,9 @@ impl Driver {
             || (self.is_commit_late() && self.is_quorum_receiving())
             || self.copies.are_outpaced();
         let is_congested = self.backlog.is_congested();
+
         let mut ahead = self.backlog.uncommitted.bytes();
         let mut batch = Vec::new();
-
         while let Some(write) = self.backlog.writes.front() {
             if is_congested && self.backlog.is_too_late_for(write, ahead, now) {
                 self.refuse_held(0);
@@ -192,6 +194,8 @@ impl Driver {
                 self.backlog.congested_at = Some(now);
                 break;
             }
+
+            // Group commit: the writes wait for the running sync, and then form one batch.
             if !self.unsynced.is_empty() {
                 break;
             }
@@ -216,9 +220,12 @@ impl Driver {
 
     /// Whether this writer is stalled, or needs a replica that is.
     pub(super) fn is_shard_stalled(&self) -> bool {
-        let lasts = 2 * self.config.timing.heartbeat_interval;
-        let is_stalled =
-            |replica| self.backlog.stalled.get(&replica).is_some_and(|at| at.elapsed() < lasts);
+        // A stalled replica says so after every `Prepare`, which includes the heartbeats.
+        let report_lasts = 2 * self.config.timing.heartbeat_interval;
+        let is_stalled = |replica| {
+            self.backlog.stalled.get(&replica).is_some_and(|at| at.elapsed() < report_lasts)
+        };
+
         let needs_stalled = self.backlog.stalled.keys().copied().any(is_stalled)
             && !self.has_quorum_of(|voter| self.is_responsive(voter) && !is_stalled(voter));
         self.is_stalled() || needs_stalled
@@ -235,6 +242,7 @@ impl Driver {
         else {
             return false;
         };
+
         if !self.is_stalled() {
             self.backlog.accepted_in_stall = 0;
             return false;

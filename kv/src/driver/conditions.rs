@@ -17,17 +17,26 @@ impl Driver {
         mut writes: Vec<(RequestId, Operation)>,
     ) -> Result<(), NodeError> {
         let condition = |request: &RequestId| self.waiting.get(request)?.condition();
-        let conditional = writes.iter().filter(|(request, _)| condition(request).is_some());
-        let keys: BTreeSet<&Bytes> = conditional.filter_map(|(_, write)| write.key()).collect();
+        let keys: BTreeSet<&Bytes> = writes
+            .iter()
+            .filter(|(request, _)| condition(request).is_some())
+            .filter_map(|(_, write)| write.key())
+            .collect();
         if keys.is_empty() {
             return self.step(Input::Write(writes));
         }
+
+        // The last write of a key is in this batch, in the uncommitted entries, or in the store.
         let uncommitted = self.uncommitted(&keys)?;
         let reads = self.take_written(&mut writes, &uncommitted)?;
-        let writes = writes.into_iter().map(|(id, write)| (id, write, condition(&id).cloned()));
+        let writes = writes
+            .into_iter()
+            .map(|(request, write)| (request, write, condition(&request).cloned()))
+            .collect();
         let stored = |key: &Bytes| self.store.get(key).map(|found| self.versioned(found));
-        let inputs =
-            self.replica.compare(self.cluster_id(), writes.collect(), &uncommitted, stored)?;
+        let inputs = self.replica.compare(self.cluster_id(), writes, &uncommitted, stored)?;
+
+        // A failed condition becomes a read, so the replica must know whether the lease holds.
         self.follow_ups.push_back(Input::Lease(self.lease_holds()));
         inputs.into_iter().chain(reads).try_for_each(|input| self.step(input))
     }
@@ -43,15 +52,15 @@ impl Driver {
         for (request, write) in std::mem::take(writes) {
             let condition = self.waiting.get(&request).and_then(|waiting| waiting.condition());
             if let (Some(Condition::Unwritten), Some(key)) = (condition, write.key()) {
+                let in_log = uncommitted.iter().map(|entry| &entry.operation);
                 let in_batch = writes.iter().map(|(_, earlier)| earlier);
-                let mut earlier = uncommitted.iter().map(|entry| &entry.operation).chain(in_batch);
-                if earlier.any(|earlier| earlier.key() == Some(key))
-                    || self.store.get(key)?.is_some()
-                {
+                let is_pending = in_log.chain(in_batch).any(|earlier| earlier.key() == Some(key));
+                if is_pending || self.store.get(key)?.is_some() {
                     reads.push(Input::Read { request, level: Level::Lease, token: None });
                     continue;
                 }
             }
+
             writes.push((request, write));
         }
         Ok(reads)
@@ -59,12 +68,15 @@ impl Driver {
 
     /// The writes of some keys in the uncommitted end of a serving writer's log.
     fn uncommitted(&self, keys: &BTreeSet<&Bytes>) -> Result<Vec<Entry>, NodeError> {
-        let (mut read, end) = (self.replica.committed(), self.replica.log().end().offset);
+        let is_wanted = |entry: &Entry| entry.operation.key().is_some_and(|key| keys.contains(key));
+        let end = self.replica.log().end().offset;
+
         let mut found = Vec::new();
-        while read < end && self.replica.writer_of().is_some() {
-            let entries = self.log.read(read.next(), end, BATCH_BYTES_MAX)?;
-            read = entries.last().expect("the log has every uncommitted entry").version.offset;
-            let is_wanted = |it: &Entry| it.operation.key().is_some_and(|key| keys.contains(key));
+        let mut read_upto = self.replica.committed();
+        while read_upto < end && self.replica.writer_of().is_some() {
+            let entries = self.log.read(read_upto.next(), end, BATCH_BYTES_MAX)?;
+            let last = entries.last().expect("the log has every uncommitted entry");
+            read_upto = last.version.offset;
             found.extend(entries.into_iter().filter(is_wanted));
         }
         Ok(found)
@@ -78,6 +90,7 @@ impl Driver {
         Etag { cluster: self.cluster_id(), version }
     }
 
+    /// The value with its etag. `None` for a missing key and for a tombstone.
     pub(super) fn versioned(&self, found: Option<StoredValue>) -> Option<Versioned> {
         found.and_then(|found| Some((self.etag(found.version), found.value?)))
     }

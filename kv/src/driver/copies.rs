@@ -29,13 +29,14 @@ use crate::error::NodeError;
 use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest, PeerMessage};
 use crate::store::copied_entries;
 
-/// The rows no longer yield once the log has grown by this many times their size.
+/// The copying of rows stops pausing for clients once the log has grown by this many times their
+/// size.
 const OUTPACED_FACTOR: u64 = 3;
 /// Bytes that clients may write between the last part of a move and its `Freeze`. The target copies
 /// them while the slots are frozen.
 const CREDIT_AT_END: i64 = 16 * 1024;
-/// Time after a part at which clients no longer wait for the target, beyond twice what the part
-/// before has taken. The target may have failed.
+/// Time after a part for which clients wait for the target, plus twice the time of the part before.
+/// After that they continue, because the target may have failed.
 const CREDIT_LASTS: Duration = Duration::from_millis(500);
 const CREDIT_LASTS_MAX: Duration = Duration::from_secs(5);
 /// Size from which a value is worth a look-up, to find out whether it was overwritten.
@@ -83,7 +84,7 @@ impl Copies {
         }
     }
 
-    /// A target has got this many more bytes of the log.
+    /// Lets the log grow further, after a target has received `copied` more bytes of it.
     fn grant(&mut self, copied: usize, is_caught_up: bool) {
         let mut credit =
             Credit { bytes: CREDIT_AT_END, granted_at: Instant::now(), lasts: CREDIT_LASTS };
@@ -94,17 +95,19 @@ impl Copies {
         self.credit = Some(credit);
     }
 
-    /// The last entry that all targets have which sent a request within `timeout`. The log after it
-    /// is kept for them.
+    /// The last entry that every active target has. The log after it is kept for them. A target is
+    /// active if it has sent a request within `timeout`.
     pub(super) fn needed_from(&mut self, timeout: Duration) -> Option<Offset> {
         self.known.retain(|_, export| export.asked_at.elapsed() < timeout);
         self.known.values().map(|export| export.copied).min()
     }
 
+    /// Notes a target's request, and the last entry that the target has, if the request shows it.
     fn note(&mut self, migration: MigrationId, copied: Option<Offset>) -> &mut Export {
         let asked_at = Instant::now();
         let new = Export { copied: Offset::ZERO, row_bytes: 0, asked_at };
         let export = self.known.entry(migration).or_insert(new);
+
         export.asked_at = asked_at;
         export.copied = copied.unwrap_or(export.copied);
         export
@@ -120,12 +123,14 @@ impl Driver {
         request: CopyRequest,
     ) -> Result<(), NodeError> {
         let migration = &request.migration;
-        if !self.is_of_shard(from, migration) || !self.gives_copies(migration) {
+        if !self.is_voter_of_target(from, migration) || !self.gives_copies(migration) {
             return Ok(());
         }
+
         if request.is_caught_up {
             self.step(Input::FreezeRequested(migration.id))?;
         }
+
         let part_bytes = self.config.store.part_bytes.min(request.bytes_max);
         let copied = match &request.from {
             CopyPosition::Rows { after } => Some(self.copy_rows(migration, after, part_bytes)?),
@@ -142,18 +147,20 @@ impl Driver {
             copied,
             client_rate: self.client_rate(),
         };
-        let reply = PeerMessage::CopyReply { epoch, reply };
-        self.transport.send(from, reply);
+
+        self.transport.send(from, PeerMessage::CopyReply { epoch, reply });
         Ok(())
     }
 
-    /// Whether a node is a member of a migration's target, as far as this node knows.
-    fn is_of_shard(&self, node: NodeId, migration: &Migration) -> bool {
+    /// Whether a node is a voter of a migration's target, as far as this node knows.
+    fn is_voter_of_target(&self, node: NodeId, migration: &Migration) -> bool {
         let cluster = self.cluster.borrow();
         let target = cluster.shards.get(&migration.target);
         target.is_some_and(|target| target.voters.contains(&node))
     }
 
+    /// The state of a migration's slots in the committed log. `None` if they differ, or if this
+    /// shard is not the source.
     fn committed_state(&self, migration: &Migration) -> Option<SlotState> {
         let record = &self.replica.observed()?.record;
         let slots = self.replica.committed_slots();
@@ -166,6 +173,7 @@ impl Driver {
         state.is_some_and(|state| state.gives_copies(migration.id, migration.since))
     }
 
+    /// The part of the snapshot after a row. `after` is empty for the first part.
     fn copy_rows(
         &mut self,
         migration: &Migration,
@@ -179,8 +187,11 @@ impl Driver {
         } else {
             SlotChange::Part { at, is_last: part.is_last }
         };
-        self.copies.note(migration.id, after.is_empty().then_some(at)).row_bytes +=
-            part.rows.len() as u64;
+
+        // The target needs all entries since the first part, so the log is kept from there.
+        let export = self.copies.note(migration.id, after.is_empty().then_some(at));
+        export.row_bytes += part.rows.len() as u64;
+
         Ok(Copied {
             entry: entry_of(migration, change, part.rows),
             last: part.last,
@@ -196,18 +207,22 @@ impl Driver {
         part_bytes: usize,
     ) -> Result<Option<Copied>, NodeError> {
         self.copies.note(migration.id, Some(after));
+
         let committed = self.store.applied().version.offset;
         if after.next() < self.log.first() {
             return Ok(None);
         }
+
         let mut entries = if after < committed {
             self.log.read(after.next(), committed, part_bytes)?
         } else {
             Vec::new()
         };
         let upto = entries.last().map_or(after, |entry| entry.version.offset);
-        self.copies.grant(bytes_of(&entries), upto >= committed);
+        let is_caught_up = upto >= committed;
+        self.copies.grant(bytes_of(&entries), is_caught_up);
 
+        // The writes before the `Freeze` are the last ones that move (R26).
         let is_freeze = |operation: &Operation| match operation {
             Operation::Slots(entry) => {
                 entry.migration == migration.id && entry.change == SlotChange::Freeze
@@ -222,11 +237,12 @@ impl Driver {
                 SlotChange::Finish { frozen_in }
             }
             // The snapshot was read after the `Freeze`.
-            (None, Some(SlotState::Frozen { frozen_in, .. })) if upto >= committed => {
+            (None, Some(SlotState::Frozen { frozen_in, .. })) if is_caught_up => {
                 SlotChange::Finish { frozen_in }
             }
             _ => SlotChange::Copy { upto },
         };
+
         if let SlotChange::Finish { .. } = change {
             self.copies.credit = None;
         }
@@ -236,7 +252,7 @@ impl Driver {
         Ok(Some(Copied {
             entry: entry_of(migration, change, rows),
             last: Bytes::new(),
-            is_caught_up: upto >= committed,
+            is_caught_up,
         }))
     }
 

@@ -29,6 +29,7 @@ impl ElectionRate {
         {
             at = at.max(first + backoff * BURST as u32);
         }
+
         self.begun.push_back(at);
         self.waiting = (at > now).then_some(at);
         self.waiting.is_none()
@@ -46,15 +47,18 @@ mod tests {
 
     #[test]
     fn elections_beyond_the_burst_are_a_backoff_apart() {
-        let (start, backoff) = (Instant::now(), Duration::from_millis(300));
+        let start = Instant::now();
+        let backoff = Duration::from_millis(300);
         let mut rate = ElectionRate::default();
         let mut now = start;
+
         for _ in 0..100 {
             if !rate.begin(now, backoff) {
                 now = rate.waiting.unwrap();
                 assert!(rate.is_due(now) && !rate.is_due(now));
             }
         }
+
         assert_eq!(now - start, backoff * 90);
     }
 }

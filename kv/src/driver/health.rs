@@ -21,16 +21,16 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after which a sync or a commit counts as stalled. Clients give up then.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The same for a full memtable that waits for a checkpoint.
+/// Time after which the disk counts as stalled if a full memtable waits for a checkpoint.
 const STALL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// What a node remembers about its health.
 pub(super) struct Health {
     pub(super) next_check: Instant,
-    /// What the last check has found.
+    /// The problem and the failed links that the last check has found.
     last_problem: Option<ProblemKind>,
     last_links: BTreeMap<NodeId, String>,
-    /// What the last two checks have both found.
+    /// The problem and the failed links that the last two checks have both found.
     problem: Option<Problem>,
     failed_links: BTreeMap<NodeId, String>,
     /// Start of the memtable's wait for the running job.
@@ -44,10 +44,17 @@ struct Lag {
     announced: Offset,
     /// Time of the last message of a writer, or of the start.
     heard_at: Instant,
-    /// An announced offset that the replica has not reached, and since when it is due.
-    target: Option<(Offset, Instant)>,
-    /// Whether it has missed a target, and reached none in time since.
+    /// The announced offset that the replica must reach next.
+    target: Option<LagTarget>,
+    /// Whether the replica has missed a target, and has not reached one in time since.
     is_behind: bool,
+}
+
+/// A commit offset that a replica must reach within the quorum timeout.
+#[derive(Clone, Copy)]
+struct LagTarget {
+    offset: Offset,
+    since: Instant,
 }
 
 impl Health {
@@ -85,7 +92,7 @@ impl Driver {
             return;
         }
 
-        // Every replica is a moment behind. One that was away has missed more than that.
+        // Every replica is a moment behind. It counts as lagging at once only if it was away.
         let now = Instant::now();
         let lag = &mut self.health.lag;
         let was_away = lag.announced == Offset::ZERO
@@ -100,7 +107,7 @@ impl Driver {
             lag.target = None;
         }
         lag.announced = lag.announced.max(announced);
-        lag.target.get_or_insert((lag.announced, now));
+        lag.target.get_or_insert(LagTarget { offset: lag.announced, since: now });
     }
 
     /// Compares the commit offset with the announced one.
@@ -111,13 +118,14 @@ impl Driver {
             lag.target = None;
             lag.is_behind = false;
         }
-        let Some((target, since)) = lag.target else { return };
+        let Some(target) = lag.target else { return };
 
-        let is_late = since.elapsed() > self.config.timing.quorum_timeout;
-        if committed < target {
+        let is_late = target.since.elapsed() > self.config.timing.quorum_timeout;
+        if committed < target.offset {
             lag.is_behind |= is_late;
         } else {
-            lag.target = (committed < lag.announced).then(|| (lag.announced, Instant::now()));
+            lag.target = (committed < lag.announced)
+                .then(|| LagTarget { offset: lag.announced, since: Instant::now() });
             lag.is_behind = is_late && lag.target.is_some();
         }
     }
@@ -130,7 +138,7 @@ impl Driver {
         seen.record.fencing == Fencing::Epoch && (self.health.lag.is_behind || lacks_epoch)
     }
 
-    /// The most serious state that keeps this node from its job, by the last check of the space.
+    /// The most serious problem of this node. The disk space is that of the last check.
     pub(super) fn own_problem(&self) -> Option<Problem> {
         let node = self.config.id;
         let problem = |kind, why: &str| Some(Problem { kind, why: format!("{node} {why}") });
@@ -142,6 +150,7 @@ impl Driver {
                 "has been waiting for its disk for seconds; check the device",
             );
         }
+
         if self.replica.session().is_none() {
             return problem(
                 ProblemKind::Unregistered,
@@ -153,6 +162,7 @@ impl Driver {
         if !record.has_member(node) || self.is_shard_removed() {
             return None;
         }
+
         if self.falls_behind() {
             let why = "has no disk space for the data of its writer, and falls behind; free some \
                        space, or enlarge the disk";
@@ -188,6 +198,8 @@ impl Driver {
             self.is_stalled().then(|| self.health.stalled_since.unwrap_or(now));
         self.check_space();
 
+        // A link is reported if it has failed in two checks in a row, and its peer is not known to
+        // be down.
         let mut links = self.transport.failures();
         links.retain(|peer, _| !self.cluster.borrow().down.contains(peer));
         let last_links = std::mem::replace(&mut self.health.last_links, links.clone());
@@ -217,8 +229,12 @@ impl Driver {
         let is_writer = self.replica.role_of().is_some();
         let lacks_snapshot = self.snapshots.lacked_space_at.is_some() && is_writer;
 
-        let lasting = self.health.problem.iter().filter(|_| self.health.last_problem.is_some());
-        let mut problems: Vec<String> = lasting.map(|problem| problem.why.clone()).collect();
+        let mut problems = Vec::new();
+        if let Some(problem) = &self.health.problem
+            && self.health.last_problem.is_some()
+        {
+            problems.push(problem.why.clone());
+        }
         if lacks_snapshot {
             problems.push(format!(
                 "{node} has no disk space for a snapshot that another member needs; free some \

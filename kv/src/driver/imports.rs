@@ -35,15 +35,15 @@ struct Import {
     begun: Instant,
     /// The last row of the snapshot that the log has. `None` if the snapshot has to start over.
     last_row: Option<Bytes>,
-    /// The request without a reply.
+    /// The position in the request that has no reply yet.
     requested: Option<CopyPosition>,
     /// Whether the target had everything that was committed at the source.
     is_caught_up: bool,
-    /// The log no longer has the entries after the snapshot.
+    /// Whether the source's log no longer has the entries after the snapshot.
     must_start_over: bool,
     transfer: Transfer,
-    /// The time at which the last rows were requested, until the pause for clients after them is
-    /// set.
+    /// The time at which the last rows were requested. Present until the pause for clients that
+    /// follows those rows has been computed.
     rows_requested_at: Option<Instant>,
     /// The requests per second of the source's clients.
     source_rate: u32,
@@ -51,8 +51,9 @@ struct Import {
     appended: Offset,
     /// Number of requests without a reply.
     unanswered: usize,
-    /// Whether it waits for disk space, so that its rate says nothing.
+    /// Whether the import waits for disk space. Its progress is not reported then.
     lacks_space: bool,
+    /// Size of the rows that were appended so far.
     bytes: u64,
 }
 
@@ -88,10 +89,23 @@ impl Import {
             _ => rows_after(&Bytes::new()),
         }
     }
+
+    /// The member of the source that gets the next request.
+    fn member_to_ask(&self, source: Option<&ShardView>) -> Option<NodeId> {
+        let members: Vec<NodeId> = source
+            .into_iter()
+            .flat_map(|source| source.writer.into_iter().chain(source.voters.iter().copied()))
+            .collect();
+
+        // Any member has the data, so each unanswered request moves on to the next one. But only
+        // the writer, which comes first, can freeze the slots.
+        let index = if self.is_caught_up { 0 } else { self.unanswered % members.len().max(1) };
+        members.get(index).copied()
+    }
 }
 
 impl Imports {
-    /// Entries were removed from the log. They may have been parts of a snapshot.
+    /// Forgets all progress. After a truncation, the log may lack parts of a snapshot.
     pub(super) fn forget(&mut self) {
         self.running.clear();
     }
@@ -102,8 +116,11 @@ impl Imports {
 
     /// Time of the next request.
     pub(super) fn next_at(&self, committed: Offset) -> Option<Instant> {
-        let ready = self.running.values().filter(|import| import.appended <= committed);
-        ready.map(|import| import.transfer.next_at).min()
+        self.running
+            .values()
+            .filter(|import| import.appended <= committed)
+            .map(|import| import.transfer.next_at)
+            .min()
     }
 }
 
@@ -113,9 +130,12 @@ impl Driver {
         let Some(epoch) = self.replica.role_of() else {
             return self.imports.forget();
         };
-        let wanted = self.replica.imports().into_iter();
-        let wanted: Vec<(Migration, SlotState)> =
-            wanted.map(|(it, state)| (it.clone(), state)).collect();
+        let wanted: Vec<(Migration, SlotState)> = self
+            .replica
+            .imports()
+            .into_iter()
+            .map(|(migration, state)| (migration.clone(), state))
+            .collect();
         if wanted.is_empty() {
             return self.imports.forget();
         }
@@ -125,12 +145,15 @@ impl Driver {
         let own_rate = self.client_rate();
         let running = &mut self.imports.running;
         running.retain(|id, _| wanted.iter().any(|(migration, _)| migration.id == *id));
-        let (now, committed) = (Instant::now(), self.replica.committed());
+
+        let now = Instant::now();
+        let committed = self.replica.committed();
         for (migration, state) in wanted {
             let import = running.entry(migration.id).or_insert_with(Import::new);
             if committed < import.appended {
                 continue;
             }
+
             if let Some(at) = import.rows_requested_at.take() {
                 let client_rate = own_rate.saturating_add(import.source_rate);
                 import.transfer.yield_to_clients(now - at, client_rate, PAUSE_FACTOR_MAX);
@@ -138,6 +161,7 @@ impl Driver {
             if now < import.transfer.next_at {
                 continue;
             }
+
             if let Some((to, ping)) = import.transfer.ping(epoch) {
                 self.transport.send(to, ping);
                 continue;
@@ -159,17 +183,9 @@ impl Driver {
             import.unanswered += usize::from(import.requested.is_some());
             let from = import.next(state);
             import.requested = Some(from.clone());
+
             let cluster = self.cluster.borrow();
-            let source = cluster.shards.get(&migration.source);
-            let members = source
-                .into_iter()
-                .flat_map(|source| source.writer.into_iter().chain(source.voters.iter().copied()));
-            let members: Vec<NodeId> = members.collect();
-            // Any member has the data, and only the writer, which comes first, can freeze the
-            // slots.
-            let place =
-                if import.is_caught_up { 0 } else { import.unanswered % members.len().max(1) };
-            if let Some(&to) = members.get(place) {
+            if let Some(to) = import.member_to_ask(cluster.shards.get(&migration.source)) {
                 let bytes_max = import.transfer.request(to, self.rng.random());
                 let request =
                     CopyRequest { migration, from, is_caught_up: import.is_caught_up, bytes_max };
@@ -193,6 +209,8 @@ impl Driver {
         if !self.has_space_for_moves() {
             return Ok(()); // It is requested again when there is space.
         }
+
+        // Only the reply to the pending request counts, and only once.
         let Some(import) = self.imports.running.get_mut(&id) else {
             return Ok(());
         };
@@ -200,54 +218,77 @@ impl Driver {
             return Ok(());
         }
         import.requested = None;
+
         if let CopyPosition::Entries { .. } = reply.from {
-            import.unanswered = 0; // Only the writer, which is asked first, can slow its clients down.
+            // Only the writer, which is asked first, can slow its clients down.
+            import.unanswered = 0;
         }
         import.source_rate = reply.client_rate;
+
         let bytes = match (&reply.from, &reply.copied) {
             // The source has read a full part of its log, whatever it has left out.
             (CopyPosition::Entries { .. }, Some(copied)) if !copied.is_caught_up => {
                 import.transfer.part_bytes()
             }
             (_, copied) => copied.as_ref().map_or(0, |copied| copied.entry.rows.len()),
-        }
-        .min(self.config.store.part_bytes);
-        let took = import.transfer.on_part(bytes);
+        };
+        let took = import.transfer.on_part(bytes.min(self.config.store.part_bytes));
         let requested_at = Instant::now() - took;
+
         let Some(copied) = reply.copied else {
             import.must_start_over = true;
             import.last_row = None;
             return Ok(());
         };
         import.is_caught_up = copied.is_caught_up;
-        let (bytes, change) = (copied.entry.rows.len() as u64, copied.entry.change);
-        let before = self.replica.log().end();
+
+        // Clients that outpace the move get no pause, or it would never end (R47).
+        let pause_from = (!reply.is_outpaced).then_some(requested_at);
+        self.append_copied(id, copied, pause_from)
+    }
+
+    /// Passes copied data to the replica, and schedules the next request. `pause_from` is the time
+    /// of the request, if a pause for clients should follow.
+    fn append_copied(
+        &mut self,
+        id: MigrationId,
+        copied: Copied,
+        pause_from: Option<Instant>,
+    ) -> Result<(), NodeError> {
+        let bytes = copied.entry.rows.len() as u64;
+        let change = copied.entry.change;
+
+        let end_before = self.replica.log().end();
         self.step(Input::Copied(copied.entry))?;
         let end = self.replica.log().end();
+
         let Some(import) = self.imports.running.get_mut(&id) else {
             return Ok(());
         };
-        if end == before {
+        if end == end_before {
             import.transfer.next_at += POLL_INTERVAL;
             return Ok(());
         }
+
         import.appended = end.offset;
         import.bytes += bytes;
         let rate = self.config.migration_bytes_per_second.max(1);
         import.transfer.next_at += Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
+
         if let SlotChange::Begin { .. } | SlotChange::Part { .. } = change {
             import.must_start_over = false;
             import.last_row = Some(copied.last);
             // Only the rows yield to clients. The entries have to catch up with them.
-            import.rows_requested_at = Some(requested_at).filter(|_| !reply.is_outpaced);
+            import.rows_requested_at = pause_from;
         }
         Ok(())
     }
 
     fn can_be_from_source(&self, from: NodeId, reply: &CopyReply) -> bool {
         let cluster = self.cluster.borrow();
-        let source = self.migration(reply.migration).and_then(|it| cluster.shards.get(&it.source));
-        source.is_some_and(|source| can_have_sent(source, from, reply))
+        self.migration(reply.migration)
+            .and_then(|migration| cluster.shards.get(&migration.source))
+            .is_some_and(|source| can_have_sent(source, from, reply))
     }
 
     fn migration(&self, id: MigrationId) -> Option<&Migration> {
@@ -258,10 +299,14 @@ impl Driver {
     /// Progress of the migrations that bring slots.
     pub(super) fn import_progress(&self) -> Vec<ImportProgress> {
         let progress = |(id, import): (&MigrationId, &Import)| {
+            // Rows are copied in the order of their slots, so all slots below the last row are
+            // done.
             let reached = import.last_row.as_ref().map_or(0, |row| slot_of_row(row));
-            let slots = self.migration(*id).map(|it| it.slots.clone()).unwrap_or_default();
+            let slots =
+                self.migration(*id).map(|migration| migration.slots.clone()).unwrap_or_default();
             let below = SlotRange::new(0, reached);
             let left = SlotRange::without(&slots, &below.into_iter().collect::<Vec<_>>());
+
             ImportProgress {
                 migration: *id,
                 slots_copied: SlotRange::count(&slots) - SlotRange::count(&left),
@@ -269,6 +314,7 @@ impl Driver {
                 elapsed_ms: import.begun.elapsed().as_millis() as u64,
             }
         };
+
         self.imports
             .running
             .iter()
@@ -288,8 +334,9 @@ fn can_have_sent(source: &ShardView, from: NodeId, reply: &CopyReply) -> bool {
         if let SlotChange::Finish { frozen_in } = entry.change {
             epochs.push(frozen_in);
         }
-        entry.migration == reply.migration && epochs.iter().all(|it| *it <= source.epoch)
+        entry.migration == reply.migration && epochs.iter().all(|epoch| *epoch <= source.epoch)
     };
+
     source.voters.contains(&from) && reply.copied.as_ref().is_none_or(is_possible)
 }
 
@@ -305,7 +352,8 @@ mod tests {
     fn reply_of_another_node_or_of_a_future_epoch_is_refused() {
         let source = &one_shard(&["a", "b"], Some(1), 7).shards[&ShardId(0)];
         let reply = |frozen_in| {
-            let (migration, change) = (MigrationId(1), SlotChange::Finish { frozen_in });
+            let migration = MigrationId(1);
+            let change = SlotChange::Finish { frozen_in };
             let entry = SlotEntry { migration, slots: Vec::new(), change, rows: Bytes::new() };
             let copied = Some(Copied { entry, last: Bytes::new(), is_caught_up: true });
             CopyReply {
@@ -316,6 +364,7 @@ mod tests {
                 is_outpaced: false,
             }
         };
+
         assert!(can_have_sent(source, NodeId(2), &reply(Epoch(7))));
         assert!(!can_have_sent(source, NodeId(3), &reply(Epoch(7))));
         assert!(!can_have_sent(source, NodeId(2), &reply(Epoch(8))));

@@ -14,14 +14,15 @@ use crate::store::{Generation, Position, Replacement, StoreError, snapshot};
 
 /// Result of a job.
 pub(crate) enum JobResult {
-    /// A checkpoint is durable. Holds the size of the engine's files in bytes.
-    Checkpoint(Position, u64),
-    /// The engine has freed space, or a smaller one is ready. Holds the size that remains in bytes.
-    Reclaimed(Option<Replacement>, u64),
+    /// A checkpoint is durable. `engine_bytes` is the size of the engine's files after it.
+    Checkpoint { position: Position, engine_bytes: u64 },
+    /// The engine has freed space, or a smaller one is ready. `engine_bytes` is the size that
+    /// remains.
+    Reclaimed { replacement: Option<Replacement>, engine_bytes: u64 },
     /// A snapshot is ready to be offered.
     Written(snapshot::Snapshot),
     /// A snapshot is loaded, next to the engine that serves requests.
-    Loaded(Loaded),
+    Loaded(LoadedSnapshot),
     /// The fetched file is not a valid snapshot.
     Refused(StoreError),
     /// The disk has no space to write or to load a snapshot.
@@ -29,7 +30,7 @@ pub(crate) enum JobResult {
 }
 
 /// A snapshot that was loaded into a separate engine.
-pub(crate) struct Loaded {
+pub(crate) struct LoadedSnapshot {
     pub(crate) snapshot: snapshot::Snapshot,
     pub(crate) generation: Generation,
     pub(crate) position: Position,
@@ -60,7 +61,9 @@ impl Jobs {
     ) {
         assert!(!self.is_busy, "one job at a time");
         self.is_busy = true;
-        let (done, dir_lock) = (self.done.clone(), Arc::clone(&self.dir_lock));
+
+        let done = self.done.clone();
+        let dir_lock = Arc::clone(&self.dir_lock);
         let file_system = Arc::clone(&self.file_system);
         tokio::spawn(async move {
             file_system.spend_job_time().await;
@@ -68,9 +71,10 @@ impl Jobs {
                 let result = job();
                 drop(dir_lock);
                 result
-            });
-            let result = result.await;
+            })
+            .await;
             file_system.spend_job_time().await;
+
             let _ = done.send(result); // The driver may have ended.
         });
     }

@@ -26,7 +26,7 @@ use crate::window::Inflights;
 
 /// Maximum number of `Prepare`s with entries in flight. The queue of a link has room for them.
 const PREPARES_MAX: usize = 128;
-/// The same after a probe.
+/// Maximum number of `Prepare`s in flight right after a probe.
 const PREPARES_AT_FIRST: usize = 4;
 
 /// Maximum size of the entries in a probe, in bytes. Each heartbeat repeats it.
@@ -45,21 +45,21 @@ pub(super) struct Outbox {
     prepares_max: usize,
     /// The last progress of the follower: its matching offset, in the epoch of the reply.
     progress: Version,
-    /// Present while entries were sent after that. It outlasts a restart, since the link still has
-    /// them.
-    awaited: Option<Awaited>,
+    /// Present while entries that were sent after that progress are unacknowledged. It outlasts
+    /// [`Outbox::restart`], since the link still carries them.
+    awaited: Option<ProgressWait>,
 }
 
 /// The wait for a follower's next progress.
 #[derive(Clone, Copy, Debug)]
-struct Awaited {
+struct ProgressWait {
     since: Instant,
     /// Time that a slow link needs for the entries ahead of that progress.
     transmission: Duration,
 }
 
 impl Outbox {
-    /// Continues after this entry. What is in flight was lost, or no longer matters.
+    /// Continues after this entry. The entries in flight were lost, or no longer matter.
     pub(super) fn restart(&mut self, after: Offset) {
         self.sent = after;
         self.wanted = after;
@@ -69,8 +69,8 @@ impl Outbox {
 
     /// Returns whether a reply has shown progress. Each epoch begins at zero, and so does a repair.
     fn note_progress(&mut self, progress: Version) -> bool {
-        std::mem::replace(&mut self.progress, progress) != progress
-            && progress.offset > Offset::ZERO
+        let previous = std::mem::replace(&mut self.progress, progress);
+        previous != progress && progress.offset > Offset::ZERO
     }
 
     /// Whether entries may still be on their way, with `grace` for the follower's sync.
@@ -124,6 +124,7 @@ impl Driver {
                 outbox.prepares_max = 1;
                 entries.clear();
             }
+
             let body = Body::Prepare { prev, entries, committed };
             self.transport.send(to, Message { epoch, body }.into());
         } else {
@@ -147,8 +148,9 @@ impl Driver {
         let is_responsive = self.is_responsive(to);
         let Some(outbox) = self.outboxes.get_mut(&to) else { return };
 
-        // A follower that returns gets its time anew.
+        // The wait starts again when a silent follower returns.
         outbox.awaited.take_if(|_| !is_responsive);
+
         let interval = self.config.timing.heartbeat_interval;
         if outbox.is_transmitting(Duration::ZERO)
             && outbox.awaited.is_some_and(|awaited| awaited.since.elapsed() >= interval)
@@ -168,17 +170,19 @@ impl Driver {
         let next = self.replica.committed().next().min(self.log.end().offset);
 
         let is_alive = |voter| self.has_heard_from(voter, timeout);
-        let has_it = |voter| {
+        let has_next = |voter| {
             self.replica
                 .followers_known()
                 .any(|(node, matched, _)| node == voter && matched >= next)
         };
-        let receives = |voter| {
+        let is_receiving = |voter| {
             self.outboxes.get(&voter).is_some_and(|outbox| outbox.is_transmitting(timeout / 2))
                 && !self.is_low_on_space(voter)
         };
-        !self.has_quorum_of(|voter| is_alive(voter) && has_it(voter))
-            && self.has_quorum_of(|voter| is_alive(voter) && (has_it(voter) || receives(voter)))
+
+        !self.has_quorum_of(|voter| is_alive(voter) && has_next(voter))
+            && self
+                .has_quorum_of(|voter| is_alive(voter) && (has_next(voter) || is_receiving(voter)))
     }
 
     /// Notes what a follower has acknowledged, and sends the entries for which that makes room.
@@ -193,6 +197,7 @@ impl Driver {
             if outbox.inflights.acknowledge(matched) {
                 outbox.prepares_max = PREPARES_MAX.min(2 * outbox.prepares_max);
             }
+
             outbox.sent = matched.clamp(outbox.sent, outbox.wanted);
             self.flush_outbox(follower, epoch, self.replica.committed())?;
         }
@@ -229,7 +234,7 @@ impl Driver {
             let outbox = self.outboxes.get_mut(&to).expect("it has entries in flight");
             let awaited = outbox
                 .awaited
-                .get_or_insert_with(|| Awaited { since: Instant::now(), transmission });
+                .get_or_insert_with(|| ProgressWait { since: Instant::now(), transmission });
             awaited.transmission = awaited.transmission.max(transmission);
         }
         Ok(())
@@ -245,10 +250,14 @@ impl Driver {
                 && !self.is_low_on_space(*follower)
                 && matched.next() >= self.log.first()
         };
-        let matched =
-            self.replica.followers_known().filter(catches_up).map(|(_, matched, _)| matched);
+
         let bytes_max = self.engine_bytes + crate::window::BYTES_MAX as u64;
-        matched.filter(|matched| self.log.bytes_from(matched.next()) <= bytes_max).min()
+        self.replica
+            .followers_known()
+            .filter(catches_up)
+            .map(|(_, matched, _)| matched)
+            .filter(|matched| self.log.bytes_from(matched.next()) <= bytes_max)
+            .min()
     }
 
     fn version_at(&self, offset: Offset) -> Version {
@@ -257,7 +266,7 @@ impl Driver {
     }
 }
 
-/// The size that entries count for.
+/// The size of entries in bytes, as flow control counts it.
 pub(super) fn bytes_of(entries: &[Entry]) -> usize {
     entries.iter().map(|entry| operation_bytes(&entry.operation)).sum()
 }

@@ -52,9 +52,9 @@ pub(super) struct Pace {
     appends: VecDeque<Append>,
     /// Present while no write has been acknowledged in time since a late commit. It outlasts
     /// rollbacks.
-    late: Option<Late>,
+    late: Option<LatePeriod>,
     next_probe: Instant,
-    replies: BTreeMap<NodeId, Reply>,
+    replies: BTreeMap<NodeId, VoterSpeed>,
 }
 
 struct Append {
@@ -67,7 +67,7 @@ struct Append {
 
 /// A period of late commits.
 #[derive(Clone, Copy)]
-struct Late {
+struct LatePeriod {
     since: Instant,
     until: Instant,
     /// The longest time that one of them took.
@@ -76,8 +76,8 @@ struct Late {
     excused: Duration,
 }
 
-/// The last reply of a voter to a probe.
-struct Reply {
+/// The speed of a voter, by its last reply to a probe.
+struct VoterSpeed {
     at: Instant,
     /// Time from sending it an entry until it has reported the commit: two round trips, and its
     /// sync.
@@ -123,7 +123,7 @@ impl Pace {
     /// Q voters have committed the entries up to an offset.
     fn on_committed(&mut self, upto: Offset, commit_timeout: Duration) {
         while let Some(append) = self.appends.pop_front_if(|append| append.last <= upto) {
-            // A slow disk is not excused by the time that the links were given.
+            // The allowance for slow links must not hide a slow disk, so the sync counts, too.
             let is_late = self.note_wait(append.sent_by, commit_timeout)
                 || self.last_sync >= commit_timeout * 3 / 4;
             if !is_late && append.has_writes {
@@ -132,15 +132,22 @@ impl Pace {
         }
     }
 
-    /// Notes a commit that has been awaited since some time. Returns whether it is late. The
-    /// reply has yet to reach the client, so that is earlier than the timeout.
+    /// Notes a commit that has been awaited since some time. Returns whether it is late. That is
+    /// the case before the full timeout, since the reply still has to reach the client.
     fn note_wait(&mut self, since: Instant, commit_timeout: Duration) -> bool {
-        let (until, longest) = (Instant::now(), since.elapsed());
+        let until = Instant::now();
+        let longest = since.elapsed();
         let is_late = longest >= commit_timeout * 3 / 4;
+
         if is_late {
-            let late =
-                self.late.get_or_insert(Late { since, until, longest, excused: Duration::ZERO });
-            (late.until, late.longest) = (until, longest.max(late.longest));
+            let late = self.late.get_or_insert(LatePeriod {
+                since,
+                until,
+                longest,
+                excused: Duration::ZERO,
+            });
+            late.until = until;
+            late.longest = longest.max(late.longest);
         }
         is_late
     }
@@ -169,8 +176,14 @@ impl Pace {
         age: Duration,
         counts: impl Fn(&NodeId) -> bool,
     ) -> Option<Duration> {
-        let recent = self.replies.iter().filter(|(id, it)| counts(id) && it.at.elapsed() <= age);
-        let mut votes: Vec<Duration> = recent.map(|(_, reply)| reply.vote).collect();
+        let mut votes: Vec<Duration> = self
+            .replies
+            .iter()
+            .filter(|(voter, reply)| counts(voter) && reply.at.elapsed() <= age)
+            .map(|(_, reply)| reply.vote)
+            .collect();
+
+        // A commit waits for the fastest `count` votes, and for this member's own disk.
         votes.sort_unstable();
         votes.get(..count)?.iter().copied().chain([self.sync()]).max()
     }
@@ -183,7 +196,7 @@ impl Driver {
         (record.fencing == Fencing::Epoch).then_some(record)
     }
 
-    /// Whether the session is known to live, so that the member can take part in an election.
+    /// Whether the session is certainly alive, so that the member can take part in an election.
     fn reaches_coordination(&self) -> bool {
         self.lease.is_some_and(|lease| self.clock.now() < lease.until)
     }
@@ -200,38 +213,33 @@ impl Driver {
         let Some(epoch) = self.replica.role_of() else {
             self.pace.appends.clear();
             let writer = self.paced_record().and_then(|record| record.writer);
-            self.pace.late.take_if(|_| writer.is_some_and(|it| it.node != self.config.id));
+            self.pace.late.take_if(|_| writer.is_some_and(|writer| writer.node != self.config.id));
             return Ok(());
         };
-        let timing = &self.config.timing;
-        let (timeout, interval) = (timing.commit_timeout, timing.heartbeat_interval);
+
+        let timeout = self.config.timing.commit_timeout;
         if !self.pace.appends.is_empty() {
             self.pace.on_committed(self.replica.committed_by_quorum(), timeout);
         }
+
         if self.next_probe().is_some_and(|at| at <= Instant::now()) {
-            self.pace.next_probe = Instant::now() + interval;
+            self.pace.next_probe = Instant::now() + self.config.timing.heartbeat_interval;
             self.probe(epoch);
         }
+
         if let Some(since) = self.pace.waits_since() {
             self.pace.note_wait(since, timeout);
         }
+        self.excuse_checkpoint();
 
-        // A checkpoint delays the syncs of the log, and every other writer has checkpoints, too.
-        let job_bytes = if self.jobs.is_busy { self.store.unwritten_bytes() } else { 0 };
-        if let Some(late) = &mut self.pace.late {
-            late.excused =
-                late.excused.max(Duration::from_secs_f64(job_bytes as f64 / CHECKPOINT_RATE_MIN));
-        }
         let is_long =
-            |late: &Late| late.until - late.since >= timeout * LATE_TIMEOUTS + late.excused;
+            |late: &LatePeriod| late.until - late.since >= timeout * LATE_TIMEOUTS + late.excused;
         let Some(late) = self.pace.late.filter(is_long) else { return Ok(()) };
-        let is_faster = |reply: &Reply| {
-            let fast_enough = (late.longest / SPEEDUP_MIN).min(timeout * 3 / 4);
-            reply.at.elapsed() <= timeout && reply.commit.is_some_and(|time| time < fast_enough)
-        };
-        if self.pace.replies.values().any(is_faster) && self.reaches_coordination() {
+
+        if self.has_faster_voter(late) && self.reaches_coordination() {
             let waited_ms = late.longest.as_millis();
             tracing::warn!(waited_ms, "commits are slow because of this node; stepping down");
+
             // As the elector, this member would hear few voters in time, and might choose itself.
             self.elections.not_before = Some(Instant::now() + timeout);
             self.step(Input::TooSlow)?;
@@ -239,15 +247,38 @@ impl Driver {
         Ok(())
     }
 
+    /// Allows a period of late commits the time of the running checkpoint. A checkpoint delays the
+    /// syncs of the log, and every other writer would have checkpoints, too.
+    fn excuse_checkpoint(&mut self) {
+        let job_bytes = if self.jobs.is_busy { self.store.unwritten_bytes() } else { 0 };
+        if let Some(late) = &mut self.pace.late {
+            let job_time = Duration::from_secs_f64(job_bytes as f64 / CHECKPOINT_RATE_MIN);
+            late.excused = late.excused.max(job_time);
+        }
+    }
+
+    /// Whether a voter has recently replied that it would commit in time, and much faster than this
+    /// writer did in the period `late`.
+    fn has_faster_voter(&self, late: LatePeriod) -> bool {
+        let timeout = self.config.timing.commit_timeout;
+        let fast_enough = (late.longest / SPEEDUP_MIN).min(timeout * 3 / 4);
+
+        self.pace.replies.values().any(|reply| {
+            reply.at.elapsed() <= timeout && reply.commit.is_some_and(|time| time < fast_enough)
+        })
+    }
+
     /// Whether the writer's quorum is alive and only slow. It neither rolls back nor steps down
     /// then.
     pub(super) fn is_quorum_slow(&self) -> bool {
-        let (timing, pace) = (&self.config.timing, &self.pace);
-        let (Some(record), Some(since)) = (self.paced_record(), pace.waits_since()) else {
+        let timing = &self.config.timing;
+        let (Some(record), Some(since)) = (self.paced_record(), self.pace.waits_since()) else {
             return false;
         };
+
         let is_voter = |node: &NodeId| record.voters.contains(node);
-        let commit = pace.commit_time(record.write_quorum - 1, timing.commit_timeout, is_voter);
+        let commit =
+            self.pace.commit_time(record.write_quorum - 1, timing.commit_timeout, is_voter);
         since.elapsed() < timing.quorum_timeout * SLOW_QUORUM_TIMEOUTS
             && commit.is_some_and(|time| time >= timing.commit_timeout / 2)
     }
@@ -260,6 +291,7 @@ impl Driver {
                 .map_or(0, |outbox| outbox.inflights.bytes())
                 .max(self.backlog.uncommitted.bytes())
         };
+
         let bytes: usize = self.replica.followers_known().map(bytes_for).sum();
         Duration::from_secs_f64(bytes as f64 / SEND_RATE_MIN).min(TRANSMISSION_MAX)
     }
@@ -269,17 +301,22 @@ impl Driver {
         let Some(record) = self.paced_record() else { return };
         let writer = record.writer.map(|writer| writer.node);
         let sent = self.pace.origin.elapsed();
-        for &to in record.voters.iter().filter(|it| **it != self.config.id && Some(**it) != writer)
-        {
+
+        let is_probed = |voter: NodeId| voter != self.config.id && Some(voter) != writer;
+        for &to in record.voters.iter().filter(|&&voter| is_probed(voter)) {
             self.transport.send(to, PeerMessage::Probe { epoch, sent });
         }
     }
 
+    /// Replies to a probe with this member's own speed.
     pub(super) fn on_probe(&self, from: NodeId, epoch: Epoch, sent: Duration) {
         let Some(record) = self.paced_record() else { return };
         if epoch < self.replica.promised() || self.replica.is_repairing() {
             return; // This member would not vote, or could not be sealed.
         }
+
+        // The writer also learns how fast this member would commit in its place. That takes an
+        // election and a write quorum, both without the writer.
         let mut commit = None;
         if record.writer.is_some_and(|writer| writer.node == from) {
             self.probe(epoch);
@@ -288,6 +325,7 @@ impl Driver {
             let age = self.config.timing.commit_timeout * LATE_TIMEOUTS;
             commit = self.pace.commit_time(others, age, counts);
         }
+
         let commit = commit.filter(|_| self.reaches_coordination());
         let sync = self.pace.sync();
         self.transport.send(from, PeerMessage::ProbeReply { epoch, sent, sync, commit });
@@ -302,11 +340,13 @@ impl Driver {
     ) {
         let round_trip = self.pace.origin.elapsed().saturating_sub(sent);
         let mut vote = round_trip.saturating_mul(2).saturating_add(sync);
+
         // One lucky probe on a link with jitter proves little, so the estimate falls slowly.
-        let is_recent = |last: &&Reply| last.at.elapsed() <= self.config.timing.commit_timeout;
+        let is_recent = |last: &&VoterSpeed| last.at.elapsed() <= self.config.timing.commit_timeout;
         if let Some(last) = self.pace.replies.get(&from).filter(is_recent) {
             vote = vote.max(last.vote / 4 * 3);
         }
-        self.pace.replies.insert(from, Reply { at: Instant::now(), vote, commit });
+
+        self.pace.replies.insert(from, VoterSpeed { at: Instant::now(), vote, commit });
     }
 }

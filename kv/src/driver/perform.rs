@@ -15,6 +15,7 @@ use crate::store::{Applied, Batch};
 impl Driver {
     /// Performs one effect. Durable ones are only queued here; the log task reports their sync.
     pub(super) fn perform(&mut self, effect: Effect) -> Result<(), NodeError> {
+        // Each of these effects is later counted by a `Synced`.
         if let Effect::Append(_)
         | Effect::Truncate { .. }
         | Effect::Promise(_)
@@ -195,6 +196,7 @@ impl Chains {
         let Some(kept) = &mut self.kept else {
             return Applied::default();
         };
+
         kept.split_off(&after.next());
         kept.get(&after).copied().unwrap_or_default()
     }

@@ -20,7 +20,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The state of the jobs that free space.
 #[derive(Default)]
 pub(super) struct Reclaims {
-    running: Option<Running>,
+    running: Option<ReclaimJob>,
     /// Whether the engine is unchanged since the last job.
     pub(super) is_done: bool,
     pause_until: Option<Instant>,
@@ -30,14 +30,14 @@ pub(super) struct Reclaims {
     is_shrinking: bool,
 }
 
-struct Running {
+struct ReclaimJob {
     since: Instant,
     /// Free bytes of the disk at that time.
     free: u64,
 }
 
 impl Reclaims {
-    /// The bytes that the running job has taken for now, if the disk has `free` bytes left.
+    /// The space that the running job uses temporarily, if the disk has `free` bytes left.
     pub(super) fn taken_bytes(&self, free: u64) -> u64 {
         self.running.as_ref().map_or(0, |running| running.free.saturating_sub(free))
     }
@@ -63,17 +63,18 @@ impl Driver {
             self.reclaims.is_shrinking = false;
             return false;
         };
-        self.reclaims.running = Some(Running { since: Instant::now(), free: disk.free });
+        self.reclaims.running = Some(ReclaimJob { since: Instant::now(), free: disk.free });
 
         let reserve = self.space.kept_by_reclaim();
         let reclaim = self.store.begin_reclaim();
         self.jobs.start(move || {
             let (replacement, engine_bytes) = reclaim.run(&file_system, reserve)?;
-            Ok(JobResult::Reclaimed(replacement, engine_bytes))
+            Ok(JobResult::Reclaimed { replacement, engine_bytes })
         });
         true
     }
 
+    /// Switches to the smaller engine, if the job has made one, and pauses before the next job.
     pub(super) async fn on_reclaimed(
         &mut self,
         replacement: Option<Replacement>,
@@ -91,6 +92,7 @@ impl Driver {
             left_bytes: Some(engine_bytes),
             is_shrinking: engine_bytes < self.reclaims.left_bytes.unwrap_or(self.engine_bytes),
         };
+
         self.engine_bytes = engine_bytes;
         self.check_space();
         Ok(())

@@ -16,16 +16,16 @@ use crate::request::{Reply, ReplyKind, Request};
 use crate::scan::{Page, Row, Scan};
 use crate::status::{NodeStats, ReplicaProgress, Status};
 
-/// A client that waits for a reply.
+/// A request whose client waits for a reply.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingRequest {
     request: Request,
     slot: Slot,
     pub(super) deadline: Instant,
     reply: ReplyTo,
 }
 
-impl Waiting {
+impl PendingRequest {
     pub(super) fn arrived(&self) -> Instant {
         self.reply.arrived
     }
@@ -54,6 +54,7 @@ impl Driver {
             DriverRequest::Request(request, ..) => !request.is_read(),
             _ => false,
         };
+
         if requests.iter().any(is_write) {
             self.check_space();
             if self.should_leave_for_space() {
@@ -133,8 +134,9 @@ impl Driver {
         self.last_request = RequestId(self.last_request.0 + 1);
         let id = self.last_request;
         let deadline = reply.arrived + timeout;
+
         self.deadlines.insert((deadline, id));
-        self.waiting.insert(id, Box::new(Waiting { request, slot, deadline, reply }));
+        self.waiting.insert(id, Box::new(PendingRequest { request, slot, deadline, reply }));
         Some(id)
     }
 
@@ -151,7 +153,7 @@ impl Driver {
 
     /// R23, R30: the refusal of a read, by the state of the slot at the moment at which the value
     /// is read.
-    fn read_refusal(&self, waiting: &Waiting, level: Level) -> Option<Refusal> {
+    fn read_refusal(&self, waiting: &PendingRequest, level: Level) -> Option<Refusal> {
         let slot = waiting.slot;
         let state = self.replica.slot_state(slot);
         match (level, state) {
@@ -183,7 +185,7 @@ impl Driver {
     }
 
     /// Removes a waiting client.
-    fn answered(&mut self, request: RequestId) -> Option<Box<Waiting>> {
+    fn take_waiting(&mut self, request: RequestId) -> Option<Box<PendingRequest>> {
         let waiting = self.waiting.remove(&request)?;
         self.deadlines.remove(&(waiting.deadline, request));
         Some(waiting)
@@ -217,9 +219,10 @@ impl Driver {
             return Ok(());
         }
 
-        let (Some(waiting), Some(shard)) = (self.answered(request), self.shard) else {
+        let (Some(waiting), Some(shard)) = (self.take_waiting(request), self.shard) else {
             return Ok(());
         };
+
         let version = found.as_ref().map(|found| found.version);
         let version_shard = found.as_ref().and_then(|found| found.shard);
         let present = self.versioned(found);
@@ -254,14 +257,15 @@ impl Driver {
 
     /// Reads a page. It ends before the first slot that this shard does not serve now (R38).
     fn page(&self, scan: &Scan) -> Result<Page, NodeError> {
-        let (found, next) =
-            self.store.scan(scan, |slot| self.replica.slot_state(slot).admits_read())?;
-        let rows = found.into_iter().map(|(key, version, value)| Row {
-            key,
-            value: scan.values.then_some(value),
-            etag: self.etag(version),
+        let is_served = |slot: Slot| self.replica.slot_state(slot).admits_read();
+        let page = self.store.scan(scan, is_served)?;
+
+        let rows = page.rows.into_iter().map(|row| Row {
+            key: row.key,
+            value: scan.values.then_some(row.value),
+            etag: self.etag(row.version),
         });
-        let cursor = next.map(|(slot, after)| scan.cursor_at(self.cluster_id(), slot, after));
+        let cursor = page.next.map(|next| scan.cursor_at(self.cluster_id(), next.slot, next.after));
         Ok(Page { rows: rows.collect(), cursor })
     }
 
@@ -272,7 +276,7 @@ impl Driver {
 
     /// Answers a request without a read, if its client is still waiting.
     pub(super) fn perform_reply(&mut self, request: RequestId, outcome: Outcome<Version>) {
-        let (Some(waiting), Some(shard)) = (self.answered(request), self.shard) else {
+        let (Some(waiting), Some(shard)) = (self.take_waiting(request), self.shard) else {
             return;
         };
 

@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Driver;
-use super::jobs::{JobResult, Loaded};
+use super::jobs::{JobResult, LoadedSnapshot};
 use super::space::Purpose;
 use super::transfer::Transfer;
 use crate::error::NodeError;
@@ -44,29 +44,29 @@ const PAUSE_FACTOR_MAX: u32 = 2;
 /// The snapshots that this node offers and fetches.
 #[derive(Default)]
 pub(super) struct Snapshots {
-    pub(super) offered: Option<Offered>,
+    pub(super) offered: Option<Offer>,
     /// Whether a snapshot is needed that covers more than the offered one.
     is_wanted: bool,
     /// Callers outside of the shard that wait for a snapshot.
     asked: Vec<oneshot::Sender<OfferedSnapshot>>,
-    fetching: Option<Fetching>,
+    fetching: Option<Fetch>,
     /// Whether a job is loading the fetched snapshot. The job owns its file until it ends.
     is_loading: bool,
-    /// Time at which a snapshot did not fit on the disk, while the next attempt has to wait.
+    /// Time at which a snapshot did not fit on the disk. Present until the next attempt is allowed.
     pub(super) lacked_space_at: Option<Instant>,
-    /// Free space, in bytes, that was too little then.
+    /// The free space at that time, in bytes.
     lacking_room: u64,
 }
 
 /// A snapshot that this node offers to followers.
-pub(super) struct Offered {
+pub(super) struct Offer {
     pub(super) snapshot: snapshot::Snapshot,
     file: Arc<dyn File>,
     pub(super) last_asked: Instant,
 }
 
 /// A snapshot that this node is fetching.
-struct Fetching {
+struct Fetch {
     from: NodeId,
     epoch: Epoch,
     snapshot: snapshot::Snapshot,
@@ -100,6 +100,12 @@ fn name_of_part(from: NodeId, at: Version, bytes: u64) -> String {
     format!("{}-n{}-{bytes}{UNFINISHED}", name_of(at), from.0)
 }
 
+/// The offset of the snapshot in a file with this name.
+fn offset_in_name(name: &str) -> Option<u64> {
+    name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').nth(1)?.parse().ok())
+}
+
+/// Converts an I/O error, and names the operation that failed.
 fn io(doing: &'static str) -> impl FnOnce(std::io::Error) -> StoreError {
     move |source| FsError { doing, source }.into()
 }
@@ -128,36 +134,45 @@ impl Snapshots {
 }
 
 impl Driver {
-    /// Removes the offered snapshot once no member asks for it any more, and parts of fetched ones
-    /// that the store has passed, or that a node without a role was fetching.
+    /// Removes the offered snapshot once no member asks for it any more. Also removes partly
+    /// fetched ones, if the store has passed them or this node is no longer a member of any shard.
     pub(super) fn remove_unused_snapshots(&mut self) -> Result<(), StoreError> {
         if self.jobs.is_busy {
             return Ok(()); // The job may use the files.
         }
+
         let timeout = self.config.timing.transfer_timeout;
         self.snapshots.lacked_space_at.take_if(|at| at.elapsed() >= timeout);
+        let unused = self.snapshots.offered.take_if(|offer| offer.last_asked.elapsed() >= timeout);
+
         let applied = self.store.applied().version.offset;
-        let unused = self.snapshots.offered.take_if(|it| it.last_asked.elapsed() >= timeout);
-        let has_left = {
-            let (shards, id) = (&self.cluster.borrow().shards, &self.config.id);
-            let is_member =
-                shards.values().any(|it| it.voters.contains(id) || it.joining.contains(id));
-            !shards.is_empty() && !is_member
+        let has_left = self.has_left_all_shards();
+        self.snapshots.fetching.take_if(|fetch| has_left || fetch.snapshot.at.offset <= applied);
+        let is_obsolete = |name: &String| {
+            let offset = offset_in_name(name);
+            name.ends_with(UNFINISHED) && offset.is_some_and(|at| has_left || at <= applied.0)
         };
-        self.snapshots.fetching.take_if(|it| has_left || it.snapshot.at.offset <= applied);
-        let is_passed = |name: &String| {
-            let at = name.strip_prefix(PREFIX).and_then(|it| it.split('-').nth(1)?.parse().ok());
-            name.ends_with(UNFINISHED) && at.is_some_and(|at: u64| has_left || at <= applied.0)
-        };
-        let (file_system, failed) = (&self.jobs.file_system, || io("remove an old snapshot"));
-        let parts = file_system.list("").map_err(failed())?.into_iter().filter(is_passed);
+
+        let file_system = &self.jobs.file_system;
+        let failed = || io("remove an old snapshot");
+        let parts = file_system.list("").map_err(failed())?.into_iter().filter(is_obsolete);
         for name in parts.chain(unused.map(|offered| offered.snapshot.name)) {
             file_system.remove(&name).map_err(failed())?;
         }
         Ok(())
     }
 
-    /// A snapshot did not fit on the disk.
+    /// Whether the cluster map is known, and no shard in it has this node as a member.
+    fn has_left_all_shards(&self) -> bool {
+        let node = &self.config.id;
+        let shards = &self.cluster.borrow().shards;
+        let is_member = shards
+            .values()
+            .any(|shard| shard.voters.contains(node) || shard.joining.contains(node));
+        !shards.is_empty() && !is_member
+    }
+
+    /// Delays the next snapshot, after one did not fit on the disk.
     pub(super) fn postpone_snapshots(&mut self) {
         self.snapshots.is_loading = false;
         self.snapshots.asked.clear();
@@ -183,11 +198,12 @@ impl Driver {
         let can_take_it = !self.is_low_on_space(to);
         match &mut self.snapshots.offered {
             Some(offered) if offered.snapshot.at.offset.next() >= self.log.first() => {
-                let (at, bytes) = (offered.snapshot.at, offered.snapshot.bytes);
                 if can_take_it {
                     offered.last_asked = Instant::now();
                 }
-                let body = Body::SnapshotOffer { at, bytes };
+
+                let snapshot = &offered.snapshot;
+                let body = Body::SnapshotOffer { at: snapshot.at, bytes: snapshot.bytes };
                 self.transport.send(to, Message { epoch, body }.into());
             }
             _ => self.snapshots.is_wanted = true, // It is offered at one of the next heartbeats.
@@ -205,13 +221,17 @@ impl Driver {
         if !std::mem::take(&mut self.snapshots.is_wanted) {
             return false;
         }
+
+        // The engine has not changed since the offered snapshot, so a new one would be the same.
         if let Some(offered) = &self.snapshots.offered
             && offered.snapshot.at == self.store.durable().names.end()
         {
-            let (at, file) = (offered.snapshot.at, Arc::clone(&offered.file));
+            let at = offered.snapshot.at;
+            let file = Arc::clone(&offered.file);
             self.snapshots.hand_out(at, &file);
             return false;
         }
+
         if self.are_snapshots_postponed() && self.snapshots.asked.is_empty() {
             return false;
         }
@@ -228,18 +248,18 @@ impl Driver {
         true
     }
 
+    /// Replaces the offered snapshot by one that a job has written.
     pub(super) fn offer_written(&mut self, snapshot: snapshot::Snapshot) -> Result<(), NodeError> {
         let file_system = &self.jobs.file_system;
         if let Some(old) = self.snapshots.offered.take()
             && old.snapshot.name != snapshot.name
         {
-            let removed = file_system.remove(&old.snapshot.name);
-            removed.map_err(io("remove an old snapshot"))?;
+            file_system.remove(&old.snapshot.name).map_err(io("remove an old snapshot"))?;
         }
-        let file = file_system.open(&snapshot.name);
-        let file = file.map_err(io("open a snapshot"))?;
+
+        let file = file_system.open(&snapshot.name).map_err(io("open a snapshot"))?;
         self.snapshots.hand_out(snapshot.at, &file);
-        self.snapshots.offered = Some(Offered { file, snapshot, last_asked: Instant::now() });
+        self.snapshots.offered = Some(Offer { file, snapshot, last_asked: Instant::now() });
         Ok(())
     }
 
@@ -259,9 +279,11 @@ impl Driver {
             return Ok(()); // The next offer names the present snapshot.
         }
         offered.last_asked = Instant::now();
+
         let part_bytes = self.config.store.part_bytes.min(bytes_max);
-        let bytes = snapshot::chunk(offered.file.as_ref(), position, part_bytes);
-        let bytes = bytes.map_err(io("read a snapshot"))?;
+        let bytes = snapshot::chunk(offered.file.as_ref(), position, part_bytes)
+            .map_err(io("read a snapshot"))?;
+
         let chunk = SnapshotChunk::new(at, position, bytes);
         let reply = PeerMessage::SnapshotChunk { epoch, chunk, client_rate: self.client_rate() };
         self.transport.send(to, reply);
@@ -281,34 +303,38 @@ impl Driver {
         bytes: u64,
     ) -> Result<(), NodeError> {
         if self.snapshots.is_loading {
-            // A request for nothing shows the writer that the log after the snapshot is still
-            // needed.
+            // A request beyond the end fetches nothing. It shows the writer that the log after the
+            // snapshot is still needed.
             let request = PeerMessage::SnapshotRequest { epoch, at, position: bytes, bytes_max: 1 };
             self.transport.send(from, request);
             return Ok(());
         }
+
         let name = name_of_part(from, at, bytes);
         let known = self.snapshots.fetching.take();
         let mut fetching = match known.filter(|known| known.snapshot.name == name) {
-            Some(known) => Fetching { epoch, ..known },
+            Some(known) => Fetch { epoch, ..known },
             None => {
                 let snapshot = snapshot::Snapshot { at, name, bytes };
                 self.begin_fetching(from, epoch, snapshot)?
             }
         };
+
         fetching.offered_at = self.has_space_for_rest(&fetching).then(Instant::now);
         self.snapshots.fetching = Some(fetching);
         Ok(())
     }
 
+    /// Opens the file for a snapshot, and removes those of other unfinished fetches.
     fn begin_fetching(
         &self,
         from: NodeId,
         epoch: Epoch,
         snapshot: snapshot::Snapshot,
-    ) -> Result<Fetching, StoreError> {
+    ) -> Result<Fetch, StoreError> {
         let file_system = &self.jobs.file_system;
         let failed = || io("fetch a snapshot");
+
         for other in file_system.list("").map_err(failed())? {
             let is_other =
                 other.starts_with(PREFIX) && other.ends_with(UNFINISHED) && other != snapshot.name;
@@ -316,13 +342,16 @@ impl Driver {
                 file_system.remove(&other).map_err(failed())?;
             }
         }
+
+        // An earlier incarnation may have fetched a part already.
         let file = file_system.open(&snapshot.name).map_err(failed())?;
         let mut received = file.len().map_err(failed())?;
         if received > snapshot.bytes {
             file.set_len(0).map_err(failed())?;
             received = 0;
         }
-        Ok(Fetching {
+
+        Ok(Fetch {
             from,
             epoch,
             snapshot,
@@ -335,10 +364,11 @@ impl Driver {
 
     /// Whether the rest of a snapshot fits on the disk, and an engine of the same size beside it.
     /// If not, tells the writer.
-    fn has_space_for_rest(&mut self, fetching: &Fetching) -> bool {
+    fn has_space_for_rest(&mut self, fetching: &Fetch) -> bool {
         let needed = fetching.snapshot.bytes.saturating_mul(2) - fetching.received;
         let fits =
             !self.are_snapshots_postponed() && self.space.room(Purpose::ReplicatedValue) > needed;
+
         self.shortages.falls_behind = !fits;
         if !fits {
             self.send_low_space(fetching.from, fetching.epoch);
@@ -350,7 +380,7 @@ impl Driver {
     pub(super) fn request_chunk(&mut self) {
         let is_due = self.snapshots.next_at().is_some_and(|at| at <= Instant::now());
         let Some(fetching) = self.snapshots.fetching.as_mut().filter(|_| is_due) else { return };
-        let Fetching { from, epoch, received: position, .. } = *fetching;
+        let Fetch { from, epoch, received: position, .. } = *fetching;
 
         if let Some((to, ping)) = fetching.transfer.ping(epoch) {
             return self.transport.send(to, ping);
@@ -375,36 +405,45 @@ impl Driver {
         let Some(mut fetching) = self.snapshots.fetching.take() else {
             return Ok(());
         };
+
         let SnapshotChunk { at, position, bytes, crc } = chunk;
         let end = position.saturating_add(bytes.len() as u64);
         let is_next = fetching.snapshot.at == *at && fetching.received == *position;
         let fits = !bytes.is_empty() && end <= fetching.snapshot.bytes;
+
+        // Any other chunk is dropped. The transfer then requests the missing one again.
         if is_next && fits && crc32fast::hash(bytes) == *crc && self.has_space_for_rest(&fetching) {
-            let written = fetching.file.write_at(*position, bytes);
-            written.map_err(io("fetch a snapshot"))?;
+            fetching.file.write_at(*position, bytes).map_err(io("fetch a snapshot"))?;
             fetching.received = end;
+
             let took = fetching.transfer.on_part(bytes.len());
             fetching.transfer.yield_to_clients(took, client_rate, PAUSE_FACTOR_MAX);
         }
+
         self.snapshots.fetching = Some(fetching);
         Ok(())
     }
 
     /// Starts to load the fetched snapshot, if it is complete. Returns whether it did.
     pub(super) fn load_fetched(&mut self) -> bool {
-        let is_all_there = |it: &Fetching| it.received == it.snapshot.bytes;
-        let Some(fetching) = self.snapshots.fetching.take_if(|it| is_all_there(it)) else {
+        let is_complete = |fetch: &mut Fetch| fetch.received == fetch.snapshot.bytes;
+        let Some(fetching) = self.snapshots.fetching.take_if(is_complete) else {
             return false;
         };
         self.snapshots.is_loading = true;
+
         let reserve = self.check_space().kept_by(Purpose::ReplicatedValue);
         let snapshot = fetching.snapshot;
-        let generation = self.store.generation();
-        let generation = generation.next(generation.kind);
-        let (file_system, config) = (Arc::clone(&self.jobs.file_system), self.config.store.engine);
+        let current = self.store.generation();
+        let generation = current.next(current.kind);
+        let file_system = Arc::clone(&self.jobs.file_system);
+        let config = self.config.store.engine;
+
         self.jobs.start(move || {
             match snapshot::load(&file_system, &snapshot, generation, config, reserve) {
-                Ok(position) => Ok(JobResult::Loaded(Loaded { snapshot, generation, position })),
+                Ok(position) => {
+                    Ok(JobResult::Loaded(LoadedSnapshot { snapshot, generation, position }))
+                }
                 Err(error @ StoreError::Snapshot { .. }) => {
                     file_system.remove(&snapshot.name).map_err(io("remove a snapshot"))?;
                     Ok(JobResult::Refused(error))
@@ -419,35 +458,38 @@ impl Driver {
         true
     }
 
+    /// Records that the fetched file was not a valid snapshot. The next offer starts a new fetch.
     pub(super) fn forget_fetched(&mut self, error: &StoreError) -> Result<(), NodeError> {
         self.snapshots.is_loading = false;
-        let why = error.to_string();
-        self.record(Event::SnapshotRefused { why });
+        self.record(Event::SnapshotRefused { why: error.to_string() });
         Ok(())
     }
 
     /// Switches to a loaded snapshot, unless the log has passed it in the meantime.
-    pub(super) async fn install(&mut self, loaded: Loaded) -> Result<(), NodeError> {
+    pub(super) async fn install(&mut self, loaded: LoadedSnapshot) -> Result<(), NodeError> {
         self.snapshots.is_loading = false;
-        let end = loaded.position.names.end();
         let file_system = Arc::clone(&self.jobs.file_system);
-        let removed = file_system.remove(&loaded.snapshot.name);
-        removed.map_err(io("remove a snapshot"))?;
+        file_system.remove(&loaded.snapshot.name).map_err(io("remove a snapshot"))?;
+
+        let end = loaded.position.names.end();
         let is_follower = self.replica.role_of().is_none();
         if !is_follower || end.offset <= self.store.applied().version.offset {
             return Ok(discard_generation(&file_system, loaded.generation)?);
         }
-        let chain = loaded.position.chain;
+
+        // The store switches first. If the node crashes before the log is reset, recovery restarts
+        // the log at the snapshot.
         self.store.switch(&file_system, loaded.generation).await?;
         self.events.stored(self.store.applied(), &self.store.view()?);
         self.engine_bytes = self.store.engine().bytes_on_disk().unwrap_or_default();
-        let Position { names, slots, .. } = loaded.position;
-        self.step(Input::Installed(names, slots))?;
+
+        let Position { names: versions, slots, chain, .. } = loaded.position;
+        self.step(Input::Installed(versions, slots))?;
         assert!(self.replica.log().holds(end), "a member holds what is committed");
-        let version = end;
-        self.record(Event::Synced(version));
-        self.record(Event::Installed { version, chain });
-        self.record(Event::Committed { version, chain });
+
+        self.record(Event::Synced(end));
+        self.record(Event::Installed { version: end, chain });
+        self.record(Event::Committed { version: end, chain });
         Ok(())
     }
 }
@@ -465,6 +507,7 @@ mod tests {
     fn a_fetch_continues_only_with_the_same_snapshot() {
         let at = Version::new(Epoch(3), Offset(393));
         let part = name_of_part(NodeId(1), at, 900);
+
         assert_ne!(part, name_of_part(NodeId(2), at, 900));
         assert_ne!(part, name_of_part(NodeId(1), at, 800));
     }

@@ -37,9 +37,9 @@ pub(super) enum Purpose {
 pub(super) struct Space {
     /// Free space once the log has the writes that were accepted.
     free: u64,
-    /// Space that the engine may need for them.
+    /// Space that the engine may need for those writes at its next checkpoints.
     owed: u64,
-    /// Space that the engine needs in order to free any.
+    /// Space that the engine needs temporarily in order to free space, by rewriting its files.
     rewrite: u64,
     reserve: u64,
 }
@@ -135,20 +135,19 @@ pub(super) struct Shortages {
 }
 
 impl Driver {
-    /// Checks the free space.
+    /// Measures the free space, less what the accepted writes will take, and remembers it.
     pub(super) fn check_space(&mut self) -> Space {
         self.space = self.jobs.file_system.disk_space().map_or(Space::UNLIMITED, |disk| {
             let held = self.backlog.bytes();
-            let unapplied = self.log.recent_bytes_after(self.store.applied().version.offset);
             let applied = self.store.applied().version.offset;
+            let unapplied = self.log.recent_bytes_after(applied);
             let entries = self.replica.log().end().offset.0.saturating_sub(applied.0);
+            let coming_rows = entries + self.backlog.len() as u64;
             let rewrite = self.store.generation().kind.rewrite_bytes(self.engine_bytes);
 
             let space = Space {
                 free: disk.free.saturating_sub(self.config.wal.preallocate_bytes),
-                owed: self
-                    .store
-                    .checkpoint_growth(self.engine_bytes, entries + self.backlog.len() as u64),
+                owed: self.store.checkpoint_growth(self.engine_bytes, coming_rows),
                 rewrite: rewrite.saturating_sub(self.reclaims.taken_bytes(disk.free)),
                 reserve: self.config.store.reserve(Some(disk)).0,
             };
@@ -169,7 +168,7 @@ impl Driver {
         self.jobs.is_busy && has_backlog && !self.space.allows(values)
     }
 
-    /// Sets space aside for a client's write, if there is enough by the last check.
+    /// Sets space aside for a client's write. Returns whether the last check found enough.
     pub(super) fn claim_space(&mut self, write: &Operation) -> bool {
         let after = self.space.after(operation_bytes(write) as u64);
         let fits = after.allows(if has_values(write) { Purpose::Value } else { Purpose::Delete });
@@ -190,10 +189,13 @@ impl Driver {
             return false; // The replica appends none of it.
         }
 
+        // Only entries that the replica would append need space.
         let log = self.replica.log();
         let follows_log = log.holds(*prev);
-        let new = entries.iter().filter(|entry| follows_log && !log.holds(entry.version));
-        let mut new = new.map(|entry| &entry.operation);
+        let mut new = entries
+            .iter()
+            .filter(|entry| follows_log && !log.holds(entry.version))
+            .map(|entry| &entry.operation);
         let bytes: usize = new.clone().map(operation_bytes).sum();
         let purpose =
             if new.any(has_values) { Purpose::ReplicatedValue } else { Purpose::ReplicatedDelete };
@@ -205,8 +207,8 @@ impl Driver {
         if bytes == 0 {
             return false;
         }
-        self.shortages.falls_behind = !after.allows(purpose);
 
+        self.shortages.falls_behind = !after.allows(purpose);
         self.shortages.falls_behind || self.waits_for_job()
     }
 
@@ -248,6 +250,7 @@ impl Driver {
         let is_fit =
             |voter: &&NodeId| self.is_responsive(**voter) && !self.is_low_on_space(**voter);
         let needed = seen.record.write_quorum.max(seen.record.election_quorum);
+
         !self.space.allows(Purpose::Delete)
             && seen.record.voters.iter().filter(is_fit).count() >= needed
     }

@@ -1,8 +1,7 @@
 //! Checkpoints and log truncation.
 //!
-//! A checkpoint runs as a job (`jobs.rs`). The driver
-//! continues meanwhile, unless the applied data waiting for a checkpoint has reached its memory
-//! limit.
+//! A checkpoint runs as a job (`jobs.rs`). The driver continues meanwhile, unless the applied data
+//! that waits for a checkpoint has reached its memory limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,11 +23,11 @@ impl Driver {
         if self.jobs.is_busy {
             return Ok(());
         }
-        if !self.store.is_full() && (self.load_fetched() || self.write_wanted_snapshot()) {
-            return Ok(());
-        }
 
-        if !self.store.is_full() && self.start_reclaim() {
+        // A full memtable holds up writes, so its checkpoint comes before all other jobs.
+        let has_started = !self.store.is_full()
+            && (self.load_fetched() || self.write_wanted_snapshot() || self.start_reclaim());
+        if has_started {
             return Ok(());
         }
 
@@ -37,19 +36,25 @@ impl Driver {
         if is_due
             && let Some(room) = self.check_space().after_checkpoint(self.store.unwritten_bytes())
         {
-            self.last_checkpoint = Some(Instant::now());
-            let names = self.applied_names();
-            if let Some(flush) = self.store.begin_checkpoint(names) {
-                self.events.stored(self.store.applied(), &self.store.view()?);
-                let flush =
-                    if self.wants_space() { flush.without_more_tombstones() } else { flush };
-                let engine = Arc::clone(self.store.engine());
-                self.jobs.start(move || {
-                    let position = flush.within(room).run()?;
-                    Ok(JobResult::Checkpoint(position, engine.bytes_on_disk()?))
-                });
-            }
+            self.start_checkpoint(room)?;
         }
+        Ok(())
+    }
+
+    /// Starts a checkpoint, if there is anything to write. `room` is the number of bytes that it
+    /// may use beyond its rows.
+    fn start_checkpoint(&mut self, room: u64) -> Result<(), NodeError> {
+        self.last_checkpoint = Some(Instant::now());
+        let versions = self.applied_versions();
+        let Some(flush) = self.store.begin_checkpoint(versions) else { return Ok(()) };
+        self.events.stored(self.store.applied(), &self.store.view()?);
+
+        let flush = if self.wants_space() { flush.without_more_tombstones() } else { flush };
+        let engine = Arc::clone(self.store.engine());
+        self.jobs.start(move || {
+            let position = flush.within(room).run()?;
+            Ok(JobResult::Checkpoint { position, engine_bytes: engine.bytes_on_disk()? })
+        });
         Ok(())
     }
 
@@ -63,30 +68,36 @@ impl Driver {
         self.wants_space() && self.store.has_changes() && is_worth_it
     }
 
-    /// Returns the log up to the last applied entry.
-    fn applied_names(&self) -> LogEpochs {
-        let mut names = self.replica.log().clone();
-        names.truncate(self.store.applied().version.offset);
-        names
+    /// Returns the versions of the log up to the last applied entry.
+    fn applied_versions(&self) -> LogEpochs {
+        let mut versions = self.replica.log().clone();
+        versions.truncate(self.store.applied().version.offset);
+        versions
     }
 
+    /// Handles the result of the job that has ended.
     pub(super) async fn on_done(
         &mut self,
         done: Result<JobResult, StoreError>,
     ) -> Result<(), NodeError> {
         self.jobs.is_busy = false;
+
         match done? {
-            JobResult::Checkpoint(position, engine_bytes) => {
+            JobResult::Checkpoint { position, engine_bytes } => {
                 self.engine_bytes = engine_bytes;
                 self.reclaims.is_done = false;
+
                 let version = position.names.end();
                 self.store.end_checkpoint(position);
                 self.record(Event::Checkpoint(version));
+
                 self.check_space();
                 self.trim_log();
                 Ok(())
             }
-            JobResult::Reclaimed(replacement, bytes) => self.on_reclaimed(replacement, bytes).await,
+            JobResult::Reclaimed { replacement, engine_bytes } => {
+                self.on_reclaimed(replacement, engine_bytes).await
+            }
             JobResult::Written(snapshot) => self.offer_written(snapshot),
             JobResult::Loaded(loaded) => self.install(loaded).await,
             JobResult::Refused(error) => self.forget_fetched(&error),
@@ -103,6 +114,7 @@ impl Driver {
         let durable = self.store.durable().applied().version.offset;
         let held = self.replica.min_matched().unwrap_or(Offset::ZERO);
         let mut upto = durable.min(held.max(self.retained_after(durable)));
+
         let transfer_timeout = self.config.timing.transfer_timeout;
         if let Some(offered) = &self.snapshots.offered
             && offered.last_asked + transfer_timeout > Instant::now()
@@ -110,10 +122,13 @@ impl Driver {
             // A follower that installs the snapshot continues with the log after it.
             upto = upto.min(offered.snapshot.at.offset);
         }
+
+        // The target of a move, and a follower that is catching up, still read the log.
         upto = self.copies.needed_from(transfer_timeout).map_or(upto, |copied| upto.min(copied));
         if let Some(matched) = self.catching_up_from().filter(|_| self.space.allows_moves()) {
             upto = upto.min(matched);
         }
+
         if upto >= self.log.first() {
             self.log.trim(upto);
         }
@@ -124,7 +139,10 @@ impl Driver {
     fn retained_after(&self, durable: Offset) -> Offset {
         let is_writer = self.replica.role_of().is_some();
         let retained_max = self.config.log_retain_bytes.min(self.space.retained_log_max(is_writer));
-        let (mut low, mut high) = (self.log.first().previous().0, durable.0);
+
+        // Binary search: the later the offset, the smaller the log after it.
+        let mut low = self.log.first().previous().0;
+        let mut high = durable.0;
         while low < high {
             let middle = low + (high - low) / 2;
             let bytes = self.log.bytes_from(Offset(middle).next());

@@ -37,7 +37,7 @@ const RATE_PERIOD: Duration = Duration::from_millis(250);
 /// The receiver's side of a snapshot or a move.
 pub(super) struct Transfer {
     /// The request without a reply.
-    pending: Option<Pending>,
+    pending: Option<PartRequest>,
     /// Time of the next request or ping.
     pub(super) next_at: Instant,
     window: Window,
@@ -45,7 +45,7 @@ pub(super) struct Transfer {
     latency: Duration,
 }
 
-struct Pending {
+struct PartRequest {
     sender: NodeId,
     /// Identifies the pings that followed this request.
     nonce: u64,
@@ -67,7 +67,8 @@ impl Transfer {
     /// requests it. Call this at `next_at`.
     pub(super) fn ping(&mut self, epoch: Epoch) -> Option<(NodeId, PeerMessage)> {
         self.pending.take_if(|pending| pending.heard_at.elapsed() > SILENCE_MAX + self.latency);
-        let Pending { sender, nonce, .. } = *self.pending.as_ref()?;
+
+        let PartRequest { sender, nonce, .. } = *self.pending.as_ref()?;
         self.next_at = Instant::now() + PING_INTERVAL;
         Some((sender, PeerMessage::Ping { epoch, nonce }))
     }
@@ -75,7 +76,7 @@ impl Transfer {
     /// Notes a request. Returns the size of the part to ask for, in bytes.
     pub(super) fn request(&mut self, sender: NodeId, nonce: u64) -> usize {
         let now = Instant::now();
-        self.pending = Some(Pending { sender, nonce, requested_at: now, heard_at: now });
+        self.pending = Some(PartRequest { sender, nonce, requested_at: now, heard_at: now });
         self.next_at = now + PING_INTERVAL;
         self.part_bytes()
     }
@@ -96,7 +97,8 @@ impl Transfer {
         }
     }
 
-    /// The requested part has arrived, and the next one is due. Returns the time that it took.
+    /// Notes that the requested part has arrived, so the next one is due. Returns the time that the
+    /// part took.
     pub(super) fn on_part(&mut self, bytes: usize) -> Duration {
         self.next_at = Instant::now();
         if let Some(pending) = self.pending.take() {
@@ -106,8 +108,8 @@ impl Transfer {
         self.latency
     }
 
-    /// Pauses after a part that has used the links and the nodes for some time: as long again for
-    /// each request that clients made meanwhile, up to `factor_max` times.
+    /// Pauses after a part that `took` some time of the links and the nodes. The pause is `took`
+    /// for each request that clients made meanwhile, and at most `factor_max` times `took`.
     pub(super) fn yield_to_clients(&mut self, took: Duration, client_rate: u32, factor_max: u32) {
         let delayed_requests = (took.as_secs_f64() * f64::from(client_rate)) as u32;
         let pause = (took * delayed_requests.min(factor_max)).min(PAUSE_MAX);
@@ -141,6 +143,7 @@ impl RequestRate {
 impl Driver {
     /// The requests per second to which a transfer should yield.
     pub(super) fn client_rate(&mut self) -> u32 {
+        // This ends the period if it is over, so the rate also falls when no requests arrive.
         self.request_rate.add(0);
 
         // The clients of a writer that commits nothing may be waiting for this very transfer.

@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use kv_core::limits::ROWS_BYTES_MAX;
 use kv_core::{Entry, Operation, ShardId, SlotRange, slot_of};
 
+use super::scan::RowRange;
 use super::{Store, StoreError, StoredValue, rows};
 
 /// The next rows of some slots.
@@ -32,20 +33,25 @@ impl Store {
         part_bytes: usize,
     ) -> Result<CopiedRows, StoreError> {
         self.refuse_if_poisoned()?;
+
         let mut copied = BytesMut::new();
-        // It is never empty, so that the next copy does not begin again.
+        // `last` is never empty, because an empty `after` would start the copy again.
         let mut last = rows::first_row(0).max(Bytes::copy_from_slice(after));
         let mut slots = slots.to_vec();
         slots.sort_unstable();
+
         for range in slots {
             let end = rows::first_row(range.end());
             let mut from = rows::first_row(range.start()).max(rows::after(&last));
             while from < end {
-                let (found, read_upto) = self.next_rows(&from, &end, part_bytes)?;
-                from = read_upto;
+                let RowRange { rows: found, upto } = self.next_rows(&from, &end, part_bytes)?;
+                from = upto;
+
                 for (row, found) in found {
                     let Some(found) = found else { continue };
+                    // A row that has moved before keeps the shard whose log has its version (R30).
                     let shard = found.shard.or(Some(shard));
+
                     let bytes_before = copied.len();
                     rows::encode_copied(&row, &StoredValue { shard, ..found }, &mut copied);
                     if copied.len() > ROWS_BYTES_MAX {
@@ -76,6 +82,7 @@ pub fn copied_entries(entries: &[Entry], slots: &[SlotRange], shard: ShardId) ->
             Operation::Delete { key } => (key, None),
             Operation::EpochStart | Operation::Slots(_) => continue,
         };
+
         if slots.iter().any(|range| range.contains(slot_of(key))) {
             let found = StoredValue { version: entry.version, shard: Some(shard), value };
             rows::encode_copied(&rows::row_key(key), &found, &mut copied);

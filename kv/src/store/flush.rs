@@ -59,42 +59,56 @@ impl Flush {
     pub fn run(self) -> Result<Position, StoreError> {
         let mut position = self.position.clone();
         let rows: Vec<_> = self.changes.rows().collect();
+
+        // The changes of the tombstone index: `Some` adds an entry, and `None` removes one.
         let mut tombstones = BTreeMap::new();
         for (row, found) in rows.iter().filter(|(_, found)| found.value.is_none()) {
-            let key = tombstone_key(age(found), row);
-            tombstones.insert(key, Some(Bytes::new()));
+            tombstones.insert(tombstone_key(index_offset(found), row), Some(Bytes::new()));
             position.tombstones += 1;
         }
+
+        // The order matters, because the engine applies the later of two changes of a key.
         let mut changes = Vec::with_capacity(rows.len() + tombstones.len() + 1);
         self.remove_cleared(&mut changes, &mut tombstones, &mut position)?;
-        changes.extend(
-            rows.into_iter()
-                .map(|(row, found)| Change { key: row.clone(), value: Some(encode_row(found)) }),
-        );
-        while position.tombstones > self.tombstones_max {
-            let forgotten = self.oldest(&tombstones, position.tombstones - self.tombstones_max)?;
-            if forgotten.is_empty() {
-                break; // The count was too high; there are no further tombstones.
-            }
-            for key in forgotten {
-                let (offset, row) = decode_tombstone(&key)?;
-                if self.is_deleted_at(&row, offset)? {
-                    // The engine applies the later of two changes of a key.
-                    let (key, value) = (row, None);
-                    changes.push(Change { key, value });
-                }
-                tombstones.insert(key, None);
-                position.tombstones -= 1;
-            }
+        for (row, found) in rows {
+            changes.push(Change { key: row.clone(), value: Some(encode_row(found)) });
         }
-        let tombstones = tombstones.into_iter();
-        changes.extend(tombstones.map(|(key, value)| Change { key, value }));
+        self.remove_excess_tombstones(&mut changes, &mut tombstones, &mut position)?;
+        changes.extend(tombstones.into_iter().map(|(key, value)| Change { key, value }));
+
+        // The position is in the same atomic batch, so it always matches the rows.
         changes.push(Change {
             key: Bytes::from_static(rows::POSITION),
             value: Some(position.encode()),
         });
         self.engine.write(changes)?;
         Ok(position)
+    }
+
+    /// Removes the oldest tombstones, until at most `tombstones_max` are left.
+    fn remove_excess_tombstones(
+        &self,
+        changes: &mut Vec<Change>,
+        tombstones: &mut BTreeMap<Bytes, Option<Bytes>>,
+        position: &mut Position,
+    ) -> Result<(), StoreError> {
+        while position.tombstones > self.tombstones_max {
+            let oldest = self.oldest(tombstones, position.tombstones - self.tombstones_max)?;
+            if oldest.is_empty() {
+                break; // The count was too high; there are no further tombstones.
+            }
+
+            for key in oldest {
+                let (offset, row) = decode_tombstone(&key)?;
+                if self.is_deleted_at(&row, offset)? {
+                    changes.push(Change { key: row, value: None });
+                }
+
+                tombstones.insert(key, None);
+                position.tombstones -= 1;
+            }
+        }
+        Ok(())
     }
 
     /// Removes stale rows from the engine, and their tombstones from the index: all of a slot that
@@ -108,26 +122,31 @@ impl Flush {
     ) -> Result<(), StoreError> {
         let stale = SlotRange::joined([&position.stale[..], self.changes.cleared()].concat());
         let slots = stale.iter().flat_map(|range| range.start()..range.end());
-        let (mut left, mut bytes) = (Vec::new(), 0);
+
+        let mut left = Vec::new();
+        let mut bytes = 0;
         for slot in slots.filter_map(Slot::new) {
             let (mut from, end) = rows::with_prefix(slot, &[]);
             let is_rewritten = self.changes.range(from.clone()..end.clone()).next().is_some();
+
             loop {
                 if bytes >= self.stale_bytes && !is_rewritten {
                     left.push(SlotRange::of(slot));
                     break;
                 }
+
                 let stored = self.engine.scan(&from..&end, SCAN_BYTES.min(self.stale_bytes))?;
                 let Some((last, _)) = stored.last() else {
                     break;
                 };
                 from = rows::after(last);
+
                 for (row, value) in stored {
                     bytes += row.len() + value.len();
                     let found = rows::decode_row(&row, value)?;
                     if found.value.is_none() {
-                        // Version 0.2 has indexed all tombstones by their offsets.
-                        for offset in [age(&found), found.version.offset] {
+                        // Version 0.2 indexed moved tombstones by their own offsets, too.
+                        for offset in [index_offset(&found), found.version.offset] {
                             tombstones.entry(tombstone_key(offset, &row)).or_insert(None);
                         }
                         position.tombstones = position.tombstones.saturating_sub(1);
@@ -136,6 +155,7 @@ impl Flush {
                 }
             }
         }
+
         position.stale = SlotRange::joined(left);
         Ok(())
     }
@@ -163,19 +183,21 @@ impl Flush {
         Ok(oldest)
     }
 
+    /// Whether a row is still the tombstone that the index has at `offset`.
     fn is_deleted_at(&self, row: &Bytes, offset: Offset) -> Result<bool, StoreError> {
         let found = match self.changes.get(row) {
             Some(found) => Some(found.clone()),
             None if self.changes.hides(row) || is_in(&self.position.stale, row) => None,
             None => rows::read(self.engine.as_ref(), row)?,
         };
+
         Ok(found.is_some_and(|found| {
-            found.value.is_none() && [age(&found), found.version.offset].contains(&offset)
+            found.value.is_none() && [index_offset(&found), found.version.offset].contains(&offset)
         }))
     }
 }
 
-/// The place of a tombstone in the index, which has the oldest first.
-fn age(tombstone: &super::StoredValue) -> Offset {
+/// The offset under which a tombstone is indexed. One from another shard counts as the oldest.
+fn index_offset(tombstone: &super::StoredValue) -> Offset {
     if tombstone.shard.is_some() { Offset::ZERO } else { tombstone.version.offset }
 }

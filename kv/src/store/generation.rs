@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::loading::Loader;
 use super::rows::{self, Position};
 use super::{StoreError, loading};
 use crate::engine::{self, Engine, EngineKind};
@@ -26,6 +27,7 @@ pub struct Generation {
     pub number: u64,
 }
 
+/// The content of the file that names the current generation.
 #[derive(Debug, Deserialize, Serialize)]
 struct Pointer {
     format: u32,
@@ -44,8 +46,7 @@ impl Generation {
     /// The next generation, with an engine of this kind.
     #[must_use]
     pub fn next(self, kind: EngineKind) -> Self {
-        let number = self.number + 1;
-        Self { kind, number }
+        Self { kind, number: self.number + 1 }
     }
 
     /// Opens the existing engine of this generation.
@@ -63,8 +64,7 @@ impl Generation {
         let name = self.name();
         if !engine::is_there(self.kind, file_system, &name)? {
             let [file, _] = engine::files(self.kind, &name);
-            let dir = file_system.describe();
-            return Err(StoreError::Missing { dir, file });
+            return Err(StoreError::Missing { dir: file_system.describe(), file });
         }
         Ok(())
     }
@@ -89,18 +89,19 @@ pub fn current(file_system: &dyn FileSystem) -> Result<Option<Generation>, Store
     let Some(bytes) = bytes else {
         return Ok(None);
     };
+
     let dir = || file_system.describe();
     let unreadable = |why| StoreError::Pointer { dir: dir(), file: POINTER, why };
     let pointer: Pointer = serde_json::from_slice(&bytes).map_err(unreadable)?;
     if pointer.format > FORMAT {
-        let format = pointer.format;
-        return Err(StoreError::Newer { dir: dir(), format });
+        return Err(StoreError::Newer { dir: dir(), format: pointer.format });
     }
-    let kind = pointer.engine.parse::<EngineKind>();
-    Ok(Some(Generation {
-        kind: kind.map_err(|unknown| unreadable(serde::de::Error::custom(unknown)))?,
-        number: pointer.generation,
-    }))
+
+    let kind = pointer
+        .engine
+        .parse::<EngineKind>()
+        .map_err(|unknown| unreadable(serde::de::Error::custom(unknown)))?;
+    Ok(Some(Generation { kind, number: pointer.generation }))
 }
 
 /// The position of a generation's engine, and its size on disk in bytes. The engine must not be
@@ -139,15 +140,16 @@ pub(super) async fn open_or_begin(
         Some(held) => held.next(kind),
         None => Generation { kind, number: 1 },
     };
+
     let engine = if found == Some(generation) {
         generation.engine(file_system, config)?
     } else {
         let engine = generation.begin(file_system, config)?;
-        let synced = file_system.sync_names().await;
-        synced.context("sync the names of the new engine")?;
+        file_system.sync_names().await.context("sync the names of the new engine")?;
         make_current(file_system, generation).await?;
         engine
     };
+
     discard_others(file_system, generation)?;
     Ok((generation, engine))
 }
@@ -162,6 +164,7 @@ pub fn fresh(file_system: &dyn FileSystem, kind: EngineKind) -> Result<Generatio
         let digits = name.strip_prefix(PREFIX)?.split('.').next()?;
         digits.parse::<u64>().ok()
     });
+
     let number = numbers.max().unwrap_or(0) + 1;
     Ok(Generation { kind, number })
 }
@@ -179,12 +182,13 @@ pub async fn make_current(
         engine: generation.kind.name().to_owned(),
         generation: generation.number,
     };
+
     let json = serde_json::to_string(&pointer).expect("text and numbers are JSON");
     let line = format!("{json}\n");
+
     let doing = "write the name of the current engine";
     let write = |file: &dyn File| file.write_at(0, line.as_bytes());
-    let replaced = files::replace(file_system.as_ref(), POINTER, write).await;
-    replaced.context(doing)?;
+    files::replace(file_system.as_ref(), POINTER, write).await.context(doing)?;
     Ok(file_system.sync_names().await.context(doing)?)
 }
 
@@ -249,15 +253,17 @@ pub async fn migrate(
     let Some(from) = current(file_system.as_ref())? else {
         return Ok(None);
     };
+
     discard_others(file_system, from)?;
     let old = from.engine(file_system, config)?;
     let to = from.next(kind);
     let new = to.begin(file_system, config)?;
+
     let reserve = super::StoreConfig::default().reserve(file_system.disk_space());
-    let copied = loading::copy(
-        old.as_ref(),
-        loading::Loading::new(new.as_ref(), file_system.as_ref(), reserve),
-    );
+    let loader = Loader::new(new.as_ref(), file_system.as_ref(), reserve);
+    let copied = loading::copy(old.as_ref(), loader);
+
+    // The engines are closed before the files of either are removed.
     drop((old, new));
     if let Err(StoreError::NoSpace { .. }) = copied {
         discard(file_system, to)?;

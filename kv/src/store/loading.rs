@@ -10,16 +10,16 @@ use crate::fs::FileSystem;
 const LOAD_BYTES: usize = 8 * 1024 * 1024;
 
 /// Copies the content of one engine to another, empty one. Returns the number of pairs.
-pub(super) fn copy(from: &dyn Engine, mut changes: Loading<'_>) -> Result<u64, StoreError> {
+pub(super) fn copy(from: &dyn Engine, mut loader: Loader<'_>) -> Result<u64, StoreError> {
     for found in rows::scan(from, rows::ALL) {
         let pairs = found?.into_iter().map(|(key, value)| Change { key, value: Some(value) });
-        changes.add(pairs.collect())?;
+        loader.add(pairs.collect())?;
     }
-    changes.finish()
+    loader.finish()
 }
 
 /// Batched writer of pairs to an engine.
-pub(super) struct Loading<'a> {
+pub(super) struct Loader<'a> {
     engine: &'a dyn Engine,
     file_system: &'a dyn FileSystem,
     reserve: Reserve,
@@ -28,7 +28,7 @@ pub(super) struct Loading<'a> {
     pairs: u64,
 }
 
-impl<'a> Loading<'a> {
+impl<'a> Loader<'a> {
     pub(super) fn new(
         engine: &'a dyn Engine,
         file_system: &'a dyn FileSystem,
@@ -58,6 +58,7 @@ impl<'a> Loading<'a> {
         Ok(self.engine.write(std::mem::take(&mut self.changes))?)
     }
 
+    /// Writes the last batch. Returns the number of all pairs.
     pub(super) fn finish(mut self) -> Result<u64, StoreError> {
         self.write()?;
         Ok(self.pairs)

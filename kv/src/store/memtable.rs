@@ -11,6 +11,7 @@ use super::{StoredValue, rows};
 /// Overhead in bytes of a row in memory, without its key and value. It is an estimate: a part of a
 /// tree node, two allocations with their counts, and the encoded row during a checkpoint.
 const ROW_OVERHEAD_BYTES: u64 = 400;
+/// Size in bytes of an entry in the log, without its key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 32;
 
 /// Rows applied since a checkpoint.
@@ -34,11 +35,15 @@ impl MemTable {
     pub(super) fn clear(&mut self, slots: &[SlotRange]) {
         self.log_bytes += RECORD_OVERHEAD_BYTES;
         self.cleared = SlotRange::joined([&self.cleared[..], slots].concat());
+
         for range in slots {
-            let removed = self.slots.extract_if(range.start()..range.end(), |_, _| true);
-            let removed = removed.flat_map(|(_, rows)| rows);
-            let bytes = removed.map(|(row, found)| ROW_OVERHEAD_BYTES + size(&row, &found));
-            self.memory_bytes -= bytes.sum::<u64>();
+            let removed_bytes: u64 = self
+                .slots
+                .extract_if(range.start()..range.end(), |_, _| true)
+                .flat_map(|(_, rows)| rows)
+                .map(|(row, found)| ROW_OVERHEAD_BYTES + size(&row, &found))
+                .sum();
+            self.memory_bytes -= removed_bytes;
         }
     }
 
@@ -56,6 +61,8 @@ impl MemTable {
         let bytes = size(&row, &found);
         self.log_bytes += RECORD_OVERHEAD_BYTES + bytes;
         self.memory_bytes += ROW_OVERHEAD_BYTES + bytes;
+
+        // A row that is replaced frees its memory, but its entry stays in the log.
         let key_bytes = row.len();
         if let Some(before) = self.slots.entry(rows::slot(&row)).or_default().insert(row, found) {
             self.memory_bytes -= ROW_OVERHEAD_BYTES + key_bytes as u64 + value_bytes(&before);
@@ -86,8 +93,9 @@ impl MemTable {
 
     /// The rows in a range that is not reversed, in order.
     pub(super) fn range(&self, keys: Range<Bytes>) -> impl Iterator<Item = (&Bytes, &StoredValue)> {
-        let slots = self.slots.range(rows::slot(&keys.start)..=rows::slot(&keys.end));
-        slots.flat_map(move |(_, rows)| rows.range(keys.clone()))
+        self.slots
+            .range(rows::slot(&keys.start)..=rows::slot(&keys.end))
+            .flat_map(move |(_, rows)| rows.range(keys.clone()))
     }
 }
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::loading::{self, Loading};
+use super::loading::{self, Loader};
 use super::{Generation, Reserve, Store, StoreError, generation, rows};
 use crate::engine::{Engine, EngineConfig, EngineKind, Reclaimed};
 use crate::fs::FileSystem;
@@ -42,7 +42,7 @@ pub(crate) struct Replacement {
 
 impl Reclaim {
     /// Frees space, and leaves `reserve` free meanwhile. Returns the replacement of the engine, if
-    /// that takes one, and the remaining size in bytes.
+    /// a copy was needed, and the remaining size in bytes.
     pub(crate) fn run(
         self,
         file_system: &Arc<dyn FileSystem>,
@@ -98,7 +98,7 @@ impl Reclaim {
         let generation = self.generation.next(self.generation.kind);
         let engine = generation.begin(file_system, self.config)?;
 
-        let loading = Loading::new(engine.as_ref(), file_system.as_ref(), reserve);
+        let loading = Loader::new(engine.as_ref(), file_system.as_ref(), reserve);
         match loading::copy(self.engine.as_ref(), loading) {
             Ok(_) if engine.bytes_on_disk()? < self.engine.bytes_on_disk()? => {
                 Ok(Some(Replacement { generation, engine }))
@@ -114,7 +114,7 @@ impl Reclaim {
 }
 
 impl Store {
-    /// Begins to free space. No checkpoint may begin until the result is dealt with.
+    /// Begins to free space. No checkpoint may begin until the caller has handled the result.
     pub(crate) fn begin_reclaim(&self) -> Reclaim {
         assert!(self.frozen.is_none(), "no checkpoint is running");
         Reclaim {

@@ -77,12 +77,14 @@ impl Position {
     pub(super) fn encode(&self) -> Bytes {
         let runs = wal::encode_runs(&self.names);
         let mut bytes = BytesMut::with_capacity(POSITION_HEAD_BYTES + runs.len() + 8);
+
         if !self.stale.is_empty() {
             put_section(&mut bytes, FORMAT_WITH_STALE, &self.stale);
         }
         if !self.slots.is_empty() {
             put_section(&mut bytes, FORMAT_WITH_SLOTS, &self.slots);
         }
+
         bytes.put_u8(FORMAT);
         bytes.put_u32_le(self.chain);
         bytes.put_u64_le(self.tombstones);
@@ -97,10 +99,12 @@ impl Position {
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let stale = take_section(&mut bytes, FORMAT_WITH_STALE)?;
         let slots = take_section(&mut bytes, FORMAT_WITH_SLOTS)?;
+
         let format = bytes.try_get_u8().ok()?;
         let chain = bytes.try_get_u32_le().ok()?;
         let tombstones = bytes.try_get_u64_le().ok()?;
         let count = usize::try_from(bytes.try_get_u64_le().ok()?).ok()?;
+
         let (runs, last) = bytes.split_last_chunk::<8>()?;
         let last = u64::from_le_bytes(*last);
         let is_whole = runs.len() == count.checked_mul(wal::RUN_BYTES)?;
@@ -108,6 +112,7 @@ impl Position {
         if format != FORMAT || !is_whole || last == u64::MAX {
             return None;
         }
+
         Some(Self { names: wal::decode_runs(runs, Offset(last))?, chain, tombstones, slots, stale })
     }
 }
@@ -120,7 +125,7 @@ fn put_section(bytes: &mut BytesMut, format: u8, content: &impl serde::Serialize
     bytes.put_slice(&json);
 }
 
-/// Takes the section of a format. It is empty if another one follows.
+/// Takes the section of a format. Returns the default if the bytes begin with another format.
 fn take_section<T: Default + serde::de::DeserializeOwned>(
     bytes: &mut &[u8],
     format: u8,
@@ -128,6 +133,7 @@ fn take_section<T: Default + serde::de::DeserializeOwned>(
     if bytes.first() != Some(&format) {
         return Some(T::default());
     }
+
     bytes.advance(1);
     let length = usize::try_from(bytes.try_get_u32_le().ok()?).ok()?;
     serde_json::from_slice(bytes.split_off(..length)?).ok()
@@ -166,6 +172,9 @@ pub(super) fn first_row(slot: u16) -> Bytes {
 /// The bounds in the engine of the rows of a slot whose keys have a prefix.
 pub(super) fn with_prefix(slot: Slot, prefix: &[u8]) -> (Bytes, Bytes) {
     let start = [&first_row(slot.number())[..], prefix].concat();
+
+    // The end is the start with its last byte increased. Bytes of 0xFF overflow, so they are cut
+    // off.
     let last = start.iter().rposition(|byte| *byte < u8::MAX).expect("a row begins with a letter");
     let end = [&start[..last], &[start[last] + 1]].concat();
     (start.into(), end.into())
@@ -185,14 +194,17 @@ pub(super) fn user_key(row: &[u8]) -> &[u8] {
 pub(super) fn encode_row(found: &StoredValue) -> Bytes {
     let length = found.value.as_ref().map_or(0, Bytes::len);
     let mut bytes = BytesMut::with_capacity(VALUE_HEAD_BYTES + length);
+
     bytes.put_u64_le(found.version.epoch.0);
     bytes.put_u64_le(found.version.offset.0);
+
     let has_shard = if found.shard.is_some() { HAS_SHARD } else { 0 };
     let has_value = if found.value.is_some() { HAS_VALUE } else { 0 };
     bytes.put_u8(has_shard | has_value);
     if let Some(shard) = found.shard {
         bytes.put_u64_le(shard.0);
     }
+
     bytes.put_slice(found.value.as_ref().unwrap_or(&Bytes::new()));
     bytes.freeze()
 }
@@ -204,6 +216,7 @@ pub(super) fn decode_row(row: &[u8], mut value: Bytes) -> Result<StoredValue, St
         let epoch = Epoch(value.try_get_u64_le().ok()?);
         let offset = Offset(value.try_get_u64_le().ok()?);
         let flags = value.try_get_u8().ok()?;
+
         let shard = match flags & HAS_SHARD {
             0 => None,
             _ => Some(ShardId(value.try_get_u64_le().ok()?)),
@@ -213,6 +226,7 @@ pub(super) fn decode_row(row: &[u8], mut value: Bytes) -> Result<StoredValue, St
             0 if value.is_empty() => None,
             _ => return None,
         };
+
         (slot < SLOT_COUNT).then_some(StoredValue {
             version: Version::new(epoch, offset),
             shard,
@@ -226,6 +240,7 @@ pub(super) fn decode_row(row: &[u8], mut value: Bytes) -> Result<StoredValue, St
 pub(super) fn encode_copied(row: &[u8], found: &StoredValue, out: &mut BytesMut) {
     let key = user_key(row);
     let found = encode_row(found);
+
     out.put_u32_le(key.len() as u32);
     out.put_slice(key);
     out.put_u32_le(found.len() as u32);
@@ -239,13 +254,16 @@ pub fn decode_copied(mut rows: Bytes) -> Result<Vec<(Bytes, StoredValue)>, Store
         let length = usize::try_from(rows.try_get_u32_le().ok()?).ok()?;
         (length <= rows.len()).then(|| rows.split_to(length))
     };
-    let mut decoded = Vec::new();
+
     if rows.len() > ROWS_BYTES_MAX {
         return Err(StoreError::Malformed { what: "a copy" });
     }
+
+    let mut decoded = Vec::new();
     while !rows.is_empty() {
         let pair = take(&mut rows).zip(take(&mut rows));
         let (key, found) = pair.ok_or(StoreError::Malformed { what: "a copy" })?;
+
         let row = row_key(&key);
         let found = decode_row(&row, found)?;
         decoded.push((row, found));
@@ -265,10 +283,8 @@ pub(super) fn tombstone_key(offset: Offset, row: &[u8]) -> Bytes {
 
 /// The offset of a tombstone, and its row's key.
 pub(super) fn decode_tombstone(key: &[u8]) -> Result<(Offset, Bytes), StoreError> {
-    let what = "a tombstone";
     let mut rest = key.get(1..).unwrap_or_default();
-    let offset = rest.try_get_u64();
-    let offset = offset.map_err(|_| StoreError::Malformed { what })?;
+    let offset = rest.try_get_u64().map_err(|_| StoreError::Malformed { what: "a tombstone" })?;
     Ok((Offset(offset), row_key(rest)))
 }
 

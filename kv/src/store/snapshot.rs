@@ -20,7 +20,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use kv_core::{Epoch, Offset, Version};
 
 use super::generation::{self, Generation};
-use super::loading::Loading;
+use super::loading::Loader;
 use super::rows::{self, Position};
 use super::{Reserve, StoreError};
 use crate::engine::{self, Change, Engine, changes};
@@ -33,11 +33,14 @@ const FRAME_HEAD_BYTES: usize = 8;
 /// Maximum size of a frame in bytes. It is enough for one scan, one larger pair, and the lengths.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// A snapshot in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     /// The last entry that it covers.
     pub at: Version,
+    /// The name of the file.
     pub name: String,
+    /// The size of the file.
     pub bytes: u64,
 }
 
@@ -68,26 +71,31 @@ pub fn write(
     let doing = "write a snapshot";
     let at = rows::position(engine)?.names.end();
     let name = name_of(at);
+
     let file = file_system.open(&name).context(doing)?;
     file.set_len(0).context(doing)?;
     let mut out = Writer { file, end: 0, crc: crc32fast::Hasher::new() };
+
     let mut header = BytesMut::with_capacity(HEADER_BYTES);
     header.put_slice(MAGIC);
     header.put_u8(VERSION);
     header.put_u64_le(at.epoch.0);
     header.put_u64_le(at.offset.0);
     out.put(&header)?;
+
     let mut pairs = 0_u64;
     for found in rows::scan(engine, rows::ALL) {
         let found = found?;
         pairs += found.len() as u64;
         let frame = encode_frame(&found);
+
         if let Err(error) = reserve.check(file_system, frame.len() as u64) {
             file_system.remove(&name).context(doing)?;
             return Err(error);
         }
         out.put(&frame)?;
     }
+
     out.put(&encode_frame(&[]))?;
     out.put(&pairs.to_le_bytes())?;
     let crc = out.crc.clone().finalize();
@@ -96,6 +104,7 @@ pub fn write(
     Ok(Snapshot { at, name, bytes: out.end })
 }
 
+/// Appends to a file, and computes the checksum of all bytes.
 struct Writer {
     file: Arc<dyn File>,
     end: u64,
@@ -104,8 +113,7 @@ struct Writer {
 
 impl Writer {
     fn put(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        let written = self.file.write_at(self.end, bytes);
-        written.context("write a snapshot")?;
+        self.file.write_at(self.end, bytes).context("write a snapshot")?;
         self.crc.update(bytes);
         self.end += bytes.len() as u64;
         Ok(())
@@ -117,6 +125,7 @@ fn encode_frame(pairs: &[engine::Pair]) -> Vec<u8> {
     for (key, value) in pairs {
         changes::encode(key, Some(value), &mut frame);
     }
+
     let length = u32::try_from(frame.len() - FRAME_HEAD_BYTES).unwrap_or(u32::MAX);
     let crc = crc32fast::hash(&frame[FRAME_HEAD_BYTES..]);
     frame[..4].copy_from_slice(&length.to_le_bytes());
@@ -151,11 +160,13 @@ impl Reader {
             pairs: 0,
             at: Version::ZERO,
         };
+
         let mut header = reader.take(HEADER_BYTES)?;
         if header.split_to(MAGIC.len()) != MAGIC[..] || header.get_u8() != VERSION {
             reader.position = 0;
             return Err(reader.damaged());
         }
+
         reader.at = Version::new(Epoch(header.get_u64_le()), Offset(header.get_u64_le()));
         Ok(reader)
     }
@@ -173,10 +184,12 @@ impl Reader {
     /// Fails if the file is unreadable, damaged, or not a snapshot.
     pub fn next_frame(&mut self) -> Result<Option<Vec<Change>>, StoreError> {
         let mut head = self.take(FRAME_HEAD_BYTES)?;
-        let (length, crc) = (head.get_u32_le() as usize, head.get_u32_le());
+        let length = head.get_u32_le() as usize;
+        let crc = head.get_u32_le();
         if length == 0 {
             return self.finish().map(|()| None);
         }
+
         if length > FRAME_BYTES_MAX {
             return Err(self.damaged());
         }
@@ -184,24 +197,28 @@ impl Reader {
         if crc32fast::hash(&frame) != crc {
             return Err(self.damaged());
         }
-        let pairs = changes::decode(frame);
-        let pairs = pairs.filter(|pairs| pairs.iter().all(|pair| pair.value.is_some()));
-        let pairs = pairs.ok_or_else(|| self.damaged())?;
+
+        // A snapshot has no removals.
+        let pairs = changes::decode(frame)
+            .filter(|pairs| pairs.iter().all(|pair| pair.value.is_some()))
+            .ok_or_else(|| self.damaged())?;
         self.pairs += pairs.len() as u64;
         Ok(Some(pairs))
     }
 
-    fn read_into(&mut self, mut changes: Loading<'_>) -> Result<u64, StoreError> {
+    fn read_into(&mut self, mut loader: Loader<'_>) -> Result<u64, StoreError> {
         while let Some(pairs) = self.next_frame()? {
-            changes.add(pairs)?;
+            loader.add(pairs)?;
         }
-        changes.finish()
+        loader.finish()
     }
 
+    /// Checks the end of the file: the number of pairs, the checksum, and that nothing follows.
     fn finish(&mut self) -> Result<(), StoreError> {
         let pairs = self.take(8)?.get_u64_le();
         let expected = self.crc.clone().finalize();
         let crc = self.take(4)?.get_u32_le();
+
         let is_right = pairs == self.pairs && crc == expected;
         if is_right && self.position == self.length { Ok(()) } else { Err(self.damaged()) }
     }
@@ -211,11 +228,13 @@ impl Reader {
         if self.length - self.position < count as u64 {
             return Err(self.damaged());
         }
+
         let mut bytes = vec![0; count];
-        let read = self.file.read_at(self.position, &mut bytes);
-        if read.context("read a snapshot")? < count {
+        let read = self.file.read_at(self.position, &mut bytes).context("read a snapshot")?;
+        if read < count {
             return Err(self.damaged());
         }
+
         self.crc.update(&bytes);
         self.position += count as u64;
         Ok(bytes.into())
@@ -239,13 +258,14 @@ pub fn load(
     config: engine::EngineConfig,
     reserve: Reserve,
 ) -> Result<Position, StoreError> {
-    let file = file_system.open(&snapshot.name);
-    let mut reader = Reader::open(file.context("read a snapshot")?, &snapshot.name)?;
+    let file = file_system.open(&snapshot.name).context("read a snapshot")?;
+    let mut reader = Reader::open(file, &snapshot.name)?;
     if reader.at() != snapshot.at {
         return Err(reader.damaged());
     }
+
     let engine = into.begin(file_system, config)?;
-    let loaded = reader.read_into(Loading::new(engine.as_ref(), file_system.as_ref(), reserve));
+    let loaded = reader.read_into(Loader::new(engine.as_ref(), file_system.as_ref(), reserve));
     if let Err(error @ StoreError::NoSpace { .. }) = loaded {
         drop(engine);
         generation::discard(file_system, into)?;

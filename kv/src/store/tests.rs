@@ -35,8 +35,8 @@ fn dir(kind: EngineKind) -> Dir {
 }
 
 fn kinds() -> Vec<EngineKind> {
-    let here = |kind: &EngineKind| *kind != EngineKind::Rocksdb || cfg!(feature = "rocksdb");
-    EngineKind::ALL.iter().copied().filter(here).collect()
+    let is_built = |kind: &EngineKind| *kind != EngineKind::Rocksdb || cfg!(feature = "rocksdb");
+    EngineKind::ALL.iter().copied().filter(is_built).collect()
 }
 
 async fn open(dir: &Dir, kind: EngineKind) -> Store {
@@ -53,7 +53,8 @@ fn digest_of(store: &Store) -> u32 {
 }
 
 fn set(epoch: u64, offset: u64, key: &str, value: &str) -> Entry {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     entry(epoch, offset, Operation::Set { key, value })
 }
 
@@ -71,7 +72,7 @@ fn apply(store: &mut Store, entries: Vec<Entry>, chain: u32) {
 }
 
 /// The versions of a log of one epoch.
-fn names(end: u64) -> LogEpochs {
+fn versions(end: u64) -> LogEpochs {
     match end {
         0 => LogEpochs::default(),
         end => LogEpochs::from_runs(&[(Epoch(1), Offset(1), Offset(end))]),
@@ -80,7 +81,7 @@ fn names(end: u64) -> LogEpochs {
 
 fn checkpoint(store: &mut Store) {
     let end = store.applied().version.offset.0;
-    let flush = store.begin_checkpoint(names(end)).unwrap();
+    let flush = store.begin_checkpoint(versions(end)).unwrap();
     let position = flush.run().unwrap();
     store.end_checkpoint(position);
 }
@@ -91,7 +92,7 @@ fn found(store: &Store, key: &str) -> Option<(u64, u64, Option<String>)> {
     Some((found.version.epoch.0, found.version.offset.0, value))
 }
 
-fn is(value: &str) -> Option<String> {
+fn value_of(value: &str) -> Option<String> {
     Some(value.to_owned())
 }
 
@@ -102,6 +103,7 @@ async fn a_store_reads_what_was_applied_before_during_and_after_a_checkpoint() {
         let mut store = open(&dir, kind).await;
         assert_eq!(store.applied(), Applied::default());
         assert_eq!(found(&store, "a"), None);
+
         let first = vec![
             entry(1, 1, Operation::EpochStart),
             set(1, 2, "a", "one"),
@@ -109,19 +111,21 @@ async fn a_store_reads_what_was_applied_before_during_and_after_a_checkpoint() {
             set(1, 4, "a", "two"),
         ];
         apply(&mut store, first, 7);
-        assert_eq!(found(&store, "a"), Some((1, 4, is("two"))));
-        assert_eq!(found(&store, "b"), Some((1, 3, is(""))));
+        assert_eq!(found(&store, "a"), Some((1, 4, value_of("two"))));
+        assert_eq!(found(&store, "b"), Some((1, 3, value_of(""))));
 
-        let flush = store.begin_checkpoint(names(4)).unwrap();
-        assert_eq!(found(&store, "a"), Some((1, 4, is("two"))));
+        let flush = store.begin_checkpoint(versions(4)).unwrap();
+        assert_eq!(found(&store, "a"), Some((1, 4, value_of("two"))));
         apply(&mut store, vec![delete(1, 5, "a")], 8);
         assert_eq!(found(&store, "a"), Some((1, 5, None)), "{kind}");
-        assert!(store.begin_checkpoint(names(5)).is_none(), "one at a time");
+        assert!(store.begin_checkpoint(versions(5)).is_none(), "one at a time");
+
         let position = flush.run().unwrap();
         assert_eq!(position.applied().version.offset, Offset(4));
         store.end_checkpoint(position);
         assert_eq!(found(&store, "a"), Some((1, 5, None)));
-        assert_eq!(found(&store, "b"), Some((1, 3, is(""))));
+        assert_eq!(found(&store, "b"), Some((1, 3, value_of(""))));
+
         checkpoint(&mut store);
         assert_eq!(found(&store, "a"), Some((1, 5, None)), "remembered");
         assert_eq!(found(&store, "never"), None);
@@ -137,12 +141,15 @@ async fn replay_continues_from_the_last_checkpoint_after_a_crash() {
         checkpoint(&mut store);
         apply(&mut store, vec![set(1, 2, "a", "two"), delete(1, 3, "b")], 3);
         let digest = digest_of(&store);
+
         drop(store);
         let mut store = open(&dir, kind).await;
-        let (version, chain) = (Version::new(Epoch(1), Offset(1)), 1);
+        let version = Version::new(Epoch(1), Offset(1));
+        let chain = 1;
         assert_eq!(store.applied(), Applied { version, chain }, "{kind}");
-        assert_eq!(store.durable().names, names(1));
-        assert_eq!(found(&store, "a"), Some((1, 1, is("one"))));
+        assert_eq!(store.durable().names, versions(1));
+        assert_eq!(found(&store, "a"), Some((1, 1, value_of("one"))));
+
         let again = Batch { entries: vec![set(1, 1, "a", "one")], chain: 1 };
         apply(&mut store, vec![set(1, 2, "a", "two"), delete(1, 3, "b")], 3);
         assert_eq!(digest_of(&store), digest);
@@ -159,6 +166,7 @@ async fn equal_contents_have_equal_digests_wherever_they_lie() {
             vec![set(1, 3, "c", "z"), delete(1, 4, "a")],
             vec![set(1, 5, "d", "x")],
         ];
+
         let mut digests = BTreeMap::new();
         for checkpoints in 0..8_u32 {
             let dir = dir(kind);
@@ -173,6 +181,7 @@ async fn equal_contents_have_equal_digests_wherever_they_lie() {
         }
         assert_eq!(digests.len(), 1, "{kind}");
     }
+
     let others = [
         vec![set(1, 1, "a", "x"), set(1, 2, "b", "z")],
         vec![set(1, 1, "a", "x"), set(1, 2, "c", "y")],
@@ -180,6 +189,7 @@ async fn equal_contents_have_equal_digests_wherever_they_lie() {
         vec![set(1, 1, "ax", ""), set(1, 2, "b", "y")],
         vec![set(1, 1, "a", "x"), set(1, 2, "b", "y")],
     ];
+
     let mut digests = std::collections::BTreeSet::new();
     for other in others {
         let dir = dir(EngineKind::Memory);
@@ -200,12 +210,14 @@ async fn rows_come_in_the_order_of_their_slots() {
         apply(&mut store, old, 0);
         checkpoint(&mut store);
         apply(&mut store, new, 0);
+
         let mut rows = Vec::new();
         let view = store.view().unwrap();
         view.for_each_row(&mut |key, _| {
             rows.push((kv_core::slot_of(key).number(), key.to_vec()));
         })
         .unwrap();
+
         assert_eq!(rows.len(), 300);
         assert!(rows.is_sorted(), "{kind}");
     }
@@ -219,10 +231,13 @@ async fn view_keeps_its_moment_until_the_next_checkpoint() {
         apply(&mut store, vec![set(1, 1, "a", "1")], 0);
         checkpoint(&mut store);
         apply(&mut store, vec![set(1, 2, "b", "1")], 0);
-        let (view, before) = (store.view().unwrap(), digest_of(&store));
+        let view = store.view().unwrap();
+        let before = digest_of(&store);
+
         apply(&mut store, vec![set(1, 3, "a", "2")], 0);
         assert_ne!(digest_of(&store), before);
         assert_eq!(view.digest().unwrap(), Some(before), "{kind}");
+
         checkpoint(&mut store);
         assert_eq!(view.digest().unwrap(), None, "{kind}");
     }
@@ -234,20 +249,28 @@ async fn the_oldest_deletes_are_forgotten_first() {
         let dir = dir(kind);
         let config = StoreConfig { tombstones_max: 3, ..StoreConfig::default() };
         let mut store = open_with(&dir, kind, config).await;
-        apply(&mut store, (1..=5).map(|n| delete(1, n, &format!("k{n}"))).collect(), 0);
+        apply(
+            &mut store,
+            (1..=5).map(|number| delete(1, number, &format!("k{number}"))).collect(),
+            0,
+        );
         checkpoint(&mut store);
+
         let remembered = |store: &Store, count: u64| -> Vec<u64> {
-            let is_there = |n: &u64| found(store, &format!("k{n}")).is_some();
+            let is_there = |number: &u64| found(store, &format!("k{number}")).is_some();
             (1..=count).filter(is_there).collect()
         };
         assert_eq!(remembered(&store, 5), [3, 4, 5], "{kind}");
+
         // The third is written again, so that removing its tombstone does not remove its row.
         apply(&mut store, vec![set(1, 6, "k3", "back"), delete(1, 7, "k7")], 0);
         checkpoint(&mut store);
+
         drop(store);
         let mut store = open_with(&dir, kind, config).await;
-        assert_eq!(found(&store, "k3"), Some((1, 6, is("back"))));
+        assert_eq!(found(&store, "k3"), Some((1, 6, value_of("back"))));
         assert_eq!(remembered(&store, 7), [3, 4, 5, 7]);
+
         apply(&mut store, vec![delete(1, 8, "k8"), delete(1, 9, "k9")], 0);
         checkpoint(&mut store);
         assert_eq!(remembered(&store, 9), [3, 7, 8, 9]);
@@ -265,11 +288,13 @@ async fn unfenced_store_is_volatile_and_can_rewind() {
     apply(&mut store, vec![set(1, 1, "a", "one")], 1);
     let early = store.applied();
     apply(&mut store, vec![set(1, 2, "a", "two")], 2);
-    assert!(store.begin_checkpoint(names(2)).is_none());
+    assert!(store.begin_checkpoint(versions(2)).is_none());
+
     store.rewind(early);
     assert_eq!(store.applied(), early);
-    assert_eq!(found(&store, "a"), Some((1, 2, is("two"))), "nothing is undone");
+    assert_eq!(found(&store, "a"), Some((1, 2, value_of("two"))), "nothing is undone");
     apply(&mut store, vec![set(2, 2, "a", "other")], 5);
+
     drop(store);
     assert_eq!(open().await.applied(), Applied::default());
 }
@@ -280,12 +305,15 @@ async fn a_dir_keeps_its_engine_until_it_is_migrated() {
     let mut store = open(&dir, EngineKind::Redb).await;
     apply(&mut store, vec![set(1, 1, "a", "one"), delete(1, 2, "b")], 9);
     checkpoint(&mut store);
-    let (digest, applied) = (digest_of(&store), store.applied());
+    let digest = digest_of(&store);
+    let applied = store.applied();
     drop(store);
+
     let config = StoreConfig::default();
     let refused = Store::open(&dir.files, EngineKind::Sled, config, true).await;
     let refused = refused.err().unwrap().to_string();
     assert!(refused.contains("kv data migrate --to sled"), "{refused}");
+
     for kind in [EngineKind::Sled, EngineKind::Memory, EngineKind::Redb] {
         let done = migrate(&dir.files, kind, engine::EngineConfig::default()).await;
         assert_eq!(done.unwrap().unwrap().pairs, 4, "two rows, a delete, a position");
@@ -308,6 +336,7 @@ async fn malformed_or_newer_pointer_is_refused() {
         let dir = dir(EngineKind::Memory);
         let file = dir.files.open("engine").unwrap();
         file.write_at(0, content.as_bytes()).unwrap();
+
         let refused = current_generation(dir.files.as_ref());
         let refused = refused.unwrap_err().to_string();
         assert!(refused.contains(expected), "{refused}");
@@ -318,12 +347,14 @@ async fn malformed_or_newer_pointer_is_refused() {
 async fn snapshotted(kind: EngineKind) -> (Dir, Store, snapshot::Snapshot) {
     let dir = dir(kind);
     let mut store = open(&dir, kind).await;
+
     let entries = (1..=200).map(|number| match number % 5 {
         0 => delete(1, number, &format!("k{}", number - 1)),
         _ => set(1, number, &format!("k{number}"), &"v".repeat(number as usize)),
     });
     apply(&mut store, entries.collect(), 77);
     checkpoint(&mut store);
+
     let name = |at: Version| format!("snapshot-{}", at.offset.0);
     let written = snapshot::write(store.engine().as_ref(), dir.files.as_ref(), name, Reserve(0));
     (dir, store, written.unwrap())
@@ -335,16 +366,20 @@ async fn a_snapshot_is_the_store_at_its_last_checkpoint_whatever_engine_takes_it
         for into in kinds() {
             let (dir, mut store, snapshot) = snapshotted(kind).await;
             assert_eq!(snapshot.at, Version::new(Epoch(1), Offset(200)));
-            let (digest, applied) = (digest_of(&store), store.applied());
+            let digest = digest_of(&store);
+            let applied = store.applied();
             apply(&mut store, vec![set(1, 201, "later", "x")], 78);
+
             if into != kind && matches!(into, EngineKind::Sled | EngineKind::Rocksdb) {
                 continue; // They need a real directory, which this test lacks.
             }
+
             let generation = store.generation().next(into);
             let config = engine::EngineConfig::default();
             let loaded =
                 snapshot::load(&dir.files, &snapshot, generation, config, Reserve(0)).unwrap();
             assert_eq!(loaded, *store.durable());
+
             drop(store);
             make_current_generation(&dir.files, generation).await.unwrap();
             let taken = open(&dir, into).await;
@@ -359,18 +394,22 @@ async fn store_continues_after_installing_a_snapshot() {
     let behind = dir(EngineKind::Redb);
     let mut store = open(&behind, EngineKind::Redb).await;
     apply(&mut store, vec![set(1, 1, "stale", "x")], 1);
-    let (from, to) =
-        (ahead.files.open(&snapshot.name).unwrap(), behind.files.open(&snapshot.name).unwrap());
+
+    let from = ahead.files.open(&snapshot.name).unwrap();
+    let to = behind.files.open(&snapshot.name).unwrap();
     let mut bytes = vec![0; snapshot.bytes as usize];
     from.read_at(0, &mut bytes).unwrap();
     to.write_at(0, &bytes).unwrap();
+
     let generation = store.generation().next(EngineKind::Redb);
     let config = engine::EngineConfig::default();
     snapshot::load(&behind.files, &snapshot, generation, config, Reserve(0)).unwrap();
     store.switch(&behind.files, generation).await.unwrap();
     assert_eq!(store.applied().version.offset, Offset(200));
     assert_eq!(found(&store, "stale"), None);
+
     apply(&mut store, vec![set(1, 201, "on", "x")], 2);
+
     drop(store);
     let store = open(&behind, EngineKind::Redb).await;
     assert_eq!(store.applied().version.offset, Offset(200), "durable at once");
@@ -388,6 +427,7 @@ async fn a_snapshot_that_lacks_or_changed_anything_is_refused() {
     let generation = store.generation().next(EngineKind::Memory);
     let config = engine::EngineConfig::default();
     let load = || snapshot::load(&dir.files, &snapshot, generation, config, Reserve(0));
+
     for byte in (0..whole.len()).step_by(37) {
         let mut bytes = whole.clone();
         bytes[byte] ^= 1 << (byte % 8);
@@ -396,9 +436,11 @@ async fn a_snapshot_that_lacks_or_changed_anything_is_refused() {
         file.set_len(byte as u64).unwrap();
         assert!(load().is_err(), "it was cut at {byte}");
     }
+
     file.write_at(0, &whole).unwrap();
     file.write_at(snapshot.bytes, b"more").unwrap();
     assert!(load().is_err(), "there is more than it says");
+
     file.set_len(snapshot.bytes).unwrap();
     load().unwrap();
 }
@@ -417,7 +459,8 @@ proptest! {
         chain: u32,
         tombstones: u64,
     ) {
-        let (mut epoch, mut last) = (0, 0);
+        let mut epoch = 0;
+        let mut last = 0;
         let runs: Vec<_> = runs
             .into_iter()
             .map(|(step, count)| {
@@ -427,12 +470,14 @@ proptest! {
                 (Epoch(epoch), Offset(first), Offset(last))
             })
             .collect();
+
         let names = LogEpochs::from_runs(&runs);
         let mut slots = SlotTable::default();
         if chain % 2 == 1 {
             slots.apply(Epoch(2), &copies::change(0, 9, SlotChange::Freeze, Bytes::new()));
         }
         let stale = Vec::from_iter(kv_core::SlotRange::new(3, (chain % 7) as u16));
+
         let position = Position { names, chain, tombstones, slots, stale };
         prop_assert_eq!(Position::decode(&position.encode()), Some(position));
     }
@@ -447,6 +492,7 @@ proptest! {
         let mut content = if begins_right { b"splitsnp\x01".to_vec() } else { Vec::new() };
         content.extend(bytes);
         file.write_at(0, &content).unwrap();
+
         if let Ok(mut reader) = snapshot::Reader::open(file, "snapshot") {
             while let Ok(Some(_)) = reader.next_frame() {}
         }

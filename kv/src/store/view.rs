@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-
 use kv_core::SlotRange;
 
 use super::memtable::{MemTable, is_in};
@@ -22,6 +21,7 @@ pub struct View {
     pub(super) active: Arc<MemTable>,
     /// The slots whose rows in the engine do not count.
     pub(super) stale: Vec<SlotRange>,
+    /// The store's counter of changes to the engine, and its value when the view was taken.
     pub(super) changes: Arc<AtomicU64>,
     pub(super) at_change: u64,
 }
@@ -43,6 +43,7 @@ impl View {
         let mut hasher = crc32fast::Hasher::new();
         let is_complete = self.for_each_row(&mut |key, found| {
             let Some(value) = &found.value else { return };
+
             // The lengths distinguish `ab` + `c` from `a` + `bc`.
             hasher.update(&(key.len() as u64).to_le_bytes());
             hasher.update(key);
@@ -51,6 +52,7 @@ impl View {
             hasher.update(&found.version.epoch.0.to_le_bytes());
             hasher.update(&found.version.offset.0.to_le_bytes());
         })?;
+
         Ok(is_complete.then(|| hasher.finalize()))
     }
 
@@ -71,12 +73,15 @@ impl View {
             recent.retain(|row: &&Bytes, _| !table.hides(row));
             recent.extend(table.rows());
         }
+
+        // Both the engine and the memtables are sorted, so one pass merges them.
         let mut recent = recent.into_iter().peekable();
         for stored in rows::scan(self.engine.as_ref(), rows::ROWS..rows::ROWS_END) {
             let stored = stored?;
             if !self.is_current() {
                 return Ok(false);
             }
+
             for (row, value) in stored {
                 while let Some((key, found)) = recent.next_if(|(key, _)| **key < row) {
                     read(rows::user_key(key), found);
@@ -92,6 +97,7 @@ impl View {
                 }
             }
         }
+
         recent.for_each(|(key, found)| read(rows::user_key(key), found));
         Ok(self.is_current())
     }

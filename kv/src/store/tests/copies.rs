@@ -43,10 +43,12 @@ async fn malformed_copy_poisons_the_store() {
 #[tokio::test]
 async fn target_has_the_rows_of_the_source_in_the_end() {
     for kind in kinds() {
-        let (from, to) = (dir(kind), dir(kind));
+        let from = dir(kind);
+        let to = dir(kind);
         let mut source = open(&from, kind).await;
         let mut target = open(&to, kind).await;
         let slots = [SlotRange::new(0, 512).unwrap()];
+
         let mut log = Vec::new();
         let mut write = |source: &mut Store, number: u64| {
             let offset = source.applied().version.offset.next().0;
@@ -57,15 +59,19 @@ async fn target_has_the_rows_of_the_source_in_the_end() {
             apply(source, vec![next.clone()], 0);
             log.push(next);
         };
+
         (0..90).for_each(|number| write(&mut source, number));
         checkpoint(&mut source);
         (90..130).for_each(|number| write(&mut source, number));
+
         // Old rows of the target, which the import replaces.
         apply(&mut target, vec![set(1, 1, "k1", "old"), set(1, 2, "old", "old")], 0);
         checkpoint(&mut target);
 
         let first = source.applied().version.offset;
-        let (mut after, mut parts, mut is_last) = (Bytes::new(), 0, false);
+        let mut after = Bytes::new();
+        let mut parts = 0;
+        let mut is_last = false;
         while !is_last {
             let part = source.copy(&slots, &after, SOURCE, source.config.part_bytes).unwrap();
             let at = source.applied().version.offset;
@@ -74,18 +80,22 @@ async fn target_has_the_rows_of_the_source_in_the_end() {
             let moved =
                 if begins { SlotChange::Begin { at } } else { SlotChange::Part { at, is_last } };
             import(&mut target, change(0, 512, moved, part.rows));
-            (after, parts) = (part.last, parts + 1);
+
+            after = part.last;
+            parts += 1;
             (parts * 100..parts * 100 + 5).for_each(|number| write(&mut source, number));
             if parts % 2 == 0 {
                 checkpoint(&mut target);
             }
         }
+
         assert!(parts > 2, "{parts} parts");
         let skipped = usize::try_from(first.0).unwrap();
         let upto = source.applied().version.offset;
         let rows = copied_entries(&log[skipped..], &slots, SOURCE);
         import(&mut target, change(0, 512, SlotChange::Copy { upto }, rows));
         checkpoint(&mut target);
+
         drop(target);
         let target = open(&to, kind).await;
         for number in 0..60 {
@@ -106,17 +116,18 @@ async fn dropped_slots_have_no_rows_before_and_after_the_checkpoint() {
         let dir = dir(kind);
         let mut store = open(&dir, kind).await;
         let keys: Vec<String> = (0..40).map(key).collect();
-        let writes = (1..).zip(&keys);
-        let writes = writes.map(|(offset, key)| match offset % 5 {
+        let writes = (1..).zip(&keys).map(|(offset, key)| match offset % 5 {
             0 => delete(1, offset, key),
             _ => set(1, offset, key, "1"),
         });
         apply(&mut store, writes.collect(), 0);
         checkpoint(&mut store);
+
         let freeze = change(100, 1024, SlotChange::Freeze, Bytes::new());
         import(&mut store, freeze);
-        let flush = store.begin_checkpoint(names(41)).unwrap();
+        let flush = store.begin_checkpoint(versions(41)).unwrap();
         import(&mut store, change(100, 1024, SlotChange::Drop, Bytes::new()));
+
         let stays = |key: &String| slot_of(key.as_bytes()).number() < 100;
         let check = |store: &Store, when: &str| {
             for key in &keys {
@@ -125,13 +136,16 @@ async fn dropped_slots_have_no_rows_before_and_after_the_checkpoint() {
             }
             digest_of(store)
         };
+
         let digest = check(&store, "while a checkpoint runs");
         store.end_checkpoint(flush.run().unwrap());
         assert_eq!(check(&store, "in memory"), digest);
         checkpoint(&mut store);
         assert_eq!(check(&store, "in the engine"), digest);
+
         let deleted = (1..).zip(&keys).filter(|(offset, key)| offset % 5 == 0 && stays(key));
         assert_eq!(store.durable().tombstones, deleted.count() as u64);
+
         let slots = store.durable().slots.clone();
         drop(store);
         let store = open(&dir, kind).await;
@@ -155,8 +169,10 @@ async fn dropped_rows_are_removed_in_parts_and_never_return() {
             0,
         );
         checkpoint(&mut store);
+
         import(&mut store, change(0, 1024, SlotChange::Drop, Bytes::new()));
         let last = (1..=100).map(key).max_by_key(|key| slot_of(key.as_bytes())).unwrap();
+
         let mut checkpoints = 0;
         while store.wants_checkpoint() {
             checkpoint(&mut store);
@@ -168,10 +184,12 @@ async fn dropped_rows_are_removed_in_parts_and_never_return() {
                 assert!(!store.durable().stale.is_empty());
                 apply(&mut store, vec![set(1, 102, &last, "new")], 0);
             }
+
             let left = (1..=100).filter_map(|number| found(&store, &key(number)));
-            assert_eq!(left.collect::<Vec<_>>(), [(1, 102, is("new"))], "{kind}");
+            assert_eq!(left.collect::<Vec<_>>(), [(1, 102, value_of("new"))], "{kind}");
             assert_eq!(scans::all(&store, "", 7).len(), 1);
         }
+
         assert!(checkpoints > 2, "{checkpoints}");
         assert_eq!(store.engine().scan(rows::ROWS..rows::ROWS_END, usize::MAX).unwrap().len(), 1);
     }

@@ -4,18 +4,21 @@ use kv_core::{Slot, slot_of};
 
 use super::*;
 use crate::scan::Scan;
+use crate::store::scan::Place;
 
 /// The keys and values of all pages.
 pub(super) fn all(store: &Store, prefix: impl AsRef<[u8]>, limit: u32) -> Vec<(Bytes, Bytes)> {
     let prefix = Bytes::copy_from_slice(prefix.as_ref());
-    let (mut scan, mut found) = (Scan { prefix, limit, ..Scan::default() }, Vec::new());
+    let mut scan = Scan { prefix, limit, ..Scan::default() };
+    let mut found = Vec::new();
     loop {
-        let (rows, next) = store.scan(&scan, |_| true).unwrap();
-        let bytes: usize = rows.iter().map(|(_, _, value)| value.len()).sum();
-        assert!(rows.len() <= limit as usize && bytes < 400_000, "a page is bounded");
-        found.extend(rows.into_iter().map(|(key, _, value)| (key, value)));
-        let Some((slot, after)) = next else { return found };
-        scan.cursor = Some(scan.cursor_at(0, slot, after));
+        let page = store.scan(&scan, |_| true).unwrap();
+        let bytes: usize = page.rows.iter().map(|row| row.value.len()).sum();
+        assert!(page.rows.len() <= limit as usize && bytes < 400_000, "a page is bounded");
+        found.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
+
+        let Some(next) = page.next else { return found };
+        scan.cursor = Some(scan.cursor_at(0, next.slot, next.after));
     }
 }
 
@@ -24,6 +27,7 @@ async fn pages_have_each_key_once_wherever_it_is_kept() {
     for kind in kinds() {
         let dir = dir(kind);
         let mut store = open(&dir, kind).await;
+
         // Many keys share a slot, and some prefixes end with the greatest byte.
         let key = |number: u64| {
             Bytes::from(
@@ -31,12 +35,14 @@ async fn pages_have_each_key_once_wherever_it_is_kept() {
             )
         };
         let keys: Vec<Bytes> =
-            (0..65_536).map(key).filter(|it| slot_of(it).number() % 256 == 255).collect();
-        let (mut expected, mut running) = (BTreeMap::new(), None);
+            (0..65_536).map(key).filter(|key| slot_of(key).number() % 256 == 255).collect();
+
+        let mut expected = BTreeMap::new();
+        let mut running = None;
         for offset in 1..=600 {
             let key = keys[(offset * offset + offset / 7) as usize % keys.len()].clone();
-            let (place, value) =
-                ((slot_of(&key), key.clone()), Bytes::from(vec![offset as u8; 9000]));
+            let place = (slot_of(&key), key.clone());
+            let value = Bytes::from(vec![offset as u8; 9000]);
             let operation = if offset % 4 == 0 {
                 expected.remove(&place);
                 Operation::Delete { key }
@@ -45,18 +51,23 @@ async fn pages_have_each_key_once_wherever_it_is_kept() {
                 Operation::Set { key, value }
             };
             apply(&mut store, vec![entry(1, offset, operation)], 0);
+
             match offset {
                 250 => checkpoint(&mut store),
-                450 => running = store.begin_checkpoint(names(offset)),
+                450 => running = store.begin_checkpoint(versions(offset)),
                 _ => {}
             }
         }
+
         assert!(running.is_some() && expected.len() > 50);
         for (prefix, limit) in
             [(&[][..], 1000), (&[], 1), (&[255], 3), (&[255, 255], 50), (&[7], 9)]
         {
-            let rows = expected.iter().map(|((_, key), value)| (key.clone(), value.clone()));
-            let rows: Vec<_> = rows.filter(|(key, _)| key.starts_with(prefix)).collect();
+            let rows: Vec<_> = expected
+                .iter()
+                .map(|((_, key), value)| (key.clone(), value.clone()))
+                .filter(|(key, _)| key.starts_with(prefix))
+                .collect();
             assert!(all(&store, prefix, limit) == rows, "{kind}: {prefix:?}, {limit}");
         }
     }
@@ -66,6 +77,7 @@ async fn pages_have_each_key_once_wherever_it_is_kept() {
 async fn a_page_ends_before_a_slot_that_is_not_served() {
     let dir = dir(EngineKind::Memory);
     let store = open(&dir, EngineKind::Memory).await;
-    let (_, next) = store.scan(&Scan::default(), |slot| slot.number() != 9).unwrap();
-    assert_eq!(next, Slot::new(9).map(|slot| (slot, Bytes::new())));
+
+    let page = store.scan(&Scan::default(), |slot| slot.number() != 9).unwrap();
+    assert_eq!(page.next, Slot::new(9).map(|slot| Place { slot, after: Bytes::new() }));
 }
