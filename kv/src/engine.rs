@@ -129,7 +129,7 @@ impl EngineKind {
         self.into()
     }
 
-    /// Free space in bytes that an engine of this size needs in order to free any: most engines
+    /// Free space in bytes that an engine of this size needs before it can free space: most engines
     /// write their live data again before they remove the old files.
     pub(crate) fn rewrite_bytes(self, engine_bytes: u64) -> u64 {
         /// RocksDB merges at most about 25 files of 64 MiB at a time.
@@ -171,7 +171,7 @@ impl Default for EngineConfig {
 /// data directory.
 ///
 /// # Errors
-/// If this build lacks the engine, the engine needs a real directory and this is none, or its files
+/// If this build lacks the engine, the engine needs a real directory and has none, or its files
 /// cannot be read.
 pub fn open(
     kind: EngineKind,
@@ -325,6 +325,7 @@ mod tests {
         for &kind in EngineKind::ALL {
             assert_eq!(kind.name().parse(), Ok(kind));
         }
+
         let error = "rocks".parse::<EngineKind>().unwrap_err();
         assert!(error.to_string().contains("the engines are: memory, redb"));
     }

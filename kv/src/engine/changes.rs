@@ -30,6 +30,7 @@ pub(crate) fn encode(key: &Bytes, value: Option<&Bytes>, out: &mut Vec<u8>) {
         assert!(length != REMOVED, "keys and values are within the limits");
         length
     };
+
     out.put_u32_le(length(key));
     out.put_u32_le(value.map_or(REMOVED, length));
     out.put_slice(key);
@@ -42,6 +43,7 @@ pub(crate) fn decode(mut bytes: Bytes) -> Option<Vec<Change>> {
     while !bytes.is_empty() {
         let key_bytes = bytes.try_get_u32_le().ok()?;
         let value_bytes = bytes.try_get_u32_le().ok()?;
+
         let key = take(&mut bytes, key_bytes)?;
         let value = match value_bytes {
             REMOVED => None,

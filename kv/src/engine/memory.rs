@@ -49,7 +49,8 @@ struct Disk {
 
 impl MemoryEngine {
     pub(super) fn open(file_system: &Arc<dyn FileSystem>, name: &str) -> Result<Self, EngineError> {
-        let (mut map, mut live_bytes) = (Map::new(), 0);
+        let mut map = Map::new();
+        let mut live_bytes = 0;
         let file = BatchFile::open(file_system.as_ref(), name, &mut |change| {
             apply(&mut map, &mut live_bytes, &change);
         })?;
@@ -57,6 +58,7 @@ impl MemoryEngine {
             Some(file) => file,
             None => BatchFile::create(file_system.as_ref(), name, std::iter::empty())?,
         };
+
         Ok(Self {
             file_system: Arc::clone(file_system),
             name: name.to_owned(),
@@ -70,14 +72,17 @@ impl MemoryEngine {
         if changes.is_empty() {
             return Ok(());
         }
+
         let disk = &mut *self.disk.lock();
         disk.file.append(changes)?;
+
         let mut map = self.map.write();
         for change in changes {
             apply(&mut map, &mut disk.live_bytes, change);
         }
         drop(map);
-        // Both files exist for a short time.
+
+        // During a rewrite, the old and the new file exist side by side.
         let needed = disk.live_bytes + GARBAGE_BYTES_MIN;
         let space = self.file_system.disk_space();
         let has_space = space.is_none_or(|space| space.free > needed);
@@ -115,7 +120,8 @@ fn apply(map: &mut Map, live_bytes: &mut u64, change: &Change) {
 fn batches(map: &Map) -> impl Iterator<Item = Vec<Change>> {
     let mut pairs = map.iter();
     std::iter::from_fn(move || {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while bytes < REWRITE_BATCH_BYTES
             && let Some((key, value)) = pairs.next()
         {
@@ -140,8 +146,11 @@ impl Engine for MemoryEngine {
             if keys.start < keys.end {
                 let bounds = (Bound::Included(keys.start), Bound::Excluded(keys.end));
                 let map = self.map.read();
-                let mut pairs = map.range::<[u8], _>(bounds);
-                while pairs.next().is_some_and(|(key, value)| page.take(key, value)) {}
+                for (key, value) in map.range::<[u8], _>(bounds) {
+                    if !page.take(key, value) {
+                        break;
+                    }
+                }
             }
             Ok(page.pairs)
         })

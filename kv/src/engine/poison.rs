@@ -23,9 +23,9 @@ impl Poison {
         work: impl FnOnce() -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
         if let Some(first) = self.first.get() {
-            let first = first.clone();
-            return Err(EngineError::Poisoned { first });
+            return Err(EngineError::Poisoned { first: first.clone() });
         }
+
         work().inspect_err(|error| {
             let _ = self.first.set(error.to_string());
         })

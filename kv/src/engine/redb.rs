@@ -72,30 +72,32 @@ impl RedbEngine {
         name: &str,
     ) -> Result<Self, EngineError> {
         let is_new = !exists(file_system.as_ref(), name).context("find the engine's file")?;
-        let begun = if is_new { &format!("{name}{UNFINISHED}") } else { name };
-        let file = file_system.open(begun).context("open the engine's file")?;
+        let opened_name = if is_new { &format!("{name}{UNFINISHED}") } else { name };
+        let file = file_system.open(opened_name).context("open the engine's file")?;
         if is_new {
             file.set_len(0).context("truncate an incomplete engine file")?;
         }
+
         let is_compacted = !is_new && is_worth_compacting(file_system.as_ref(), file.as_ref());
         if is_compacted {
             compact(config, file_system, &file, name)?;
         }
 
-        let blocks = attempt(name, || open_blocks(&file, is_new))?;
+        let origin = if is_new { Origin::New } else { Origin::Existing };
+        let blocks = attempt(name, || open_blocks(&file, origin))?;
         let failure = blocks.failure();
         let usage = blocks.usage();
         let database = attempt(name, || open_database(config, blocks))?;
+
         // Before the rename: a file with the final name always has the table.
         let snapshot = attempt(name, || first_snapshot(&database))?;
         if is_new {
-            let renamed = file_system.rename(begun, name);
-            renamed.context("rename the engine's file")?;
+            file_system.rename(opened_name, name).context("rename the engine's file")?;
         }
+
         // An existing file may also have a name that is not durable, if a process was killed after
         // the rename.
-        let synced = file_system.sync_names_now();
-        synced.context("sync the name of the engine's file")?;
+        file_system.sync_names_now().context("sync the name of the engine's file")?;
 
         let engine = Self {
             name: name.to_owned(),
@@ -118,9 +120,8 @@ impl RedbEngine {
     fn attempt<T>(&self, work: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, EngineError> {
         self.poison.guard(|| match (attempt(&self.name, work), self.failure.get()) {
             // redb reported the first error to another thread, whose result may arrive later.
-            (Err(error), Some(first)) if is_after_another(&error) => {
-                let first = first.clone();
-                Err(EngineError::Poisoned { first })
+            (Err(error), Some(first)) if is_previous_io_error(&error) => {
+                Err(EngineError::Poisoned { first: first.clone() })
             }
             (result, _) => result,
         })
@@ -128,14 +129,14 @@ impl RedbEngine {
 
     /// The snapshot that readers use. A reader holds the lock while it reads, so that no reader is
     /// the last to drop the snapshot.
-    fn held(&self) -> RwLockReadGuard<'_, Option<Snapshot>> {
+    fn read_snapshot(&self) -> RwLockReadGuard<'_, Option<Snapshot>> {
         self.snapshot.read()
     }
 
     /// Replaces the snapshot that readers use. The old one must be dropped while no commit runs. It
     /// ends its transaction before it releases its pages, and a commit in between would treat one
     /// of them as free.
-    fn show(&self, next: Snapshot) {
+    fn replace_snapshot(&self, next: Snapshot) {
         *self.snapshot.write() = Some(next);
     }
 
@@ -143,6 +144,7 @@ impl RedbEngine {
         let database = self.database.as_ref().ok_or(redb::Error::DatabaseClosed)?;
         let mut transaction = database.begin_write()?;
         transaction.set_quick_repair(true);
+
         let mut table = transaction.open_table(TABLE)?;
         for Change { key, value } in changes {
             let Some(value) = value else {
@@ -157,9 +159,11 @@ impl RedbEngine {
                 table.insert(&key[..], &value[..])?;
             }
         }
+
         drop(table);
         transaction.commit()?;
-        self.show(database.begin_read()?.open_table(TABLE)?);
+        self.replace_snapshot(database.begin_read()?.open_table(TABLE)?);
+
         // The pages of the previous snapshot become free only after another commit. Without it, the
         // next batch could not reuse the replaced pages, and the file would have to hold three
         // copies of all data.
@@ -187,17 +191,20 @@ fn compact(
 ) -> Result<(), EngineError> {
     let file_system = Arc::clone(file_system);
     let gave_up = Arc::new(AtomicBool::new(false));
-    let give_up = Arc::clone(&gave_up);
+    let gave_up_for_writes = Arc::clone(&gave_up);
+
     let has_space = move |bytes| {
         let fits =
             file_system.disk_space().is_none_or(|disk| disk.free >= COMPACT_FREE_MIN + bytes);
-        give_up.fetch_or(!fits, Ordering::Relaxed);
+        gave_up_for_writes.fetch_or(!fits, Ordering::Relaxed);
         fits
     };
+
     let compacted = attempt(name, || {
-        let blocks = open_blocks(file, false)?.compacting(has_space);
+        let blocks = open_blocks(file, Origin::Existing)?.compacting(has_space);
         Ok(open_database(config, blocks)?.compact()?)
     });
+
     match compacted {
         Err(error) if !gave_up.load(Ordering::Relaxed) => Err(error),
         _ => Ok(()),
@@ -218,9 +225,16 @@ fn open_database(config: EngineConfig, blocks: Blocks) -> Result<Database, redb:
     Ok(builder.create_with_backend(blocks)?)
 }
 
-fn open_blocks(file: &Arc<dyn File>, is_new: bool) -> Result<Blocks, redb::Error> {
+/// Whether the engine's file was just created.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    New,
+    Existing,
+}
+
+fn open_blocks(file: &Arc<dyn File>, origin: Origin) -> Result<Blocks, redb::Error> {
     let blocks = Blocks::open(Arc::clone(file))?;
-    if !is_new && blocks.len()? == 0 {
+    if origin == Origin::Existing && blocks.len()? == 0 {
         // redb would initialize the file again, and the loss of its content would go unnoticed.
         return Err(redb::Error::Corrupted("it is empty".to_owned()));
     }
@@ -228,7 +242,7 @@ fn open_blocks(file: &Arc<dyn File>, is_new: bool) -> Result<Blocks, redb::Error
 }
 
 /// Whether redb reports only that an earlier call failed.
-fn is_after_another(error: &EngineError) -> bool {
+fn is_previous_io_error(error: &EngineError) -> bool {
     matches!(error, EngineError::Redb { source, .. } if matches!(**source, redb::Error::PreviousIo))
 }
 
@@ -238,6 +252,7 @@ fn first_snapshot(database: &Database) -> Result<Snapshot, redb::Error> {
         Err(redb::TableError::TableDoesNotExist(_)) => {}
         result => return Ok(result?),
     }
+
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
     drop(transaction.open_table(TABLE)?);
@@ -250,9 +265,9 @@ fn attempt<T>(name: &str, work: impl FnOnce() -> Result<T, redb::Error>) -> Resu
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(result) => result.map_err(|error| translate(name, error)),
         Err(panic) => {
-            let said = panic.downcast_ref::<String>().map(String::as_str);
-            let said = said.or_else(|| panic.downcast_ref::<&str>().copied());
-            Err(damaged(name, said.unwrap_or("redb panicked")))
+            let message = panic.downcast_ref::<String>().map(String::as_str);
+            let message = message.or_else(|| panic.downcast_ref::<&str>().copied());
+            Err(damaged(name, message.unwrap_or("redb panicked")))
         }
     }
 }
@@ -261,10 +276,7 @@ fn translate(name: &str, error: redb::Error) -> EngineError {
     match error {
         redb::Error::Io(source) => match source.kind() {
             ErrorKind::InvalidData | ErrorKind::UnexpectedEof => damaged(name, source),
-            _ => {
-                let doing = "use the engine's file";
-                FsError { doing, source }.into()
-            }
+            _ => FsError { doing: "use the engine's file", source }.into(),
         },
         redb::Error::Corrupted(found) => damaged(name, found),
         error => EngineError::Redb { file: name.to_owned(), source: Box::new(error) },
@@ -278,8 +290,8 @@ fn damaged(name: &str, found: impl ToString) -> EngineError {
 impl Engine for RedbEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.attempt(|| {
-            let held = self.held();
-            let snapshot = held.as_ref().ok_or(redb::Error::DatabaseClosed)?;
+            let guard = self.read_snapshot();
+            let snapshot = guard.as_ref().ok_or(redb::Error::DatabaseClosed)?;
             let value = snapshot.get(key)?;
             Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
         })
@@ -289,8 +301,8 @@ impl Engine for RedbEngine {
         self.attempt(|| {
             let mut page = Page::new(bytes_max);
             if keys.start < keys.end {
-                let held = self.held();
-                let snapshot = held.as_ref().ok_or(redb::Error::DatabaseClosed)?;
+                let guard = self.read_snapshot();
+                let snapshot = guard.as_ref().ok_or(redb::Error::DatabaseClosed)?;
                 for pair in snapshot.range::<&[u8]>(keys)? {
                     let (key, value) = pair?;
                     if !page.take(key.value(), value.value()) {
@@ -308,7 +320,7 @@ impl Engine for RedbEngine {
 
     fn reclaim(&self, _: u64) -> Result<Reclaimed, EngineError> {
         self.attempt(|| {
-            let live = census::live_blocks(open_blocks(&self.file, false)?)?;
+            let live = census::live_blocks(open_blocks(&self.file, Origin::Existing)?)?;
             Ok(self.usage.discard_others(self.file.as_ref(), live)?)
         })
     }
@@ -323,6 +335,7 @@ impl Drop for RedbEngine {
     fn drop(&mut self) {
         let database = self.database.take();
         *self.snapshot.get_mut() = None;
+
         let closed = attempt(&self.name, || {
             drop(database);
             Ok(())
@@ -347,6 +360,7 @@ mod tests {
         let memory = MemoryFileSystem::default();
         let files: Arc<dyn FileSystem> = Arc::new(memory.clone());
         let open = || RedbEngine::open(EngineConfig::default(), &files, "data").unwrap();
+
         let engine = open();
         for number in 0..100 {
             let value = Bytes::from(vec![7; 500_000]);
@@ -356,14 +370,16 @@ mod tests {
             engine.write(vec![change(number, None)]).unwrap();
         }
         drop(engine);
+
         let engine = open();
         let before = engine.bytes_on_disk().unwrap();
         drop(engine);
-        let (free, total) = (1 << 20, 1 << 30);
-        memory.set_disk_space(DiskSpace { free, total });
+
+        memory.set_disk_space(DiskSpace { free: 1 << 20, total: 1 << 30 });
         let engine = open();
         let after = engine.bytes_on_disk().unwrap();
         assert!(after < before / 2, "{before} to {after} bytes");
+
         let value = engine.get(&99_u32.to_be_bytes()).unwrap().unwrap();
         assert_eq!(value.len(), 500_000);
     }
@@ -400,13 +416,16 @@ mod tests {
         drop(engine);
 
         let file = files.open("data").unwrap();
-        let database = open_database(config, open_blocks(&file, false).unwrap()).unwrap();
+        let database =
+            open_database(config, open_blocks(&file, Origin::Existing).unwrap()).unwrap();
         let mut sums = [0; 4096];
         file.read_at(0, &mut sums).unwrap();
+
         // A commit with one sync, like that of a compaction.
         let transaction = database.begin_write().unwrap();
         transaction.open_table(TABLE).unwrap().insert(&b"torn"[..], &b""[..]).unwrap();
         transaction.commit().unwrap();
+
         let mut bytes = vec![0; file.len().unwrap() as usize];
         file.read_at(0, &mut bytes).unwrap();
         bytes[..sums.len()].copy_from_slice(&sums);

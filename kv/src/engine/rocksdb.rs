@@ -53,27 +53,28 @@ impl RocksdbEngine {
         // read needs no cache lookup for them.
         blocks.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
         blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
-        let mut tuning = rocksdb::Options::default();
-        tuning.create_if_missing(true);
-        tuning.set_block_based_table_factory(&blocks);
+
+        let mut options = rocksdb::Options::default();
+        options.create_if_missing(true);
+        options.set_block_based_table_factory(&blocks);
         // This build includes no compression library.
-        tuning.set_compression_type(DBCompressionType::None);
-        tuning.set_write_buffer_size(MEMTABLE_BYTES);
-        tuning.set_max_write_buffer_number(MEMTABLES_MAX);
-        tuning.set_max_background_jobs(BACKGROUND_JOBS);
-        tuning.set_max_open_files(OPEN_FILES_MAX);
-        tuning.set_level_compaction_dynamic_level_bytes(true);
-        tuning.set_keep_log_file_num(2);
+        options.set_compression_type(DBCompressionType::None);
+        options.set_write_buffer_size(MEMTABLE_BYTES);
+        options.set_max_write_buffer_number(MEMTABLES_MAX);
+        options.set_max_background_jobs(BACKGROUND_JOBS);
+        options.set_max_open_files(OPEN_FILES_MAX);
+        options.set_level_compaction_dynamic_level_bytes(true);
+        options.set_keep_log_file_num(2);
 
         let file_bytes = disk.map_or(u64::MAX, |disk| disk.total / FILES_PER_DISK);
         let file_bytes = file_bytes.clamp(FILE_BYTES_MIN, FILE_BYTES_MAX);
-        tuning.set_target_file_size_base(file_bytes);
+        options.set_target_file_size_base(file_bytes);
         // These two grow with each flush, and no delete would shrink them.
-        tuning.set_max_log_file_size(file_bytes as usize);
-        tuning.set_max_manifest_file_size(file_bytes as usize);
-        tuning.set_manifest_preallocation_size(0);
+        options.set_max_log_file_size(file_bytes as usize);
+        options.set_max_manifest_file_size(file_bytes as usize);
+        options.set_manifest_preallocation_size(0);
 
-        Ok(Self { poison: Poison::default(), database: DB::open(&tuning, dir)? })
+        Ok(Self { poison: Poison::default(), database: DB::open(&options, dir)? })
     }
 }
 
@@ -111,12 +112,14 @@ impl Engine for RocksdbEngine {
                     None => batch.delete(key),
                 }
             }
-            let mut unlogged = WriteOptions::default();
-            unlogged.disable_wal(true);
-            self.database.write_opt(batch, &unlogged)?;
-            let mut waiting = FlushOptions::default();
-            waiting.set_wait(true);
-            Ok(self.database.flush_opt(&waiting)?)
+
+            let mut write_options = WriteOptions::default();
+            write_options.disable_wal(true);
+            self.database.write_opt(batch, &write_options)?;
+
+            let mut flush_options = FlushOptions::default();
+            flush_options.set_wait(true);
+            Ok(self.database.flush_opt(&flush_options)?)
         })
     }
 

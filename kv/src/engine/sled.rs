@@ -56,15 +56,16 @@ pub(super) struct SledEngine {
 
 impl SledEngine {
     pub(super) fn open(config: EngineConfig, dir: &Path) -> Result<Self, EngineError> {
-        let tuning = Config::new()
+        let sled_config = Config::new()
             .path(dir)
             .cache_capacity(config.cache_bytes)
             .segment_size(SEGMENT_BYTES)
             // Each write flushes explicitly.
             .flush_every_ms(None);
+
         let engine = Self {
             poison: Poison::default(),
-            database: Some(open_when_closed(&tuning)?),
+            database: Some(open_when_closed(&sled_config)?),
             batch: RwLock::new(()),
             dir: dir.to_owned(),
             synced_blobs: AtomicU64::new(0),
@@ -76,8 +77,8 @@ impl SledEngine {
         Ok(engine)
     }
 
-    /// The blobs go first: the flush completes the batch that refers to them, and removes the blobs
-    /// that they replace.
+    /// Syncs the blobs, flushes, and syncs the log. The blobs go first: the flush completes the
+    /// batch that refers to them, and removes the blobs that they replace.
     fn make_durable(&self) -> Result<(), sled::Error> {
         self.sync_new_blobs()?;
         self.database().flush()?;
@@ -199,9 +200,10 @@ impl Engine for SledEngine {
                     None => batch.remove(&key[..]),
                 }
             }
-            let readers = self.batch.write();
+
+            let exclusive = self.batch.write();
             self.database().apply_batch(batch)?;
-            drop(readers);
+            drop(exclusive);
 
             let blobs_before = self.synced_blobs.load(Ordering::Relaxed);
             self.make_durable()?;

@@ -60,12 +60,14 @@ impl BatchFile {
         let unfinished = format!("{name}{UNFINISHED}");
         let file = file_system.open(&unfinished)?;
         file.set_len(0)?;
+
         let mut len = FRAMES;
         for batch in batches {
             let frame = frame::encode(&batch);
             file.write_at(len, &frame)?;
             len += frame.len() as u64;
         }
+
         let mut header = Vec::with_capacity(FRAMES as usize);
         header.extend_from_slice(MAGIC);
         header.extend_from_slice(&FORMAT.to_le_bytes());
@@ -73,6 +75,7 @@ impl BatchFile {
         header.extend_from_slice(&seal(len));
         file.write_at(0, &header)?;
         file.sync_now()?;
+
         file_system.rename(&unfinished, name)?;
         file_system.sync_names_now()?;
         Ok(Self { file, len, next_seal: 0 })
@@ -88,16 +91,18 @@ impl BatchFile {
         if !exists(file_system, name).context("find the engine's file")? {
             return Ok(None);
         }
+
         // A process that was killed may have renamed the file before the name was durable.
-        let synced = file_system.sync_names_now();
-        synced.context("sync the name of the engine's file")?;
+        file_system.sync_names_now().context("sync the name of the engine's file")?;
+
         let file = file_system.open(name).context("open the engine's file")?;
         let reader = Reader {
             file: file.as_ref(),
             name,
             len: file.len().context("read the engine's file")?,
         };
-        let (sealed, next_seal) = reader.sealed()?;
+
+        let Seal { sealed, next_seal } = reader.newest_seal()?;
         let mut end = FRAMES;
         while let Some((changes, next)) = reader.frame(end)? {
             changes.into_iter().for_each(&mut *each);
@@ -106,10 +111,10 @@ impl BatchFile {
         if end < sealed {
             return Err(reader.damaged(end, "a batch does not match its checksum"));
         }
+
         let mut opened = Self { file: Arc::clone(&file), len: end, next_seal };
         if reader.len > end || end > sealed {
-            let settled = opened.settle(sealed);
-            settled.context("truncate the torn tail of the engine's file")?;
+            opened.settle(sealed).context("truncate the torn tail of the engine's file")?;
         }
         Ok(Some(opened))
     }
@@ -125,11 +130,13 @@ impl BatchFile {
         self.seal()
     }
 
+    /// Appends a batch, and seals it. Both are durable afterwards.
     pub(super) fn append(&mut self, changes: &[Change]) -> Result<(), EngineError> {
         let frame = frame::encode(changes);
         let written = self.file.write_at(self.len, &frame);
         let synced = written.and_then(|()| self.file.sync_now());
         synced.context("write a batch to the engine's file")?;
+
         self.len += frame.len() as u64;
         Ok(self.seal().context("seal a batch in the engine's file")?)
     }
@@ -153,6 +160,14 @@ fn seal(sealed: u64) -> [u8; SEAL_BYTES] {
     bytes
 }
 
+/// The newer of the two seals of a file.
+struct Seal {
+    /// The position up to which the file was certainly durable.
+    sealed: u64,
+    /// Index of the other seal, which is written next.
+    next_seal: usize,
+}
+
 /// Reads and checks a file.
 struct Reader<'a> {
     file: &'a dyn File,
@@ -166,8 +181,7 @@ impl Reader<'_> {
     }
 
     fn read(&self, position: u64, buffer: &mut [u8]) -> Result<(), EngineError> {
-        let count = self.file.read_at(position, buffer);
-        let count = count.context("read the engine's file")?;
+        let count = self.file.read_at(position, buffer).context("read the engine's file")?;
         if count < buffer.len() {
             Err(self.damaged(position + count as u64, "the file ends in its header"))
         } else {
@@ -175,19 +189,20 @@ impl Reader<'_> {
         }
     }
 
-    /// The position up to which the file was certainly durable, and the index of the seal that is
-    /// written next.
-    fn sealed(&self) -> Result<(u64, usize), EngineError> {
+    /// Checks the header, and returns the newer of its intact seals.
+    fn newest_seal(&self) -> Result<Seal, EngineError> {
         let mut head = [0; SEALS[0] as usize];
         self.read(0, &mut head)?;
         let (magic, mut format) = head.split_at(MAGIC.len());
         if magic != MAGIC {
             return Err(self.damaged(0, "the header is not that of the memory engine"));
         }
+
         let format = format.get_u64_le();
         if format != FORMAT {
             return Err(EngineError::Newer { file: self.name.to_owned(), format, known: FORMAT });
         }
+
         let mut seals = [None; 2];
         for (found, position) in seals.iter_mut().zip(SEALS) {
             let mut bytes = [0; SEAL_BYTES];
@@ -195,13 +210,14 @@ impl Reader<'_> {
             let sealed = (&bytes[..]).get_u64_le();
             *found = (seal(sealed) == bytes).then_some(sealed);
         }
+
         let newest = usize::from(seals[1] > seals[0]);
-        let sealed = seals[newest];
-        let sealed = sealed.ok_or_else(|| self.damaged(SEALS[0], "both seals are invalid"))?;
+        let sealed =
+            seals[newest].ok_or_else(|| self.damaged(SEALS[0], "both seals are invalid"))?;
         if sealed > self.len {
             Err(self.damaged(self.len, "the file ends before its last durable batch"))
         } else {
-            Ok((sealed, 1 - newest))
+            Ok(Seal { sealed, next_seal: 1 - newest })
         }
     }
 
@@ -212,9 +228,11 @@ impl Reader<'_> {
         if body_at > self.len {
             return Ok(None);
         }
+
         let mut header = [0; frame::HEADER_BYTES];
         self.read(position, &mut header)?;
         let (body_bytes, crc) = frame::header(&header);
+
         // The size of the file bounds the allocation, even if the length is invalid.
         if body_bytes > self.len - body_at {
             return Ok(None);

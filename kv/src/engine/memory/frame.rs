@@ -20,6 +20,7 @@ pub(super) fn encode(batch: &[Change]) -> Vec<u8> {
     for Change { key, value } in batch {
         changes::encode(key, value.as_ref(), &mut frame);
     }
+
     let body_bytes = (frame.len() - HEADER_BYTES) as u64;
     let crc = checksum(body_bytes, &frame[HEADER_BYTES..]);
     frame[..8].copy_from_slice(&body_bytes.to_le_bytes());
@@ -59,8 +60,8 @@ mod tests {
 
     fn any_changes() -> impl Strategy<Value = Vec<Change>> {
         let bytes = || prop::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from);
-        let change = (bytes(), prop::option::of(bytes()));
-        let change = change.prop_map(|(key, value)| Change { key, value });
+        let change =
+            (bytes(), prop::option::of(bytes())).prop_map(|(key, value)| Change { key, value });
         prop::collection::vec(change, 0..5)
     }
 
@@ -84,6 +85,7 @@ mod tests {
         let change =
             Change { key: Bytes::from_static(b"key"), value: Some(Bytes::from_static(b"value")) };
         let frame = encode(&[change]);
+
         for bit in 64..frame.len() * 8 {
             let mut flipped = frame.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);

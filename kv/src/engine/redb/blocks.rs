@@ -89,7 +89,8 @@ fn physical_len(logical_len: u64) -> u64 {
 /// Number of bytes that redb sees in a file of this length.
 fn logical_len(physical_len: u64) -> u64 {
     let group_bytes = (GROUP + 1) * BLOCK_BYTES;
-    let (groups, rest) = (physical_len / group_bytes, physical_len % group_bytes);
+    let groups = physical_len / group_bytes;
+    let rest = physical_len % group_bytes;
     groups * GROUP * BLOCK_BYTES + rest.saturating_sub(BLOCK_BYTES)
 }
 
@@ -178,6 +179,7 @@ impl Blocks {
         let blocks = logical_len(file.len()?).div_ceil(BLOCK_BYTES);
         let mut sums = Sums::default();
         sums.resize(blocks);
+
         let mut bytes = vec![0; BLOCK_BYTES as usize];
         for (group, of_blocks) in sums.of_blocks.chunks_mut(GROUP as usize).enumerate() {
             let bytes = &mut bytes[..of_blocks.len() * SUM_BYTES as usize];
@@ -186,6 +188,7 @@ impl Blocks {
             if count < bytes.len() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
+
             for (sum, bytes) in of_blocks.iter_mut().zip(bytes.chunks_exact(4)) {
                 *sum = bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
             }
@@ -212,9 +215,9 @@ impl Blocks {
         Self { compaction: Some(compaction), ..self }
     }
 
-    /// A switch for the time in which redb tests whether its last commit is complete. While it is
-    /// on, a page with a wrong checksum reads as zeros, which redb rejects. An error would keep
-    /// redb from returning to the commit before.
+    /// A flag that is set while redb tests whether its last commit is complete. During that test, a
+    /// page with a wrong checksum reads as zeros, which redb rejects. An error would keep redb from
+    /// returning to the commit before.
     pub(super) fn on_trial(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.is_on_trial)
     }
@@ -238,6 +241,7 @@ impl Blocks {
         if let Some(first) = self.failure.get() {
             return Err(io::Error::other(format!("an earlier call failed: {first}")));
         }
+
         work().inspect_err(|error| {
             let _ = self.failure.set(error.to_string());
         })
@@ -250,10 +254,11 @@ impl Blocks {
         for (index, block) in blocks.chunks(BLOCK_BYTES as usize).enumerate() {
             let number = first + index as u64;
             let is_good = match sums.of_blocks.get(number as usize) {
-                _ if number == 0 => true,
+                _ if number == 0 => true, // redb checks its header itself.
                 Some(0) | None => block.iter().all(|byte| *byte == 0),
                 Some(sum) => *sum == sum_of(block),
             };
+
             if !is_good {
                 let byte = physical(number * BLOCK_BYTES);
                 let found = format!("the block at byte {byte} does not match its checksum");
@@ -278,10 +283,12 @@ impl Sums {
             let group = blocks / GROUP as usize;
             self.changed.iter_mut().skip(group).for_each(|changed| *changed = true);
         }
+
         self.of_blocks.resize(blocks, 0);
         self.changed.resize(blocks.div_ceil(GROUP as usize), false);
     }
 
+    /// Sets the sums of whole blocks, the first of which begins at byte `logical`.
     fn set(&mut self, logical: u64, blocks: &[u8]) {
         let first = (logical / BLOCK_BYTES) as usize;
         for (index, block) in blocks.chunks(BLOCK_BYTES as usize).enumerate() {
@@ -289,6 +296,7 @@ impl Sums {
             if number >= self.of_blocks.len() {
                 self.resize(number as u64 + 1);
             }
+
             self.written += u64::from(self.of_blocks[number] == 0);
             self.of_blocks[number] = sum_of(block);
             self.changed[number / GROUP as usize] = true;
@@ -310,6 +318,7 @@ impl Sums {
             if !*changed {
                 continue;
             }
+
             let mut bytes: Vec<u8> = of_blocks.iter().flat_map(|sum| sum.to_le_bytes()).collect();
             // Clears the checksums of blocks that were cut off.
             bytes.resize(BLOCK_BYTES as usize, 0);
@@ -330,6 +339,7 @@ impl StorageBackend for Blocks {
         let is_whole = offset.is_multiple_of(BLOCK_BYTES) && end.is_multiple_of(BLOCK_BYTES);
         // Block 0 is the only one of which redb reads a part.
         assert!(is_whole || end <= BLOCK_BYTES, "redb reads whole pages");
+
         self.attempt(|| {
             for part in parts(offset..end) {
                 let buffer = &mut out[(part.start - offset) as usize..(part.end - offset) as usize];
@@ -337,6 +347,7 @@ impl StorageBackend for Blocks {
                 if count < buffer.len() {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
+
                 let checked = self.check(part.start, buffer);
                 if checked.is_err() && self.is_on_trial.load(Ordering::Relaxed) {
                     out.fill(0);
@@ -359,6 +370,9 @@ impl StorageBackend for Blocks {
     fn sync_data(&self) -> io::Result<()> {
         self.attempt(|| {
             self.sums.lock().write(self.file.as_ref())?;
+
+            // In a compaction, the header is written only once the pages and their sums are
+            // durable.
             if let Some(header) =
                 self.compaction.as_ref().and_then(|compaction| compaction.header.lock().take())
             {
@@ -373,6 +387,7 @@ impl StorageBackend for Blocks {
         let end = offset + data.len() as u64;
         let is_whole = offset.is_multiple_of(BLOCK_BYTES) && end.is_multiple_of(BLOCK_BYTES);
         assert!(is_whole || end <= BLOCK_BYTES, "redb writes whole pages");
+
         self.attempt(|| {
             if let Some(compaction) = &self.compaction {
                 if !(compaction.has_space)(data.len() as u64) {
@@ -419,6 +434,7 @@ mod tests {
                 assert_eq!(logical_len(physical_len(len)), len);
             }
         }
+
         assert_eq!(physical_len(GROUP * BLOCK_BYTES), (GROUP + 1) * BLOCK_BYTES);
         assert_eq!(physical(GROUP * BLOCK_BYTES), (GROUP + 2) * BLOCK_BYTES);
     }
@@ -428,10 +444,12 @@ mod tests {
         let file = file();
         let blocks = Blocks::open(Arc::clone(&file)).unwrap();
         blocks.set_len(2100 * BLOCK_BYTES).unwrap();
+
         let content: Vec<u8> = (0..8 * BLOCK_BYTES).map(|byte| (byte % 251) as u8).collect();
         let position = 1020 * BLOCK_BYTES;
         blocks.write(position, &content).unwrap();
         blocks.sync_data().unwrap();
+
         let again = Blocks::open(file).unwrap();
         for blocks in [blocks, again] {
             let mut read = vec![1; content.len()];
@@ -448,9 +466,11 @@ mod tests {
         let blocks = Blocks::open(Arc::clone(&file)).unwrap();
         blocks.write(0, &[7; 3 * BLOCK_BYTES as usize]).unwrap();
         blocks.sync_data().unwrap();
+
         blocks.set_len(BLOCK_BYTES).unwrap();
         blocks.set_len(3 * BLOCK_BYTES).unwrap();
         blocks.sync_data().unwrap();
+
         for blocks in [blocks, Blocks::open(file).unwrap()] {
             let mut read = vec![1; 2 * BLOCK_BYTES as usize];
             blocks.read(BLOCK_BYTES, &mut read).unwrap();
@@ -467,9 +487,11 @@ mod tests {
             file.read_at(physical(0), &mut header).unwrap();
             header
         };
+
         blocks.write(0, &[7; 320]).unwrap();
         blocks.write(BLOCK_BYTES, &[8; BLOCK_BYTES as usize]).unwrap();
         assert_eq!(stored(), [0; 320]);
+
         blocks.sync_data().unwrap();
         assert_eq!(stored(), [7; 320]);
     }
@@ -480,8 +502,10 @@ mod tests {
         let blocks = Blocks::open(Arc::clone(&file)).unwrap();
         blocks.write(0, &[7; 3 * BLOCK_BYTES as usize]).unwrap();
         blocks.sync_data().unwrap();
+
         let at = physical(2 * BLOCK_BYTES);
         file.write_at(at + 100, &[6]).unwrap();
+
         let mut block = vec![0; BLOCK_BYTES as usize];
         blocks.read(BLOCK_BYTES, &mut block).unwrap();
         let error = blocks.read(2 * BLOCK_BYTES, &mut block).unwrap_err();
