@@ -27,8 +27,8 @@ const ABANDONED_NOTE: &str = "An operator accepted the loss of this data, and th
      has copied the current data from the other members. Delete this directory when it is no \
      longer needed.\n";
 const SESSION: &str = "session";
-/// Sessions under which the node may be registered, one in each line. It is also the temporary file
-/// of [`remember_session`], which removes them that way.
+/// Sessions under which the node may be registered, one in each line. This is also the temporary
+/// file of [`remember_session`], so storing the registered session removes the others.
 const NEW_SESSIONS: &str = "session.new";
 
 /// Reason why a data directory cannot be used.
@@ -135,12 +135,11 @@ pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirL
         ErrorKind::WouldBlock => DataDirError::Locked { dir: dir() },
         _ => error.into(),
     })?;
+
     let names = file_system.list("")?;
     match read_identity(file_system)? {
         Some(identity) if identity.node != node.0 => {
-            let owner = NodeId(identity.node);
-            let dir = dir();
-            return Err(DataDirError::OtherNode { dir, owner, node });
+            return Err(DataDirError::OtherNode { dir: dir(), owner: NodeId(identity.node), node });
         }
         Some(identity) => {
             if let Some(losses) = identity.abandoned_by {
@@ -149,16 +148,18 @@ pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirL
         }
         None => {
             if let Some(file) = names.into_iter().find(|name| name != UNFINISHED) {
-                let dir = dir();
-                return Err(DataDirError::NoIdentity { dir, file });
+                return Err(DataDirError::NoIdentity { dir: dir(), file });
             }
+
             let identity = Identity { format: FORMAT, node: node.0, ..Identity::default() };
             write_identity(file_system, &identity).await?;
         }
     }
+
     if file_system.make_private()? {
         tracing::warn!(dir = dir(), "made the data private to its owner; other users had access");
     }
+
     // The name may come from a process that was killed before it synced the names.
     file_system.sync_names().await?;
     Ok(DirLock { _lock: lock })
@@ -183,10 +184,11 @@ pub async fn claim_as_owner(
 /// # Errors
 /// Fails if the identity file cannot be read or written.
 pub async fn join(file_system: &dyn FileSystem, cluster: u64) -> Result<u64, DataDirError> {
-    let changed = change_identity(file_system, |identity| {
+    let identity = change_identity(file_system, |identity| {
         identity.cluster.get_or_insert(cluster);
-    });
-    Ok(changed.await?.cluster.unwrap_or(cluster))
+    })
+    .await?;
+    Ok(identity.cluster.unwrap_or(cluster))
 }
 
 /// Returns the cluster that a directory belongs to, if its node has joined one.
@@ -202,10 +204,11 @@ pub fn cluster(file_system: &dyn FileSystem) -> Result<Option<u64>, DataDirError
 /// # Errors
 /// Fails if the identity file cannot be read or written.
 pub async fn disk(file_system: &dyn FileSystem, fresh: u64) -> Result<DiskIdentity, DataDirError> {
-    let changed = change_identity(file_system, |identity| {
+    let identity = change_identity(file_system, |identity| {
         identity.disk.get_or_insert(fresh);
-    });
-    let identity = changed.await?;
+    })
+    .await?;
+
     Ok(DiskIdentity {
         id: identity.disk.unwrap_or(fresh),
         predates_ids: identity.format == FORMAT_WITHOUT_DISK_ID,
@@ -231,10 +234,12 @@ pub async fn renew_disk(
 /// # Errors
 /// Fails if the identity file cannot be read or written.
 pub async fn registered(file_system: &dyn FileSystem, losses: u64) -> Result<(), DataDirError> {
-    let changed = change_identity(file_system, |identity| {
-        (identity.format, identity.losses) = (FORMAT, losses);
-    });
-    changed.await.map(drop)
+    change_identity(file_system, |identity| {
+        identity.format = FORMAT;
+        identity.losses = losses;
+    })
+    .await?;
+    Ok(())
 }
 
 /// Abandons the data of a directory: the next start moves it aside, and the node begins without
@@ -243,10 +248,8 @@ pub async fn registered(file_system: &dyn FileSystem, losses: u64) -> Result<(),
 /// # Errors
 /// Fails if the identity file cannot be read or written.
 pub async fn abandon(file_system: &dyn FileSystem, losses: u64) -> Result<(), DataDirError> {
-    let changed = change_identity(file_system, |identity| {
-        identity.abandoned_by = Some(losses);
-    });
-    changed.await.map(drop)
+    change_identity(file_system, |identity| identity.abandoned_by = Some(losses)).await?;
+    Ok(())
 }
 
 /// Changes the identity of a locked directory durably. Without an identity, no data is stored in
@@ -258,6 +261,7 @@ async fn change_identity(
     let Some(old) = read_identity(file_system)? else {
         return Ok(Identity::default());
     };
+
     let mut identity = old.clone();
     change(&mut identity);
     if identity != old {
@@ -276,11 +280,14 @@ async fn move_aside(
 ) -> io::Result<()> {
     const ASIDE: &str = "abandoned-";
     let aside = format!("{ASIDE}{:016x}", identity.disk.unwrap_or_default());
+
     // Opened first, since that creates the directory.
     let note = file_system.open(&format!("{aside}/README"))?;
     note.write_at(0, ABANDONED_NOTE.as_bytes())?;
+
     let stays = |name: &String| name.starts_with(ASIDE) || name.starts_with(IDENTITY);
     for name in names.iter().filter(|name| !stays(name)) {
+        // There is only one level of directories, so a subdirectory's name becomes a prefix.
         let inside = file_system.list(name).unwrap_or_default();
         if inside.is_empty() {
             file_system.rename(name, &format!("{aside}/{name}"))?;
@@ -289,15 +296,18 @@ async fn move_aside(
             file_system.rename(&format!("{name}/{file}"), &format!("{aside}/{name}-{file}"))?;
         }
     }
+
+    // The new identity comes last. Until then the old one says that the data is abandoned, so a
+    // start after a crash continues the move.
     file_system.sync_names().await?;
-    let begun = Identity {
+    let fresh = Identity {
         format: FORMAT,
         node: identity.node,
         cluster: identity.cluster,
         losses,
         ..Identity::default()
     };
-    write_identity(file_system, &begun).await
+    write_identity(file_system, &fresh).await
 }
 
 /// Stores a session before the node registers under it, since the process may be killed right
@@ -310,8 +320,8 @@ pub fn add_session(file_system: &dyn FileSystem, session: SessionId) -> io::Resu
     let Some(instance) = file_system.instance().filter(|_| is_new) else {
         return Ok(());
     };
-    let session = session.0;
-    let line = serde_json::to_string(&SessionFile { session, instance })?;
+
+    let line = serde_json::to_string(&SessionFile { session: session.0, instance })?;
     let file = file_system.open(NEW_SESSIONS)?;
     file.write_at(file.len()?, format!("\n{line}").as_bytes())
 }
@@ -324,8 +334,8 @@ pub async fn remember_session(file_system: &dyn FileSystem, session: SessionId) 
     let Some(instance) = file_system.instance() else {
         return Ok(());
     };
-    let session = session.0;
-    let line = serde_json::to_vec(&SessionFile { session, instance })?;
+
+    let line = serde_json::to_vec(&SessionFile { session: session.0, instance })?;
     files::replace(file_system, SESSION, |file| file.write_at(0, &line)).await
 }
 
@@ -336,24 +346,31 @@ pub async fn remember_session(file_system: &dyn FileSystem, session: SessionId) 
 pub fn earlier_sessions(file_system: &dyn FileSystem) -> Vec<SessionId> {
     let instance = file_system.instance();
     let files = [SESSION, NEW_SESSIONS].map(|name| files::read(file_system, name).ok().flatten());
-    let lines = files.iter().flatten().flat_map(|file| file.split(|byte| *byte == b'\n'));
-    let stored = lines.filter_map(|line| serde_json::from_slice::<SessionFile>(line).ok());
-    let here = stored.filter(|stored| instance.as_ref() == Some(&stored.instance));
-    here.map(|stored| SessionId(stored.session)).collect()
+
+    files
+        .iter()
+        .flatten()
+        .flat_map(|file| file.split(|byte| *byte == b'\n'))
+        .filter_map(|line| serde_json::from_slice::<SessionFile>(line).ok())
+        .filter(|stored| instance.as_ref() == Some(&stored.instance))
+        .map(|stored| SessionId(stored.session))
+        .collect()
 }
 
 fn read_identity(file_system: &dyn FileSystem) -> Result<Option<Identity>, DataDirError> {
     let Some(bytes) = files::read(file_system, IDENTITY)? else {
         return Ok(None);
     };
+
     let dir = || file_system.describe();
     let unreadable = |source| DataDirError::Unreadable { dir: dir(), source };
+
     // The format is read first: this program does not know the other fields of a newer one.
     let Format { format } = serde_json::from_slice(&bytes).map_err(unreadable)?;
     if format > FORMAT {
-        let dir = dir();
-        return Err(DataDirError::Newer { dir, format });
+        return Err(DataDirError::Newer { dir: dir(), format });
     }
+
     serde_json::from_slice(&bytes).map(Some).map_err(unreadable)
 }
 
@@ -373,6 +390,7 @@ mod tests {
         let before = dir.list("").unwrap();
         let error = lock_dir(dir, NodeId(node)).await.map(|_| ()).unwrap_err();
         assert_eq!(dir.list("").unwrap(), before, "nothing was written");
+
         let line = error.to_string();
         assert!(!line.contains('\n') && line.contains("a directory in memory"));
         line
@@ -390,6 +408,7 @@ mod tests {
         let dir = MemoryFileSystem::default();
         drop(lock_dir(&dir, NodeId(7)).await.unwrap());
         drop(lock_dir(&dir, NodeId(7)).await.unwrap());
+
         let line = refusal(&dir, 8).await;
         assert!(line.contains("belongs to node 7, not to node 8"), "{line}");
     }
@@ -400,6 +419,7 @@ mod tests {
         let guard = lock_dir(&dir, NodeId(7)).await.unwrap();
         let line = refusal(&dir, 7).await;
         assert!(line.contains("in use by another process"), "{line}");
+
         drop(guard);
         drop(lock_dir(&dir, NodeId(7)).await.unwrap());
     }
@@ -430,20 +450,24 @@ mod tests {
     #[tokio::test]
     async fn session_is_known_in_its_own_dir_and_not_in_a_copy() {
         let place = tempfile::tempdir().unwrap();
-        let (own, copy) = (place.path().join("own"), place.path().join("copy"));
+        let own = place.path().join("own");
+        let copy = place.path().join("copy");
         let dir = OsFileSystem::open(&own).unwrap();
         let _guard = lock_dir(&dir, NodeId(7)).await.unwrap();
+
         add_session(&dir, SessionId(4)).unwrap();
         remember_session(&dir, SessionId(5)).await.unwrap();
         for session in [6, 7, 7] {
             add_session(&dir, SessionId(session)).unwrap();
         }
         assert_eq!(earlier_sessions(&dir), [5, 6, 7].map(SessionId));
+
         std::fs::create_dir(&copy).unwrap();
         for file in std::fs::read_dir(&own).unwrap() {
             let file = file.unwrap();
             std::fs::copy(file.path(), copy.join(file.file_name())).unwrap();
         }
+
         let copied = OsFileSystem::open(&copy).unwrap();
         let _guard = lock_dir(&copied, NodeId(7)).await.unwrap();
         assert_eq!(earlier_sessions(&copied), [], "its process may live");
@@ -456,14 +480,17 @@ mod tests {
         join(&dir, 3).await.unwrap();
         let old = disk(&dir, 11).await.unwrap();
         assert_eq!(disk(&dir, 12).await.unwrap(), old);
+
         dir.open("wal/0000000001").unwrap();
         dir.open("engine").unwrap();
         abandon(&dir, 2).await.unwrap();
         drop(lock_dir(&dir, NodeId(7)).await.unwrap());
+
         let names = dir.list("").unwrap();
         assert_eq!(names, ["abandoned-000000000000000b", IDENTITY]);
         let kept = dir.list(&names[0]).unwrap();
         assert_eq!(kept, ["README", "engine", "wal-0000000001"]);
+
         assert_eq!(cluster(&dir).unwrap(), Some(3));
         let new = disk(&dir, 13).await.unwrap();
         assert_eq!((new.id, new.losses), (13, 2));
@@ -474,6 +501,7 @@ mod tests {
         let dir = MemoryFileSystem::default();
         let file = dir.open(UNFINISHED).unwrap();
         file.write_at(0, &[b'x'; 100]).unwrap();
+
         drop(lock_dir(&dir, NodeId(7)).await.unwrap());
         drop(lock_dir(&dir, NodeId(7)).await.unwrap());
         assert_eq!(dir.list("").unwrap(), [IDENTITY]);

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use crate::admission::{ReplyPermit, RequestLimiter, RequestPermit};
 use crate::blocking::blocking;
-
 use crate::fs::File;
 use crate::metrics::{self, Metrics};
 use crate::operator::{CommandError, Commands};
@@ -132,8 +131,7 @@ impl NodeHandle {
     /// Sets the handle for operator commands.
     #[must_use]
     pub fn with_commands(self, commands: Commands) -> Self {
-        let commands = Some(commands);
-        Self { commands, ..self }
+        Self { commands: Some(commands), ..self }
     }
 
     /// Returns the handle for operator commands.
@@ -179,31 +177,38 @@ impl NodeHandle {
         request: Request,
         deadline: Duration,
     ) -> (Outcome<Reply>, Option<ReplyPermit>) {
-        let (operation, asked) = (metrics::operation(&request), Instant::now());
+        let operation = metrics::operation(&request);
+        let started = Instant::now();
         let (outcome, permit) = self.request_unmeasured(request, deadline).await;
-        self.metrics.answered(operation, &outcome, asked.elapsed());
+
+        self.metrics.answered(operation, &outcome, started.elapsed());
         (outcome, permit)
     }
 
     async fn request_unmeasured(
         &self,
         request: Request,
-        deadline: Duration,
+        mut deadline: Duration,
     ) -> (Outcome<Reply>, Option<ReplyPermit>) {
+        // A read without a reply has had no effect. A write may still take effect.
         let unanswered =
             if request.is_read() { Outcome::Fail(Refusal::NotReady) } else { Outcome::Info(()) };
+
         let Some(permit) = self.limiter.request(&request) else {
             return (Outcome::Fail(Refusal::Busy), None);
         };
-        let (mut page, mut deadline) = (None, deadline);
+
+        // The wait for a turn to read a page counts toward the deadline.
+        let mut page = None;
         if let Request::Scan(_) = request {
-            let asked = Instant::now();
+            let started = Instant::now();
             match tokio::time::timeout(deadline, self.pages.clone().acquire_owned()).await {
                 Ok(Ok(permit)) => page = Some(permit),
                 Ok(Err(_)) | Err(_) => return (Outcome::Fail(Refusal::Busy), None),
             }
-            deadline = deadline.saturating_sub(asked.elapsed());
+            deadline = deadline.saturating_sub(started.elapsed());
         }
+
         let (sender, replied) = oneshot::channel();
         let reply = ReplyTo {
             arrived: Instant::now(),
@@ -212,12 +217,14 @@ impl NodeHandle {
             _permit: permit,
             _page: page,
         };
+
         match self.requests.try_send(DriverRequest::Request(request, deadline, reply)) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => return (Outcome::Fail(Refusal::Busy), None),
             // The node is stopping, and the request never reached the log.
             Err(TrySendError::Closed(_)) => return (Outcome::Fail(Refusal::NotReady), None),
         }
+
         match tokio::time::timeout(deadline + REPLY_GRACE, replied).await {
             Ok(Ok(replied)) => replied,
             Ok(Err(_)) | Err(_) => (unanswered, None),
@@ -254,15 +261,16 @@ impl NodeHandle {
             let (reply, seen) = oneshot::channel();
             self.requests.send(DriverRequest::View(reply)).await.ok()?;
             let (status, view) = seen.await.ok()?;
+
             let digest;
             // The work holds the permit, since it continues if the caller stops waiting.
             (digest, permit) = blocking(move || (view.digest(), permit)).await;
             let digest = digest.inspect_err(|error| tracing::warn!(%error, "digest failed"));
             if let Some(digest) = digest.ok()? {
-                let digest = Some(digest);
-                return Some(Status { digest, ..status });
+                return Some(Status { digest: Some(digest), ..status });
             }
         }
+
         drop(permit);
         self.status().await
     }
@@ -288,8 +296,7 @@ impl NodeHandle {
 
     /// Returns the node's status report. `None` if the node has stopped or exceeds the timeout.
     pub async fn status_soon(&self) -> Option<Status> {
-        let asked = self.status();
-        tokio::time::timeout(STATUS_TIMEOUT, asked).await.ok()?
+        tokio::time::timeout(STATUS_TIMEOUT, self.status()).await.ok()?
     }
 
     /// Checks whether clients should use this node: it responds, is not shutting down, and serves

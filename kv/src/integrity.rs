@@ -23,12 +23,12 @@ pub fn check(file_system: &dyn FileSystem) -> Result<Option<Generation>, NodeErr
     let generation = store::current_generation(file_system)?;
     let has_log = wal::exists(file_system)?;
     let dir = file_system.describe();
+
     match generation {
         Some(_) if !has_log => return Err(WalError::NoLog { dir }.into()),
         Some(generation) => generation.check(file_system)?,
         None if has_log && !is_log_empty(file_system)? => {
-            let file = "engine".to_owned();
-            return Err(StoreError::Missing { dir, file }.into());
+            return Err(StoreError::Missing { dir, file: "engine".to_owned() }.into());
         }
         None => {}
     }

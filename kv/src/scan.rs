@@ -35,8 +35,13 @@ pub struct Scan {
 
 impl Default for Scan {
     fn default() -> Self {
-        let (prefix, limit) = (Bytes::new(), LIMIT_DEFAULT);
-        Self { prefix, cursor: None, values: false, limit, level: Level::Lease }
+        Self {
+            prefix: Bytes::new(),
+            cursor: None,
+            values: false,
+            limit: LIMIT_DEFAULT,
+            level: Level::Lease,
+        }
     }
 }
 
@@ -112,14 +117,24 @@ impl Scan {
     /// # Errors
     /// Returns the [`ScanError`] for the invalid field.
     pub fn check(&self, cluster: Option<u64>) -> Result<(), ScanError> {
-        Err(match &self.cursor {
-            _ if self.prefix.len() > KEY_BYTES_MAX => ScanError::PrefixLength(self.prefix.len()),
-            _ if !(1..=LIMIT_MAX).contains(&self.limit) => ScanError::Limit(self.limit),
-            _ if !matches!(self.level, Level::Lease | Level::Quorum) => ScanError::Level,
-            Some(it) if cluster.is_some_and(|own| own != it.cluster) => ScanError::OtherCluster,
-            Some(it) if it.prefix != crc32fast::hash(&self.prefix) => ScanError::OtherPrefix,
-            _ => return Ok(()),
-        })
+        if self.prefix.len() > KEY_BYTES_MAX {
+            return Err(ScanError::PrefixLength(self.prefix.len()));
+        }
+        if !(1..=LIMIT_MAX).contains(&self.limit) {
+            return Err(ScanError::Limit(self.limit));
+        }
+        if !matches!(self.level, Level::Lease | Level::Quorum) {
+            return Err(ScanError::Level);
+        }
+
+        let Some(cursor) = &self.cursor else { return Ok(()) };
+        if cluster.is_some_and(|own| own != cursor.cluster) {
+            return Err(ScanError::OtherCluster);
+        }
+        if cursor.prefix != crc32fast::hash(&self.prefix) {
+            return Err(ScanError::OtherPrefix);
+        }
+        Ok(())
     }
 
     /// The slot in which the page begins.
@@ -155,6 +170,7 @@ impl fmt::Display for Cursor {
         bytes.put_u32(self.prefix);
         bytes.put_u16(self.slot.number());
         bytes.put_slice(&self.after);
+
         bytes.put_u32(crc32fast::hash(&bytes));
         f.write_str(&URL_SAFE_NO_PAD.encode(bytes))
     }
@@ -170,12 +186,18 @@ impl FromStr for Cursor {
             let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
             let (mut rest, crc) = bytes.split_last_chunk::<4>()?;
             let is_intact = crc32fast::hash(rest) == u32::from_be_bytes(*crc);
-            (is_intact && rest.try_get_u8().ok()? == CURSOR_FORMAT).then_some(())?;
-            let (cluster, prefix) = (rest.try_get_u64().ok()?, rest.try_get_u32().ok()?);
+            if !is_intact || rest.try_get_u8().ok()? != CURSOR_FORMAT {
+                return None;
+            }
+
+            let cluster = rest.try_get_u64().ok()?;
+            let prefix = rest.try_get_u32().ok()?;
             let slot = Slot::new(rest.try_get_u16().ok()?)?;
+
             let is_key = rest.is_empty() || (rest.len() <= KEY_BYTES_MAX && slot_of(rest) == slot);
             is_key.then(|| Self { cluster, prefix, slot, after: Bytes::copy_from_slice(rest) })
         };
+
         decode().ok_or(ScanError::Malformed)
     }
 }
@@ -190,9 +212,11 @@ mod tests {
         let cursor = scan.cursor_at(7, slot_of(b"ab"), "ab".into());
         let text = cursor.to_string();
         assert_eq!(text.parse(), Ok(cursor.clone()));
+
         for cut in 0..text.len() {
             assert_eq!(text[..cut].parse::<Cursor>(), Err(ScanError::Malformed));
         }
+
         let next = Scan { cursor: Some(cursor), ..scan };
         assert_eq!(next.check(Some(7)), Ok(()));
         assert_eq!(next.check(Some(8)), Err(ScanError::OtherCluster));

@@ -1,4 +1,4 @@
-//! A limit on the bytes in flight that follows the speed of whatever carries them (R45).
+//! A limit on the bytes in flight that adapts to the speed of a link or a disk (R45).
 //!
 //! [`Inflights`] is etcd-io/raft's type of that name, except for its limit. A fixed one is either
 //! too small for a fast link, or seconds of queue on a slow one. So a [`Window`] aims at a delay,
@@ -63,7 +63,7 @@ pub(crate) struct Inflights {
     batches: VecDeque<Batch>,
     bytes: usize,
     window: Window,
-    /// The inverse of the throughput, when enough was last in flight to measure it.
+    /// The inverse of the throughput, from the last delivery that was large enough to measure it.
     seconds_per_byte: f64,
 }
 
@@ -83,6 +83,7 @@ impl Inflights {
     pub(crate) fn push(&mut self, last: Offset, count: usize, bytes: usize) {
         let is_minimal = self.window.is_smallest() || (self.is_empty() && count == 1);
         self.bytes += bytes;
+
         let sent_at = Instant::now();
         self.batches.push_back(Batch { last, bytes, sent_at, in_flight: self.bytes, is_minimal });
     }
@@ -104,7 +105,7 @@ impl Inflights {
         true
     }
 
-    /// Forgets all batches, and keeps what they have shown about the path.
+    /// Forgets all batches, but keeps the window and the measured throughput.
     pub(crate) fn clear(&mut self) {
         self.batches.clear();
         self.bytes = 0;

@@ -18,10 +18,12 @@ pub(crate) fn exists(file_system: &dyn FileSystem, name: &str) -> io::Result<boo
     Ok(file_system.list(dir)?.iter().any(|listed| listed == name))
 }
 
+/// Reads a whole file. `None` if there is no such file.
 pub(crate) fn read(file_system: &dyn FileSystem, name: &str) -> io::Result<Option<Vec<u8>>> {
     if !exists(file_system, name)? {
         return Ok(None);
     }
+
     let file = file_system.open(name)?;
     let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
     let count = file.read_at(0, &mut bytes)?;
@@ -40,6 +42,8 @@ pub(crate) async fn replace(
     let file = file_system.open(&unfinished)?;
     file.set_len(0)?;
     write(file.as_ref())?;
+
+    // Without this sync, a crash could leave the final name on an incomplete file.
     file.sync().await?;
     file_system.rename(&unfinished, name)
 }
@@ -60,6 +64,7 @@ pub(crate) fn copy(
         if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         target.write_at(position + (from - range.start), &buffer[..count])?;
         from += count as u64;
     }

@@ -102,6 +102,7 @@ impl FileSystem for MemoryFileSystem {
         if state.locked {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         state.locked = true;
         Ok(Box::new(Guard(Arc::clone(&self.state))))
     }

@@ -39,8 +39,8 @@ impl OsFileSystem {
     /// redirect this process's writes.
     pub fn open(dir: &Path) -> io::Result<Self> {
         if dir.is_dir() {
-            let owner = fs::metadata(dir).map_err(|error| at(dir, &error))?;
-            let (owner, user) = (owner.uid(), rustix::process::geteuid().as_raw());
+            let owner = fs::metadata(dir).map_err(|error| at(dir, &error))?.uid();
+            let user = rustix::process::geteuid().as_raw();
             if owner != user {
                 let why = format!(
                     "it belongs to user {owner}, and this process runs as user {user}; run it as that user, or choose another directory"
@@ -55,6 +55,7 @@ impl OsFileSystem {
                 sync_dir(parent)?;
             }
         }
+
         Ok(Self { dir: dir.to_path_buf() })
     }
 
@@ -80,25 +81,29 @@ fn open_file(path: &Path) -> io::Result<fs::File> {
 }
 
 fn create_dir(path: &Path) -> io::Result<()> {
-    let mut builder = fs::DirBuilder::new();
-    let created = builder.recursive(true).mode(DIR_MODE).create(path);
-    created.map_err(|error| at(path, &error))
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(DIR_MODE)
+        .create(path)
+        .map_err(|error| at(path, &error))
 }
 
 /// Removes the access of other users to a directory and its content. Returns whether they had any.
 fn make_private(path: &Path) -> io::Result<bool> {
     let failed = |error| at(path, &error);
-    let about = fs::symlink_metadata(path).map_err(failed)?;
-    if about.is_symlink() {
+    let metadata = fs::symlink_metadata(path).map_err(failed)?;
+    if metadata.is_symlink() {
         return Ok(false);
     }
-    let mode = about.permissions().mode();
+
+    let mode = metadata.permissions().mode();
     let mut was_open = mode & 0o077 != 0;
     if was_open {
         let private = fs::Permissions::from_mode(mode & 0o700);
         fs::set_permissions(path, private).map_err(failed)?;
     }
-    if about.is_dir() {
+
+    if metadata.is_dir() {
         for entry in fs::read_dir(path).map_err(failed)? {
             was_open |= make_private(&entry.map_err(failed)?.path())?;
         }
@@ -133,6 +138,7 @@ impl FileSystem for OsFileSystem {
         if let Some((dir, _)) = name.split_once('/') {
             self.real_dir(dir)?;
         }
+
         let handle = Arc::new(open_file(&path)?);
         Ok(Arc::new(OsFile { path, handle }))
     }
@@ -145,6 +151,7 @@ impl FileSystem for OsFileSystem {
             }
             entries => entries.map_err(|error| at(&path, &error))?,
         };
+
         let mut names = Vec::new();
         for entry in entries {
             let entry = entry.map_err(|error| at(&path, &error))?;
@@ -155,6 +162,7 @@ impl FileSystem for OsFileSystem {
                 names.push(name);
             }
         }
+
         names.sort();
         Ok(names)
     }
@@ -208,10 +216,10 @@ impl FileSystem for OsFileSystem {
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {
-        let about = rustix::fs::statvfs(&self.dir).ok()?;
+        let stats = rustix::fs::statvfs(&self.dir).ok()?;
         Some(DiskSpace {
-            free: about.f_bavail.saturating_mul(about.f_frsize),
-            total: about.f_blocks.saturating_mul(about.f_frsize),
+            free: stats.f_bavail.saturating_mul(stats.f_frsize),
+            total: stats.f_blocks.saturating_mul(stats.f_frsize),
         })
     }
 
@@ -227,7 +235,7 @@ struct OsFile {
 }
 
 impl OsFile {
-    fn named<T>(&self, result: io::Result<T>) -> io::Result<T> {
+    fn with_path<T>(&self, result: io::Result<T>) -> io::Result<T> {
         result.map_err(|error| at(&self.path, &error))
     }
 }
@@ -235,29 +243,29 @@ impl OsFile {
 #[async_trait]
 impl File for OsFile {
     fn len(&self) -> io::Result<u64> {
-        self.named(self.handle.metadata()).map(|metadata| metadata.len())
+        self.with_path(self.handle.metadata()).map(|metadata| metadata.len())
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
-            let at = position + filled as u64;
-            match self.handle.read_at(&mut buffer[filled..], at) {
+            let from = position + filled as u64;
+            match self.handle.read_at(&mut buffer[filled..], from) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return self.named(Err(error)),
+                Err(error) => return self.with_path(Err(error)),
             }
         }
         Ok(filled)
     }
 
     fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
-        self.named(self.handle.write_all_at(bytes, position))
+        self.with_path(self.handle.write_all_at(bytes, position))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.named(self.handle.set_len(len))
+        self.with_path(self.handle.set_len(len))
     }
 
     #[cfg(target_os = "linux")]
@@ -266,7 +274,7 @@ impl File for OsFile {
 
         let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         let punch = || fallocate(&self.handle, hole, range.start, range.end - range.start);
-        self.named(rustix::io::retry_on_intr(punch).map_err(io::Error::from))
+        self.with_path(rustix::io::retry_on_intr(punch).map_err(io::Error::from))
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -278,11 +286,11 @@ impl File for OsFile {
         let handle = Arc::clone(&self.handle);
         // `sync_data` also syncs the length, and omits only the timestamps.
         let result = blocking(move || handle.sync_data()).await;
-        self.named(result)
+        self.with_path(result)
     }
 
     fn sync_now(&self) -> io::Result<()> {
-        self.named(self.handle.sync_data())
+        self.with_path(self.handle.sync_data())
     }
 }
 
@@ -301,11 +309,13 @@ mod tests {
         let file_system = OsFileSystem::open(&path).unwrap();
         file_system.open("wal/1").unwrap();
         let _lock = file_system.lock().unwrap();
+
         let files = ["wal/1", "lock"].map(|name| path.join(name));
         let dirs = [dir.path().join("data"), path.clone(), path.join("wal")];
         assert!(files.iter().all(|file| mode(file) == 0o600));
         assert!(dirs.iter().all(|dir| mode(dir) == 0o700));
         assert!(!file_system.make_private().unwrap());
+
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
         fs::set_permissions(&files[0], fs::Permissions::from_mode(0o644)).unwrap();
         assert!(file_system.make_private().unwrap());
@@ -319,6 +329,7 @@ mod tests {
             eprintln!("left out: only root can give a directory to another user");
             return;
         }
+
         let error = OsFileSystem::open(dir.path()).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
         assert!(error.to_string().contains("user 12345"), "{error}");
@@ -334,6 +345,7 @@ mod tests {
             let link = dir.path().join("data").join(name);
             std::os::unix::fs::symlink(&target, link).unwrap();
         }
+
         assert!(file_system.open("identity.new").is_err());
         assert!(file_system.lock().is_err());
         assert!(!file_system.make_private().unwrap());
