@@ -70,21 +70,26 @@ impl GrpcServer for Admission {
         services: Services,
     ) -> Result<(SocketAddr, Serving), ServerError> {
         let Services { kv, peer, node, shutdown: stop } = services;
-        let listener = Listener::bind(address, Protocol::Grpc, self).await;
-        let listener = listener.map_err(|error| ServerError::from_io(listen, error))?;
+
+        let listener = Listener::bind(address, Protocol::Grpc, self)
+            .await
+            .map_err(|error| ServerError::from_io(listen, error))?;
         let address = listener.address();
         let connections = stream::unfold(listener, |mut listener| async {
             let connection = listener.accept().await?;
             Some((Ok::<_, std::io::Error>(connection), listener))
         });
-        let health = health::health(node, stop.clone());
-        let health = health.max_decoding_message_size(HEALTH_BYTES_MAX);
+
+        let health = health::health(node, stop.clone()).max_decoding_message_size(HEALTH_BYTES_MAX);
         let reflection = health::reflection().max_decoding_message_size(REFLECTION_BYTES_MAX);
-        let old_reflection = health::old_reflection();
-        let old_reflection = old_reflection.max_decoding_message_size(REFLECTION_BYTES_MAX);
+        let old_reflection =
+            health::old_reflection().max_decoding_message_size(REFLECTION_BYTES_MAX);
         let kv = KvServer::new(kv).max_decoding_message_size(REQUEST_MESSAGE_BYTES_MAX);
         let peer = PeerServer::new(peer).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let (travel_time, request_time) = (Some(TRAVEL_TIME_MAX), Some(REQUEST_TIME_MAX));
+
+        // Only members get no timeout: their streams last as long as their connections.
+        let travel_time = Some(TRAVEL_TIME_MAX);
+        let request_time = Some(REQUEST_TIME_MAX);
         let serving = Tonic::builder()
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))

@@ -54,7 +54,7 @@ use tower_http::timeout::TimeoutLayer;
 use crate::admission::Admission;
 use crate::grpc::REQUEST_TIME_MAX;
 use crate::net::{
-    ConnectionInfo, Listener, Protocol, RequestBody, TOO_MANY_REQUESTS, Unfinished, admit,
+    ConnectionInfo, Listener, PartialMessage, Protocol, RequestBody, TOO_MANY_REQUESTS, admit,
     count_reply,
 };
 use crate::security::{AllowedCallers, Security};
@@ -106,15 +106,17 @@ impl HttpServer {
             agent,
             outages: Arc::default(),
         };
+
         let address = server::resolve(listen).await?;
-        let listener = Listener::bind(address, Protocol::Http, admission).await;
-        let listener = listener.map_err(|error| ServerError::from_io(listen, error))?;
+        let listener = Listener::bind(address, Protocol::Http, admission)
+            .await
+            .map_err(|error| ServerError::from_io(listen, error))?;
         let address = listener.address();
+
         let routes = routes(state, admission.clone(), hosts);
         let shutdown = Shutdown::default();
-        let stop = shutdown.clone();
-        let serving = listener::serve(listener, admission.clone(), routes, stop);
-        let task = tokio::spawn(serving);
+        let task =
+            tokio::spawn(listener::serve(listener, admission.clone(), routes, shutdown.clone()));
         Ok(Self { address, shutdown, task })
     }
 
@@ -143,6 +145,9 @@ fn routes(state: HttpState, admission: Admission, hosts: KnownHosts) -> Router {
         .route("/healthz", get(health::health))
         .route("/readyz", get(health::readiness))
         .route_layer(middleware::from_fn(limit_open));
+
+    // A request passes the layers from the last to the first. The open routes are merged after the
+    // layers that authenticate, so those do not apply to them.
     let keys = get(keys::read).put(keys::write).delete(keys::delete);
     Router::new()
         .route("/kv/{*key}", keys)
@@ -174,6 +179,7 @@ async fn authenticate(
     let Err(denied) = admit(&admission, AllowedCallers::Clients, &mut parts) else {
         return next.run(Request::from_parts(parts, body)).await;
     };
+
     let (status, error) = match denied.result() {
         Some(AdmissionResult::Forbidden) => (StatusCode::FORBIDDEN, "forbidden"),
         Some(_) => (StatusCode::UNAUTHORIZED, "unauthenticated"),
@@ -184,11 +190,12 @@ async fn authenticate(
 
 /// Refuses a request whose header `kv-cluster` names another cluster.
 async fn check_cluster(State(state): State<HttpState>, request: Request, next: Next) -> Response {
-    let named =
-        match request.headers().get(CLUSTER_HEADER).map(|name| parse_cluster(name.as_bytes())) {
-            Some(None) => return refused(StatusCode::BAD_REQUEST, "invalid", MALFORMED_CLUSTER),
-            named => named.flatten(),
-        };
+    let header = request.headers().get(CLUSTER_HEADER);
+    let named = header.and_then(|name| parse_cluster(name.as_bytes()));
+    if header.is_some() && named.is_none() {
+        return refused(StatusCode::BAD_REQUEST, "invalid", MALFORMED_CLUSTER);
+    }
+
     match OtherCluster::check(state.node.cluster_id(), named) {
         Ok(()) => next.run(request).await,
         Err(mismatch) => {
@@ -217,8 +224,7 @@ async fn count_bytes(
     next: Next,
 ) -> Response {
     let request = request.map(|body| {
-        let unfinished = Unfinished::Whole(0);
-        Body::new(RequestBody::new(body, unfinished, &admission.requests))
+        Body::new(RequestBody::new(body, PartialMessage::Whole(0), &admission.requests))
     });
     let reply = next.run(request).await;
     count_reply(reply, &admission, Some(&info), Body::new)
@@ -228,10 +234,11 @@ const PATHS: &str = "the API has GET, PUT and DELETE /kv/KEY, GET /kv, /info, /h
 
 /// Reply to a request that had no effect.
 fn refused(status: StatusCode, error: &str, message: &str) -> Response {
-    ended(status, "fail", error, message)
+    error_reply(status, "fail", error, message)
 }
 
-fn ended(status: StatusCode, outcome: &str, error: &str, message: &str) -> Response {
+/// Reply to a request with the outcome `fail` or `info`.
+fn error_reply(status: StatusCode, outcome: &str, error: &str, message: &str) -> Response {
     let body = json!({ "outcome": outcome, "error": error, "message": message });
     as_json(status, &body)
 }

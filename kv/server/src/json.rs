@@ -9,8 +9,8 @@ pub fn put_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => object[name] = json!(text),
         Err(_) => {
-            let hex = bytes.iter().map(|byte| format!("{byte:02x}"));
-            object[format!("{name}_hex")] = json!(hex.collect::<String>());
+            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            object[format!("{name}_hex")] = json!(hex);
         }
     }
 }

@@ -23,7 +23,7 @@ mod trust;
 
 pub use auth::AuthService;
 pub(crate) use auth::{TOO_MANY_REQUESTS, admit, count_reply};
-pub(crate) use body::{RequestBody, Unfinished};
+pub(crate) use body::{PartialMessage, RequestBody};
 pub use connection::{Connection, ConnectionInfo};
 pub use handshake::Protocol;
 pub use listener::Listener;
@@ -31,13 +31,13 @@ pub use listener::Listener;
 /// Whether a text has the form `HOST:PORT`. An IPv6 address is in brackets.
 #[must_use]
 pub fn is_address(text: &str) -> bool {
-    text.rsplit_once(':').is_some_and(|(host, port)| {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-        let is_six = |c: char| c.is_ascii_hexdigit() || ":.%".contains(c);
-        let host_is_good = match host.strip_prefix('[').and_then(|h| h.strip_suffix(']')) {
-            Some(six) => !six.is_empty() && six.chars().all(is_six),
-            None => !host.is_empty() && host.chars().all(is_plain),
-        };
-        host_is_good && port.parse::<u16>().is_ok_and(|port| port > 0)
-    })
+    let Some((host, port)) = text.rsplit_once(':') else { return false };
+
+    let fits_name = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
+    let fits_ipv6 = |letter: char| letter.is_ascii_hexdigit() || ":.%".contains(letter);
+    let is_host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(ipv6) => !ipv6.is_empty() && ipv6.chars().all(fits_ipv6),
+        None => !host.is_empty() && host.chars().all(fits_name),
+    };
+    is_host && port.parse::<u16>().is_ok_and(|port| port > 0)
 }

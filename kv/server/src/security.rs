@@ -92,7 +92,7 @@ pub struct AuthFiles {
 /// Authentication and permissions of the callers of a node.
 #[derive(Default)]
 pub struct Security {
-    current: RwLock<Arc<InUse>>,
+    current: RwLock<Arc<ActiveCredentials>>,
     /// Number of times that `current` has been replaced.
     generation: AtomicU64,
     /// Number of files whose new content is not in use.
@@ -107,12 +107,12 @@ pub struct Security {
 
 /// The certificates and tokens in use.
 #[derive(Default)]
-struct InUse {
+struct ActiveCredentials {
     contents: Contents,
     server: Option<Server>,
 }
 
-impl InUse {
+impl ActiveCredentials {
     fn new(contents: Contents) -> anyhow::Result<Arc<Self>> {
         Ok(Arc::new(Self { server: contents.server()?, contents }))
     }
@@ -120,7 +120,7 @@ impl InUse {
 
 /// Result of [`Security::load`].
 #[derive(Debug)]
-pub struct Loaded {
+pub struct LoadedSecurity {
     pub security: Arc<Security>,
     /// Credentials of the node for the other nodes.
     pub access: Credentials,
@@ -182,7 +182,11 @@ impl Security {
     /// # Errors
     /// Names the file, what is wrong with it, and what to do. The error never contains what the
     /// file holds.
-    pub fn load(files: &SecurityFiles, node: NodeId, alone: bool) -> anyhow::Result<Loaded> {
+    pub fn load(
+        files: &SecurityFiles,
+        node: NodeId,
+        alone: bool,
+    ) -> anyhow::Result<LoadedSecurity> {
         let SecurityFiles { tls, auth } = files;
         let mut warnings = Vec::new();
         let contents = Contents::read(files, node, &mut warnings)?;
@@ -198,17 +202,17 @@ impl Security {
         let authenticates_clients = tls.client_ca.is_some() || auth.client_tokens_file.is_some();
         let has_peer_credentials = tls.peer_ca.is_some() || auth.peer_token_file.is_some();
         let security = Arc::new(Self {
-            current: RwLock::new(InUse::new(contents)?),
+            current: RwLock::new(ActiveCredentials::new(contents)?),
             access: access.clone(),
             authenticates_clients,
-            authenticates_peers: has_peer_credentials || alone && authenticates_clients,
+            authenticates_peers: has_peer_credentials || (alone && authenticates_clients),
             ..Self::default()
         });
         let reloader = Reloader::new(Arc::clone(&security), connector, files.clone(), node);
-        Ok(Loaded { security, access, reloader, warnings })
+        Ok(LoadedSecurity { security, access, reloader, warnings })
     }
 
-    fn current(&self) -> Arc<InUse> {
+    fn current(&self) -> Arc<ActiveCredentials> {
         Arc::clone(&self.current.read())
     }
 
@@ -240,48 +244,55 @@ impl Security {
     ///
     /// # Errors
     /// If the caller has presented a certificate that the node does not trust.
-    pub fn caller(&self, shown: &[CertificateDer<'_>]) -> Result<Caller, CertificateProblem> {
-        match (&self.current().server, shown) {
+    pub fn caller(&self, presented: &[CertificateDer<'_>]) -> Result<Caller, CertificateProblem> {
+        match (&self.current().server, presented) {
             (Some(server), [own, intermediates @ ..]) => server.caller(own, intermediates),
             _ => Ok(Caller::Anyone),
         }
     }
 
     /// The earliest expiry, as Unix time in seconds, among the node's own certificates and those
-    /// that the caller presented (`shown`).
+    /// that the caller presented.
     #[must_use]
-    pub fn expires(&self, shown: &[CertificateDer<'_>]) -> Option<u64> {
+    pub fn expires(&self, presented: &[CertificateDer<'_>]) -> Option<u64> {
         let current = self.current();
         let own = &current.contents.identity.as_ref()?.certificates.list;
-        let validities = shown.iter().chain(own).filter_map(certificates::validity);
-        validities.map(|validity| validity.end).min()
+        presented
+            .iter()
+            .chain(own)
+            .filter_map(certificates::validity)
+            .map(|validity| validity.end)
+            .min()
     }
 
-    /// Authorizes a request by the connection's certificate (`shown`) and the `Authorization`
-    /// header, and returns its caller.
+    /// Authorizes a request by the connection's certificate (`by_certificate`) and the
+    /// `Authorization` header, and returns its caller.
     ///
     /// # Errors
     /// If the caller has no permission. The error names the required credentials.
     pub fn admit(
         &self,
         allowed: AllowedCallers,
-        shown: Caller,
+        by_certificate: Caller,
         authorization: Option<&[u8]>,
     ) -> Result<Caller, AuthError> {
         let contents = &self.current().contents;
         let token = authorization.and_then(|text| text.strip_prefix(b"Bearer "));
         let knows = |tokens: &Option<Tokens>| match (tokens, token) {
-            (Some(tokens), Some(token)) => tokens.hold(token),
+            (Some(tokens), Some(token)) => tokens.contains(token),
             _ => false,
         };
-        let caller = match shown {
-            Caller::Peer(_) => shown,
+
+        // The certificate or the token decides, whichever gives more permissions.
+        let caller = match by_certificate {
+            Caller::Peer(_) => by_certificate,
             _ if knows(&contents.peer_tokens) => Caller::Peer(None),
-            Caller::Operator => shown,
+            Caller::Operator => by_certificate,
             _ if knows(&contents.operator_tokens) => Caller::Operator,
             Caller::Anyone if knows(&contents.client_tokens) => Caller::Client,
-            shown => shown,
+            _ => by_certificate,
         };
+
         let unknown = token.is_some().then_some(AuthError::UnknownToken);
         match (allowed, caller) {
             (AllowedCallers::Anyone, _) | (_, Caller::Peer(_)) => Ok(caller),

@@ -68,10 +68,10 @@ impl ZooKeeper {
                 Err(zk::Error::NoNode) => continue,
                 found => found?.0,
             };
-            if acls
-                .iter()
-                .any(|acl| acl.scheme() == "world" && acl.permission() != zk::Permission::READ)
-            {
+
+            let is_writable =
+                |acl: &zk::Acl| acl.scheme() == "world" && acl.permission() != zk::Permission::READ;
+            if acls.iter().any(is_writable) {
                 return Ok(true);
             }
         }
@@ -123,10 +123,10 @@ impl ZooKeeper {
         if client.check_stat("/").await?.is_some() {
             return Ok(());
         }
-        let from_the_top = client.clone().chroot("/");
-        let from_the_top = from_the_top.expect("the root is a path");
+
+        let without_chroot = client.clone().chroot("/").expect("the root is a path");
         let directory = zk::CreateMode::Persistent.with_acls(self.acls());
-        from_the_top.mkdir(chroot, &directory).await
+        without_chroot.mkdir(chroot, &directory).await
     }
 }
 
@@ -140,13 +140,16 @@ impl Coordination for ZooKeeper {
             let is_open = self.must_be_private && Self::is_open(&client).await?;
             Ok((client, is_open))
         };
-        let (client, is_open) = opening.await.map_err(|error| match calls::meaning(error) {
-            CoordinationError::Forbidden => CoordinationError::Forbidden,
-            _ => CoordinationError::Unreachable,
-        })?;
+        let (client, is_open) =
+            opening.await.map_err(|error| match calls::coordination_error(error) {
+                CoordinationError::Forbidden => CoordinationError::Forbidden,
+                _ => CoordinationError::Unreachable,
+            })?;
+
         if is_open {
             return Err(CoordinationError::Open);
         }
+
         self.warn_of_other_timeout(client.session_timeout());
         Ok(Box::new(ZooKeeperSession::start(self.clone(), client)))
     }

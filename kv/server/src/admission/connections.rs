@@ -45,6 +45,7 @@ pub(crate) enum ConnectionClass {
 #[derive(Debug)]
 pub(crate) struct Connections {
     counters: Arc<Counters>,
+    /// Indexed by [`ConnectionClass`].
     classes: Mutex<[Class; 4]>,
 }
 
@@ -65,12 +66,12 @@ struct Entry {
     stop: Arc<StopSignal>,
 }
 
-/// The place of a connection, until this is dropped.
+/// Counts a connection against the limit of its class until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     connections: Arc<Connections>,
     number: u64,
-    /// Set when another connection takes the place.
+    /// Set when the connection is evicted.
     pub(crate) stop: Arc<StopSignal>,
     /// Requests that need no authentication.
     open_requests: Arc<Semaphore>,
@@ -95,7 +96,10 @@ impl Connections {
             last_request: Instant::now(),
             stop: Arc::clone(&stop),
         };
-        self.make_room(&mut self.classes.lock(), ConnectionClass::Handshake, number, entry);
+
+        // The result does not matter: a handshake can always evict another one.
+        self.add_to_class(&mut self.classes.lock(), ConnectionClass::Handshake, number, entry);
+
         ConnectionPermit {
             connections: Arc::clone(self),
             number,
@@ -106,7 +110,7 @@ impl Connections {
 
     /// Adds a connection to a class, evicting another one if the class is full. Returns whether the
     /// connection was admitted.
-    fn make_room(
+    fn add_to_class(
         &self,
         classes: &mut [Class; 4],
         class: ConnectionClass,
@@ -115,19 +119,21 @@ impl Connections {
     ) -> bool {
         let members = &mut classes[class as usize];
         if members.connections.len() >= members.max {
-            let replaced = match class {
+            let victim = match class {
                 ConnectionClass::Handshake | ConnectionClass::Unauthenticated => {
-                    members.random_old_one()
+                    members.random_old_connection()
                 }
                 ConnectionClass::Client | ConnectionClass::Peer => members.longest_idle(),
             };
-            let Some(replaced) = replaced.and_then(|number| members.remove(number)) else {
+
+            let Some(evicted) = victim.and_then(|number| members.remove(number)) else {
                 self.counters.add(AdmissionResult::LimitReached);
                 return false;
             };
-            replaced.stop.set();
+            evicted.stop.set();
             self.counters.add(AdmissionResult::Evicted);
         }
+
         *members.sources.entry(entry.source).or_default() += 1;
         members.connections.insert(number, entry);
         true
@@ -155,23 +161,32 @@ impl Class {
         Some(entry)
     }
 
-    fn random_old_one(&self) -> Option<u64> {
+    /// A random connection among the older half of those from the source that has the most.
+    fn random_old_connection(&self) -> Option<u64> {
         let (newest, _) = self.connections.last_key_value()?;
+
         // In a tie the source is random, too. Otherwise a flood from many addresses would always
-        // replace the connection of the same one.
-        let rank = |source, count| (count, self.random.hash_one((source, newest)));
-        let (source, count) = self.sources.iter().max_by_key(|(it, count)| rank(*it, **count))?;
+        // evict the connection of the same one.
+        let (source, count) = self
+            .sources
+            .iter()
+            .max_by_key(|&(source, count)| (*count, self.random.hash_one((source, newest))))?;
+
+        // The hasher has a random key, and the newest number changes with each connection.
         let older_half = count.div_ceil(2) as u64;
-        let chosen = self.random.hash_one(newest) % older_half;
-        let mut of_source = self.connections.iter().filter(|(_, entry)| entry.source == *source);
-        let chosen = of_source.nth(usize::try_from(chosen).ok()?);
-        chosen.map(|(number, _)| *number)
+        let position = usize::try_from(self.random.hash_one(newest) % older_half).ok()?;
+        self.connections
+            .iter()
+            .filter(|(_, entry)| entry.source == *source)
+            .nth(position)
+            .map(|(number, _)| *number)
     }
 
+    /// The connection that has been idle longest, if that is at least [`IDLE_TIME`].
     fn longest_idle(&self) -> Option<u64> {
-        let longest = self.connections.iter().min_by_key(|(_, entry)| entry.last_request);
-        let longest = longest.filter(|(_, entry)| entry.last_request.elapsed() >= IDLE_TIME);
-        longest.map(|(number, _)| *number)
+        let (number, entry) =
+            self.connections.iter().min_by_key(|(_, entry)| entry.last_request)?;
+        (entry.last_request.elapsed() >= IDLE_TIME).then_some(*number)
     }
 }
 
@@ -180,20 +195,22 @@ impl ConnectionPermit {
     /// class has room for it.
     pub(crate) fn request(&self, class: ConnectionClass) -> bool {
         let mut classes = self.connections.classes.lock();
-        let mut known = classes.iter_mut().enumerate().rev();
-        let found = known.find_map(|(index, members)| {
+
+        let found = classes.iter_mut().enumerate().rev().find_map(|(index, members)| {
             let entry = members.connections.get_mut(&self.number)?;
             entry.last_request = Instant::now();
             Some((index, entry.clone()))
         });
         let Some((index, entry)) = found else {
-            return false; // Another connection has replaced this one.
+            return false; // The connection has been evicted.
         };
+
         if index >= class as usize {
             return true;
         }
+
         classes[index].remove(self.number);
-        self.connections.make_room(&mut classes, class, self.number, entry)
+        self.connections.add_to_class(&mut classes, class, self.number, entry)
     }
 
     /// Whether the connection has been admitted as that of a client or a member.
@@ -252,6 +269,7 @@ mod tests {
         let other = connections.accept(0, address(1));
         let flood: Vec<_> =
             (1..=10_000).map(|number| connections.accept(number, address(2))).collect();
+
         assert!(holds(&other, ConnectionClass::Handshake));
         let newest = &flood[flood.len() - 49..];
         let handshake = ConnectionClass::Handshake;
@@ -263,9 +281,9 @@ mod tests {
     async fn replaced_connection_is_random() {
         let connections = Connections::new(&limits(100, 1), Arc::default());
         let flood: Vec<_> = (0..200).map(|number| connections.accept(number, address(1))).collect();
-        let old = flood.iter().take(100);
-        let kept = old.filter(|permit| holds(permit, ConnectionClass::Handshake));
-        let kept = kept.count();
+
+        let kept =
+            flood[..100].iter().filter(|permit| holds(permit, ConnectionClass::Handshake)).count();
         assert!((1..100).contains(&kept), "{kept}");
     }
 
@@ -288,6 +306,7 @@ mod tests {
         let client = ConnectionClass::Client;
         assert!(permits[0].request(client) && permits[1].request(client));
         assert!(!permits[2].request(client));
+
         drop(permits);
         let permits = [3, 4, 5].map(|number| connections.accept(number, address(1)));
         assert!(permits[0].request(client) && permits[1].request(client));
@@ -296,6 +315,7 @@ mod tests {
         assert!(permits[2].request(client));
         assert!(holds(&permits[0], client) && !holds(&permits[1], client));
         assert!(!permits[1].request(client), "it has lost its place");
+
         assert!(permits[2].request(ConnectionClass::Peer));
     }
 

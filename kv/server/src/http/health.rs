@@ -19,26 +19,34 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which their reports are used again, since anyone may call `/readyz`.
 const CACHE_TTL: Duration = Duration::from_millis(250);
 
-/// Cached result of polling the members: the time of the poll, and the first outage that they
-/// reported.
+/// The result of the last poll of the members.
 #[derive(Debug, Default)]
-pub(super) struct OutageCache(tokio::sync::Mutex<Option<(Instant, Option<String>)>>);
+pub(super) struct OutageCache(tokio::sync::Mutex<Option<OutagePoll>>);
+
+#[derive(Debug)]
+struct OutagePoll {
+    at: Instant,
+    /// The first outage that the members reported.
+    outage: Option<String>,
+}
 
 impl OutageCache {
     /// The reason that some slots cannot be served. The records do not show a writer that is cut
     /// from its replicas, and may be old.
     async fn outage(&self, state: &HttpState) -> Option<String> {
+        // The lock is held during the poll, so concurrent requests share one poll.
         let mut last = self.0.lock().await;
-        if last.as_ref().is_none_or(|(at, _)| at.elapsed() > CACHE_TTL) {
+        if last.as_ref().is_none_or(|poll| poll.at.elapsed() > CACHE_TTL) {
             let map = state.node.cluster();
             let statuses = match state.session(STATUS_TIMEOUT).await {
                 Ok(client) => client.statuses(&map).await,
                 Err(_) => std::collections::BTreeMap::new(),
             };
             let outage = map.outages_by(|node| statuses.get(node)).into_iter().next();
-            *last = Some((Instant::now(), outage));
+            *last = Some(OutagePoll { at: Instant::now(), outage });
         }
-        last.as_ref()?.1.clone()
+
+        last.as_ref()?.outage.clone()
     }
 }
 
@@ -78,13 +86,17 @@ pub(super) async fn readiness(
     let (AgentState::Registered(_) | AgentState::Disconnected(_)) = agent else {
         return not_ready("the node is not registered with the coordination service");
     };
+
     let ready = match state.node.readiness().await {
         Ok(ready) if scope == Scope::Cluster => {
             state.outages.outage(&state).await.map_or(Ok(ready), Err)
         }
         result => result,
     };
-    ready.map_or_else(|why| not_ready(&why), |ready| format!("{ready}\n").into_response())
+    match ready {
+        Ok(ready) => format!("{ready}\n").into_response(),
+        Err(why) => not_ready(&why),
+    }
 }
 
 fn not_ready(why: &str) -> Response {
@@ -95,6 +107,7 @@ fn not_ready(why: &str) -> Response {
 pub(super) async fn metrics(State(state): State<HttpState>, headers: HeaderMap) -> Response {
     let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
     let metrics = state.security.metrics() + &state.node.metrics().await;
+
     let (kind, text) = if accepted.is_some_and(|kinds| kinds.contains("openmetrics-text")) {
         ("application/openmetrics-text; version=1.0.0; charset=utf-8", metrics)
     } else {
@@ -132,6 +145,7 @@ fn status(status: &Status) -> Value {
             "lag": status.lag(follower),
         })
     });
+
     json!({
         "shard": status.shard.map(|shard| shard.0),
         "writer_of": status.writer_of.map(|epoch| epoch.0),

@@ -26,13 +26,12 @@ impl KnownHosts {
     /// These names. Ports, if there are any, do not count.
     #[must_use]
     pub fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
-        let names = names.into_iter();
-        Self(names.map(|name| host_of(name).to_lowercase()).collect())
+        Self(names.into_iter().map(|name| host_of(name).to_lowercase()).collect())
     }
 
     /// Whether a request to this host may be meant for the node. `local` is the address that the
     /// connection has reached.
-    fn contain(&self, host: &str, local: IpAddr) -> bool {
+    fn contains(&self, host: &str, local: IpAddr) -> bool {
         let host = host_of(host).to_lowercase();
         let is_own = |address: IpAddr| address.is_loopback() || address.to_canonical() == local;
         host == "localhost" || host.parse().is_ok_and(is_own) || self.0.contains(&host)
@@ -45,6 +44,7 @@ fn host_of(text: &str) -> &str {
         return host;
     }
     match text.split_once(':') {
+        // A text with several colons is an IPv6 address without a port.
         Some((host, port)) if !port.contains(':') => host,
         _ => text,
     }
@@ -59,10 +59,12 @@ pub(super) async fn check(
 ) -> Response {
     let in_headers = request.headers().get_all(HOST).into_iter().map(HeaderValue::as_bytes);
     let in_uri = request.uri().authority().map(Authority::as_str);
-    let named = in_headers.chain(in_uri.map(str::as_bytes));
-    let unknown = named.map(String::from_utf8_lossy);
-    let mut unknown = unknown.filter(|host| !known.contain(host, info.local));
-    match unknown.next() {
+    let unknown = in_headers
+        .chain(in_uri.map(str::as_bytes))
+        .map(String::from_utf8_lossy)
+        .find(|host| !known.contains(host, info.local));
+
+    match unknown {
         None => next.run(request).await,
         Some(host) => {
             let message = format!(
@@ -81,6 +83,7 @@ mod tests {
     fn own_names_and_addresses_are_known() {
         let known = KnownHosts::new(["Node-1.lan:7001", "db.example"]);
         let local = "10.0.0.1".parse().unwrap();
+
         for host in [
             "localhost",
             "LOCALHOST:8001",
@@ -92,8 +95,9 @@ mod tests {
             "node-1.lan:8001",
             "db.example",
         ] {
-            assert!(known.contain(host, local), "{host}");
+            assert!(known.contains(host, local), "{host}");
         }
+
         for host in [
             "",
             "evil.example",
@@ -104,7 +108,7 @@ mod tests {
             "[evil.example]",
             "127.0.0.1.evil.example",
         ] {
-            assert!(!known.contain(host, local), "{host}");
+            assert!(!known.contains(host, local), "{host}");
         }
     }
 }

@@ -39,16 +39,23 @@ use kv_core::{Condition, Epoch, Etag, Level, Offset, ShardId, Version};
 use serde_json::json;
 
 use super::query::{BadRequest, Parameters, decoded};
-use super::{HttpState, as_json, ended, refused};
+use super::{HttpState, as_json, error_reply, refused};
 
 /// Parsed request: its path, query and headers.
 #[derive(Debug)]
 pub(super) struct KeyRequest {
     key: Bytes,
     level: Level,
-    token: Option<(ShardId, Version)>,
+    token: Option<SessionToken>,
     deadline: Duration,
     condition: Option<Condition>,
+}
+
+/// The last entry that a client's session has seen in a shard.
+#[derive(Clone, Copy, Debug)]
+struct SessionToken {
+    shard: ShardId,
+    version: Version,
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for KeyRequest {
@@ -57,6 +64,7 @@ impl<S: Send + Sync> FromRequestParts<S> for KeyRequest {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, BadRequest> {
         let key = decoded(parts.uri.path().strip_prefix("/kv/").unwrap_or_default())?;
         check_key(&key)?;
+
         let parameters = Parameters::of(parts, &["level", "token", "timeout", "if_value"])?;
         Ok(Self {
             key,
@@ -71,7 +79,7 @@ impl<S: Send + Sync> FromRequestParts<S> for KeyRequest {
 pub(super) async fn read(State(state): State<HttpState>, mut request: KeyRequest) -> Response {
     let condition = request.condition.take();
     let (outcome, permit) = state.read(request).await;
-    let mut response = answered(outcome, |reply| found(reply, condition));
+    let mut response = respond(outcome, |reply| read_response(reply, condition));
     if let Some(permit) = permit {
         response.extensions_mut().insert(permit); // Held until the reply has been sent.
     }
@@ -91,12 +99,13 @@ pub(super) async fn write(
         }
         Err(rejection) => return Err(BadRequest(rejection.body_text())),
     };
+
     check_value(&value)?;
-    Ok(answered(state.write(request, Some(value)).await, written))
+    Ok(respond(state.write(request, Some(value)).await, write_response))
 }
 
 pub(super) async fn delete(State(state): State<HttpState>, request: KeyRequest) -> Response {
-    answered(state.write(request, None).await, written)
+    respond(state.write(request, None).await, write_response)
 }
 
 impl HttpState {
@@ -107,33 +116,39 @@ impl HttpState {
         let request = Request::Get {
             key: key.clone(),
             level,
-            token: session.map(|(_, version)| version),
+            token: session.map(|session| session.version),
             since: Epoch(0),
         };
         let (outcome, permit) = self.node.request(request, deadline).await;
+
         // The key may have moved since the session got its token (R30). A token of another shard
         // does not apply to the replicas of this one.
         let is_of_session = |reply: &Reply| {
-            level != Level::Replica || session.is_none_or(|(shard, _)| shard == reply.shard)
+            level != Level::Replica || session.is_none_or(|session| session.shard == reply.shard)
         };
         let reply = outcome.ok();
         if let Some(reply) = reply.clone().filter(is_of_session) {
             return (Outcome::Ok(reply), permit);
         }
+
         // A read has no effect, so after any refusal another node may answer it.
         let mut client = match self.session(deadline).await {
             Ok(client) => client,
             Err(error) => return (Outcome::Fail(error), None),
         };
-        if let Some((shard, version)) = session {
+        if let Some(SessionToken { shard, version }) = session {
             client.resume(shard, version);
         }
+
         if reply.is_none() {
             let outcome = client.get(key.clone(), level).await;
             if outcome.clone().ok().is_none_or(|reply| is_of_session(&reply)) {
                 return self.node.forward(outcome);
             }
         }
+
+        // The reply came from another shard than the token, so only the writer can give a value
+        // that is new enough.
         self.node.forward(client.get(key, Level::Lease).await)
     }
 
@@ -145,11 +160,12 @@ impl HttpState {
             (Some(value), None) => Request::Set { key, value },
             (None, None) => Request::Delete { key },
         };
-        self.forwarder.perform(request, deadline).await.0
+        let (outcome, _) = self.forwarder.perform(request, deadline).await;
+        outcome
     }
 }
 
-/// The condition of a request (RFC 9110, 13.1). It may have one.
+/// The condition of a request (RFC 9110, 13.1). It may have at most one.
 fn condition_of(
     headers: &HeaderMap,
     value: Option<Bytes>,
@@ -161,6 +177,7 @@ fn condition_of(
     for etag in etags(headers, &IF_NONE_MATCH)? {
         stated.push(etag.map_or(Condition::Absent, Condition::OtherVersion));
     }
+
     if stated.len() > 1 {
         return Err(WireError::Conditions(stated.len()).into());
     }
@@ -182,15 +199,21 @@ fn etags(headers: &HeaderMap, name: &HeaderName) -> Result<Vec<Option<Etag>>, Ba
             "{name} has {why}; copy the ETag of a reply with its quotes, such as \"e3.o117-5f0c91d2a7b3e468\", or use *"
         )))
     };
-    let lines = headers.get_all(name).into_iter();
-    lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(parse).collect()
+
+    headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
+        .map(parse)
+        .collect()
 }
 
-fn token_of(text: &str) -> Result<(ShardId, Version), BadRequest> {
+fn token_of(text: &str) -> Result<SessionToken, BadRequest> {
     let parts: Option<Vec<u64>> = text.split(':').map(|part| part.parse().ok()).collect();
     match parts.as_deref() {
         Some([shard, epoch, offset]) => {
-            Ok((ShardId(*shard), Version::new(Epoch(*epoch), Offset(*offset))))
+            let version = Version::new(Epoch(*epoch), Offset(*offset));
+            Ok(SessionToken { shard: ShardId(*shard), version })
         }
         _ => Err(BadRequest(format!(
             "the token `{text}` is invalid; expected SHARD:EPOCH:OFFSET, such as 0:3:117"
@@ -210,18 +233,23 @@ fn headers_of(reply: &Reply) -> HeaderMap {
         (HeaderName::from_static("kv-token"), token_text(reply.shard, reply.token)),
         (HeaderName::from_static("kv-node"), reply.node.0.to_string()),
     ];
-    let headers = headers.into_iter().chain(reply.etag.map(|etag| (ETAG, format!("\"{etag}\""))));
-    headers.map(|(name, text)| (name, HeaderValue::try_from(text).expect("it is ASCII"))).collect()
+    headers
+        .into_iter()
+        .chain(reply.etag.map(|etag| (ETAG, format!("\"{etag}\""))))
+        .map(|(name, text)| (name, HeaderValue::try_from(text).expect("it is ASCII")))
+        .collect()
 }
 
-fn found(read: Reply, condition: Option<Condition>) -> Response {
+fn read_response(read: Reply, condition: Option<Condition>) -> Response {
     let headers = headers_of(&read);
     let Some(value) = read.value.clone() else {
         let response = refused(StatusCode::NOT_FOUND, "not-found", "the key does not exist");
         return (headers, response).into_response();
     };
+
     let present = read.etag.map(|etag| (etag, value.clone()));
     match condition.filter(|condition| !condition.holds(present.as_ref())) {
+        // `If-None-Match` has failed: the caller's copy is up to date.
         Some(Condition::Absent | Condition::OtherVersion(_)) => {
             (StatusCode::NOT_MODIFIED, headers).into_response()
         }
@@ -230,8 +258,8 @@ fn found(read: Reply, condition: Option<Condition>) -> Response {
     }
 }
 
-fn written(written: Reply) -> Response {
-    let Reply { token: version, shard, node, etag, .. } = written;
+fn write_response(reply: Reply) -> Response {
+    let Reply { token: version, shard, node, etag, .. } = reply;
     let body = json!({
         "outcome": "ok",
         "version": { "epoch": version.epoch.0, "offset": version.offset.0 },
@@ -240,7 +268,7 @@ fn written(written: Reply) -> Response {
         "node": node.0,
         "token": token_text(shard, version),
     });
-    (headers_of(&written), as_json(StatusCode::OK, &body)).into_response()
+    (headers_of(&reply), as_json(StatusCode::OK, &body)).into_response()
 }
 
 /// Reply to a request that had no effect.
@@ -260,13 +288,13 @@ pub(super) fn failed(error: &ClientError) -> Response {
     }
 }
 
-fn answered(outcome: Outcome<Reply>, done: impl FnOnce(Reply) -> Response) -> Response {
+fn respond(outcome: Outcome<Reply>, done: impl FnOnce(Reply) -> Response) -> Response {
     match outcome {
         Outcome::Ok(reply) => done(reply),
         Outcome::Fail(error) => failed(&error),
         Outcome::Info(reason) => {
             let status = StatusCode::GATEWAY_TIMEOUT;
-            ended(status, "info", reason.name(), &reason.to_string())
+            error_reply(status, "info", reason.name(), &reason.to_string())
         }
     }
 }

@@ -49,6 +49,8 @@ pub(super) async fn serve(
             },
         }
     }
+
+    // The port closes first, so that no new caller waits while the open requests finish.
     drop(listener);
     while connections.join_next().await.is_some() {}
 }
@@ -73,8 +75,10 @@ async fn serve_one(connection: Connection, admission: Admission, routes: Router,
         .max_header_list_size(HEAD_BYTES_MAX)
         .keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE);
+
     let service = TowerToHyperService::new(routes);
     let mut serving = std::pin::pin!(builder.serve_connection(TokioIo::new(connection), service));
+
     // Errors are ignored: the client has sent invalid data or has disconnected.
     tokio::select! {
         biased;

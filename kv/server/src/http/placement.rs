@@ -31,6 +31,7 @@ pub(super) async fn read(
     if !caller.is_operator() {
         return refused(StatusCode::FORBIDDEN, "forbidden", ONLY_OPERATORS);
     }
+
     match async { state.node.commands()?.overview().await }.await {
         Ok(overview) => as_json(StatusCode::OK, &json!(overview)),
         Err(error) => failed(&error),
@@ -48,12 +49,14 @@ pub(super) async fn change(
     if !caller.is_operator() {
         return refused(StatusCode::FORBIDDEN, "forbidden", ONLY_OPERATORS);
     }
-    // A web page of another site cannot send this type without permission.
-    let is_json = headers.get(CONTENT_TYPE);
-    if is_json.is_none_or(|kind| kind != "application/json") {
+
+    // A browser does not let a page of another site send this content type without permission
+    // (CORS), so such a page cannot change the cluster.
+    if headers.get(CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
         let why = "send the change as JSON, with `content-type: application/json`";
         return refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, "invalid", why);
     }
+
     let command = match serde_json::from_slice(&body) {
         Ok(command) => command,
         Err(error) => {
@@ -61,6 +64,7 @@ pub(super) async fn change(
             return refused(StatusCode::BAD_REQUEST, "invalid", &why);
         }
     };
+
     let Options { dry_run, token } = options;
     match async { state.node.commands()?.submit(&command, token, dry_run).await }.await {
         Ok(accepted) => {

@@ -31,6 +31,7 @@ impl IntoResponse for BadRequest {
 
 /// Decodes the escapes in a part of a URL.
 pub(super) fn decoded(encoded: &str) -> Result<Bytes, BadRequest> {
+    // `percent_decode_str` would pass a malformed escape on unchanged.
     let is_escape = |text: &str| {
         let digits = text.as_bytes().get(..2);
         digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
@@ -39,6 +40,7 @@ pub(super) fn decoded(encoded: &str) -> Result<Bytes, BadRequest> {
         let message = "the URL has a `%` without two hexadecimal digits after it; write `%25` for a percent sign";
         return Err(BadRequest(message.to_owned()));
     }
+
     Ok(percent_decode_str(encoded).collect::<Vec<u8>>().into())
 }
 
@@ -50,7 +52,8 @@ impl Parameters {
     /// such as `Kv-Level`; the query takes precedence.
     pub(super) fn of(request: &Parts, names: &[&'static str]) -> Result<Self, BadRequest> {
         let mut found = BTreeMap::new();
-        for pair in request.uri.query().unwrap_or_default().split('&').filter(|it| !it.is_empty()) {
+        let query = request.uri.query().unwrap_or_default();
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let Some(known) = names.iter().find(|known| **known == name) else {
                 let names = names.join(", ");
@@ -60,6 +63,7 @@ impl Parameters {
                 return Err(BadRequest(format!("the parameter `{name}` occurs twice")));
             }
         }
+
         for name in ["level", "token", "timeout"] {
             if let Some(value) = request.headers.get(format!("kv-{name}")) {
                 found.entry(name).or_insert_with(|| Bytes::copy_from_slice(value.as_bytes()));
@@ -90,12 +94,10 @@ impl Parameters {
 
     pub(super) fn deadline(&self) -> Result<Duration, BadRequest> {
         let Some(text) = self.text("timeout") else { return Ok(DEADLINE_DEFAULT) };
+
+        let allowed = Duration::from_millis(1)..=DEADLINE_MAX;
         match text.parse() {
-            Ok(HumanDuration(time))
-                if (Duration::from_millis(1)..=DEADLINE_MAX).contains(&time) =>
-            {
-                Ok(time)
-            }
+            Ok(HumanDuration(time)) if allowed.contains(&time) => Ok(time),
             _ => Err(BadRequest(format!(
                 "the timeout `{text}` is invalid; expected 1ms to {} s, such as 500ms or 2s",
                 DEADLINE_MAX.as_secs()

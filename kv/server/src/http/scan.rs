@@ -33,7 +33,8 @@ pub(super) async fn page(
     let deadline = parameters.deadline()?;
     scan.check(state.node.cluster_id())?;
 
-    let page = match state.forwarder.perform(Request::Scan(Box::new(scan)), deadline).await.0 {
+    let (outcome, _) = state.forwarder.perform(Request::Scan(Box::new(scan)), deadline).await;
+    let page = match outcome {
         Outcome::Ok(reply) => reply.into_page().expect("a scan returns a page"),
         Outcome::Fail(error) => return Ok(failed(&error)),
         Outcome::Info(_) => return Ok(failed(&Refusal::NotReady.into())), // A read has no effect.
@@ -55,6 +56,7 @@ fn scan_of(parameters: &Parameters) -> Result<Scan, BadRequest> {
         Some(other) => return Err(BadRequest(format!("values is `{other}`; use true or false"))),
     };
     let cursor = parameters.text("cursor").filter(|text| !text.is_empty());
+
     Ok(Scan {
         prefix: parameters.bytes("prefix").unwrap_or_default(),
         cursor: cursor.map(|text| text.parse()).transpose()?,

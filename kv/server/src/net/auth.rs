@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 
-use super::body::{ReplyBody, RequestBody, Unfinished};
+use super::body::{PartialMessage, ReplyBody, RequestBody};
 use super::connection::ConnectionInfo;
 use super::trust::Grant;
 use crate::admission::Admission;
@@ -40,12 +40,17 @@ pub(crate) fn admit(
     allowed: AllowedCallers,
     request: &mut http::request::Parts,
 ) -> Result<Grant, AuthError> {
+    // It is read before the decision, so that a concurrent reload causes another check.
     let generation = admission.security.generation();
+
     let info = request.extensions.get::<ConnectionInfo>();
     let authorization = request.headers.get(http::header::AUTHORIZATION).cloned();
     let token = authorization.as_ref().map(http::HeaderValue::as_bytes);
-    let (shown, admitted) = match info.map_or(Ok(Caller::Anyone), |info| info.caller) {
-        Ok(shown) => (shown, admission.security.admit(allowed, shown, token)),
+
+    let (by_certificate, admitted) = match info.map_or(Ok(Caller::Anyone), |info| info.caller) {
+        Ok(by_certificate) => {
+            (by_certificate, admission.security.admit(allowed, by_certificate, token))
+        }
         Err(problem) => (Caller::Anyone, Err(AuthError::Certificate(problem))),
     };
 
@@ -61,11 +66,14 @@ pub(crate) fn admit(
             Err(AuthError::TooManyConnections)
         }
     });
+
     let caller = admitted.inspect_err(|denied| {
         if let Some(result) = denied.result() {
             admission.requests.count(result);
         }
     })?;
+
+    // Handlers see a caller as an operator if the node does not restrict that role.
     request.extensions.insert(match caller {
         Caller::Peer(_) => caller,
         _ if admission.security.is_operator(caller) => Caller::Operator,
@@ -73,7 +81,7 @@ pub(crate) fn admit(
     });
 
     let security = Arc::clone(&admission.security);
-    Ok(Grant { security, generation, allowed, shown, authorization, caller })
+    Ok(Grant { security, generation, allowed, by_certificate, authorization, caller })
 }
 
 /// Counts the bytes of a reply until its connection has sent them.
@@ -123,8 +131,7 @@ impl<S> AuthService<S> {
         if self.allowed == AllowedCallers::Peers
             && let Some(suppressed) = self.denied_peers.check()
         {
-            let from = info.map(|info| info.address.to_string());
-            let from = from.unwrap_or_default();
+            let from = info.map(|info| info.address.to_string()).unwrap_or_default();
             tracing::warn!(%from, %denied, suppressed, "refused a caller that is not a member");
         }
     }
@@ -166,38 +173,36 @@ where
         };
 
         // A caller that has not authenticated gets few requests at a time.
-        let open = info.as_ref().filter(|_| self.allowed == AllowedCallers::Anyone);
-        let open = open.map(|info| info.permit.open_request()).transpose();
-        let Ok(open) = open else {
+        let is_open_service = self.allowed == AllowedCallers::Anyone;
+        let limited = info.as_ref().filter(|_| is_open_service);
+        let Ok(open) = limited.map(|info| info.permit.open_request()).transpose() else {
             self.admission.requests.count(AdmissionResult::Busy);
             let busy = Status::resource_exhausted(TOO_MANY_REQUESTS);
             return std::future::ready(Ok(busy.into_http())).boxed();
         };
-        let body = RequestBody::new(body, Unfinished::grpc(), &self.admission.requests);
+
+        let body = RequestBody::new(body, PartialMessage::grpc(), &self.admission.requests);
         let request = http::Request::from_parts(parts, Body::new(body));
         let reply = self.service.call(request);
         let admission = Arc::clone(&self.admission);
-        let deadline = (self.allowed == AllowedCallers::Anyone).then(|| Instant::now() + timeout);
+        let deadline = is_open_service.then(|| Instant::now() + timeout);
+
         async move {
-            let reply = tokio::time::timeout(timeout, reply).await;
-            match reply {
-                Ok(Ok(reply)) => {
-                    let status = reply.headers().get(Status::GRPC_STATUS);
-                    if status.is_some_and(|status| status == TOO_LARGE) {
-                        admission.requests.count(AdmissionResult::TooLarge);
-                    }
-                    // A stream such as `Health/Watch` is in flight until its reply ends.
-                    Ok(count_reply(reply, &admission, info.as_ref(), |body| {
-                        Body::new(body.holding(open).until(deadline))
-                    }))
-                }
-                Ok(Err(never)) => match never {},
-                Err(_) => {
-                    admission.requests.count(AdmissionResult::Timeout);
-                    let late = Status::deadline_exceeded("timed out reading the request");
-                    Ok(late.into_http())
-                }
+            let Ok(Ok(reply)) = tokio::time::timeout(timeout, reply).await else {
+                admission.requests.count(AdmissionResult::Timeout);
+                let late = Status::deadline_exceeded("timed out reading the request");
+                return Ok(late.into_http());
+            };
+
+            let status = reply.headers().get(Status::GRPC_STATUS);
+            if status.is_some_and(|status| status == TOO_LARGE) {
+                admission.requests.count(AdmissionResult::TooLarge);
             }
+
+            // A stream such as `Health/Watch` is in flight until its reply ends.
+            Ok(count_reply(reply, &admission, info.as_ref(), |body| {
+                Body::new(body.holding(open).until(deadline))
+            }))
         }
         .boxed()
     }

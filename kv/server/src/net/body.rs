@@ -1,5 +1,5 @@
 //! Bodies of requests and replies, which count their bytes while these are in memory
-//! (`admission/limiter.rs`).
+//! (`kv::admission`).
 
 use std::future::Future as _;
 use std::pin::Pin;
@@ -30,7 +30,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The unfinished message at the end of what has arrived.
 #[derive(Debug)]
-pub(crate) enum Unfinished {
+pub(crate) enum PartialMessage {
     /// The body is one message.
     Whole(u64),
     /// The body has messages of gRPC, one after another.
@@ -42,7 +42,7 @@ pub(crate) enum Unfinished {
     },
 }
 
-impl Unfinished {
+impl PartialMessage {
     pub(crate) fn grpc() -> Self {
         Self::Grpc { head: Vec::with_capacity(MESSAGE_HEAD_BYTES), arrived: 0 }
     }
@@ -56,21 +56,26 @@ impl Unfinished {
             }
             Self::Grpc { head, arrived } => (head, arrived),
         };
+
         loop {
+            // Complete the head of the message.
             let missing = MESSAGE_HEAD_BYTES - head.len();
             let (more, rest) = data.split_at(missing.min(data.len()));
             head.extend(more);
             data = rest;
-            let Some((_, length)) =
-                head.split_last_chunk::<4>().filter(|(flag, _)| !flag.is_empty())
+            let Ok([_is_compressed, length @ ..]) =
+                <[u8; MESSAGE_HEAD_BYTES]>::try_from(head.as_slice())
             else {
                 return head.len() as u64;
             };
-            let missing = u64::from(u32::from_be_bytes(*length)) - *arrived;
+
+            let missing = u64::from(u32::from_be_bytes(length)) - *arrived;
             if missing > data.len() as u64 {
                 *arrived += data.len() as u64;
                 return *arrived + MESSAGE_HEAD_BYTES as u64;
             }
+
+            // The message is complete. The next one may begin in the same data.
             data.advance(usize::try_from(missing).unwrap_or(usize::MAX));
             head.clear();
             *arrived = 0;
@@ -85,7 +90,7 @@ impl Unfinished {
 /// room for its bytes.
 pub(crate) struct RequestBody<B> {
     body: B,
-    unfinished: Unfinished,
+    unfinished: PartialMessage,
     limiter: RequestLimiter,
     /// The bytes of the unfinished message, unless there are few.
     share: Option<ByteShare>,
@@ -94,7 +99,7 @@ pub(crate) struct RequestBody<B> {
 }
 
 impl<B> RequestBody<B> {
-    pub(crate) fn new(body: B, unfinished: Unfinished, limiter: &RequestLimiter) -> Self {
+    pub(crate) fn new(body: B, unfinished: PartialMessage, limiter: &RequestLimiter) -> Self {
         Self {
             body,
             unfinished,
@@ -108,15 +113,18 @@ impl<B> RequestBody<B> {
     /// Counts the bytes of the unfinished message. Returns whether there is room for them.
     fn count(&mut self, unfinished: u64) -> bool {
         if unfinished == 0 {
-            (self.share, self.deadline) = (None, None);
+            self.share = None;
+            self.deadline = None;
             return true;
         }
+
         self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(MESSAGE_TIMEOUT)));
+
         if self.share.is_none() && unfinished <= SMALL_BYTES as u64 {
             return true;
         }
-        let new = || self.limiter.stallable(Arc::clone(&self.stop));
-        self.share.get_or_insert_with(new).resize(unfinished)
+        let new_share = || self.limiter.stallable(Arc::clone(&self.stop));
+        self.share.get_or_insert_with(new_share).resize(unfinished)
     }
 }
 
@@ -137,9 +145,11 @@ where
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
+        // The limiter has taken the bytes of this stalled request for other requests.
         if this.share.is_some() && this.stop.poll(context) {
             return Poll::Ready(Some(Err(busy())));
         }
+
         if let Some(deadline) = &mut this.deadline
             && deadline.as_mut().poll(context).is_ready()
         {
@@ -147,8 +157,10 @@ where
             let late = Status::deadline_exceeded("timed out reading the request");
             return Poll::Ready(Some(Err(late)));
         }
+
         let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
         let frame = frame.map(|frame| frame.map_err(|error| Status::from_error(error.into())));
+
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
         {
@@ -206,13 +218,12 @@ impl<B> ReplyBody<B> {
         limiter: &RequestLimiter,
         connection: Arc<StopSignal>,
     ) -> Self {
-        let (limiter, rest) = (limiter.clone(), Bytes::new());
         Self {
             body,
             permit,
-            limiter,
+            limiter: limiter.clone(),
             connection,
-            rest,
+            rest: Bytes::new(),
             share: None,
             _request: None,
             deadline: None,
@@ -245,10 +256,12 @@ impl<B> ReplyBody<B> {
     fn piece(&mut self) -> Option<Frame<Bytes>> {
         let share = self.share.clone().filter(|_| !self.rest.is_empty())?;
         share.touch();
+
         let bytes = self.rest.split_to(self.rest.len().min(PIECE_BYTES));
         if self.rest.is_empty() {
             self.share = None;
         }
+
         let piece = Piece { bytes, _share: share };
         Some(Frame::data(Bytes::from_owner(piece)))
     }
@@ -278,12 +291,15 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ReplyBody<B> {
         let Some(Ok(frame)) = frame else {
             return Poll::Ready(frame);
         };
+
         match frame.into_data() {
             Ok(data) if data.len() > SMALL_BYTES => {
+                // From here on the share counts the bytes, until their last piece is dropped.
                 this.permit = None;
                 let share = this.limiter.stallable(Arc::clone(&this.connection));
                 share.charge(data.len() as u64);
-                (this.rest, this.share) = (data, Some(Arc::new(share)));
+                this.rest = data;
+                this.share = Some(Arc::new(share));
                 Poll::Ready(this.piece().map(Ok))
             }
             Ok(data) => Poll::Ready(Some(Ok(Frame::data(data)))),
@@ -296,7 +312,9 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ReplyBody<B> {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let (rest, body) = (self.rest.len() as u64, self.body.size_hint());
+        let rest = self.rest.len() as u64;
+        let body = self.body.size_hint();
+
         let mut hint = SizeHint::new();
         hint.set_lower(rest + body.lower());
         if let Some(upper) = body.upper() {
@@ -315,8 +333,9 @@ mod tests {
         let body = [&[0, 0, 0, 0, 3][..], b"abc", &[0, 0, 0, 0, 0, 0, 0, 0, 0, 4], b"defg"];
         let body = body.concat();
         let whole = [0, 8, 13, 22];
+
         for size in 1..=body.len() {
-            let mut unfinished = Unfinished::grpc();
+            let mut unfinished = PartialMessage::grpc();
             let mut end = 0;
             for data in body.chunks(size) {
                 end += data.len();

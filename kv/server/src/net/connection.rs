@@ -54,6 +54,7 @@ impl Connection {
         if self.info.permit.stop.poll(context) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
+
         if let Err(distrust) = self.trust.check(context) {
             self.info.permit.stop.set();
             if let Some(result) = distrust.result() {
@@ -81,6 +82,7 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.check(context)?;
+
         if this.first.has_remaining() {
             let count = this.first.remaining().min(buffer.remaining());
             buffer.put_slice(&this.first.split_to(count));

@@ -70,22 +70,30 @@ impl Handshake {
         if tcp.peek(&mut first_byte).await.ok()? == 0 {
             return None;
         }
+
         let is_tls = first_byte == [TLS_HANDSHAKE];
         let config = self.security.server_config(self.protocol.names());
-        let (mut stream, shown): (Box<dyn Stream>, _) = match config {
+        let (mut stream, presented): (Box<dyn Stream>, _) = match config {
             Some(config) if is_tls => {
                 let tls = TlsAcceptor::from(config).accept(tcp).await.ok()?;
-                let shown = tls.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-                (Box::new(tls), shown)
+                let (_, session) = tls.get_ref();
+                let presented = session.peer_certificates().unwrap_or_default().to_vec();
+                (Box::new(tls), presented)
             }
             None if !is_tls => (Box::new(tcp), Vec::new()),
+            // The caller speaks plain text to a port with TLS, or the reverse.
             Some(_) | None => return None,
         };
+
         let first = match self.protocol {
             Protocol::Grpc => preface(&mut *stream).await?,
             Protocol::Http => Bytes::new(),
         };
-        Some(HandshakeResult { stream, first, trust: ConnectionTrust::new(self.security, shown) })
+        Some(HandshakeResult {
+            stream,
+            first,
+            trust: ConnectionTrust::new(self.security, presented),
+        })
     }
 }
 
@@ -93,11 +101,13 @@ impl Handshake {
 async fn preface(stream: &mut dyn Stream) -> Option<Bytes> {
     let mut first = vec![0; PREFACE.len()];
     let mut count = 0;
+
     while count < first.len() {
         match stream.read(first.get_mut(count..)?).await.ok()? {
             0 => return None,
             more => count += more,
         }
+
         if first.get(..count) != PREFACE.get(..count) {
             if looks_like_http(first.get(..count)?) {
                 let _ = stream.write_all(NO_GRPC).await; // The client may be gone.

@@ -6,6 +6,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use kv::admission::{AdmissionResult, Caller};
@@ -45,6 +46,7 @@ impl Listener {
     ) -> io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
         let address = socket.local_addr()?;
+
         let (sender, ready) = mpsc::channel(READY_MAX);
         let acceptor = Acceptor {
             admission: admission.clone(),
@@ -52,26 +54,10 @@ impl Listener {
             ready: sender,
             refusals: Arc::default(),
         };
+
         let connections =
             Connections::new(&admission.limits, admission.requests.counters().clone());
-        let task = tokio::spawn(async move {
-            let mut handshakes = JoinSet::new();
-            let mut numbers = 0..;
-            loop {
-                tokio::select! {
-                    biased;
-                    Some(_) = handshakes.join_next() => {}
-                    accepted = socket.accept() => match accepted {
-                        Ok((tcp, address)) => {
-                            let number = numbers.next().unwrap_or_default();
-                            let permit = connections.accept(number, address.ip());
-                            handshakes.spawn(acceptor.clone().run(tcp, address, permit));
-                        }
-                        Err(_) => tokio::time::sleep(PAUSE).await,
-                    },
-                }
-            }
-        });
+        let task = tokio::spawn(acceptor.accept_all(socket, connections));
         Ok(Self { ready, address, task: task.abort_handle() })
     }
 
@@ -103,18 +89,42 @@ struct Acceptor {
 }
 
 impl Acceptor {
+    /// Accepts connections, and starts a handshake for each. Aborting it aborts the handshakes.
+    async fn accept_all(self, socket: TcpListener, connections: Arc<Connections>) {
+        let mut handshakes = JoinSet::new();
+        let mut numbers = 0..;
+        loop {
+            tokio::select! {
+                biased;
+                Some(_) = handshakes.join_next() => {}
+                accepted = socket.accept() => match accepted {
+                    Ok((tcp, address)) => {
+                        let number = numbers.next().unwrap_or_default();
+                        let permit = connections.accept(number, address.ip());
+                        handshakes.spawn(self.clone().run(tcp, address, permit));
+                    }
+                    Err(_) => tokio::time::sleep(PAUSE).await,
+                },
+            }
+        }
+    }
+
     /// Performs the handshake, and passes the connection to the server if it is admitted.
     async fn run(self, tcp: TcpStream, address: SocketAddr, permit: ConnectionPermit) {
         let counters = self.admission.requests.counters().clone();
-        let _ = tcp.set_nodelay(true); // Without it, it is only slower.
+        let _ = tcp.set_nodelay(true); // A failure only adds latency.
         let Ok(local) = tcp.local_addr() else {
             return counters.add(AdmissionResult::ProtocolError);
         };
+
         let timeout = self.admission.limits.handshake_timeout.0;
         let handshake = tokio::time::timeout(timeout, self.handshake.run(tcp));
+        let evicted = std::future::poll_fn(|context| {
+            if permit.stop.poll(context) { Poll::Ready(()) } else { Poll::Pending }
+        });
         let result = tokio::select! {
             biased;
-            () = std::future::poll_fn(|context| if permit.stop.poll(context) { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }) => return,
+            () = evicted => return,
             result = handshake => result,
         };
         let result = match result {
@@ -122,6 +132,7 @@ impl Acceptor {
             Ok(None) => return counters.add(AdmissionResult::ProtocolError),
             Err(_) => return counters.add(AdmissionResult::HandshakeTimeout),
         };
+
         let class = match result.trust.caller.unwrap_or(Caller::Anyone) {
             Caller::Anyone => ConnectionClass::Unauthenticated,
             Caller::Client | Caller::Operator => ConnectionClass::Client,

@@ -27,7 +27,7 @@ const REFUSED_SECONDS: u64 = 5;
 pub(super) struct ConnectionTrust {
     security: Arc<Security>,
     generation: u64,
-    shown: Vec<CertificateDer<'static>>,
+    presented: Vec<CertificateDer<'static>>,
     pub(super) caller: Result<Caller, CertificateProblem>,
     expiry: Option<Expiry>,
 }
@@ -54,21 +54,21 @@ impl Distrust {
 
 impl ConnectionTrust {
     /// Verifies the certificates that a caller has presented, if any.
-    pub(super) fn new(security: Arc<Security>, shown: Vec<CertificateDer<'static>>) -> Self {
+    pub(super) fn new(security: Arc<Security>, presented: Vec<CertificateDer<'static>>) -> Self {
         let generation = security.generation();
-        let caller = security.caller(&shown);
+        let caller = security.caller(&presented);
         let expires = match caller {
-            Ok(_) => security.expires(&shown),
+            Ok(_) => security.expires(&presented),
             Err(_) => Some(UnixTime::now().as_secs() + REFUSED_SECONDS),
         };
-        Self { security, generation, shown, caller, expiry: expires.map(Expiry::new) }
+        Self { security, generation, presented, caller, expiry: expires.map(Expiry::new) }
     }
 
     /// Fails if the connection has to end. If not, the task is woken at its expiry.
     pub(super) fn check(&mut self, context: &mut Context<'_>) -> Result<(), Distrust> {
         // This also updates the expiry, so a connection outlives the node's old certificate.
         if self.caller.is_ok() && self.generation != self.security.generation() {
-            let again = Self::new(Arc::clone(&self.security), self.shown.clone());
+            let again = Self::new(Arc::clone(&self.security), self.presented.clone());
             if again.caller != self.caller {
                 return Err(Distrust::Changed);
             }
@@ -89,7 +89,8 @@ pub(crate) struct Grant {
     /// The generation of `security` before the admission.
     pub(super) generation: u64,
     pub(super) allowed: AllowedCallers,
-    pub(super) shown: Caller,
+    /// The caller that the connection's certificate identifies.
+    pub(super) by_certificate: Caller,
     pub(super) authorization: Option<HeaderValue>,
     pub(super) caller: Caller,
 }
@@ -105,14 +106,17 @@ impl Grant {
 
     fn check(&mut self) -> Result<(), AuthError> {
         let generation = self.security.generation();
-        if generation != self.generation {
-            let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
-            let caller = self.security.admit(self.allowed, self.shown, authorization)?;
-            if self.caller.is_operator() && !caller.is_operator() {
-                return Err(AuthError::UnknownToken);
-            }
-            self.generation = generation;
+        if generation == self.generation {
+            return Ok(());
         }
+
+        let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
+        let caller = self.security.admit(self.allowed, self.by_certificate, authorization)?;
+        if self.caller.is_operator() && !caller.is_operator() {
+            return Err(AuthError::UnknownToken);
+        }
+
+        self.generation = generation;
         Ok(())
     }
 }

@@ -44,7 +44,7 @@ pub(crate) fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
 
 /// Warns if other users than the owner can read or write a file with secrets.
 pub(super) fn warn_if_others_can_read(path: &Path, warnings: &mut Vec<String>) {
-    let mode = std::fs::metadata(path).map(|about| about.permissions().mode());
+    let mode = std::fs::metadata(path).map(|metadata| metadata.permissions().mode());
     if mode.is_ok_and(|mode| mode & 0o077 != 0) {
         let file = path.display();
         warnings.push(format!(
@@ -129,7 +129,9 @@ pub(super) fn check_time(certificate: &CertificateDer<'_>, path: &Path) -> anyho
     let (_, parsed) = X509Certificate::from_der(certificate)
         .ok()
         .with_context(|| format!("the certificate in {file} is damaged or unsupported"))?;
-    let (validity, now) = (parsed.validity(), ASN1Time::now());
+
+    let validity = parsed.validity();
+    let now = ASN1Time::now();
     ensure!(
         now >= validity.not_before,
         "the certificate in {file} is not valid before {}; check the clock of this machine",
@@ -154,10 +156,9 @@ pub(super) fn validity(certificate: &CertificateDer<'_>) -> Option<Range<u64>> {
 pub(super) fn node_of(certificate: &CertificateDer<'_>) -> Option<NodeId> {
     let uris = uris(certificate);
     let mut nodes = uris.iter().filter_map(|uri| {
-        let number = uri.strip_prefix(NODE_URI)?;
-        let number = number.parse().ok().filter(|number| *number > 0);
-        number.map(NodeId)
+        uri.strip_prefix(NODE_URI)?.parse().ok().filter(|number| *number > 0).map(NodeId)
     });
+
     let node = nodes.next();
     node.filter(|_| nodes.next().is_none())
 }
@@ -175,6 +176,7 @@ fn uris(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok(Some(names)) = parsed.subject_alternative_name() else {
         return Vec::new();
     };
+
     let uris = names.value.general_names.iter().filter_map(|name| match name {
         GeneralName::URI(uri) => Some((*uri).to_owned()),
         _ => None,

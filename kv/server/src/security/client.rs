@@ -28,6 +28,7 @@ pub fn client_access(files: &ClientFiles) -> anyhow::Result<(Credentials, Vec<St
     let mut warnings = Vec::new();
     let tokens = Tokens::read(files.token.as_deref(), &mut warnings)?;
     let mut access = Credentials::with_token(tokens.as_ref().map(Tokens::bearer));
+
     if let Some(ca) = &files.ca {
         let pem = Certificates::read(ca)?.pem;
         let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem));

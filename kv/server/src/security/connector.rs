@@ -38,9 +38,11 @@ impl Connector for TlsConnector {
     fn tls_error(&self, error: &(dyn Error + 'static)) -> Option<String> {
         let mut cause = Some(error);
         while let Some(error) = cause {
-            let io = error.downcast_ref::<std::io::Error>();
-            let inner = io.and_then(std::io::Error::get_ref);
-            let inner = inner.and_then(|inner| inner.downcast_ref::<rustls::Error>());
+            // `io::Error::source` skips the error that it wraps, so that one is checked separately.
+            let inner = error
+                .downcast_ref::<std::io::Error>()
+                .and_then(std::io::Error::get_ref)
+                .and_then(|inner| inner.downcast_ref::<rustls::Error>());
             if let Some(tls) = error.downcast_ref::<rustls::Error>().or(inner) {
                 return Some(describe(tls));
             }

@@ -47,6 +47,7 @@ impl Contents {
     ) -> Vec<anyhow::Error> {
         let SecurityFiles { tls, auth } = files;
         let working = self.trusts_itself().then(|| (self.peer_ca.clone(), self.identity.clone()));
+
         let mut results = vec![
             update_tokens(&mut self.client_tokens, auth.client_tokens_file.as_deref(), warnings),
             update_tokens(
@@ -59,11 +60,12 @@ impl Contents {
             update_ca(&mut self.client_ca, tls.client_ca.as_deref()),
         ];
 
-        // It comes last, since a new certificate may need the new CA.
+        // The identity comes last, since a new certificate may need the new CA.
         if let (Some(cert), Some(key)) = (&tls.cert, &tls.key) {
             results.push(self.update_identity(cert, key, node, warnings));
         }
 
+        // A CA file without the issuer of the node's own certificate would isolate the node.
         if let (Some(working), Some(path)) = (working, &tls.peer_ca)
             && !self.trusts_itself()
         {
@@ -74,6 +76,7 @@ impl Contents {
                 path.display()
             )));
         }
+
         results.into_iter().filter_map(Result::err).collect()
     }
 

@@ -17,7 +17,7 @@ use tracing::{error, info, warn};
 use super::connector::TlsConnector;
 use super::contents::Contents;
 use super::monitoring::ExpiryWarnings;
-use super::{InUse, Security, SecurityFiles};
+use super::{ActiveCredentials, Security, SecurityFiles};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -113,7 +113,7 @@ impl Reloader {
     fn apply(&mut self, reading: Reading) {
         let Reading { contents, mut errors, warnings } = reading;
         if contents != self.security.current().contents {
-            match InUse::new(contents) {
+            match ActiveCredentials::new(contents) {
                 Ok(new) => {
                     self.replace(&new);
                     info!("reloaded certificates and tokens");
@@ -132,7 +132,7 @@ impl Reloader {
         self.errors = errors;
     }
 
-    fn replace(&self, new: &Arc<InUse>) {
+    fn replace(&self, new: &Arc<ActiveCredentials>) {
         let old = std::mem::replace(&mut *self.security.current.write(), Arc::clone(new));
         self.security.generation.fetch_add(1, Ordering::SeqCst);
 

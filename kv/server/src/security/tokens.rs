@@ -31,15 +31,18 @@ impl Tokens {
         let Some(path) = path else {
             return Ok(None);
         };
+
         let file = path.display();
         let bytes = read_file(path)?;
         warn_if_others_can_read(path, warnings);
+
         let mut tokens = Vec::new();
         let lines = bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
         for (line, token) in (1..).zip(lines) {
             if token.is_empty() || token.starts_with(b"#") {
                 continue;
             }
+
             let has_length = (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len());
             ensure!(
                 has_length && token.iter().all(u8::is_ascii_graphic),
@@ -48,6 +51,7 @@ impl Tokens {
             );
             tokens.push(token.to_vec());
         }
+
         let first = tokens.first().with_context(|| {
             format!(
                 "{file} has no token; write one per line, such as the output of `head -c 32 \
@@ -64,11 +68,11 @@ impl Tokens {
     pub(super) fn is_truncated(&self, earlier: &Self) -> bool {
         let last = self.tokens.last().expect("a file has a token");
         let is_prefix = earlier.tokens.iter().any(|token| token.starts_with(last));
-        !self.ends_with_newline && is_prefix && !earlier.hold(last)
+        !self.ends_with_newline && is_prefix && !earlier.contains(last)
     }
 
     /// Whether a token is one of these, compared in constant time.
-    pub(super) fn hold(&self, token: &[u8]) -> bool {
+    pub(super) fn contains(&self, token: &[u8]) -> bool {
         let mut found = subtle::Choice::from(0);
         for known in &self.tokens {
             found |= known.as_slice().ct_eq(token);
@@ -97,9 +101,10 @@ mod tests {
     fn file_has_one_token_per_line() {
         let known = "# ours\n\n  0123456789abcdef  \nfedcba9876543210\r\n";
         let known = tokens(known).unwrap().unwrap();
-        assert!(known.hold(b"0123456789abcdef") && known.hold(b"fedcba9876543210"));
+
+        assert!(known.contains(b"0123456789abcdef") && known.contains(b"fedcba9876543210"));
         for other in ["", "# ours", "0123456789abcde", "0123456789abcdefg", "0123456789abcdeF"] {
-            assert!(!known.hold(other.as_bytes()), "{other}");
+            assert!(!known.contains(other.as_bytes()), "{other}");
         }
     }
 

@@ -39,6 +39,7 @@ impl FromStr for ZooKeeperAddress {
                 "`{wrong}` is not HOST:PORT; expected HOST:PORT[,HOST:PORT...][/CHROOT], such as zk1:2181,zk2:2181,zk3:2181/splitbrain"
             );
         }
+
         let chroot = match path {
             "" | "/" => None,
             path if is_chroot(path) => Some(path.to_owned()),
@@ -47,13 +48,14 @@ impl FromStr for ZooKeeperAddress {
                  such as /splitbrain or /stores/blue"
             ),
         };
+
         let servers = servers.to_owned();
         Ok(Self { servers, chroot })
     }
 }
 
 fn is_chroot(path: &str) -> bool {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
     let names: Vec<&str> = path.split('/').skip(1).collect();
     let is_name = |name: &&str| !["", ".", ".."].contains(name) && name.chars().all(is_plain);
     names.iter().all(is_name) && names.first() != Some(&RESERVED)
@@ -121,6 +123,7 @@ mod tests {
             assert_eq!(address.chroot(), chroot);
             assert_eq!(address.to_string(), text);
         }
+
         let address = |text: &str| text.parse::<ZooKeeperAddress>().unwrap();
         assert_eq!(address("a:1/"), address("a:1"));
     }
@@ -139,15 +142,14 @@ mod tests {
             "http://a:1",
             "[]:1",
         ] {
-            let refused = bad.parse::<ZooKeeperAddress>().unwrap_err();
-            let refused = refused.to_string();
+            let refused = bad.parse::<ZooKeeperAddress>().unwrap_err().to_string();
             assert!(refused.contains("is not HOST:PORT"), "{bad}: {refused}");
         }
+
         for bad in
             ["a:1//", "a:1/x/", "a:1/x//y", "a:1/..", "a:1/x y", "a:1/zookeeper/x", "a:1/x,b:2"]
         {
-            let refused = bad.parse::<ZooKeeperAddress>().unwrap_err();
-            let refused = refused.to_string();
+            let refused = bad.parse::<ZooKeeperAddress>().unwrap_err().to_string();
             assert!(refused.contains("is not a valid chroot"), "{bad}: {refused}");
         }
     }

@@ -15,7 +15,7 @@ pub(super) fn session_id(id: zk::SessionId) -> SessionId {
 
 /// Meaning of an error for the caller. It is `Unknown` if the call may have taken effect; other
 /// errors are refusals of a server.
-pub(super) fn meaning(error: Error) -> CoordinationError {
+pub(super) fn coordination_error(error: Error) -> CoordinationError {
     match error {
         Error::NoNode
         | Error::BadVersion
@@ -55,8 +55,10 @@ pub(super) async fn read(
                 }));
             }
             Err(Error::NoNode) => {}
-            Err(error) => return Err(meaning(error)),
+            Err(error) => return Err(coordination_error(error)),
         }
+
+        // A failed read leaves no watch. If the znode is created before one is set, read it again.
         if watch_absent(client, watches, path, Kind::Data).await? {
             return Ok(None);
         }
@@ -79,8 +81,9 @@ pub(super) async fn children(
                 return Ok(names);
             }
             Err(Error::NoNode) => {}
-            Err(error) => return Err(meaning(error)),
+            Err(error) => return Err(coordination_error(error)),
         }
+
         if watch_absent(client, watches, path, Kind::Children).await? {
             return Ok(Vec::new());
         }
@@ -94,7 +97,8 @@ async fn watch_absent(
     path: &str,
     kind: Kind,
 ) -> Result<bool, CoordinationError> {
-    let (stat, watcher) = client.check_and_watch_stat(&absolute(path)).await.map_err(meaning)?;
+    let (stat, watcher) =
+        client.check_and_watch_stat(&absolute(path)).await.map_err(coordination_error)?;
     let is_absent = stat.is_none();
     if is_absent {
         watches.arm(path, kind, watcher);
@@ -109,12 +113,13 @@ pub(super) async fn multi(
     acls: zk::Acls<'static>,
     changes: &[Change],
 ) -> Result<Vec<Changed>, CoordinationError> {
-    // Each attempt makes the parent of another change.
+    // Each failed attempt creates the missing parent of one change.
     for _ in 0..=changes.len() {
         let refused = match write(client, acls, changes).await {
             Ok(results) => return Ok(outcome(changes, results)),
             Err(refused) => refused,
         };
+
         let parent = match &refused {
             MultiWriteError::OperationFailed { index, source: Error::NoNode } => {
                 parent_of(&changes[*index])
@@ -122,10 +127,11 @@ pub(super) async fn multi(
             _ => None,
         };
         let Some(parent) = parent else {
-            return Err(meaning(refused.into()));
+            return Err(coordination_error(refused.into()));
         };
+
         let directory = ZkMode::Persistent.with_acls(acls);
-        client.mkdir(&parent, &directory).await.map_err(meaning)?;
+        client.mkdir(&parent, &directory).await.map_err(coordination_error)?;
     }
     Err(CoordinationError::Conflict) // Another client keeps deleting the parents.
 }
@@ -156,10 +162,10 @@ async fn write(
                 writer.add_create(&absolute(path), data, &mode.with_acls(acls))?;
             }
             Change::Set { path, data, version } => {
-                writer.add_set_data(&absolute(path), data, expected(*version)?)?
+                writer.add_set_data(&absolute(path), data, expected_version(*version)?)?
             }
             Change::Delete { path, version } => {
-                writer.add_delete(&absolute(path), expected(*version)?)?;
+                writer.add_delete(&absolute(path), expected_version(*version)?)?;
             }
         }
     }
@@ -167,9 +173,8 @@ async fn write(
 }
 
 /// A version that is out of ZooKeeper's range cannot be that of the znode.
-fn expected(version: Option<u64>) -> Result<Option<i32>, Error> {
-    let version = version.map(i32::try_from).transpose();
-    version.map_err(|_| Error::BadVersion)
+fn expected_version(version: Option<u64>) -> Result<Option<i32>, Error> {
+    version.map(i32::try_from).transpose().map_err(|_| Error::BadVersion)
 }
 
 fn version(stat: zk::Stat) -> u64 {
@@ -178,6 +183,7 @@ fn version(stat: zk::Stat) -> u64 {
 
 fn outcome(changes: &[Change], results: Vec<MultiWriteResult>) -> Vec<Changed> {
     assert_eq!(changes.len(), results.len(), "every change has its result");
+
     let changed = |(change, result): (&Change, MultiWriteResult)| match (change, result) {
         (Change::Create { .. }, MultiWriteResult::Create { path, .. }) => {
             Changed { path: path.trim_start_matches('/').to_owned(), version: 0 }
@@ -207,7 +213,7 @@ mod tests {
             (Error::Timeout, CoordinationError::Unknown),
             (Error::ClientClosed, CoordinationError::Unknown),
         ] {
-            assert_eq!(meaning(error.clone()), expected, "{error}");
+            assert_eq!(coordination_error(error.clone()), expected, "{error}");
         }
     }
 

@@ -72,19 +72,22 @@ impl ZooKeeperSession {
             state: watch::Sender::new(State::Connected),
             watches: Watches::default(),
         });
-        let task = tokio::spawn(keep(link.clone(), events));
+
+        let task = tokio::spawn(supervise(link.clone(), events));
         Self { link, events: tokio::sync::Mutex::new(incoming), task: task.abort_handle() }
     }
 }
 
 /// Follows the session to its end.
-async fn keep(link: Arc<Link>, events: mpsc::UnboundedSender<SessionEvent>) {
+async fn supervise(link: Arc<Link>, events: mpsc::UnboundedSender<SessionEvent>) {
     loop {
         link.follow(&events).await;
         link.enter(State::Disconnected, &events);
+
         if !link.resume().await {
             break;
         }
+
         link.watches.invalidate_all();
         link.enter(State::Connected, &events);
     }
@@ -115,14 +118,13 @@ impl Link {
         let Some((mut states, mut state)) = watching else {
             return;
         };
+
         while !state.is_terminated() {
-            self.enter(
-                match state {
-                    zk::SessionState::SyncConnected => State::Connected,
-                    _ => State::Disconnected,
-                },
-                events,
-            );
+            let reported = match state {
+                zk::SessionState::SyncConnected => State::Connected,
+                _ => State::Disconnected,
+            };
+            self.enter(reported, events);
             state = states.changed().await;
         }
     }
@@ -133,8 +135,12 @@ impl Link {
         let mut attempts = ATTEMPTS_PER_TIMEOUT;
         loop {
             // The crate would pause for 300 ms and more after it has tried each of three servers.
-            let connector = self.service.connector().with_detached().with_fail_eagerly();
-            let connector = connector.with_session(self.info.clone());
+            let connector = self
+                .service
+                .connector()
+                .with_detached()
+                .with_fail_eagerly()
+                .with_session(self.info.clone());
             let bound = self.timeout() / attempts[0];
             attempts.rotate_left(1);
 
@@ -146,6 +152,7 @@ impl Link {
                 client.sync("/").await?;
                 Ok::<zk::Client, zk::Error>(client)
             };
+
             match tokio::time::timeout(self.timeout() / CALLS_PER_TIMEOUT, resuming).await {
                 Ok(Ok(client)) => {
                     let granted = client.session_timeout();
@@ -170,21 +177,21 @@ impl Link {
         }
     }
 
+    /// Runs a call with a timeout. After the timeout, it is unknown whether the call took effect.
     async fn bounded<T>(
         &self,
         call: impl Future<Output = Result<T, CoordinationError>>,
     ) -> Result<T, CoordinationError> {
         let bound = self.timeout() / CALLS_PER_TIMEOUT;
-        let ended = tokio::time::timeout(bound, call).await;
-        ended.unwrap_or(Err(CoordinationError::Unknown))
+        tokio::time::timeout(bound, call).await.unwrap_or(Err(CoordinationError::Unknown))
     }
 
     /// Ends the session at the servers: a client that is not detached resumes it, and ends it when
     /// it is dropped.
     async fn close(&self) -> Result<(), zk::Error> {
-        let connector = self.service.connector();
-        let connector = connector.with_session(self.info.clone());
+        let connector = self.service.connector().with_session(self.info.clone());
         let client = self.service.reach(connector).await?;
+
         let mut states = client.state_watcher();
         drop(client);
         while !states.changed().await.is_terminated() {}
@@ -239,6 +246,7 @@ impl Session for ZooKeeperSession {
     async fn close(&self) {
         self.task.abort();
         drop(self.link.client.lock().take());
+
         if self.link.state.send_replace(State::Expired) != State::Expired {
             let bound = self.link.timeout() / CALLS_PER_TIMEOUT;
             // If no server is reached, the session ends by its timeout.

@@ -25,7 +25,7 @@ pub(super) enum Kind {
     Children,
 }
 
-type Firing = Pin<Box<dyn Future<Output = WatchedEvent> + Send>>;
+type WatchFuture = Pin<Box<dyn Future<Output = WatchedEvent> + Send>>;
 
 /// All watches of a session.
 #[derive(Default)]
@@ -35,7 +35,7 @@ pub(super) struct Watches {
 
 #[derive(Default)]
 struct State {
-    armed: BTreeMap<String, Armed>,
+    armed: BTreeMap<String, Watchers>,
     /// Paths that have changed and have not been reported yet.
     fired: VecDeque<String>,
     /// Paths whose watchers ended with their client.
@@ -44,10 +44,11 @@ struct State {
     waker: Option<Waker>,
 }
 
+/// The watchers of one path.
 #[derive(Default)]
-struct Armed {
-    data: Option<Firing>,
-    children: Option<Firing>,
+struct Watchers {
+    data: Option<WatchFuture>,
+    children: Option<WatchFuture>,
 }
 
 impl Watches {
@@ -55,12 +56,16 @@ impl Watches {
     pub(super) fn arm(&self, path: &str, kind: Kind, watcher: OneshotWatcher) {
         let mut state = self.state.lock();
         state.lost.remove(path); // The caller has just read it again.
+
         let armed = state.armed.entry(path.to_owned()).or_default();
         let earlier = armed.slot(kind).replace(Box::pin(watcher.changed()));
+
+        // The earlier watcher may have fired since the last poll. That change must be reported.
         let fired = earlier.and_then(FutureExt::now_or_never);
         if fired.is_some_and(|event| event.event_type != EventType::Session) {
             state.fired.push_back(path.to_owned());
         }
+
         if let Some(waker) = state.waker.take() {
             waker.wake();
         }
@@ -71,9 +76,10 @@ impl Watches {
     pub(super) fn invalidate_all(&self) {
         let mut state = self.state.lock();
         let armed = std::mem::take(&mut state.armed).into_keys();
-        let mut doubted = std::mem::take(&mut state.lost);
-        doubted.extend(armed);
-        state.fired.extend(doubted);
+        let mut paths = std::mem::take(&mut state.lost);
+        paths.extend(armed);
+        state.fired.extend(paths);
+
         if let Some(waker) = state.waker.take() {
             waker.wake();
         }
@@ -98,6 +104,7 @@ impl State {
             }
             slots.data.is_some() || slots.children.is_some()
         });
+
         match self.fired.pop_front() {
             Some(path) => Poll::Ready(path),
             None => {
@@ -108,8 +115,8 @@ impl State {
     }
 }
 
-impl Armed {
-    fn slot(&mut self, kind: Kind) -> &mut Option<Firing> {
+impl Watchers {
+    fn slot(&mut self, kind: Kind) -> &mut Option<WatchFuture> {
         match kind {
             Kind::Data => &mut self.data,
             Kind::Children => &mut self.children,
@@ -121,12 +128,13 @@ impl Armed {
     fn poll(&mut self, context: &mut Context<'_>) -> Vec<EventType> {
         let mut events = Vec::new();
         for kind in [Kind::Data, Kind::Children] {
-            let Some(firing) = self.slot(kind) else {
+            let Some(watcher) = self.slot(kind) else {
                 continue;
             };
-            let Poll::Ready(event) = firing.as_mut().poll(context) else {
+            let Poll::Ready(event) = watcher.as_mut().poll(context) else {
                 continue;
             };
+
             *self.slot(kind) = None;
             events.push(event.event_type);
             if matches!(event.event_type, EventType::NodeCreated | EventType::NodeDeleted) {
