@@ -136,19 +136,22 @@ async fn read_all(
 ) -> Result<(), BackupError> {
     // A confirmation for each page costs little, and the result does not depend on clocks.
     let mut scan = Scan { values: true, limit: LIMIT_MAX, level: Level::Quorum, ..Scan::default() };
+
     loop {
-        let page = next_page(client, &mut scan, retry_for).await;
-        let page = page.map_err(|error| BackupError::Cluster(error.to_string()))?;
-        take(page.rows.into_iter().map(|it| (it.key, it.value.unwrap_or_default())).collect())?;
+        let page = next_page(client, &mut scan, retry_for)
+            .await
+            .map_err(|error| BackupError::Cluster(error.to_string()))?;
+        take(page.rows.into_iter().map(|row| (row.key, row.value.unwrap_or_default())).collect())?;
+
         if scan.cursor.is_none() {
             return Ok(());
         }
-        progress(share(scan.slot()));
+        progress(fraction_before(scan.slot()));
     }
 }
 
-/// The share of all keys that lies before a slot.
-fn share(slot: Slot) -> f64 {
+/// The fraction of all slots that lie before this one. Keys are read in the order of their slots.
+fn fraction_before(slot: Slot) -> f64 {
     f64::from(slot.number()) / f64::from(SLOT_COUNT)
 }
 
@@ -175,7 +178,8 @@ pub async fn create(
 pub fn verify(dir: &Path, progress: Progress<'_>) -> Result<Manifest, BackupError> {
     let mut reader = Reader::open(dir)?;
     for row in &mut reader {
-        progress("verifying", share(slot_of(&row?.0)));
+        let (key, _) = row?;
+        progress("verifying", fraction_before(slot_of(&key)));
     }
     Ok(reader.manifest)
 }
@@ -193,13 +197,16 @@ pub async fn restore(
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
     let manifest = verify(dir, progress)?;
-    let before = compare(client, dir, retry_for, |done| progress("checking the cluster", done));
-    if let Some(key) = before.await?.other {
+
+    let before =
+        compare(client, dir, retry_for, |done| progress("checking the cluster", done)).await?;
+    if let Some(key) = before.other {
         return Err(BackupError::OtherData(key));
     }
 
-    // The comparison finds any key that has kept another value.
+    // A key with another value is not overwritten. The second comparison finds it.
     write_all(client, Reader::open(dir)?, &Condition::Absent, retry_for, progress).await?;
+
     let after = compare(client, dir, retry_for, |done| progress("comparing", done)).await?;
     after.other.or(after.missing).map_or(Ok(manifest), |key| Err(BackupError::Changed(key)))
 }
@@ -215,7 +222,7 @@ pub struct Fill {
 
 /// The numbers of keys of a backup that a restore has handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Filled {
+pub struct FillCounts {
     /// Keys that it has written.
     pub written: u64,
     /// Keys that the cluster had written or deleted already.
@@ -234,7 +241,7 @@ pub async fn fill(
     fill: &Fill,
     retry_for: Duration,
     progress: Progress<'_>,
-) -> Result<Filled, BackupError> {
+) -> Result<FillCounts, BackupError> {
     let cluster = verify(dir, progress)?.cluster;
     let is_own = cluster.is_some() && cluster == client.cluster().id.map(cluster_name);
     if !is_own && !fill.allows_other_cluster {
@@ -254,28 +261,29 @@ async fn write_all(
     condition: &Condition,
     retry_for: Duration,
     progress: Progress<'_>,
-) -> Result<Filled, BackupError> {
+) -> Result<FillCounts, BackupError> {
     let rows = Mutex::new(rows);
     let next = || rows.lock().next().transpose();
-    let bytes = Semaphore::new(WRITE_BYTES_MAX);
+    let byte_budget = Semaphore::new(WRITE_BYTES_MAX);
 
     let write = async |mut session: Client| {
-        let mut filled = Filled::default();
+        let mut counts = FillCounts::default();
         while let Some((key, value)) = next()? {
-            let _in_flight = bytes.acquire_many(value.len() as u32).await;
-            progress("writing", share(slot_of(&key)));
+            let _in_flight = byte_budget.acquire_many(value.len() as u32).await;
+            progress("writing", fraction_before(slot_of(&key)));
             if put(&mut session, key, value, condition.clone(), retry_for).await? {
-                filled.written += 1;
+                counts.written += 1;
             } else {
-                filled.kept += 1;
+                counts.kept += 1;
             }
         }
-        Ok::<_, BackupError>(filled)
+        Ok::<_, BackupError>(counts)
     };
+
     let sessions =
         try_join_all((0..WRITES_MAX).map(|seed| write(client.new_session(seed)))).await?;
 
-    Ok(Filled {
+    Ok(FillCounts {
         written: sessions.iter().map(|session| session.written).sum(),
         kept: sessions.iter().map(|session| session.kept).sum(),
     })
@@ -306,6 +314,7 @@ async fn put(
             // With its condition, the write does no harm if it happens twice.
             Outcome::Info(reason) => reason.to_string(),
         };
+
         if began.elapsed() >= retry_for {
             return Err(BackupError::Cluster(why));
         }
@@ -328,18 +337,22 @@ async fn compare(
     retry_for: Duration,
     progress: impl Fn(f64),
 ) -> Result<Difference, BackupError> {
-    let (mut saved, mut missing) = (Reader::open(dir)?.peekable(), None);
+    let mut saved = Reader::open(dir)?.peekable();
+    let mut missing = None;
+
     let take = |rows: Vec<(Bytes, Bytes)>| {
         for row in rows {
             while let Some((key, _)) = next_before(&mut saved, &row.0)? {
                 missing.get_or_insert(key);
             }
             if saved.next().transpose()?.as_ref() != Some(&row) {
+                // The error ends the scan early.
                 return Err(BackupError::OtherData(row.0));
             }
         }
         Ok(())
     };
+
     match read_all(client, retry_for, progress, take).await {
         Err(BackupError::OtherData(key)) => Ok(Difference { other: Some(key), missing }),
         Err(error) => Err(error),
@@ -357,6 +370,6 @@ fn next_before(
 ) -> Result<Option<(Bytes, Bytes)>, BackupError> {
     let limit = (slot_of(key), key);
     saved
-        .next_if(|row| row.as_ref().is_ok_and(|(it, _)| (slot_of(it), &it[..]) < limit))
+        .next_if(|row| row.as_ref().is_ok_and(|(next, _)| (slot_of(next), &next[..]) < limit))
         .transpose()
 }

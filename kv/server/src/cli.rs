@@ -71,7 +71,8 @@ impl Arguments {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         match &self.command {
             Command::Serve(serve) => {
-                serve.threads.map_or(if cores <= ONE_THREAD_CORES { 1 } else { cores }, usize::from)
+                let default = if cores <= ONE_THREAD_CORES { 1 } else { cores };
+                serve.threads.map_or(default, usize::from)
             }
             _ => cores.max(2), // Some commands block while they read stdin.
         }
@@ -130,7 +131,7 @@ impl Command {
 /// Runs a command and returns its exit code.
 pub(crate) async fn run(arguments: Arguments) -> ExitCode {
     let is_output_the_result = arguments.command.is_output_the_result();
-    let ended = match arguments.command {
+    let result = match arguments.command {
         Command::Serve(serve) => serve.run().await,
         Command::Cluster(cluster) => cluster.run().await,
         Command::Get(get) => get.run().await,
@@ -156,11 +157,13 @@ pub(crate) async fn run(arguments: Arguments) -> ExitCode {
             Ok(Exit::Done)
         }
     };
-    let exit = ended.unwrap_or_else(|error| {
+
+    let exit = result.unwrap_or_else(|error| {
         let hint = error.downcast_ref().and_then(output::hint);
         print_error(&error_chain(&*error), hint);
         if error.is::<UsageError>() { Exit::Usage } else { Exit::Failed }
     });
+
     if exit == Exit::Done && is_output_the_result && STDOUT_FAILED.load(Ordering::Relaxed) {
         return Exit::Failed.into();
     }
@@ -216,6 +219,7 @@ fn write_stdout(data: impl AsRef<[u8]>) -> bool {
     let Err(error) = stdout.write_all(data.as_ref()).and_then(|()| stdout.flush()) else {
         return true;
     };
+
     if error.kind() != ErrorKind::BrokenPipe && !STDOUT_FAILED.swap(true, Ordering::Relaxed) {
         // Unlike `eprintln!`, this does not panic if stderr is on the same full disk.
         let _ = writeln!(std::io::stderr(), "error: cannot write to stdout: {error}");

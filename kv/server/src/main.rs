@@ -26,11 +26,14 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: cli::Arguments) -> anyhow::Result<ExitCode> {
-    let mut runtime = match arguments.threads() {
-        1 => Builder::new_current_thread(),
-        _ => Builder::new_multi_thread(),
-    };
-    let runtime = runtime.worker_threads(arguments.threads()).enable_all().build();
-    let runtime = runtime.context("cannot start the runtime threads")?;
+    let threads = arguments.threads();
+    let mut builder =
+        if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    let runtime = builder
+        .worker_threads(threads)
+        .enable_all()
+        .build()
+        .context("cannot start the runtime threads")?;
+
     Ok(runtime.block_on(cli::run(arguments)))
 }

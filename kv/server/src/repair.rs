@@ -30,7 +30,7 @@ const ASIDE: &str = "damaged-";
 
 /// Result of a repair.
 #[derive(Clone, Debug)]
-pub struct Repaired {
+pub struct RepairReport {
     /// Node to which the directory belongs.
     pub node: NodeId,
     pub shard: ShardId,
@@ -54,7 +54,7 @@ pub struct Source {
 }
 
 /// Replaces the engine and the log of a directory by a copy of a peer's data. An empty directory is
-/// assigned to the node `begin`.
+/// assigned to the node `new_node`.
 ///
 /// # Errors
 /// If the repair is impossible or fails. The directory is then still damaged, but may have got the
@@ -62,16 +62,17 @@ pub struct Source {
 pub async fn repair(
     file_system: &Arc<dyn FileSystem>,
     peer: &Source,
-    begin: Option<NodeId>,
+    new_node: Option<NodeId>,
     kind: Option<EngineKind>,
     config: engine::EngineConfig,
-) -> anyhow::Result<Repaired> {
-    let (lock, node) = match (data_dir::claim_as_owner(file_system.as_ref()).await, begin) {
+) -> anyhow::Result<RepairReport> {
+    let (lock, node) = match (data_dir::claim_as_owner(file_system.as_ref()).await, new_node) {
         (Err(DataDirError::NoNode { .. }), Some(node)) => {
             (data_dir::lock_dir(file_system.as_ref(), node).await?, node)
         }
         (locked, _) => locked?,
     };
+
     let (cluster, shard) =
         shard_to_copy(peer, node, data_dir::cluster(file_system.as_ref())?).await?;
     let reserve = StoreConfig::default().reserve(file_system.disk_space());
@@ -87,19 +88,19 @@ pub async fn repair(
         }
         Err(error) => return Err(error.into()),
     };
+
     let mut old = store::engine_files(file_system.as_ref())?;
     old.retain(|file| !file.starts_with(&new.name()));
     let position = snapshot::load(file_system, &fetched, new, config, reserve)
         .inspect_err(|_| discard_fetched(file_system))?;
+
     if let Some(cluster) = cluster {
         // An empty directory must not bring this data into another cluster.
         data_dir::join(file_system.as_ref(), cluster).await?;
     }
 
-    let taken = file_system.list("").context("cannot list the directory")?;
-    let mut aside = (1..).map(|number: u64| format!("{ASIDE}{number}"));
-    let aside = aside.find(|aside| !taken.contains(aside));
-    let aside = aside.unwrap_or_else(|| ASIDE.to_owned());
+    let aside = unused_aside_dir(file_system.as_ref())?;
+
     // The log is still damaged until it is restarted in repair, so no node starts on the directory
     // meanwhile.
     store::make_current_generation(file_system, new).await?;
@@ -109,13 +110,22 @@ pub async fn repair(
         file_system.rename(&file, &to).context("cannot move the old engine aside")?;
         kept.push(to);
     }
+
     file_system.remove(FETCHED).context("cannot remove the loaded snapshot")?;
     file_system.sync_names().await.context("cannot sync the directory")?;
     drop(lock);
-    Ok(Repaired { node, shard, at: fetched.at, bytes: fetched.bytes, aside: kept })
+    Ok(RepairReport { node, shard, at: fetched.at, bytes: fetched.bytes, aside: kept })
 }
 
-/// Frees the space of a snapshot after an error, which matters more than one of the removal.
+/// The name of a new directory for the damaged files.
+fn unused_aside_dir(file_system: &dyn FileSystem) -> anyhow::Result<String> {
+    let taken = file_system.list("").context("cannot list the directory")?;
+    let unused =
+        (1_u64..).map(|number| format!("{ASIDE}{number}")).find(|name| !taken.contains(name));
+    Ok(unused.unwrap_or_else(|| ASIDE.to_owned()))
+}
+
+/// Frees the space of a snapshot after an error. A failed removal must not hide that error.
 fn discard_fetched(file_system: &Arc<dyn FileSystem>) {
     let _ = file_system.remove(FETCHED);
 }
@@ -126,9 +136,11 @@ async fn shard_to_copy(
     node: NodeId,
     own: Option<u64>,
 ) -> anyhow::Result<(Option<u64>, ShardId)> {
-    let info = Client::info(&peer.address, peer.timeout, false, &peer.access).await?;
+    let digest = false;
+    let info = Client::info(&peer.address, peer.timeout, digest, &peer.access).await?;
     let status = info.status.ok_or_else(|| unreachable(peer))?;
     let peer = &peer.address;
+
     if let Some((own, other)) = own.zip(info.cluster.id) {
         ensure!(
             own == other,
@@ -142,6 +154,7 @@ async fn shard_to_copy(
         "{peer} is the damaged node itself; use another member of its shard"
     );
     ensure!(!status.is_repairing, "{peer} is under repair itself; use another member of the shard");
+
     let view = status.shard.and_then(|shard| Some((shard, info.cluster.shards.get(&shard)?)));
     match view {
         Some((shard, view)) if view.voters.contains(&node) => Ok((own.or(info.cluster.id), shard)),
@@ -167,21 +180,23 @@ async fn fetch(
     reserve: Reserve,
 ) -> anyhow::Result<snapshot::Snapshot> {
     let peer = &from.address;
-    let file = file_system.open(FETCHED);
-    let file = file.context("cannot open a file for the snapshot")?;
+    let file = file_system.open(FETCHED).context("cannot open a file for the snapshot")?;
     file.set_len(0).context("cannot clear the file for the snapshot")?;
+
     let endpoint = from.access.endpoint(peer).map_err(|_| unreachable(from))?;
-    let channel = endpoint.connect_timeout(from.timeout).connect().await;
-    let channel = channel.map_err(|_| unreachable(from))?;
+    let channel =
+        endpoint.connect_timeout(from.timeout).connect().await.map_err(|_| unreachable(from))?;
     let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+
     let broken = |status: tonic::Status| {
         let why = status.message();
         anyhow!("the transfer of the snapshot from {peer} failed ({why}); run the command again")
     };
     let request = for_cluster(from.access.request(proto::FetchSnapshotRequest {}), cluster);
-    let chunks = client.fetch_snapshot(request).await;
-    let mut chunks = chunks.map_err(broken)?.into_inner();
-    let (mut received, mut at) = (0, None);
+    let mut chunks = client.fetch_snapshot(request).await.map_err(broken)?.into_inner();
+
+    let mut received = 0;
+    let mut at = None;
     // The first chunk may take as long as the peer needs to write the snapshot.
     while let Some(chunk) = chunks.message().await.map_err(broken)? {
         let chunk = wire::chunk_from_proto(chunk)
@@ -191,11 +206,13 @@ async fn fetch(
             is_next && crc32fast::hash(&chunk.bytes) == chunk.crc,
             "{peer} sent a damaged snapshot chunk; run the command again"
         );
+
         reserve.check(file_system.as_ref(), chunk.bytes.len() as u64)?;
         file.write_at(received, &chunk.bytes).context("cannot write the snapshot")?;
         at = Some(chunk.at);
         received += chunk.bytes.len() as u64;
     }
+
     file.sync().await.context("cannot sync the snapshot")?;
     let at = at.with_context(|| format!("{peer} sent no snapshot; run the command again"))?;
     Ok(snapshot::Snapshot { at, name: FETCHED.to_owned(), bytes: received })

@@ -24,6 +24,8 @@ const KEYS: &str = "keys";
 const MANIFEST: &str = "manifest.json";
 const UNFINISHED_MANIFEST: &str = "manifest.json.new";
 const FORMAT: u32 = 1;
+/// The length and the CRC-32 of a block.
+const BLOCK_HEAD_BYTES: usize = 8;
 
 /// Description of a complete backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,27 +65,30 @@ pub(super) struct Writer {
     keys: File,
     manifest: Manifest,
     crc: crc32fast::Hasher,
-    unfinished: Unfinished,
+    cleanup: Cleanup,
 }
 
-/// The files and directories to remove, oldest first.
-struct Unfinished(Vec<PathBuf>);
+/// Removes the files and directories of an unfinished backup when it is dropped.
+struct Cleanup {
+    /// In the order of their creation.
+    paths: Vec<PathBuf>,
+}
 
-impl Drop for Unfinished {
+impl Drop for Cleanup {
     fn drop(&mut self) {
-        for path in self.0.iter().rev() {
+        for path in self.paths.iter().rev() {
             // What stays behind has no manifest, and does no harm.
             let _ = fs::remove_file(path).or_else(|_| fs::remove_dir(path));
         }
     }
 }
 
-impl Unfinished {
+impl Cleanup {
     /// Creates a file that only this user can read. Of two backups into one directory, one fails
     /// here.
     fn create(&mut self, path: PathBuf) -> io::Result<File> {
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        self.0.push(path);
+        self.paths.push(path);
         Ok(file)
     }
 }
@@ -98,23 +103,27 @@ impl Writer {
         if dir.is_file() {
             return Err(BackupError::NotEmpty(dir));
         }
-        let mut new: Vec<_> =
-            dir.ancestors().take_while(|it| !it.exists()).map(Path::to_owned).collect();
-        new.reverse();
-        let mut unfinished = Unfinished(new);
+
+        let mut new_dirs: Vec<_> =
+            dir.ancestors().take_while(|ancestor| !ancestor.exists()).map(Path::to_owned).collect();
+        new_dirs.reverse();
+        let mut cleanup = Cleanup { paths: new_dirs };
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unwritable(&dir))?;
+
         // A new file system has this directory.
-        let is_other =
-            |entry: io::Result<fs::DirEntry>| !entry.is_ok_and(|it| it.file_name() == "lost+found");
+        let is_other = |entry: io::Result<fs::DirEntry>| {
+            !entry.is_ok_and(|entry| entry.file_name() == "lost+found")
+        };
         if fs::read_dir(&dir).map_err(unwritable(&dir))?.any(is_other) {
             return Err(BackupError::NotEmpty(dir));
         }
-        let keys = unfinished.create(dir.join(KEYS)).map_err(|error| match error.kind() {
+
+        let keys = cleanup.create(dir.join(KEYS)).map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => BackupError::NotEmpty(dir.clone()),
             _ => unwritable(&dir)(error),
         })?;
         let manifest = Manifest { format: FORMAT, began: now(), ..Manifest::default() };
-        Ok(Self { dir, keys, manifest, crc: crc32fast::Hasher::new(), unfinished })
+        Ok(Self { dir, keys, manifest, crc: crc32fast::Hasher::new(), cleanup })
     }
 
     /// Appends the rows of a page as one block.
@@ -122,6 +131,7 @@ impl Writer {
         if rows.is_empty() {
             return Ok(());
         }
+
         let mut body = Vec::new();
         for bytes in rows.iter().flat_map(|(key, value)| [key, value]) {
             body.put_u32_le(bytes.len() as u32);
@@ -129,6 +139,7 @@ impl Writer {
         }
         let head = [body.len() as u32, crc32fast::hash(&body)].map(u32::to_le_bytes);
         let block = [head.as_flattened(), &body].concat();
+
         self.keys.write_all(&block).map_err(unwritable(&self.dir.join(KEYS)))?;
         self.crc.update(&block);
         self.manifest.keys += rows.len() as u64;
@@ -139,21 +150,30 @@ impl Writer {
     /// Makes the backup durable and complete.
     pub(super) fn finish(mut self, cluster: Option<String>) -> Result<Manifest, BackupError> {
         self.manifest.cluster = cluster;
-        let Self { dir, keys, manifest, crc, mut unfinished } = self;
+        let Self { dir, keys, manifest, crc, mut cleanup } = self;
         let mut manifest = Manifest { ended: now(), keys_crc32: crc.finalize(), ..manifest };
         manifest.crc32 = manifest.checksum();
+
         let mut write = || {
             keys.sync_all()?;
-            let mut file = unfinished.create(dir.join(UNFINISHED_MANIFEST))?;
+
+            // The rename is atomic, so no crash leaves a part of a manifest.
+            let mut file = cleanup.create(dir.join(UNFINISHED_MANIFEST))?;
             writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?)?;
             file.sync_all()?;
             fs::rename(dir.join(UNFINISHED_MANIFEST), dir.join(MANIFEST))?;
-            unfinished.0.push(dir.join(MANIFEST));
-            let mut parents = unfinished.0.iter().filter_map(|path| path.parent());
-            parents.try_for_each(|parent| File::open(parent)?.sync_all())
+            cleanup.paths.push(dir.join(MANIFEST));
+
+            // A new name is durable only once its directory is synced.
+            cleanup
+                .paths
+                .iter()
+                .filter_map(|path| path.parent())
+                .try_for_each(|parent| File::open(parent)?.sync_all())
         };
         write().map_err(unwritable(&dir))?;
-        unfinished.0.clear();
+
+        cleanup.paths.clear();
         Ok(manifest)
     }
 }
@@ -163,7 +183,9 @@ pub(super) struct Reader {
     pub(super) manifest: Manifest,
     path: PathBuf,
     file: BufReader<File>,
+    /// Rows of the current block that have not been returned yet.
     rows: VecDeque<(Bytes, Bytes)>,
+    /// Number of keys, number of bytes and checksum of what has been read so far.
     keys: u64,
     bytes: u64,
     crc: crc32fast::Hasher,
@@ -180,55 +202,74 @@ fn damaged(path: &Path, what: impl Into<String>) -> BackupError {
 
 impl Reader {
     pub(super) fn open(dir: &Path) -> Result<Self, BackupError> {
+        // A missing directory must not be reported as an incomplete backup.
         fs::read_dir(dir).map_err(unreadable(dir))?;
+
         let path = dir.join(MANIFEST);
         let file = File::open(&path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => BackupError::Incomplete(dir.to_owned()),
             _ => unreadable(&path)(error),
         })?;
-        let manifest = serde_json::from_reader::<_, Manifest>(BufReader::new(file));
-        let manifest = manifest.map_err(|error| damaged(&path, error.to_string()))?;
+        let manifest: Manifest = serde_json::from_reader(BufReader::new(file))
+            .map_err(|error| damaged(&path, error.to_string()))?;
         if manifest.crc32 != manifest.checksum() {
             return Err(damaged(&path, "its checksum is wrong"));
         }
+
         if manifest.format != FORMAT {
             let why =
                 format!("it has format {}; use the version of kv that wrote it", manifest.format);
             return Err(unreadable(dir)(io::Error::other(why)));
         }
+
         let path = dir.join(KEYS);
         let file = File::open(&path).map_err(unreadable(&path))?;
         let bytes = file.metadata().map_err(unreadable(&path))?.len();
         if bytes != manifest.bytes {
             return Err(damaged(&path, format!("it has {bytes} bytes, not {}", manifest.bytes)));
         }
-        let (file, rows, crc) = (BufReader::new(file), VecDeque::new(), crc32fast::Hasher::new());
-        Ok(Self { manifest, path, file, rows, keys: 0, bytes: 0, crc, is_over: false })
+
+        Ok(Self {
+            manifest,
+            path,
+            file: BufReader::new(file),
+            rows: VecDeque::new(),
+            keys: 0,
+            bytes: 0,
+            crc: crc32fast::Hasher::new(),
+            is_over: false,
+        })
     }
 
+    /// Reads the next block. At the end of the file, compares the totals with the manifest.
     fn read_block(&mut self) -> Result<(), BackupError> {
         if self.bytes == self.manifest.bytes {
             self.is_over = true;
-            let read = (self.keys, self.crc.clone().finalize());
-            let is_intact = read == (self.manifest.keys, self.manifest.keys_crc32);
-            return is_intact
-                .then_some(())
-                .ok_or_else(|| damaged(&self.path, "it does not match the manifest"));
+            let is_intact = self.keys == self.manifest.keys
+                && self.crc.clone().finalize() == self.manifest.keys_crc32;
+            if !is_intact {
+                return Err(damaged(&self.path, "it does not match the manifest"));
+            }
+            return Ok(());
         }
-        let wrong = damaged(&self.path, format!("the block at byte {} is invalid", self.bytes));
-        let Some(mut head) = self.read(8)? else { return Err(wrong) };
-        let (length, crc) = (head.get_u32_le() as usize, head.get_u32_le());
+
+        let invalid = damaged(&self.path, format!("the block at byte {} is invalid", self.bytes));
+        let Some(mut head) = self.read(BLOCK_HEAD_BYTES)? else { return Err(invalid) };
+        let length = head.get_u32_le() as usize;
+        let crc = head.get_u32_le();
+
         let body = self.read(length)?.filter(|body| crc32fast::hash(body) == crc);
-        self.rows = body.and_then(decode).ok_or(wrong)?;
+        self.rows = body.and_then(decode).ok_or(invalid)?;
         self.keys += self.rows.len() as u64;
         Ok(())
     }
 
-    /// Reads bytes; `None` if no block has that many.
+    /// Reads bytes. Returns `None` if the length is too large for a block or for the file.
     fn read(&mut self, length: usize) -> Result<Option<Bytes>, BackupError> {
         if length > MESSAGE_BYTES_MAX || self.bytes + length as u64 > self.manifest.bytes {
             return Ok(None);
         }
+
         let mut bytes = vec![0; length];
         self.file.read_exact(&mut bytes).map_err(unreadable(&self.path))?;
         self.crc.update(&bytes);
@@ -242,9 +283,11 @@ fn decode(mut body: Bytes) -> Option<VecDeque<(Bytes, Bytes)>> {
         let length = body.try_get_u32_le().ok()? as usize;
         (length <= body.len()).then(|| body.split_to(length))
     };
+
     let mut rows = VecDeque::new();
     while !body.is_empty() {
-        let (key, value) = (take(&mut body)?, take(&mut body)?);
+        let key = take(&mut body)?;
+        let value = take(&mut body)?;
         check_key(&key).and(check_value(&value)).ok()?;
         rows.push_back((key, value));
     }
@@ -277,11 +320,13 @@ mod tests {
     fn no_damage_goes_unnoticed() {
         let dir = tempfile::tempdir().unwrap();
         let rows = [("a".into(), "1".into()), ("b".into(), "".into()), ("c".into(), "3".into())];
+
         let mut writer = Writer::create(dir.path()).unwrap();
         rows.chunks(2).for_each(|block| writer.add(block).unwrap());
         assert!(matches!(read(dir.path()), Err(BackupError::Incomplete(_))));
         writer.finish(None).unwrap();
         assert_eq!(read(dir.path()).unwrap(), rows);
+
         for name in [KEYS, MANIFEST] {
             let path = dir.path().join(name);
             let intact = fs::read(&path).unwrap();
@@ -304,6 +349,7 @@ mod tests {
         let writer = Writer::create(&dir).unwrap();
         assert!(matches!(Writer::create(&dir), Err(BackupError::NotEmpty(_))));
         assert!(dir.join(KEYS).exists());
+
         drop(writer);
         assert_eq!(fs::read_dir(top.path()).unwrap().count(), 0);
     }

@@ -228,28 +228,8 @@ impl Admin {
 
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         match self.action {
-            Action::Status(cluster) => {
-                let overview = cluster.client()?.overview().await?;
-                if overview.shards.is_empty() {
-                    anyhow::bail!(
-                        "there are no shards yet; they are created once enough nodes are running"
-                    );
-                }
-                let is_json = cluster.target.json;
-                print(&if is_json { json!(overview).to_string() } else { overview.to_string() });
-                Ok(Exit::Done)
-            }
-            Action::Change(change) => {
-                let (command, options) = change.into_command();
-                match options.run(&command, options.cluster.client()?).await {
-                    Ok(()) => Ok(Exit::Done),
-                    Err(error @ AdminError::Unknown(_)) => {
-                        print_error(&error.to_string(), None);
-                        Ok(Exit::Unknown)
-                    }
-                    Err(error) => Err(error.into()),
-                }
-            }
+            Action::Status(cluster) => cluster.print_status().await,
+            Action::Change(change) => change.run().await,
             Action::Describe(describe) => describe.run().await,
             Action::RestoreRecords(restore) => restore.run().await,
         }
@@ -257,6 +237,18 @@ impl Admin {
 }
 
 impl Change {
+    async fn run(self) -> anyhow::Result<Exit> {
+        let (command, options) = self.into_command();
+        match options.run(&command, options.cluster.client()?).await {
+            Ok(()) => Ok(Exit::Done),
+            Err(error @ AdminError::Unknown(_)) => {
+                print_error(&error.to_string(), None);
+                Ok(Exit::Unknown)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
     fn into_command(self) -> (Command, Options) {
         match self {
             Self::Rebalance(options) => (Command::Rebalance, options),
@@ -288,8 +280,8 @@ impl Change {
             Self::Abort { migration, options } => (Command::Abort(MigrationId(migration)), options),
             Self::AcceptLoss { lost, of } => {
                 let now = time::UtcDateTime::now().unix_timestamp();
-                let (at, lost) =
-                    (u64::try_from(now).unwrap_or_default(), lost.into_iter().collect());
+                let at = u64::try_from(now).unwrap_or_default();
+                let lost = lost.into_iter().collect();
                 (Command::AcceptLoss { shard: of.shard, lost, at }, of.options)
             }
         }
@@ -301,34 +293,54 @@ impl Cluster {
         let config = self.target.config(&self.target.credentials.load()?);
         Ok(Client::new(self.target.nodes(), config))
     }
+
+    async fn print_status(&self) -> anyhow::Result<Exit> {
+        let overview = self.client()?.overview().await?;
+        if overview.shards.is_empty() {
+            anyhow::bail!(
+                "there are no shards yet; they are created once enough nodes are running"
+            );
+        }
+
+        print(&if self.target.json { json!(overview).to_string() } else { overview.to_string() });
+        Ok(Exit::Done)
+    }
 }
 
 impl Options {
     /// Sends a command, waits until it is done, and prints the result.
     async fn run(&self, command: &Command, mut client: Client) -> Result<(), AdminError> {
-        // This finds a node of this version. An earlier one would take the command, and never
-        // report its end.
+        // This call finds a node of the current version. An older one would accept the command, but
+        // never report that it is done.
         client.overview().await?;
+
         let Accepted { request, plan, warnings } =
             client.submit(command, seed(), self.dry_run).await?;
         for warning in &warnings {
             eprintln!("warning: {warning}");
         }
+
         if !self.dry_run {
             let show = |awaited: &str| eprintln!("request {request} waits for {awaited}");
             client.wait_for(request, command, self.wait, show).await?;
         }
-        let prefix = if self.dry_run { "would" } else { "done:" };
-        let lines: Vec<String> = plan.iter().map(|step| format!("{prefix} {step}")).collect();
-        let request = Some(request).filter(|_| !self.dry_run);
-        print(&if self.cluster.target.json {
-            json!({ "request": request, "changes": plan, "warnings": warnings, "dry_run": self.dry_run })
-                .to_string()
-        } else if lines.is_empty() {
-            if self.dry_run { "nothing would change" } else { "done" }.to_owned()
+
+        if self.cluster.target.json {
+            let request = (!self.dry_run).then_some(request);
+            let line = json!({
+                "request": request,
+                "changes": plan,
+                "warnings": warnings,
+                "dry_run": self.dry_run,
+            });
+            print(&line.to_string());
+        } else if plan.is_empty() {
+            print(if self.dry_run { "nothing would change" } else { "done" });
         } else {
-            lines.join("\n")
-        });
+            let prefix = if self.dry_run { "would" } else { "done:" };
+            let lines: Vec<String> = plan.iter().map(|step| format!("{prefix} {step}")).collect();
+            print(&lines.join("\n"));
+        }
         Ok(())
     }
 }

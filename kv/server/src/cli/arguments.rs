@@ -77,6 +77,7 @@ impl CredentialFlags {
             token: self.token_file.clone(),
         };
         let (access, warnings) = client_access(&files).map_err(usage)?;
+
         for warning in warnings {
             eprintln!("warning: {warning}");
         }
@@ -90,6 +91,7 @@ impl Target {
         if !self.nodes.is_empty() {
             return self.nodes.clone();
         }
+
         let is_open = |port: &u16| {
             TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, *port).into(), self.timeout).is_ok()
         };
@@ -192,11 +194,11 @@ pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// Parses a node ID, with or without the prefix `n`.
-pub(super) fn node_id(text: &str) -> Result<NodeId, String> {
+pub(super) fn node_id(text: &str) -> Result<NodeId, &'static str> {
     let number = text.strip_prefix('n').unwrap_or(text);
     match number.parse() {
         Ok(id @ 1..) => Ok(NodeId(id)),
-        _ => Err("expected a node ID of 1 or more, such as 3 or n3".to_owned()),
+        _ => Err("expected a node ID of 1 or more, such as 3 or n3"),
     }
 }
 

@@ -9,7 +9,7 @@ use kv::client::{Client, ClientConfig};
 use kv::units::ByteSize;
 use kv_core::SlotRange;
 use kv_core::placement::slot_list;
-use kv_server::backup::{self, Fill, Filled, Manifest};
+use kv_server::backup::{self, Fill, FillCounts, Manifest, Progress};
 use serde_json::json;
 
 use super::arguments::{self, RetryFlags, Target};
@@ -81,43 +81,50 @@ impl Backup {
                 bar.set_position(position);
             }
         };
-        let work = async {
-            anyhow::Ok(match &self.command {
-                Command::Verify { dir, json } => {
-                    report("verified", dir, &backup::verify(dir, &progress)?, *json)
-                }
-                Command::Create(it @ Transfer { dir, retry, target }) => {
-                    let client = &mut it.connect().await?;
-                    let manifest = backup::create(client, dir, retry.retry_for, &progress).await?;
-                    report("saved", dir, &manifest, target.json)
-                }
-                Command::Restore { transfer, slots, from_other_cluster } if !slots.is_empty() => {
-                    let Transfer { dir, retry, target } = transfer;
-                    let fill =
-                        Fill { slots: slots.clone(), allows_other_cluster: *from_other_cluster };
-                    let client = &transfer.connect().await?;
-                    let filled =
-                        backup::fill(client, dir, &fill, retry.retry_for, &progress).await?;
-                    report_filled(filled, slots, target.json)
-                }
-                Command::Restore { transfer, .. } => {
-                    let Transfer { dir, retry, target } = transfer;
-                    let client = &mut transfer.connect().await?;
-                    let manifest = backup::restore(client, dir, retry.retry_for, &progress).await?;
-                    report("restored", dir, &manifest, target.json)
-                }
-            })
-        };
-        // Only a new backup has something to remove. A signal ends the others at once.
+
+        let work = self.command.run(&progress);
+
+        // Only `create` has files to remove after a signal. The others do not catch signals.
         let report = tokio::select! {
             biased;
             () = shutdown_requested(), if matches!(self.command, Command::Create(_)) => None,
             report = work => Some(report),
         };
+
         bar.finish_and_clear();
         let Some(report) = report else { bail!("interrupted; no backup was made") };
         print(&report?);
         Ok(Exit::Done)
+    }
+}
+
+impl Command {
+    /// Runs the command, and returns the line to print.
+    async fn run(&self, progress: Progress<'_>) -> anyhow::Result<String> {
+        Ok(match self {
+            Self::Verify { dir, json } => {
+                report("verified", dir, &backup::verify(dir, progress)?, *json)
+            }
+            Self::Create(transfer) => {
+                let Transfer { dir, retry, target } = transfer;
+                let client = &mut transfer.connect().await?;
+                let manifest = backup::create(client, dir, retry.retry_for, progress).await?;
+                report("saved", dir, &manifest, target.json)
+            }
+            Self::Restore { transfer, slots, from_other_cluster } if !slots.is_empty() => {
+                let Transfer { dir, retry, target } = transfer;
+                let fill = Fill { slots: slots.clone(), allows_other_cluster: *from_other_cluster };
+                let client = &transfer.connect().await?;
+                let counts = backup::fill(client, dir, &fill, retry.retry_for, progress).await?;
+                report_filled(counts, slots, target.json)
+            }
+            Self::Restore { transfer, .. } => {
+                let Transfer { dir, retry, target } = transfer;
+                let client = &mut transfer.connect().await?;
+                let manifest = backup::restore(client, dir, retry.retry_for, progress).await?;
+                report("restored", dir, &manifest, target.json)
+            }
+        })
     }
 }
 
@@ -129,22 +136,35 @@ impl Transfer {
     }
 }
 
-fn report(done: &str, dir: &Path, manifest: &Manifest, json: bool) -> String {
+fn report(verb: &str, dir: &Path, manifest: &Manifest, json: bool) -> String {
     let Manifest { keys, bytes, began, ended, .. } = *manifest;
     if json {
-        let line = json!({ "outcome": "ok", "keys": keys, "bytes": bytes, "began": began, "ended": ended, "cluster": manifest.cluster });
+        let line = json!({
+            "outcome": "ok",
+            "keys": keys,
+            "bytes": bytes,
+            "began": began,
+            "ended": ended,
+            "cluster": manifest.cluster,
+        });
         return line.to_string();
     }
-    let at = time::UtcDateTime::from_unix_timestamp(began.cast_signed());
-    let at = at.map_or(String::new(), |at| {
+
+    let began = time::UtcDateTime::from_unix_timestamp(began.cast_signed());
+    let taken = began.map_or(String::new(), |at| {
         format!(", taken {} {:02}:{:02} UTC", at.date(), at.hour(), at.minute())
     });
+
     let keys = count_of(keys);
     let cluster = manifest.cluster.as_ref().map_or(String::new(), |id| format!(", cluster {id}"));
-    format!("ok: {done} {keys} ({}, {}{at}{cluster})", dir.display(), ByteSize(bytes))
+    format!("ok: {verb} {keys} ({}, {}{taken}{cluster})", dir.display(), ByteSize(bytes))
 }
 
-fn report_filled(Filled { written, kept }: Filled, slots: &[SlotRange], json: bool) -> String {
+fn report_filled(
+    FillCounts { written, kept }: FillCounts,
+    slots: &[SlotRange],
+    json: bool,
+) -> String {
     if json {
         return json!({ "outcome": "ok", "keys": written, "kept": kept }).to_string();
     }

@@ -16,8 +16,8 @@ use clap::Args;
 use kv_core::NodeId;
 use kv_server::security::{OPERATOR_URI, node_uri};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType,
+    BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
 use time::{Duration, OffsetDateTime};
 
@@ -55,26 +55,55 @@ pub(super) struct Certs {
     days: u16,
 }
 
-/// A file to write: its name, its content, and whether it is secret.
-type File = (String, String, bool);
+/// A certificate or a key to write.
+struct File {
+    name: String,
+    content: String,
+    is_secret: bool,
+}
+
+impl File {
+    /// The files `NAME.pem` and `NAME.key`.
+    fn pair(name: &str, certificate: &Certificate, key: &KeyPair) -> [Self; 2] {
+        [
+            Self { name: format!("{name}.pem"), content: certificate.pem(), is_secret: false },
+            Self { name: format!("{name}.key"), content: key.serialize_pem(), is_secret: true },
+        ]
+    }
+
+    fn write(&self, dir: &Path) -> anyhow::Result<()> {
+        let path = dir.join(&self.name);
+        OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(if self.is_secret { 0o600 } else { 0o644 })
+            .open(&path)
+            .and_then(|mut file| file.write_all(self.content.as_bytes()))
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+}
 
 impl Certs {
     pub(super) fn run(self) -> anyhow::Result<Exit> {
         let files = self.files().context("cannot create the certificates")?;
         let out = self.out.display();
         std::fs::create_dir_all(&self.out).with_context(|| format!("cannot create {out}"))?;
+
         // All names are checked before the first file is written, so that no directory gets a part
         // of the files.
-        if let Some((name, ..)) = files.iter().find(|(name, ..)| self.out.join(name).exists()) {
+        if let Some(File { name, .. }) =
+            files.iter().find(|file| self.out.join(&file.name).exists())
+        {
             bail!(
                 "{out} already has a file {name}, which is not overwritten; choose another \
                  directory"
             );
         }
-        for (name, content, is_secret) in &files {
-            write(&self.out.join(name), content, *is_secret)?;
+
+        for file in &files {
+            file.write(&self.out)?;
         }
-        let names: Vec<&str> = files.iter().map(|(name, ..)| name.as_str()).collect();
+        let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
         print(&format!("created in {out}: {}", names.join(" ")));
         Ok(Exit::Done)
     }
@@ -83,6 +112,7 @@ impl Certs {
         let mut files = Vec::new();
         let peers = self.authority("peer-ca", &mut files)?;
         let clients = self.authority("client-ca", &mut files)?;
+
         for (number, hosts) in (1..).zip(&self.nodes) {
             let name = format!("node-{number}");
             let mut params = self.params(&name);
@@ -91,10 +121,13 @@ impl Certs {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
             issue(&name, &params, &peers, &mut files)?;
         }
+
         let mut params = self.params("client");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         issue("client", &params, &clients, &mut files)?;
-        params = self.params("operator");
+
+        // The nodes' CA issues the operator's certificate: the clients' CA cannot grant that role.
+        let mut params = self.params("operator");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.subject_alt_names = vec![SanType::URI(OPERATOR_URI.try_into()?)];
         issue("operator", &params, &peers, &mut files)?;
@@ -105,6 +138,7 @@ impl Certs {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
+
         let now = OffsetDateTime::now_utc();
         params.not_before = now - Duration::HOUR; // Clocks differ a little.
         params.not_after = now + Duration::days(i64::from(self.days));
@@ -120,10 +154,10 @@ impl Certs {
         let mut params = self.params(&format!("kv {name}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
         let key = KeyPair::generate()?;
         let certificate = params.self_signed(&key)?;
-        files.push((format!("{name}.pem"), certificate.pem(), false));
-        files.push((format!("{name}.key"), key.serialize_pem(), true));
+        files.extend(File::pair(name, &certificate, &key));
         Ok(Issuer::new(params, key))
     }
 }
@@ -136,8 +170,7 @@ fn issue(
 ) -> anyhow::Result<()> {
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, issuer)?;
-    files.push((format!("{name}.pem"), certificate.pem(), false));
-    files.push((format!("{name}.key"), key.serialize_pem(), true));
+    files.extend(File::pair(name, &certificate, &key));
     Ok(())
 }
 
@@ -148,6 +181,7 @@ fn node_names(node: NodeId, hosts: &str) -> anyhow::Result<Vec<SanType>> {
         SanType::IpAddress(IpAddr::V4(Ipv4Addr::LOCALHOST)),
         SanType::IpAddress(IpAddr::V6(Ipv6Addr::LOCALHOST)),
     ];
+
     for host in hosts.split(',').chain(["localhost"]) {
         let is_name = !host.is_empty()
             && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
@@ -156,19 +190,10 @@ fn node_names(node: NodeId, hosts: &str) -> anyhow::Result<Vec<SanType>> {
             Err(_) if is_name => SanType::DnsName(host.try_into()?),
             Err(_) => bail!("`{host}` is neither a host name nor an IP address; change --node"),
         };
+
         if !names.contains(&name) {
             names.push(name);
         }
     }
     Ok(names)
-}
-
-fn write(path: &Path, content: &str, is_secret: bool) -> anyhow::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    options.mode(if is_secret { 0o600 } else { 0o644 });
-    options
-        .open(path)
-        .and_then(|mut file| file.write_all(content.as_bytes()))
-        .with_context(|| format!("cannot write {}", path.display()))
 }

@@ -14,11 +14,12 @@ use kv::credentials::Credentials;
 use kv::error::NodeError;
 use kv::events::NoEvents;
 use kv::handle::NodeHandle;
+use kv::node::Node;
 use kv::status::{ClusterMap, ShardView};
 use kv_core::{NodeId, ShardId};
 use kv_server::admission::Admission;
 use kv_server::grpc::start_node;
-use kv_server::http::KnownHosts;
+use kv_server::http::{HttpServer, KnownHosts};
 use tokio::sync::mpsc;
 
 use super::arguments::seed;
@@ -68,12 +69,11 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         let configs = self.configs()?;
-        let mut http_ports = self
-            .http
-            .map(|first| ports(first, configs.len(), "--http"))
-            .transpose()?
-            .into_iter()
-            .flatten();
+        let http_ports = match self.http {
+            Some(first) => ports(first, configs.len(), "--http")?,
+            None => Vec::new(),
+        };
+
         process::prepare();
         let temporary = match &self.data {
             Some(_) => None,
@@ -81,40 +81,27 @@ impl Cluster {
         };
         let data = temporary.as_ref().map(tempfile::TempDir::path);
         let data = data.or(self.data.as_deref()).unwrap_or(Path::new("."));
+
         let (stopped, stops) = mpsc::unbounded_channel();
         let mut running = BTreeMap::new();
         let coordination = Service::embedded(&data.join("coordination"), &Timing::default())?;
-        for config in configs {
-            let dir = data.join(config.id.to_string());
-            let environment = environment_for_serve(
-                &dir,
-                &config,
-                &coordination,
-                Credentials::default(),
-                Arc::new(NoEvents),
-                seed(),
-            )?;
-            let admission = Admission::default();
-            let mut node = start_node(config.clone(), environment, admission.clone()).await?;
-            let mut http = None;
-            if let Some(port) = http_ports.next() {
-                let listen = format!("127.0.0.1:{port}");
-                let (hosts, access) = (KnownHosts::new([listen.as_str()]), Credentials::default());
-                http = Some(
-                    serve_http(&listen, &admission, &node, &config.advertise, access, hosts)
-                        .await?,
-                );
-            }
-            running.insert(config.id, node.handle().clone());
+        for (index, config) in configs.into_iter().enumerate() {
+            let id = config.id;
+            let http_port = http_ports.get(index).copied();
+            let (mut node, http) = start_local_node(config, data, &coordination, http_port).await?;
+            running.insert(id, node.handle().clone());
+
             let stopped = stopped.clone();
             tokio::spawn(async move {
                 let error = node.stopped().await;
                 drop((http, node)); // This stops the node. The others continue.
+
                 // The receiver is gone when the program ends.
-                let _ = stopped.send((config.id, error));
+                let _ = stopped.send((id, error));
             });
         }
-        drop(stopped);
+        drop(stopped); // The channel now closes when the last node has stopped.
+
         let monitor = ClusterMonitor {
             running,
             stops,
@@ -132,11 +119,14 @@ impl Cluster {
     /// Config of each node.
     fn configs(&self) -> anyhow::Result<Vec<NodeConfig>> {
         let flags = &self.cluster_flags;
-        let n = flags.replication_factor.unwrap_or(REPLICATION_FACTOR);
-        let quorum = flags.write_quorum.unwrap_or(ClusterConfig::majority(n));
+        let members = flags.replication_factor.unwrap_or(REPLICATION_FACTOR);
+        let quorum = flags.write_quorum.unwrap_or(ClusterConfig::majority(members));
         let fencing = flags.fencing.unwrap_or(Fencing::Epoch).into();
-        let cluster = ClusterConfig::new(self.shards, n, quorum, None, fencing).map_err(usage)?;
-        let ports = ports(self.base_port, usize::from(self.shards) * n, "--base-port")?;
+        let cluster =
+            ClusterConfig::new(self.shards, members, quorum, None, fencing).map_err(usage)?;
+
+        let ports = ports(self.base_port, usize::from(self.shards) * members, "--base-port")?;
+
         let config = |(id, port)| {
             let address = format!("127.0.0.1:{port}");
             NodeConfig {
@@ -156,6 +146,32 @@ impl Cluster {
         };
         Ok((1..).zip(ports).map(config).collect())
     }
+}
+
+/// Starts a node with its data below `data`, and its HTTP API if it has a port for that.
+async fn start_local_node(
+    config: NodeConfig,
+    data: &Path,
+    coordination: &Service,
+    http_port: Option<u16>,
+) -> anyhow::Result<(Node, Option<HttpServer>)> {
+    let environment = environment_for_serve(
+        &data.join(config.id.to_string()),
+        &config,
+        coordination,
+        Credentials::default(),
+        Arc::new(NoEvents),
+        seed(),
+    )?;
+    let admission = Admission::default();
+    let node = start_node(config.clone(), environment, admission.clone()).await?;
+
+    let Some(port) = http_port else { return Ok((node, None)) };
+    let listen = format!("127.0.0.1:{port}");
+    let hosts = KnownHosts::new([listen.as_str()]);
+    let access = Credentials::default();
+    let http = serve_http(&listen, &admission, &node, &config.advertise, access, hosts).await?;
+    Ok((node, Some(http)))
 }
 
 /// Consecutive ports for the nodes. `flag` names the option that set `first`, for the error.
@@ -188,6 +204,7 @@ impl ClusterMonitor {
         let mut polls = tokio::time::interval(POLL_INTERVAL);
         let mut poll_count = 0;
         let mut ready = false;
+
         loop {
             tokio::select! {
                 biased;
@@ -269,18 +286,20 @@ fn change(shard: ShardId, before: Option<&ShardView>, now: &ShardView) -> Option
 fn banner(map: &ClusterMap, base_port: u16, http: Option<u16>) -> String {
     let addresses: Vec<&str> = map.nodes.values().map(String::as_str).collect();
     let first = addresses.first().copied().unwrap_or("127.0.0.1:7001");
-    let node = match base_port {
+    let node_flags = match base_port {
         7001 => String::new(),
         // With a second node, the commands also work after the first one has stopped.
         _ => addresses.iter().take(2).map(|address| format!(" --node {address}")).collect(),
     };
-    let curl = http.map(|port| format!("curl -i http://127.0.0.1:{port}/kv/greeting\n  "));
-    let curl = curl.unwrap_or_default();
+
+    let curl = http
+        .map(|port| format!("curl -i http://127.0.0.1:{port}/kv/greeting\n  "))
+        .unwrap_or_default();
     format!(
         "the cluster is up: {}\n\n{}\n\nTry, in another terminal:\n  \
-         kv set greeting hello{node}\n  \
-         kv get greeting{node}\n  \
-         kv info{node}\n  \
+         kv set greeting hello{node_flags}\n  \
+         kv get greeting{node_flags}\n  \
+         kv info{node_flags}\n  \
          {curl}kv kill --node {first}\n\n\
          Ctrl-C stops the cluster. Writer changes are printed below:",
         addresses.join(" "),

@@ -42,8 +42,8 @@ impl ConfigFile {
     /// Reads a file. Paths in it are relative to its directory.
     pub(super) fn load(path: &Path) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(path).context("cannot read the config")?;
-        let config = toml::from_str(&text);
-        let mut config: Self = config.map_err(|error| in_one_line(&text, &error))?;
+        let mut config: Self = toml::from_str(&text).map_err(|error| in_one_line(&text, &error))?;
+
         let dir = path.parent().unwrap_or(Path::new(""));
         let paths = [
             &mut config.node.data,
@@ -71,6 +71,7 @@ fn in_one_line(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let at = error.span().map_or(0, |span| span.start.min(text.len()));
     let before = text.get(..at).unwrap_or("");
     let line = before.matches('\n').count();
+
     let key = text.lines().nth(line).and_then(|line| line.split_once('='));
     let key = key.map_or_else(String::new, |(key, _)| format!("`{}`: ", key.trim()));
     let what: Vec<&str> = error.message().lines().map(str::trim).collect();

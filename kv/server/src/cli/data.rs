@@ -13,7 +13,7 @@ use kv::integrity;
 use kv::store;
 use kv::wal::inspection::inspect;
 use kv_core::NodeId;
-use kv_server::repair::{Repaired, Source, repair};
+use kv_server::repair::{RepairReport, Source, repair};
 use serde_json::json;
 
 use super::arguments::CredentialFlags;
@@ -61,6 +61,7 @@ const NO_ENGINE: &str = "the directory has no engine yet; a node creates it at i
 
 /// Opens an existing directory. Does not create one.
 pub(super) fn open(dir: &Path) -> anyhow::Result<Arc<dyn FileSystem>> {
+    // `kv serve` keeps the node's files in this subdirectory. The user may name either one.
     let below = dir.join("node");
     let dir = if below.is_dir() { &below } else { dir };
     ensure!(dir.is_dir(), "there is no directory {}", dir.display());
@@ -68,7 +69,7 @@ pub(super) fn open(dir: &Path) -> anyhow::Result<Arc<dyn FileSystem>> {
 }
 
 /// Opens a directory that may be empty or missing, with the layout that `kv serve --data` creates.
-fn open_or_begin(dir: &Path) -> anyhow::Result<Arc<dyn FileSystem>> {
+fn open_or_create(dir: &Path) -> anyhow::Result<Arc<dyn FileSystem>> {
     let is_used = dir.join("identity").is_file();
     let dir = if is_used { dir } else { &dir.join("node") };
     Ok(Arc::new(environment::open(dir)?))
@@ -87,13 +88,17 @@ async fn stat(dir: &Dir) -> anyhow::Result<Exit> {
     let files = open(&dir.dir)?;
     let (_lock, node) = data_dir::claim_as_owner(files.as_ref()).await?;
     let generation = integrity::check(files.as_ref())?.context(NO_ENGINE)?;
+
     let (position, engine_bytes) = store::inspect(&files, generation, EngineConfig::default())?;
     let checkpoint = position.names.end();
+
     let log = inspect(files.as_ref(), &mut |_, _, _| {})?;
     let log_bytes: u64 = log.files.iter().map(|(_, bytes)| bytes).sum();
     let replayed = log.end.offset.0.saturating_sub(checkpoint.offset.0);
-    let (kind, log_files) = (generation.kind, log.files.len());
+    let kind = generation.kind;
+    let log_files = log.files.len();
     let needs_repair = log.suspect.is_some() || log.damaged.is_some();
+
     print(&if dir.json {
         json!({
             "node": node.0,
@@ -110,20 +115,18 @@ async fn stat(dir: &Dir) -> anyhow::Result<Exit> {
         })
         .to_string()
     } else {
+        let repair = if needs_repair {
+            "\nrepair      the disk may have lost synced data; the node takes part in no election until the repair has finished"
+        } else {
+            ""
+        };
         format!(
             "node        {node}\n\
              engine      {kind}, {engine_bytes} bytes\n\
              checkpoint  {checkpoint}\n\
              log         {log_files} files of {log_bytes} bytes, from offset {} to {}; a start replays {replayed} entries\n\
-             promise     {}{}",
-            log.first,
-            log.end,
-            log.promised,
-            match needs_repair {
-                true =>
-                    "\nrepair      the disk may have lost synced data; the node takes part in no election until the repair has finished",
-                false => "",
-            }
+             promise     {}{repair}",
+            log.first, log.end, log.promised,
         )
     });
     Ok(Exit::Done)
@@ -141,18 +144,21 @@ async fn migrate(to: EngineKind, dir: &Dir) -> anyhow::Result<Exit> {
         });
         return Ok(Exit::Done);
     }
-    let done = store::migrate(&files, to, EngineConfig::default()).await?;
-    let done = done.context(NO_ENGINE)?;
-    let (position, _) = store::inspect(&files, done.to, EngineConfig::default())?;
+
+    let migration =
+        store::migrate(&files, to, EngineConfig::default()).await?.context(NO_ENGINE)?;
+
+    let (position, _) = store::inspect(&files, migration.to, EngineConfig::default())?;
     let log = inspect(files.as_ref(), &mut |_, _, _| {})?;
     let checkpoint = position.names.end().offset.0;
     let in_log = log.end.offset.0.saturating_sub(checkpoint);
+
     print(&if dir.json {
-        json!({ "engine": to.name(), "pairs": done.pairs, "in_log": in_log }).to_string()
+        json!({ "engine": to.name(), "pairs": migration.pairs, "in_log": in_log }).to_string()
     } else {
         format!(
             "copied {} pairs from {} to {to}; {in_log} entries are in the log, and are applied at the next start; start the node with `--engine {to}`",
-            done.pairs, done.from.kind
+            migration.pairs, migration.from.kind
         )
     });
     Ok(Exit::Done)
@@ -190,7 +196,7 @@ pub(super) struct Repair {
 impl Repair {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         let files = match self.node_id {
-            Some(_) => open_or_begin(&self.dir.dir)?,
+            Some(_) => open_or_create(&self.dir.dir)?,
             None => open(&self.dir.dir)?,
         };
         let source = Source {
@@ -198,9 +204,11 @@ impl Repair {
             timeout: self.timeout,
             access: self.credentials.load()?,
         };
+
         let config = EngineConfig::default();
-        let done = repair(&files, &source, self.node_id, self.engine, config).await?;
-        let Repaired { node, shard, at, bytes, aside } = done;
+        let RepairReport { node, shard, at, bytes, aside } =
+            repair(&files, &source, self.node_id, self.engine, config).await?;
+
         print(&if self.dir.json {
             json!({
                 "node": node.0,

@@ -25,7 +25,7 @@ const LINE_BYTES_MAX: u64 = 1024 * 1024;
 /// Maximum size of a message file in bytes, about a million messages.
 const MESSAGE_FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
-/// File of JSON lines that grows.
+/// Append-only file of JSON lines.
 #[derive(Debug)]
 struct JsonLines {
     path: PathBuf,
@@ -38,15 +38,16 @@ struct JsonLines {
 impl JsonLines {
     /// Opens or creates a file. Returns its last lines, too.
     fn open(path: &Path) -> io::Result<(Self, Vec<u8>)> {
-        let mut options = OpenOptions::new();
-        let mut file = options.read(true).append(true).create(true).open(path)?;
+        let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let length = file.metadata()?.len();
+
         file.seek(SeekFrom::Start(length.saturating_sub(LINE_BYTES_MAX)))?;
         let mut tail = Vec::new();
         file.read_to_end(&mut tail)?;
         if tail.last().is_some_and(|last| *last != b'\n') {
             file.write_all(b"\n")?; // The machine stopped in the middle of a line.
         }
+
         let lines = Self { path: path.to_owned(), file: Some(file), length };
         Ok((lines, tail))
     }
@@ -54,6 +55,7 @@ impl JsonLines {
     fn write(&mut self, line: &impl Serialize) {
         let line = json!(line).to_string() + "\n";
         self.length += line.len() as u64;
+
         if let Some(file) = &mut self.file
             && let Err(why) = file.write_all(line.as_bytes())
         {
@@ -88,14 +90,14 @@ impl EventFile {
     /// If the file cannot be read or written.
     pub(super) fn open(path: &Path, node: NodeId) -> io::Result<Self> {
         let (lines, tail) = JsonLines::open(path)?;
-        let newest_first = tail.rsplit(|byte| *byte == b'\n');
-        let mut incarnations = newest_first.filter_map(|line| {
+        let last_incarnation = tail.rsplit(|byte| *byte == b'\n').find_map(|line| {
             let event: Value = serde_json::from_slice(line).ok()?;
             event.get("incarnation")?.as_u64()
         });
+
         Ok(Self {
             node,
-            incarnation: incarnations.next().unwrap_or(0) + 1,
+            incarnation: last_incarnation.unwrap_or(0) + 1,
             state: Mutex::new(State { lines, time: 0, sequence: 0 }),
         })
     }
@@ -105,6 +107,8 @@ impl Events for EventFile {
     fn record(&self, event: ShardEvent, _replica: &Replica) {
         let mut state = self.state.lock();
         let State { lines, time, sequence } = &mut *state;
+
+        // The time is also the index, so it must rise even if the clock has not.
         *time = monotonic().max(*time + 1);
         let event = RecordedEvent {
             index: *time, // The files of all nodes of one machine merge by it.
@@ -132,16 +136,18 @@ impl MessageFile {
     /// # Errors
     /// If the file cannot be read or written.
     pub(super) fn open(path: &Path, node: NodeId) -> io::Result<Self> {
-        let lines = Mutex::new(JsonLines::open(path)?.0);
-        Ok(Self { node, lines })
+        let (lines, _) = JsonLines::open(path)?;
+        Ok(Self { node, lines: Mutex::new(lines) })
     }
 
     fn write(&self, message: Option<RecordedMessage>) {
         let Some(message) = message else {
             return;
         };
+
         let mut lines = self.lines.lock();
         lines.write(&message);
+
         if lines.file.is_some() && lines.length >= MESSAGE_FILE_BYTES_MAX {
             let path = lines.path.display();
             warn!(%path, "the message file is full; further messages are not recorded");
@@ -180,9 +186,12 @@ mod tests {
     }
 
     fn written(path: &Path) -> Vec<Value> {
-        let text = std::fs::read_to_string(path).unwrap();
-        let lines = text.lines().filter(|line| !line.is_empty());
-        lines.map(|line| serde_json::from_str(line).unwrap_or_default()).collect()
+        std::fs::read_to_string(path)
+            .unwrap()
+            .lines()
+            .filter(|line| !line.is_empty())
+            .map(|line| serde_json::from_str(line).unwrap_or_default())
+            .collect()
     }
 
     #[test]
@@ -194,6 +203,7 @@ mod tests {
             stop(&events, "one");
             stop(&events, "two");
         }
+
         let place = |event: &Value| {
             let number = |name: &str| event[name].as_u64().unwrap();
             (number("incarnation"), number("sequence"))
@@ -211,11 +221,13 @@ mod tests {
         let path = dir.path().join("messages.jsonl");
         let (sender, receiver) = (NodeId(1), NodeId(2));
         let seal = Message { epoch: Epoch(3), body: Body::Seal };
+
         let record = |node| MessageFile::open(&path, node).unwrap();
         record(sender).sent(receiver, &seal);
         record(receiver).received(sender, &seal);
         let confirm = Message { epoch: Epoch(3), body: Body::Confirm { round: 1 } };
         record(sender).sent(receiver, &confirm);
+
         let lines: Vec<RecordedMessage> =
             written(&path).into_iter().map(|line| serde_json::from_value(line).unwrap()).collect();
         let [sent, received] = &lines[..] else {
@@ -229,9 +241,11 @@ mod tests {
     fn partial_line_does_not_corrupt_the_next() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
+
         stop(&EventFile::open(&path, NodeId(3)).unwrap(), "one");
         OpenOptions::new().append(true).open(&path).unwrap().write_all(b"{\"index\":7").unwrap();
         stop(&EventFile::open(&path, NodeId(3)).unwrap(), "two");
+
         let lines = written(&path);
         assert_eq!(lines.len(), 3, "{lines:?}");
         assert_eq!(lines[2]["incarnation"], 2);

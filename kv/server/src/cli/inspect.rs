@@ -15,7 +15,6 @@ use kv_core::{NodeId, ShardId, SlotRange, slot_of};
 use serde_json::{Value, json};
 
 use super::arguments::{self, CredentialFlags, Target};
-
 use super::{Exit, output, print};
 
 mod watch;
@@ -44,8 +43,11 @@ impl Slot {
         let client = self.target.connect(ReplicaChoice::Random, &access).await;
         let unreachable = client.as_ref().err().map(ClientError::to_string);
         let map = client.map_or_else(|_| ClusterMap::default(), |client| client.cluster().clone());
+
         print(&slot_line(&self.key, &map, self.target.json));
-        if let (Some(reason), false) = (unreachable, self.target.json) {
+        if let Some(reason) = unreachable
+            && !self.target.json
+        {
             eprintln!("note: the shard is unknown: {reason}");
         }
         Ok(Exit::Done)
@@ -58,6 +60,7 @@ pub(super) fn slot_line(key: &[u8], map: &ClusterMap, json: bool) -> String {
     let shard = map.owner(slot);
     let writer = shard.and_then(|shard| map.shards.get(&shard)?.writer);
     let address = writer.and_then(|writer| map.nodes.get(&writer));
+
     if json {
         return json!({
             "key": output::text(key),
@@ -68,6 +71,7 @@ pub(super) fn slot_line(key: &[u8], map: &ClusterMap, json: bool) -> String {
         })
         .to_string();
     }
+
     match (shard, writer, address) {
         (Some(shard), Some(writer), Some(address)) => {
             format!("slot {slot}, shard {shard}, writer {writer} at {address}")
@@ -111,7 +115,9 @@ impl Info {
                 return Ok(Exit::Failed);
             }
         };
-        let nodes = fetch_statuses(&map, self.target.timeout, self.digest, &access).await;
+
+        let detail = if self.digest { Detail::WithDigest } else { Detail::StatusOnly };
+        let nodes = fetch_statuses(&map, self.target.timeout, detail, &access).await;
         print(&describe(&map, &nodes, self.target.json));
         Ok(Exit::Done)
     }
@@ -125,20 +131,31 @@ pub(super) struct NodeReport {
     status: Option<Status>,
 }
 
+/// What a node is asked to report.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    StatusOnly,
+    /// Also a digest of its data, for which it reads all of it.
+    WithDigest,
+}
+
 /// Requests the status of all nodes of the map, concurrently.
 pub(super) async fn fetch_statuses(
     map: &ClusterMap,
     timeout: Duration,
-    digest: bool,
+    detail: Detail,
     access: &Credentials,
 ) -> Vec<NodeReport> {
     let timeout = timeout.min(Duration::from_secs(2)); // One dead node must not delay the result.
-    let asked = map.nodes.iter().map(async |(id, address)| {
+    let digest = detail == Detail::WithDigest;
+
+    let requests = map.nodes.iter().map(async |(id, address)| {
         // Another node, even of another cluster, may have taken the address.
         let info = Client::info(address, timeout, digest, access).await.ok().filter(|info| {
             let is_of_cluster = info.cluster.id.zip(map.id).is_none_or(|(found, own)| found == own);
             is_of_cluster && info.status.as_ref().is_none_or(|status| status.node == *id)
         });
+
         NodeReport {
             id: *id,
             address: address.clone(),
@@ -146,31 +163,35 @@ pub(super) async fn fetch_statuses(
             status: info.and_then(|info| info.status),
         }
     });
-    futures::future::join_all(asked).await
+    futures::future::join_all(requests).await
 }
 
 /// Describes the map and its nodes.
 pub(super) fn describe(map: &ClusterMap, nodes: &[NodeReport], json: bool) -> String {
     let status = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.status.as_ref();
-    let (lags, outages) = (lags(map, nodes), map.outages_by(status));
+    let lags = lags(map, nodes);
+    let outages = map.outages_by(status);
     let health = |node: &NodeReport| health(map, node, &outages);
+
     if json {
-        let nodes = nodes.iter().map(|node| node_json(map, &lags, node, health(node)));
-        let nodes: Vec<Value> = nodes.collect();
+        let nodes: Vec<Value> =
+            nodes.iter().map(|node| node_json(map, &lags, node, health(node))).collect();
         let cluster = map.id.map(cluster_name);
         let shards = map.shards_as_json();
         return json!({ "cluster": cluster, "nodes": nodes, "shards": shards, "outages": outages })
             .to_string();
     }
-    let rows = nodes.iter().map(|node| node_row(map, &lags, node, health(node)));
-    let rows: Vec<_> = rows.collect();
+
+    let rows: Vec<_> = nodes.iter().map(|node| node_row(map, &lags, node, health(node))).collect();
     let headings =
         ["NODE", "ADDRESS", "SHARD", "ROLE", "HEALTH", "PROMISED", "LOG END", "COMMITTED", "LAG"];
+
     let mut parts = vec![output::table(&headings, &rows), shard_table(map)];
     parts.extend(map.id.map(|id| format!("cluster {}", cluster_name(id))));
     parts.extend(migrations(map, nodes));
     parts.extend((!outages.is_empty()).then(|| outages.join("\n")));
     parts.extend(missing_disks(map, nodes));
+
     let warning = |(shard, view): (&ShardId, &ShardView)| {
         Some(format!("warning: {}", quorum_warning(*shard, view.voters.len(), view.write_quorum)?))
     };
@@ -180,72 +201,100 @@ pub(super) fn describe(map: &ClusterMap, nodes: &[NodeReport], json: bool) -> St
 
 /// A line for each migration, with its progress as the target's writer reports it.
 fn migrations(map: &ClusterMap, nodes: &[NodeReport]) -> Option<String> {
-    let imports = nodes.iter().filter_map(|node| node.status.as_ref());
-    let imports: Vec<&ImportProgress> = imports.flat_map(|status| &status.imports).collect();
-    let targets = map.shards.iter().flat_map(|(shard, view)| {
+    let imports: Vec<&ImportProgress> = nodes
+        .iter()
+        .filter_map(|node| node.status.as_ref())
+        .flat_map(|status| &status.imports)
+        .collect();
+
+    // The records of both shards list a migration. Only the target's counts, so it appears once.
+    let migrations = map.shards.iter().flat_map(|(shard, view)| {
         view.migrations.iter().filter(move |migration| migration.target == *shard)
     });
-    let lines: Vec<String> = targets
-        .map(|migration| {
-            let (id, count) = (migration.id, SlotRange::count(&migration.slots));
-            let (source, target) = (migration.source, migration.target);
-            let progress = imports.iter().find(|import| import.migration == id);
-            let progress = progress
-                .map_or(", waiting; see `kv admin status`".to_owned(), |import| {
-                    progress_of(import, count)
-                });
-            format!("migration {id}: {count} slots from {source} to {target}{progress}")
-        })
-        .collect();
+
+    let mut lines = Vec::new();
+    for migration in migrations {
+        let id = migration.id;
+        let count = SlotRange::count(&migration.slots);
+        let progress = match imports.iter().find(|import| import.migration == id) {
+            Some(import) => progress_of(import, count),
+            None => ", waiting; see `kv admin status`".to_owned(),
+        };
+        lines.push(format!(
+            "migration {id}: {count} slots from {} to {}{progress}",
+            migration.source, migration.target
+        ));
+    }
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 /// The copied part, the rate and the time that is left.
 fn progress_of(import: &ImportProgress, slots: u16) -> String {
     let ImportProgress { slots_copied, bytes, elapsed_ms, .. } = *import;
-    let (copied, elapsed_ms) = (u64::from(slots_copied), elapsed_ms.max(1));
-    let rate = ByteSize(bytes * 1000 / elapsed_ms / 1024 * 1024);
-    let left = u64::from(slots).saturating_sub(copied) * elapsed_ms;
-    let left = left
+    let copied = u64::from(slots_copied);
+    let elapsed_ms = elapsed_ms.max(1);
+    let rate = ByteSize(bytes * 1000 / elapsed_ms / 1024 * 1024); // Rounded down to whole KiB.
+
+    // There is no estimate before the first slot has been copied.
+    let slots_left = u64::from(slots).saturating_sub(copied);
+    let left = (slots_left * elapsed_ms)
         .checked_div(copied)
-        .map_or_else(String::new, |left| format!(", about {} s left", left.div_ceil(1000)));
+        .map_or_else(String::new, |left_ms| format!(", about {} s left", left_ms.div_ceil(1000)));
     format!(", {copied} copied at {rate} per second{left}")
+}
+
+/// State of a member's disk, according to its status.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DiskState {
+    Intact,
+    UnderRepair,
+    /// The member has not reported its status.
+    Unknown,
+}
+
+impl DiskState {
+    fn of(member: NodeId, nodes: &[NodeReport]) -> Self {
+        match nodes.iter().find(|node| node.id == member).and_then(|node| node.status.as_ref()) {
+            Some(status) if status.is_repairing => Self::UnderRepair,
+            Some(_) => Self::Intact,
+            None => Self::Unknown,
+        }
+    }
 }
 
 /// Message about shards that cannot elect a writer because too few of their members have intact
 /// disks.
 fn missing_disks(map: &ClusterMap, nodes: &[NodeReport]) -> Option<String> {
-    let state = |voter: &NodeId| {
-        let node = nodes.iter().find(|node| node.id == *voter);
-        let status = node.and_then(|node| node.status.as_ref());
-        status.map(|status| status.is_repairing)
-    };
     let mut lines = Vec::new();
-    let lacks_writer = |view: &ShardView| view.writer.is_none_or(|it| state(&it) != Some(false));
-    for (shard, view) in map.shards.iter().filter(|(_, view)| lacks_writer(view)) {
-        let needed = view.voters.len() - view.write_quorum + 1;
-        let those = |wanted: Option<bool>| -> Vec<&NodeId> {
-            let those = view.voters.iter().filter(|voter| state(voter) == wanted);
-            those.collect()
-        };
-        let (intact, replaced, down) = (those(Some(false)), those(Some(true)), those(None));
-        if intact.len() < needed {
-            lines.push(format!(
-                "shard {shard} cannot elect a writer: it needs {needed} members with intact disks, and has {}.",
-                intact.len()
-            ));
-            if !down.is_empty() {
-                lines.push(format!("Start {} with their data.", join(down.iter())));
-            }
-            if !replaced.is_empty() {
-                lines.push(format!(
-                    "The disk of {} was replaced or damaged; its repair needs a writer.",
-                    join(replaced.iter())
-                ));
-            }
-            lines
-                .push("If data is permanently lost, see `kv admin accept-loss --help`.".to_owned());
+    for (shard, view) in &map.shards {
+        if view.writer.is_some_and(|writer| DiskState::of(writer, nodes) == DiskState::Intact) {
+            continue;
         }
+
+        let voters_with = |state: DiskState| -> Vec<&NodeId> {
+            view.voters.iter().filter(|voter| DiskState::of(**voter, nodes) == state).collect()
+        };
+        let needed = view.voters.len() - view.write_quorum + 1; // The election quorum (R18).
+        let intact = voters_with(DiskState::Intact).len();
+        if intact >= needed {
+            continue;
+        }
+
+        lines.push(format!(
+            "shard {shard} cannot elect a writer: it needs {needed} members with intact disks, and has {intact}."
+        ));
+        let down = voters_with(DiskState::Unknown);
+        if !down.is_empty() {
+            lines.push(format!("Start {} with their data.", join(down.iter())));
+        }
+        let replaced = voters_with(DiskState::UnderRepair);
+        if !replaced.is_empty() {
+            lines.push(format!(
+                "The disk of {} was replaced or damaged; its repair needs a writer.",
+                join(replaced.iter())
+            ));
+        }
+        lines.push("If data is permanently lost, see `kv admin accept-loss --help`.".to_owned());
     }
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
@@ -277,38 +326,42 @@ pub(super) fn shard_table(map: &ClusterMap) -> String {
 
 /// Role of a node as it reports it. Without a report, the map decides.
 fn role(map: &ClusterMap, node: &NodeReport) -> &'static str {
-    let member = map.shards.values().any(|view| view.voters.contains(&node.id));
+    let is_member = map.shards.values().any(|view| view.voters.contains(&node.id));
     let joins = |view: &ShardView| view.joining.contains(&node.id);
+
     match &node.status {
         _ if !node.answers => "not answering",
         Some(status) if status.is_writer(map) => "writer",
         Some(Status { shard: None, .. }) => "idle",
-        Some(_) if member => "replica",
+        Some(_) if is_member => "replica",
         Some(_) if map.shards.values().any(joins) => "joining",
         Some(_) => "removed",
-        None if member => "member",
+        None if is_member => "member",
         None => "idle",
     }
 }
 
 fn health(map: &ClusterMap, node: &NodeReport, outages: &[String]) -> &'static str {
-    match node.status.as_ref().map(|status| status.problem(map)) {
-        None if node.answers => "busy",
-        None => "down",
-        Some(Some(problem)) => problem.kind.name(),
-        Some(None) if outages.is_empty() => "ok",
-        Some(None) => "degraded",
+    let Some(status) = &node.status else {
+        return if node.answers { "busy" } else { "down" };
+    };
+    match status.problem(map) {
+        Some(problem) => problem.kind.name(),
+        None if outages.is_empty() => "ok",
+        None => "degraded",
     }
 }
 
 /// Number of entries that each replica's disk lacks, as reported by its writer.
 fn lags(map: &ClusterMap, nodes: &[NodeReport]) -> BTreeMap<NodeId, u64> {
-    let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
-    let writers = statuses.filter(|status| status.is_writer(map));
-    let of_each = writers.flat_map(|status| {
-        status.gauges.followers.iter().map(|each| (each.node, status.lag(each)))
-    });
-    of_each.collect()
+    nodes
+        .iter()
+        .filter_map(|node| node.status.as_ref())
+        .filter(|status| status.is_writer(map))
+        .flat_map(|writer| {
+            writer.gauges.followers.iter().map(|follower| (follower.node, writer.lag(follower)))
+        })
+        .collect()
 }
 
 fn node_row(
@@ -344,9 +397,11 @@ fn node_json(
         "role": role(map, node),
         "health": health,
     });
+
     if let Some(lag) = lags.get(&node.id) {
         line["lag"] = json!(lag);
     }
+
     if let Some(status) = &node.status {
         line["shard"] = json!(status.shard.map(|shard| shard.0));
         line["promised"] = json!(status.promised.0);
@@ -388,12 +443,12 @@ pub(super) struct Kill {
 impl Kill {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         let outcome = Client::kill(&self.node, self.timeout, &self.credentials.load()?).await;
-        Ok(killed(&self.node, outcome, self.json))
+        Ok(print_kill_outcome(&self.node, outcome, self.json))
     }
 }
 
 /// Prints the outcome of a kill request.
-pub(super) fn killed(address: &str, outcome: Outcome<NodeId>, json: bool) -> Exit {
+pub(super) fn print_kill_outcome(address: &str, outcome: Outcome<NodeId>, json: bool) -> Exit {
     match outcome {
         Outcome::Ok(node) if json => {
             print(&json!({ "outcome": "ok", "node": node.0, "address": address }).to_string());

@@ -34,7 +34,7 @@ use pace::Schedule;
 use plan::{Distribution, Generator, Kind, Mix, NUMBER_DIGITS, Plan};
 use record::HistoryWriter;
 use report::Report;
-use session::{Recording, Session};
+use session::{Recording, Session, VisitFailure};
 use tally::{LoadStats, Progress};
 
 /// Refresh interval of the progress line.
@@ -113,41 +113,46 @@ impl Load {
                 "--history needs values of at least {NUMBER_DIGITS} bytes, because each begins with a number of {NUMBER_DIGITS} digits; increase --value-bytes"
             )));
         }
+
         // A file that cannot be written must fail the command before the first request.
         let begin = |path| HistoryWriter::begin(path).with_context(|| cannot_write(path));
-        let record = self.history.as_deref().map(begin).transpose()?;
-        let record = record.map(Arc::new);
+        let record = self.history.as_deref().map(begin).transpose()?.map(Arc::new);
         if let Some(path) = &self.histogram {
             std::fs::File::create(path).with_context(|| cannot_write(path))?;
         }
+
         let progress = Arc::new(Progress::default());
         let mut sessions = self.sessions(seed, record.as_ref(), &progress).await?;
         if record.is_some() {
             sessions = self.visit_all(sessions, Kind::Delete).await?;
         }
+
         let schedule = Schedule::begin(self.warm_up + self.duration, self.rate);
         let stats = LoadStats::new(schedule.start() + self.warm_up, schedule.end());
-        let asking = sessions
+        let tasks: Vec<_> = sessions
             .into_iter()
-            .map(|session| tokio::spawn(session.run(Arc::clone(&schedule), stats.clone())));
-        let asking = join_all(asking.collect::<Vec<_>>());
-        let (ended, over) = watch(asking, &schedule, &progress).await;
+            .map(|session| tokio::spawn(session.run(Arc::clone(&schedule), stats.clone())))
+            .collect();
+        let (results, end) = wait_with_progress(join_all(tasks), &schedule, &progress).await;
+
         let mut total = stats;
         let mut sessions = Vec::new();
-        for ended in ended {
-            let (session, stats) = ended?;
+        for result in results {
+            let (session, stats) = result?;
             total.add(&stats);
             sessions.push(session);
         }
+
         if let (Some(record), Some(path)) = (&record, &self.history) {
             if !schedule.is_stopped() {
                 self.visit_all(sessions, Kind::Get).await?;
             }
             record.finish().with_context(|| cannot_write(path))?;
         }
+
         let report = Report {
             stats: total,
-            measured: over.saturating_duration_since(schedule.start() + self.warm_up),
+            measured: end.saturating_duration_since(schedule.start() + self.warm_up),
             unsent: schedule.unsent(),
             clients: self.clients,
             rate: self.rate,
@@ -170,12 +175,14 @@ impl Load {
             let nodes = self.target.nodes();
             connected.push(Client::connect(nodes, config).await?);
         }
+
         let plan = Plan {
             mix: self.mix,
             keys: self.keys,
             zipf: self.zipf(),
             value_bytes: self.value_bytes,
         };
+
         // Seeds of the clients' other random choices: pauses before retries, and replicas.
         let mut rng = StdRng::seed_from_u64(seed);
         let clients = (0..self.clients).zip(connected.iter().cycle());
@@ -203,30 +210,31 @@ impl Load {
     /// value. At its end, it reveals lost writes that were acknowledged.
     async fn visit_all(&self, sessions: Vec<Session>, kind: Kind) -> anyhow::Result<Vec<Session>> {
         let step = sessions.len();
-        let visiting = sessions.into_iter().zip(0..).map(|(session, first)| {
-            tokio::spawn(session.visit(kind, (first..self.keys).step_by(step)))
-        });
+        let tasks: Vec<_> = sessions
+            .into_iter()
+            .zip(0..)
+            .map(|(session, first)| {
+                tokio::spawn(session.visit(kind, (first..self.keys).step_by(step)))
+            })
+            .collect();
+
         let mut sessions = Vec::new();
-        for visited in join_all(visiting.collect::<Vec<_>>()).await {
+        for visited in join_all(tasks).await {
             let (session, result) = visited?;
             sessions.push(session);
-            match (result, kind) {
-                (Ok(()), _) => {}
-                (Err((key, why)), Kind::Get) => {
-                    let key = output::text(&key);
-                    eprintln!(
-                        "warning: the final read of key {key} failed ({why}), so the checker may \
-                         miss lost writes to it"
-                    );
-                }
-                (Err((key, why)), _) => {
-                    let key = output::text(&key);
-                    bail!(
-                        "cannot delete key {key} before recording the history ({why}); `kv info` \
-                         shows the state of the cluster"
-                    );
-                }
+
+            let Err(VisitFailure { key, reason }) = result else { continue };
+            let key = output::text(&key);
+            if kind != Kind::Get {
+                bail!(
+                    "cannot delete key {key} before recording the history ({reason}); `kv info` \
+                     shows the state of the cluster"
+                );
             }
+            eprintln!(
+                "warning: the final read of key {key} failed ({reason}), so the checker may miss \
+                 lost writes to it"
+            );
         }
         Ok(sessions)
     }
@@ -236,49 +244,53 @@ impl Load {
         if let Some(path) = &self.histogram {
             report.write_histograms(path).with_context(|| cannot_write(path))?;
         }
-        if self.target.json {
-            print(&report.json().to_string())
-        } else {
-            print(&report.text())
+
+        print(&if self.target.json { report.json().to_string() } else { report.text() });
+
+        if report.stats.total().ok == 0 {
+            bail!("no operation succeeded; `kv info` shows the state of the cluster");
         }
-        match report.stats.total().ok {
-            0 => bail!("no operation succeeded; `kv info` shows the state of the cluster"),
-            _ => Ok(Exit::Done),
-        }
+        Ok(Exit::Done)
     }
 }
 
 /// Waits for the clients, with a progress line. After Ctrl-C, clients start no further operations.
 /// Also returns the end of the run.
-async fn watch<T>(
-    asking: impl Future<Output = T>,
+async fn wait_with_progress<T>(
+    clients: impl Future<Output = T>,
     schedule: &Schedule,
     progress: &Progress,
 ) -> (T, Instant) {
-    let mut asking = std::pin::pin!(asking);
+    let mut clients = std::pin::pin!(clients);
     let line = progress_line(schedule);
     let mut ticks = tokio::time::interval(TICK);
-    let mut over = schedule.end();
-    let mut before = (Instant::now(), 0);
+    let mut end = schedule.end();
+    let mut last_tick = Instant::now();
+    let mut last_ok = 0;
+
     loop {
         tokio::select! {
             biased;
-            done = &mut asking => {
+            done = &mut clients => {
                 line.finish_and_clear();
-                return (done, over);
+                return (done, end);
             }
             _ = tokio::signal::ctrl_c(), if !schedule.is_stopped() => {
                 schedule.stop();
-                over = Instant::now().min(over);
+                end = Instant::now().min(end);
             }
             _ = ticks.tick() => {
-                let (now, ok) = (Instant::now(), progress.ok.load(Ordering::Relaxed));
-                let rate = (ok - before.1) as f64 / (now - before.0).as_secs_f64();
+                let now = Instant::now();
+                let ok = progress.ok.load(Ordering::Relaxed);
                 let fail = progress.fail.load(Ordering::Relaxed);
                 let info = progress.info.load(Ordering::Relaxed);
+
+                let rate = (ok - last_ok) as f64 / (now - last_tick).as_secs_f64();
                 line.set_position(millis(now - schedule.start()));
                 line.set_message(format!("{rate:.0} ok/s, {ok} ok, {fail} fail, {info} info"));
-                before = (now, ok);
+
+                last_tick = now;
+                last_ok = ok;
             }
         }
     }
@@ -289,6 +301,7 @@ fn progress_line(schedule: &Schedule) -> ProgressBar {
     if !io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
+
     let style = ProgressStyle::with_template("{bar:30} {msg}");
     let line = ProgressBar::new(millis(schedule.end() - schedule.start()));
     match style {
@@ -305,14 +318,18 @@ fn cannot_write(path: &Path) -> String {
     format!("cannot write {}", path.display())
 }
 
-fn number(text: &str, least: f64, most: f64) -> Result<f64, String> {
-    let number = text.parse().ok().filter(|number| (least..=most).contains(number));
-    number.ok_or_else(|| format!("expected a number from {least} to {most}"))
+fn number(text: &str, least: f64, most: f64) -> anyhow::Result<f64> {
+    text.parse()
+        .ok()
+        .filter(|number| (least..=most).contains(number))
+        .with_context(|| format!("expected a number from {least} to {most}"))
 }
 
-fn value_bytes(text: &str) -> Result<usize, String> {
-    let bytes = text.parse().ok().filter(|bytes| *bytes <= VALUE_BYTES_MAX);
-    bytes.ok_or_else(|| format!("expected a number of bytes from 0 to {VALUE_BYTES_MAX}"))
+fn value_bytes(text: &str) -> anyhow::Result<usize> {
+    text.parse()
+        .ok()
+        .filter(|bytes| *bytes <= VALUE_BYTES_MAX)
+        .with_context(|| format!("expected a number of bytes from 0 to {VALUE_BYTES_MAX}"))
 }
 
 fn duration_or_none(text: &str) -> Result<Duration, &'static str> {

@@ -55,11 +55,13 @@ pub(super) fn start(filter: Targets, format: LogFormat) -> WorkerGuard {
             filter
         }),
     };
+
     let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
     let lines = tracing_subscriber::fmt()
         .with_max_level(LevelFilter::TRACE)
         .with_ansi(std::io::stderr().is_terminal())
         .with_writer(writer);
+
     // A process has only one subscriber. A second start, as in a test, keeps the first one.
     let _ = match format {
         LogFormat::Human => lines.with_target(false).finish().with(filter).try_init(),
@@ -136,10 +138,20 @@ fn log_event(recorded: &ShardEvent, replica: &Replica) {
         Event::Checkpoint(_) => (Level::DEBUG, "completed a checkpoint"),
         Event::Stopped { .. } => (Level::DEBUG, "the node is stopping"),
     };
+
+    log_with_fields(level, message, node, recorded);
+}
+
+/// Writes the line of an event, with those of the common fields that it has.
+fn log_with_fields(level: Level, message: &str, node: u64, recorded: &ShardEvent) {
+    let name = recorded.event.name();
+
+    // The fields are taken from the event's JSON, so that no kind of event needs its own list.
     let fields = serde_json::to_value(recorded).unwrap_or_default();
     let number = |name| fields.get(name).and_then(Value::as_u64);
     let voters = fields.get("voters").map(display);
     let why = fields.get("why").and_then(Value::as_str);
+
     // The level and the names of the fields must be constants. Fields without a value are left out.
     macro_rules! log_at {
         ($($level:ident)*) => {
@@ -215,6 +227,7 @@ pub(super) async fn follow_agent(node: NodeId, mut state: watch::Receiver<AgentS
             | AgentState::Refused(_)
             | AgentState::IdTaken(_) => {}
         }
+
         if state.changed().await.is_err() {
             return;
         }

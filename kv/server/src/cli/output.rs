@@ -31,19 +31,13 @@ pub(super) fn read(
     verbose: bool,
 ) -> anyhow::Result<Exit> {
     let json = *form == ValueForm::Json;
-    let Some(read) = settle(outcome, json) else {
+    let Some(read) = result_or_report(outcome, json) else {
         return Ok(Exit::Failed); // A read has no effect, so it is never unknown.
     };
+
     let found = read.value.is_some();
     if json {
-        let mut line = json!({ "outcome": "ok", "key": text(key), "found": found });
-        put_value(&mut line, read.value.as_deref());
-        line["version"] = read.version.map_or(Value::Null, version);
-        line["etag"] = etag(&read);
-        line["token"] = version(read.token);
-        line["shard"] = json!(read.shard.0);
-        line["node"] = json!(read.node.0);
-        print(&line.to_string());
+        print(&read_as_json(key, &read).to_string());
     } else if let Some(value) = &read.value {
         match form {
             ValueForm::File(path) => {
@@ -58,20 +52,33 @@ pub(super) fn read(
     } else {
         eprintln!("not found: there is no key `{}`", text(key));
     }
+
     if verbose && !json {
         let version = version_text(&read);
-        let (shard, node, token) = (read.shard, read.node, read.token);
+        let Reply { shard, node, token, .. } = read;
         eprintln!("version {version}, answered by {node} of shard {shard}, applied up to {token}");
     }
     Ok(if found { Exit::Done } else { Exit::Failed })
 }
 
+fn read_as_json(key: &[u8], read: &Reply) -> Value {
+    let mut line = json!({ "outcome": "ok", "key": text(key), "found": read.value.is_some() });
+    put_value(&mut line, read.value.as_deref());
+    line["version"] = read.version.map_or(Value::Null, version);
+    line["etag"] = etag(read);
+    line["token"] = version(read.token);
+    line["shard"] = json!(read.shard.0);
+    line["node"] = json!(read.node.0);
+    line
+}
+
 /// Prints the outcome of a write.
 pub(super) fn write(key: &[u8], outcome: Outcome<Reply>, json: bool) -> Exit {
-    let unknown = matches!(outcome, Outcome::Info(_));
-    let Some(written) = settle(outcome, json) else {
-        return if unknown { Exit::Unknown } else { Exit::Failed };
+    let is_unknown = matches!(outcome, Outcome::Info(_));
+    let Some(written) = result_or_report(outcome, json) else {
+        return if is_unknown { Exit::Unknown } else { Exit::Failed };
     };
+
     if json {
         let line = json!({
             "outcome": "ok",
@@ -83,14 +90,15 @@ pub(super) fn write(key: &[u8], outcome: Outcome<Reply>, json: bool) -> Exit {
         });
         print(&line.to_string());
     } else {
-        let (version, shard, node) = (version_text(&written), written.shard, written.node);
+        let version = version_text(&written);
+        let Reply { shard, node, .. } = written;
         print(&format!("ok: version {version} of shard {shard}, written by {node}"));
     }
     Exit::Done
 }
 
 /// Returns the result. If there is none, prints the reason and returns `None`.
-fn settle<T>(outcome: Outcome<T>, json: bool) -> Option<T> {
+fn result_or_report<T>(outcome: Outcome<T>, json: bool) -> Option<T> {
     match outcome {
         Outcome::Ok(result) => Some(result),
         Outcome::Fail(fail) => {
@@ -156,8 +164,9 @@ pub(super) fn hint(fail: &ClientError) -> Option<&'static str> {
 
 /// Formats bytes for display: printable text unchanged, anything else escaped.
 pub(super) fn text(bytes: &[u8]) -> String {
+    let is_unprintable = |letter: char| letter.is_control() && !"\n\t".contains(letter);
     match std::str::from_utf8(bytes) {
-        Ok(text) if !text.chars().any(|c| c.is_control() && !"\n\t".contains(c)) => text.to_owned(),
+        Ok(text) if !text.contains(is_unprintable) => text.to_owned(),
         _ => bytes.escape_ascii().to_string(),
     }
 }
@@ -189,15 +198,21 @@ fn put_value(line: &mut Value, value: Option<&[u8]>) {
 pub(super) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let headings: Vec<String> = headings.iter().map(|heading| (*heading).to_owned()).collect();
     let lines: Vec<&Vec<String>> = std::iter::once(&headings).chain(rows).collect();
+
     let width = |column: usize| {
-        let cells = lines.iter().filter_map(|line| line.get(column));
-        cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
+        lines
+            .iter()
+            .filter_map(|line| line.get(column))
+            .map(|cell| cell.chars().count())
+            .max()
+            .unwrap_or(0)
     };
     let widths: Vec<usize> = (0..headings.len()).map(width).collect();
+
     let line = |cells: &Vec<String>| {
-        let padded = cells.iter().zip(&widths);
-        let padded = padded.map(|(cell, width)| format!("{cell:width$}"));
-        padded.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+        let padded: Vec<String> =
+            cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        padded.join("  ").trim_end().to_owned()
     };
     lines.into_iter().map(line).collect::<Vec<_>>().join("\n")
 }

@@ -15,6 +15,7 @@ const DIRS: [&str; 2] = ["node", "coordination"];
 /// Makes new files private to the user, and raises the limit on open files to its maximum.
 pub(super) fn prepare() {
     umask(Mode::RWXG | Mode::RWXO);
+
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: maximum, maximum };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
@@ -28,6 +29,7 @@ pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
     let files = open(data)?;
     let names = files.list("")?;
     let is_ours = names.iter().all(|name| DIRS.contains(&name.as_str()));
+
     if is_ours && files.make_private()? && !names.is_empty() {
         warn!(dir = %data.display(), "made the data directory private to its owner");
     }

@@ -1,6 +1,7 @@
 //! `kv repl`: an interactive session with one client, which keeps its session token between
 //! commands.
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Editor, Helper};
 
 use super::arguments::{self, Level, Target};
-use super::inspect::{describe, fetch_statuses, killed, slot_line};
+use super::inspect::{Detail, describe, fetch_statuses, print_kill_outcome, slot_line};
 use super::output::ValueForm;
 use super::{Exit, output, print, print_error, scan};
 
@@ -67,18 +68,20 @@ impl Repl {
             timeout: self.target.timeout,
             access,
         };
-        let mut editor: Editor<Words, FileHistory> = Editor::new()?;
-        editor.set_helper(Some(Words));
+
+        let mut editor: Editor<WordCompleter, FileHistory> = Editor::new()?;
+        editor.set_helper(Some(WordCompleter));
         let history = history_file();
         if let Some(path) = &history {
             let _ = editor.load_history(path); // The file is missing the first time.
         }
+
         eprintln!("`help` lists the commands, `exit` ends the session.");
         loop {
             match editor.readline("kv> ") {
                 Ok(line) => {
                     let _ = editor.add_history_entry(line.as_str()); // History is optional.
-                    if session.run(&line).await.is_none() {
+                    if session.run(&line).await.is_break() {
                         break;
                     }
                 }
@@ -87,6 +90,7 @@ impl Repl {
                 Err(error) => return Err(error.into()),
             }
         }
+
         if let Some(path) = &history
             && let Err(error) = save(&mut editor, path)
         {
@@ -96,7 +100,10 @@ impl Repl {
     }
 }
 
-fn save(editor: &mut Editor<Words, FileHistory>, path: &PathBuf) -> Result<(), ReadlineError> {
+fn save(
+    editor: &mut Editor<WordCompleter, FileHistory>,
+    path: &PathBuf,
+) -> Result<(), ReadlineError> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)?;
     }
@@ -105,9 +112,10 @@ fn save(editor: &mut Editor<Words, FileHistory>, path: &PathBuf) -> Result<(), R
 
 /// Path of the history file, in the state directory of the XDG base directory specification.
 fn history_file() -> Option<PathBuf> {
-    let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-    let state = state.filter(|path| path.is_absolute());
-    let state = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;
+    let state = std::env::var_os("XDG_STATE_HOME")
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute())
+        .or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;
     Some(state.join("kv").join("history"))
 }
 
@@ -120,20 +128,21 @@ struct Session {
 }
 
 impl Session {
-    /// Runs the command of a line. Returns `None` for `exit`.
-    async fn run(&mut self, line: &str) -> Option<()> {
+    /// Runs the command of a line. Breaks for `exit`.
+    async fn run(&mut self, line: &str) -> ControlFlow<()> {
         let line = line.trim();
         let (command, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
         let rest = rest.trim_start();
+
         match command.to_lowercase().as_str() {
             "" => {}
-            "exit" | "quit" => return None,
+            "exit" | "quit" => return ControlFlow::Break(()),
             "help" => print(HELP),
             "info" => self.info().await,
             "level" => self.choose_level(rest),
             "kill" => self.kill(rest).await,
             known @ ("get" | "set" | "put" | "delete" | "del" | "slot" | "scan") => {
-                if let Err(error) = self.on_key(known, rest).await {
+                if let Err(error) = self.run_key_command(known, rest).await {
                     print_error(&error.to_string(), Some("`help` lists the arguments"));
                 }
             }
@@ -142,12 +151,14 @@ impl Session {
                 Some("`help` lists the commands"),
             ),
         }
-        Some(())
+        ControlFlow::Continue(())
     }
 
-    async fn on_key(&mut self, command: &str, text: &str) -> anyhow::Result<()> {
+    /// Runs a command whose first argument is a key or a prefix.
+    async fn run_key_command(&mut self, command: &str, text: &str) -> anyhow::Result<()> {
         let (key, rest) = words::first(text)?;
         let key = Bytes::from(key);
+
         match command {
             "set" | "put" if rest.is_empty() => bail!("`{command}` needs a key and a value"),
             "set" | "put" => {
@@ -162,13 +173,15 @@ impl Session {
             "get" => {
                 let outcome = self.client.get(key.clone(), self.level.into()).await;
                 let form = if self.json { ValueForm::Json } else { ValueForm::Text };
-                output::read(&key, outcome, &form, !self.json)?;
+                let verbose = !self.json;
+                output::read(&key, outcome, &form, verbose)?;
             }
             "delete" | "del" => {
                 let outcome = self.client.delete(key.clone()).await;
                 output::write(&key, outcome, self.json);
             }
             _ => {
+                // The remaining command is `slot`.
                 kv::wire::check_key(&key)?;
                 if let Err(fail) = self.client.refresh().await {
                     output::failed(&fail, self.json);
@@ -182,8 +195,13 @@ impl Session {
     async fn info(&mut self) {
         match self.client.refresh().await {
             Ok(()) => {
-                let nodes =
-                    fetch_statuses(self.client.cluster(), self.timeout, false, &self.access).await;
+                let nodes = fetch_statuses(
+                    self.client.cluster(),
+                    self.timeout,
+                    Detail::StatusOnly,
+                    &self.access,
+                )
+                .await;
                 print(&describe(self.client.cluster(), &nodes, self.json));
             }
             Err(fail) => output::failed(&fail, self.json),
@@ -194,7 +212,7 @@ impl Session {
         match arguments::address(address) {
             Ok(address) => {
                 let outcome = Client::kill(&address, self.timeout, &self.access).await;
-                killed(&address, outcome, self.json);
+                print_kill_outcome(&address, outcome, self.json);
             }
             Err(error) => print_error(error, None),
         }
@@ -202,7 +220,8 @@ impl Session {
 
     fn choose_level(&mut self, name: &str) {
         if !name.is_empty() {
-            match Level::from_str(name, true) {
+            let ignore_case = true;
+            match Level::from_str(name, ignore_case) {
                 Ok(level) => self.level = level,
                 Err(_) => {
                     return print_error(
@@ -212,19 +231,19 @@ impl Session {
                 }
             }
         }
+
         print(&format!("read level: {}", level_name(self.level)));
     }
 }
 
 fn level_name(level: Level) -> String {
-    let name = level.to_possible_value();
-    name.map_or_else(String::new, |name| name.get_name().to_owned())
+    level.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
 /// Completes the words of a line.
-struct Words;
+struct WordCompleter;
 
-impl Completer for Words {
+impl Completer for WordCompleter {
     type Candidate = Pair;
 
     fn complete(
@@ -242,23 +261,27 @@ fn complete(line: &str, position: usize) -> (usize, Vec<Pair>) {
     let before = line.get(..position).unwrap_or(line).to_ascii_lowercase();
     let start = before.rfind(char::is_whitespace).map_or(0, |space| space + 1);
     let (earlier, word) = before.split_at(start);
+
     let words: Vec<String> = match earlier.trim() {
         "" => COMMANDS.iter().map(|command| (*command).to_owned()).collect(),
         "level" => Level::value_variants().iter().map(|level| level_name(*level)).collect(),
         _ => Vec::new(),
     };
-    let fitting = words.into_iter().filter(|candidate| candidate.starts_with(word));
-    let pairs =
-        fitting.map(|candidate| Pair { replacement: format!("{candidate} "), display: candidate });
-    (start, pairs.collect())
+
+    let pairs = words
+        .into_iter()
+        .filter(|candidate| candidate.starts_with(word))
+        .map(|candidate| Pair { replacement: format!("{candidate} "), display: candidate })
+        .collect();
+    (start, pairs)
 }
 
-impl Hinter for Words {
+impl Hinter for WordCompleter {
     type Hint = String;
 }
-impl Highlighter for Words {}
-impl Validator for Words {}
-impl Helper for Words {}
+impl Highlighter for WordCompleter {}
+impl Validator for WordCompleter {}
+impl Helper for WordCompleter {}
 
 #[cfg(test)]
 mod tests {

@@ -61,16 +61,18 @@ impl Get {
                 return Err(usage(error));
             }
         };
+
         let access = self.target.credentials.load()?;
         let outcome = match self.target.connect(choice, &access).await {
             Ok(mut client) => client.get(self.key.clone(), level.into()).await,
             Err(fail) => Outcome::Fail(fail),
         };
-        let form = match (json, self.output) {
-            (true, _) => output::ValueForm::Json,
-            (false, Some(path)) => output::ValueForm::File(path),
-            (false, None) if std::io::stdout().is_terminal() => output::ValueForm::Text,
-            (false, None) => output::ValueForm::Raw,
+
+        let form = match self.output {
+            _ if json => output::ValueForm::Json,
+            Some(path) => output::ValueForm::File(path),
+            None if std::io::stdout().is_terminal() => output::ValueForm::Text,
+            None => output::ValueForm::Raw,
         };
         output::read(&self.key, outcome, &form, self.verbose)
     }
@@ -141,6 +143,7 @@ impl Set {
             (None, Some(path)) => read_file(path)?,
             (None, None) => Bytes::new(),
         };
+
         let json = self.target.json;
         let access = self.target.credentials.load()?;
         let outcome = match self.target.connect(ReplicaChoice::Random, &access).await {
@@ -196,11 +199,13 @@ fn read_file(path: &Path) -> anyhow::Result<Bytes> {
         } else {
             Box::new(File::open(path)?)
         };
+
         let mut value = Vec::new();
         let limit = 64 * VALUE_BYTES_MAX as u64;
         input.take(limit).read_to_end(&mut value)?;
         io::Result::Ok(value)
     };
+
     let value = read().with_context(|| format!("cannot read the value from {}", path.display()))?;
     check_value(&value)?;
     Ok(value.into())

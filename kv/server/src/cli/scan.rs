@@ -64,7 +64,9 @@ impl Scan {
             ..scan::Scan::default()
         };
         scan.check(None).map_err(usage)?;
-        let (access, json) = (self.target.credentials.load()?, self.target.json);
+
+        let access = self.target.credentials.load()?;
+        let json = self.target.json;
         match self.target.connect(ReplicaChoice::Random, &access).await {
             Ok(mut client) => list(&mut client, scan, self.limit, self.retry.retry_for, json).await,
             Err(fail) => {
@@ -83,7 +85,10 @@ pub(super) async fn list(
     retry_for: Duration,
     json: bool,
 ) -> anyhow::Result<Exit> {
-    let (mut left, mut is_empty) = (limit.unwrap_or(u64::MAX), scan.cursor.is_none());
+    let mut left = limit.unwrap_or(u64::MAX);
+    // A scan that continues from a cursor cannot know that there is no key at all.
+    let mut is_empty = scan.cursor.is_none();
+
     loop {
         scan.limit = left.min(LIMIT_DEFAULT.into()) as u32;
         let page = match next_page(client, &mut scan, retry_for).await {
@@ -93,9 +98,12 @@ pub(super) async fn list(
                 return Ok(Exit::Failed);
             }
         };
-        if !write_stdout(page.rows.iter().map(|row| line(row, json) + "\n").collect::<String>()) {
+
+        let lines: String = page.rows.iter().map(|row| line(row, json) + "\n").collect();
+        if !write_stdout(lines) {
             return Ok(Exit::Done);
         }
+
         is_empty &= page.rows.is_empty();
         left = left.saturating_sub(page.rows.len() as u64);
         match page.cursor {
@@ -116,6 +124,7 @@ fn line(row: &Row, json: bool) -> String {
         Ok(text) if !text.contains(char::is_control) => text.replace('\\', r"\\"),
         _ => bytes.escape_ascii().to_string(),
     };
+
     match &row.value {
         _ if json => kv_server::json::row(row).to_string(),
         Some(value) => format!("{}\t{}", text(&row.key), text(value)),

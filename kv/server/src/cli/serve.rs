@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::num::ParseIntError;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use kv::client::{Client, ClientConfig};
 use kv::config::NodeConfig;
 use kv::credentials::Credentials;
 use kv::engine::EngineKind;
+use kv::environment::Environment;
 use kv::error::NodeError;
 use kv::events::{Events, NoEvents};
 use kv::node::Node;
@@ -25,7 +26,7 @@ use kv_server::grpc::start_node;
 use kv_server::http::{HttpServer, KnownHosts};
 use kv_server::security::{Security, SecurityFiles, from_source};
 use kv_server::zookeeper::ZooKeeperAddress;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -158,70 +159,26 @@ impl Serve {
         // From here on, the signal no longer ends the process.
         let hangups = signal(SignalKind::hangup()).context("cannot handle SIGHUP")?;
 
-        let is_printed = self.print_config;
+        let prints_config = self.print_config;
         let file = self.config.clone();
         let (config, checked) = self.checked_config().map_err(|error| match &file {
             Some(file) => usage(format!("{}: {error:#}", file.display())),
             None => usage(error),
         })?;
-        if is_printed {
+        if prints_config {
             print(toml::to_string(&config)?.trim_end());
             return Ok(Exit::Done);
         }
-        let CheckedConfig { data, node, zookeeper, log: level } = checked;
-        let _log = log::start(level, config.log.format);
-        process::prepare();
-        let needs_private_records = config.needs_private_records();
-        let files = SecurityFiles { tls: config.tls, auth: config.auth };
-        let is_alone = zookeeper.is_none();
-        let loaded = Security::load(&files, node.id, is_alone).map_err(usage)?;
-        for warning in &loaded.warnings {
-            eprintln!("warning: {warning}");
-        }
-        tokio::spawn(loaded.reloader.run(hangups));
-        let access = from_source(loaded.access, config.node.source_address);
-        let service = match &zookeeper {
-            None => Service::embedded(&data.join("coordination"), &node.timing)?,
-            Some(servers) => {
-                let auth_file = config.coordination.auth_file.as_deref();
-                Service::zookeeper(servers, auth_file, needs_private_records, &node.timing)?
-            }
-        };
-        process::make_private(&data)?;
-        let events: Arc<dyn Events> = match &config.log.events {
-            Some(file) => {
-                let events = EventFile::open(file, node.id);
-                Arc::new(events.with_context(|| format!("cannot write {}", file.display()))?)
-            }
-            None => Arc::new(NoEvents),
-        };
-        let messages = match &config.log.messages {
-            Some(file) => {
-                let messages = MessageFile::open(file, node.id);
-                Some(messages.with_context(|| format!("cannot write {}", file.display()))?)
-            }
-            None => None,
-        };
-        let process = Process {
-            access: access.clone(),
-            admission: Admission { access, ..Admission::new(config.limits, loaded.security) },
-            client_flags: client_flags(&files),
-            config: node,
-            data,
-            http: config.http.listen,
-            http_hosts: config.http.hosts,
-            zookeeper,
-            service,
-            events,
-            messages: messages.map(Arc::new),
-        };
+
+        let _log = log::start(checked.log.clone(), config.log.format);
+        let process = Process::new(config, checked, hangups)?;
         loop {
             match process.run().await {
                 Err(error) if matches!(error.downcast_ref(), Some(NodeError::Abandoned)) => warn!(
                     "an operator has accepted the loss of this disk's data; moving it aside and \
                      restarting empty"
                 ),
-                ended => return ended,
+                result => return result,
             }
         }
     }
@@ -244,6 +201,7 @@ impl Serve {
                 *field = value;
             }
         }
+
         let node = &mut config.node;
         if self.listen.is_some() {
             node.advertise = None; // The file's value belongs to the file's `listen`.
@@ -255,15 +213,18 @@ impl Serve {
         node.failure_domain = self.failure_domain.or(node.failure_domain.take());
         node.source_address = self.source_address.or(node.source_address);
         node.allow_kill |= self.allow_kill;
+
         config.auth.insecure |= self.insecure;
         config.http.listen = self.http.or(config.http.listen.take());
         config.log.events = self.events.or(config.log.events.take());
+
         let storage = &mut config.storage;
         set(&mut storage.engine, self.engine);
         set(&mut storage.cache, self.engine_cache_mib);
         set(&mut storage.checkpoint, self.checkpoint_mib);
         set(&mut storage.log_retain, self.log_retain_mib);
         set(&mut storage.wal_segment, self.wal_segment_mib);
+
         let coordination = &mut config.coordination;
         if let Some(address) = self.zookeeper {
             coordination.kind = CoordinationKind::Zookeeper;
@@ -274,7 +235,9 @@ impl Serve {
         coordination.auth_file = auth_file.or(coordination.auth_file.take());
         let session_timeout = self.session_timeout.map(HumanDuration);
         set(&mut coordination.session_timeout, session_timeout);
-        let (cluster, flags) = (&mut config.cluster, self.cluster_flags);
+
+        let cluster = &mut config.cluster;
+        let flags = self.cluster_flags;
         cluster.shards = self.shards.or(cluster.shards);
         cluster.replication_factor = flags.replication_factor.or(cluster.replication_factor);
         cluster.write_quorum = flags.write_quorum.or(cluster.write_quorum);
@@ -299,40 +262,76 @@ struct Process {
 }
 
 impl Process {
-    /// Runs a node from its start to its end.
-    async fn run(&self) -> anyhow::Result<Exit> {
-        let Self { config, admission, service, access, .. } = self;
-        let (dir, events) = (self.data.join("node"), Arc::clone(&self.events));
-        let mut environment =
-            environment_for_serve(&dir, config, service, access.clone(), events, seed())?;
-        if let Some(messages) = &self.messages {
-            let transport = environment.transport;
-            environment.transport = RecordingTransport::new(messages.clone(), transport);
-        }
-        let mut node = start_node(config.clone(), environment, admission.clone()).await?;
-        tokio::spawn(log::follow_agent(config.id, node.agent_state()));
-        tokio::spawn(log::follow_driver(node.handle().clone()));
+    /// Loads the credentials, and opens the coordination service and the files for recording.
+    fn new(config: ConfigFile, checked: CheckedConfig, hangups: Signal) -> anyhow::Result<Self> {
+        let CheckedConfig { data, node, zookeeper, .. } = checked;
+        process::prepare();
 
-        let (id, address, data) = (config.id, &config.advertise, self.data.display());
-        let http = match &self.http {
-            Some(listen) => {
-                let hosts = self.http_hosts.iter().map(String::as_str);
-                let hosts = KnownHosts::new(hosts.chain([listen.as_str(), address.as_str()]));
-                let access = access.clone();
-                Some(serve_http(listen, admission, &node, address, access, hosts).await?)
+        let needs_private_records = config.needs_private_records();
+        let files = SecurityFiles { tls: config.tls, auth: config.auth };
+        let is_alone = zookeeper.is_none();
+        let loaded = Security::load(&files, node.id, is_alone).map_err(usage)?;
+        for warning in &loaded.warnings {
+            eprintln!("warning: {warning}");
+        }
+        tokio::spawn(loaded.reloader.run(hangups));
+        let access = from_source(loaded.access, config.node.source_address);
+
+        let service = match &zookeeper {
+            None => Service::embedded(&data.join("coordination"), &node.timing)?,
+            Some(servers) => {
+                let auth_file = config.coordination.auth_file.as_deref();
+                Service::zookeeper(servers, auth_file, needs_private_records, &node.timing)?
+            }
+        };
+        process::make_private(&data)?;
+
+        let cannot_write = |file: &Path| format!("cannot write {}", file.display());
+        let events: Arc<dyn Events> = match &config.log.events {
+            Some(file) => {
+                Arc::new(EventFile::open(file, node.id).with_context(|| cannot_write(file))?)
+            }
+            None => Arc::new(NoEvents),
+        };
+        let messages = match &config.log.messages {
+            Some(file) => {
+                Some(MessageFile::open(file, node.id).with_context(|| cannot_write(file))?)
             }
             None => None,
         };
-        print(&format!("{id} serves on {address}, with its data in {data}"));
-        if let Some(http) = &http {
-            print(&format!("{id} serves HTTP on {}", http.address()));
-        }
-        let credentials = &self.client_flags;
-        eprintln!("try `kv set greeting hello --node {address}{credentials}`; stop with Ctrl-C");
+
+        Ok(Self {
+            access: access.clone(),
+            admission: Admission { access, ..Admission::new(config.limits, loaded.security) },
+            client_flags: client_flags(&files),
+            config: node,
+            data,
+            http: config.http.listen,
+            http_hosts: config.http.hosts,
+            zookeeper,
+            service,
+            events,
+            messages: messages.map(Arc::new),
+        })
+    }
+
+    /// Runs a node from its start to its end.
+    async fn run(&self) -> anyhow::Result<Exit> {
+        let Self { config, service, .. } = self;
+        let id = config.id;
+
+        let mut node =
+            start_node(config.clone(), self.environment()?, self.admission.clone()).await?;
+        tokio::spawn(log::follow_agent(id, node.agent_state()));
+        tokio::spawn(log::follow_driver(node.handle().clone()));
+        let http = self.start_http(&node).await?;
+        self.print_addresses(http.as_ref());
+
         // This task ends with the node's agent. It does not report the end of the node.
         if let Some(servers) = self.zookeeper.clone() {
             tokio::spawn(warn_if_disconnected(node.agent_state(), servers));
         }
+
         tokio::select! {
             biased;
             error = node.stopped() => match error {
@@ -364,17 +363,60 @@ impl Process {
             }
         }
     }
+
+    fn environment(&self) -> anyhow::Result<Environment> {
+        let mut environment = environment_for_serve(
+            &self.data.join("node"),
+            &self.config,
+            &self.service,
+            self.access.clone(),
+            Arc::clone(&self.events),
+            seed(),
+        )?;
+
+        if let Some(messages) = &self.messages {
+            environment.transport =
+                RecordingTransport::new(messages.clone(), environment.transport);
+        }
+        Ok(environment)
+    }
+
+    /// Starts the HTTP API, if the config has an address for it.
+    async fn start_http(&self, node: &Node) -> anyhow::Result<Option<HttpServer>> {
+        let Some(listen) = &self.http else { return Ok(None) };
+
+        let address = &self.config.advertise;
+        let hosts =
+            KnownHosts::new(self.http_hosts.iter().chain([listen, address]).map(String::as_str));
+        let access = self.access.clone();
+        Ok(Some(serve_http(listen, &self.admission, node, address, access, hosts).await?))
+    }
+
+    /// Tells the user where the node serves, and how to try it.
+    fn print_addresses(&self, http: Option<&HttpServer>) {
+        let id = self.config.id;
+        let address = &self.config.advertise;
+        print(&format!("{id} serves on {address}, with its data in {}", self.data.display()));
+        if let Some(http) = http {
+            print(&format!("{id} serves HTTP on {}", http.address()));
+        }
+
+        let credentials = &self.client_flags;
+        eprintln!("try `kv set greeting hello --node {address}{credentials}`; stop with Ctrl-C");
+    }
 }
 
 /// Flags with which a client reaches a node that has these files, each with a leading space. `FILE`
 /// stands for a file that the node does not know.
 fn client_flags(files: &SecurityFiles) -> String {
     let mut flags = Vec::new();
-    let (tls, auth) = (&files.tls, &files.auth);
+    let SecurityFiles { tls, auth } = files;
+
     if let Some(cert) = &tls.cert {
         // A self-signed certificate is its own CA.
         flags.push(("--tls-ca", tls.peer_ca.as_ref().unwrap_or(cert).clone()));
     }
+
     if let Some(tokens) = &auth.client_tokens_file {
         flags.push(("--token-file", tokens.clone()));
     } else if let Some(ca) = &tls.client_ca {
@@ -383,6 +425,7 @@ fn client_flags(files: &SecurityFiles) -> String {
             flags.push((flag, if file.exists() { file } else { "FILE".into() }));
         }
     }
+
     flags.into_iter().map(|(flag, file)| format!(" {flag} {}", file.display())).collect()
 }
 
@@ -397,19 +440,21 @@ pub(super) async fn serve_http(
 ) -> anyhow::Result<HttpServer> {
     let config = ClientConfig { seed: seed(), access, ..ClientConfig::default() };
     let client = Client::new(vec![address.to_owned()], config);
-    let (handle, agent) = (node.handle().clone(), node.agent_state());
-    Ok(HttpServer::start(listen, admission, handle, agent, client, hosts).await?)
+    let handle = node.handle().clone();
+    Ok(HttpServer::start(listen, admission, handle, node.agent_state(), client, hosts).await?)
 }
 
 /// Logs a warning each time that contact to ZooKeeper is lost for too long. Ends with the node.
 async fn warn_if_disconnected(mut states: watch::Receiver<AgentState>, servers: ZooKeeperAddress) {
     let is_silent =
         |state: &AgentState| matches!(state, AgentState::Connecting | AgentState::Disconnected(_));
+
     while states.wait_for(is_silent).await.is_ok() {
         let heard = states.wait_for(|state| !is_silent(state));
         if tokio::time::timeout(SILENCE_TIMEOUT, heard).await.is_ok() {
             continue;
         }
+
         warn!("no answer from ZooKeeper at {servers}; the node keeps trying");
         if states.wait_for(|state| !is_silent(state)).await.is_ok() {
             info!("ZooKeeper at {servers} answers");

@@ -132,12 +132,11 @@ impl Testbed {
             Command::Client { nodes, seed } => client::serve(&nodes.client(), seed).await?,
             Command::Ready(cluster) => cluster.ready().await?,
             Command::Order { action, value, cluster, seed, timeout } => {
-                return cluster
-                    .order(Order::parse(&action, &value).map_err(usage)?, seed, timeout)
-                    .await;
+                let order = Order::parse(&action, &value).map_err(usage)?;
+                return cluster.order(order, seed, timeout).await;
             }
             Command::Settle { cluster, session_timeout } => cluster.settle(session_timeout).await?,
-            Command::Final { cluster, timeout } => cluster.last(timeout).await?,
+            Command::Final { cluster, timeout } => cluster.print_final_state(timeout).await?,
             Command::Electors { zookeeper, shards } => zookeeper::electors(zookeeper, shards).await,
             Command::Expiry { node, zookeeper } => zookeeper::expiry(zookeeper, node).await,
         }
@@ -152,13 +151,13 @@ impl Nodes {
 
     /// The reports of the nodes that answer in time.
     async fn infos(&self) -> Vec<(u64, Info)> {
-        let asked = (1..).zip(&self.addresses).map(|(node, address)| async move {
-            Some((
-                node,
-                Client::info(address, STATUS_TIMEOUT, true, &Credentials::default()).await.ok()?,
-            ))
+        let requests = (1..).zip(&self.addresses).map(|(node, address)| async move {
+            let digest = true;
+            let access = Credentials::default();
+            let info = Client::info(address, STATUS_TIMEOUT, digest, &access).await.ok()?;
+            Some((node, info))
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requests).await.into_iter().flatten().collect()
     }
 }
 
@@ -180,25 +179,28 @@ impl Cluster {
     }
 
     async fn ready(&self) -> anyhow::Result<()> {
-        let (infos, nodes) = (self.nodes.infos().await, self.nodes.addresses.len());
+        let infos = self.nodes.infos().await;
+        let nodes = self.nodes.addresses.len();
         ensure!(infos.len() == nodes, "{} of {nodes} nodes answer", infos.len());
+
         let first = self.nodes.client().overview().await?;
-        let slots = first.shards.iter().map(|it| SlotRange::count(&it.slots)).sum::<u16>();
+        let slots = first.shards.iter().map(|shard| SlotRange::count(&shard.slots)).sum::<u16>();
         let is_served = slots == SLOT_COUNT && Placement::from(&first).is_served(&statuses(&infos));
         ensure!(is_served, "a shard has no serving writer");
+
         self.write(FIRST, &first)
     }
 
     async fn order(&self, order: Order, seed: u64, timeout: Duration) -> anyhow::Result<Exit> {
         let operator = Operator::new(Vec::new(), |event| print(&event.to_string()));
-        let (mut rng, done_by) =
-            (rand::rngs::StdRng::seed_from_u64(seed), Instant::now() + timeout);
+        let mut rng = rand::rngs::StdRng::seed_from_u64(seed);
+        let done_by = Instant::now() + timeout;
         let outcome = operator.attempt(&mut self.nodes.client(), order, &mut rng, done_by).await;
+
         // Reports are read in the order of their names.
-        self.write(
-            &format!("{REPORTS}{:020}-{seed}.json", kv::events::clock::monotonic()),
-            &*operator.reports(),
-        )?;
+        let name = format!("{REPORTS}{:020}-{seed}.json", kv::events::clock::monotonic());
+        self.write(&name, &*operator.reports())?;
+
         Ok(match outcome {
             Some(Ok(())) => Exit::Done,
             Some(Err(error)) => {
@@ -215,20 +217,24 @@ impl Cluster {
     }
 
     async fn settle(&self, session_timeout: Duration) -> anyhow::Result<()> {
-        let files =
-            fs::read_dir(&self.state)?.flatten().filter_map(|it| it.file_name().into_string().ok());
-        let files: BTreeSet<String> = files.filter(|name| name.starts_with(REPORTS)).collect();
+        let files: BTreeSet<String> = fs::read_dir(&self.state)?
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .filter(|name| name.starts_with(REPORTS))
+            .collect();
+
         let mut cluster: Overview = self.read(FIRST)?;
         if !files.is_empty() {
             let reports = files
                 .iter()
                 .map(|name| self.read(name))
                 .collect::<anyhow::Result<Vec<Vec<_>>>>()?;
-            let (operator, nodes) =
-                (Operator::new(reports.concat(), drop), self.nodes.addresses.len() as u64);
+            let operator = Operator::new(reports.concat(), drop);
+            let nodes = self.nodes.addresses.len() as u64;
             let rest = operator.check_rest(self.nodes.client(), (&cluster, nodes), session_timeout);
             cluster = rest.await.map_err(|why| anyhow!(why))?;
         }
+
         let placement = Placement::from(&cluster);
         for (shard, key) in placement.probe_keys() {
             print(&json!({ "event": "key", "shard": shard, "key": key }).to_string());
@@ -236,22 +242,27 @@ impl Cluster {
         self.write(PLACEMENT, &placement)
     }
 
-    async fn last(&self, timeout: Duration) -> anyhow::Result<()> {
+    async fn print_final_state(&self, timeout: Duration) -> anyhow::Result<()> {
         let placement: Placement = self.read(PLACEMENT)?;
         let unreadable = placement.unreadable_slot(self.nodes.client(), timeout).await;
+
         sleep(SILENCE).await;
         let infos = self.nodes.infos().await;
+
         let members = |shard: u32| {
-            let views = infos
+            let newest = infos
                 .iter()
-                .filter_map(|(_, info)| info.cluster.shards.get(&ShardId(shard.into())));
-            let newest = views.max_by_key(|view| view.epoch);
+                .filter_map(|(_, info)| info.cluster.shards.get(&ShardId(shard.into())))
+                .max_by_key(|view| view.epoch);
             newest.iter().flat_map(|view| &view.voters).map(|voter| voter.0).collect()
         };
         for event in placement.final_events(&statuses(&infos), members, SILENCE) {
             print(&event.to_string());
         }
-        infos.iter().for_each(|(node, info)| eprintln!("n{node}: {info:?}"));
+
+        for (node, info) in &infos {
+            eprintln!("n{node}: {info:?}");
+        }
         if let Some(slot) = unreadable {
             bail!("slot {slot} cannot be read after the last fault");
         }

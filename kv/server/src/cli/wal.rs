@@ -36,6 +36,7 @@ impl Wal {
         let (Command::Dump(dir) | Command::Verify(dir)) = &self.command;
         let is_dump = matches!(self.command, Command::Dump(_));
         let files = open(&dir.dir)?;
+
         let mut out = io::BufWriter::new(io::stdout().lock());
         let mut records = 0_u64;
         let found = inspect(files.as_ref(), &mut |file, byte, part| {
@@ -55,12 +56,14 @@ impl Wal {
         });
         let _ = out.flush();
         drop(out);
+
         let found = found?;
         print(&if dir.json {
             summary_as_json(&found, records).to_string()
         } else {
             summary(&found, records)
         });
+
         match found.damaged {
             None => Ok(Exit::Done),
             Some(_) => Ok(Exit::Failed),
@@ -125,6 +128,7 @@ fn describe(part: &Part<'_>) -> (Value, String) {
             (json!({ "record": "data_lost" }), text.to_owned())
         }
     };
+
     if let Part::Record(record) = part
         && let Some(version) = record.entry_version()
     {
@@ -146,7 +150,8 @@ fn summary(found: &Inspection, records: u64) -> String {
     let bytes: u64 = found.files.iter().map(|(_, bytes)| bytes).sum();
     let count = found.files.len();
     let files = if count == 1 { "file" } else { "files" };
-    let (first, end, promised) = (found.first.0, found.end, found.promised);
+    let first = found.first.0;
+    let Inspection { end, promised, .. } = found;
     let outcome = match found.damaged {
         None => "is intact",
         Some(_) => "has a damaged tail",
@@ -154,6 +159,7 @@ fn summary(found: &Inspection, records: u64) -> String {
     let mut line = format!(
         "the log {outcome}: {records} records in {count} {files} of {bytes} bytes, up to {end}, {promised} promised"
     );
+
     if first > 1 {
         line += &format!("; the entries before {first} are in the engine only");
     }

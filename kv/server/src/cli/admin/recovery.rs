@@ -93,12 +93,16 @@ impl RestoreRecords {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         let mut descriptions = Vec::new();
         for source in &self.sources {
-            let description = read(source).await;
-            descriptions
-                .push(description.with_context(|| format!("cannot use {}", source.display()))?);
+            let description =
+                read(source).await.with_context(|| format!("cannot use {}", source.display()))?;
+            descriptions.push(description);
         }
-        let named = || Lost::Nodes(self.lost.iter().copied().collect());
-        let lost = if self.others_are_lost { Lost::Others } else { named() };
+        let lost = if self.others_are_lost {
+            Lost::Others
+        } else {
+            Lost::Nodes(self.lost.iter().copied().collect())
+        };
+
         let identity = self.zookeeper_auth_file.as_deref().map(Identity::from_file).transpose()?;
         let service = ZooKeeper::new(self.zookeeper.clone(), identity, self.timeout);
         let session = timeout(self.timeout, service.connect()).await.map_err(|_| {
@@ -108,6 +112,8 @@ impl RestoreRecords {
                  running"
             )
         })??;
+
+        // A stopped node counts as running until its session expires.
         let deadline = Instant::now() + self.wait;
         let restored = loop {
             match restore_records(session.as_ref(), &descriptions, &lost, self.dry_run).await {
@@ -117,6 +123,7 @@ impl RestoreRecords {
             sleep(POLL_INTERVAL).await;
         };
         session.close().await;
+
         let restored = restored?;
         let mut json = json!(restored);
         json["dry_run"] = self.dry_run.into();
@@ -130,12 +137,15 @@ impl RestoreRecords {
             if lost.is_empty() { String::new() } else { format!(", without {}", names(lost)) };
         let mut lines =
             vec![format!("{verb} the records of cluster {cluster} from {}{without}", names(nodes))];
+
         for RestoredShard { shard, epoch, voters, write_quorum, slots } in shards {
-            let (voters, slots) = (names(voters), slot_list(slots));
+            let voters = names(voters);
+            let slots = slot_list(slots);
             lines.push(format!(
                 "shard {shard}: {voters}; write quorum {write_quorum}; epoch {epoch}; slots {slots}"
             ));
         }
+
         lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
         lines.join("\n")
     }

@@ -43,10 +43,9 @@ where
     T: Display + PartialOrd,
 {
     if value < min || value > max {
-        bail!("{key} is {value}; allowed: {min} to {max}")
-    } else {
-        Ok(())
+        bail!("{key} is {value}; allowed: {min} to {max}");
     }
+    Ok(())
 }
 
 fn check_address(key: &str, address: &str) -> anyhow::Result<()> {
@@ -59,23 +58,30 @@ fn check_address(key: &str, address: &str) -> anyhow::Result<()> {
 impl ConfigFile {
     /// Checks all values, and sets those that depend on others.
     pub(in crate::cli) fn check(&mut self) -> anyhow::Result<CheckedConfig> {
+        // Derived values are written back, so that `--print-config` shows them.
         let cluster = self.checked_cluster()?;
         self.cluster.replication_factor = Some(cluster.replication_factor);
         self.cluster.write_quorum = Some(cluster.write_quorum);
         self.cluster.election_quorum = Some(cluster.election_quorum);
+
         let zookeeper = self.checked_coordination(cluster.replication_factor)?;
         let advertise = self.checked_addresses()?;
         self.node.advertise = Some(advertise.clone());
+
         if self.node.id == 0 {
             bail!("node.id is 0; allowed: a number from 1");
         }
-        let data = self.node.data.clone();
-        let data =
-            data.context("node.data is not set; set it to the data directory (--data DIR)")?;
+        let data = self
+            .node
+            .data
+            .clone()
+            .context("node.data is not set; set it to the data directory (--data DIR)")?;
+
         self.check_storage()?;
         let timing = self.checked_timing()?;
         self.check_security()?;
         self.check_limits()?;
+
         let storage = &self.storage;
         let node = NodeConfig {
             id: NodeId(self.node.id),
@@ -99,6 +105,7 @@ impl ConfigFile {
             allow_kill: self.node.allow_kill,
             migration_bytes_per_second: self.cluster.migration_rate.0.max(1),
         };
+
         let level = &self.log.level;
         let log = crate::cli::log::parse_filter(level).ok_or_else(|| {
             anyhow!(
@@ -111,16 +118,22 @@ impl ConfigFile {
     fn checked_cluster(&self) -> anyhow::Result<ClusterConfig> {
         let written = &self.cluster;
         let default = if self.is_alone() { 1 } else { REPLICATION_FACTOR };
-        let n = written.replication_factor.unwrap_or(default);
-        let quorum = written.write_quorum.unwrap_or(ClusterConfig::majority(n));
-        let (shards, fencing) = (written.shards.unwrap_or(1), written.fencing.into());
-        let config = ClusterConfig::new(shards, n, quorum, written.election_quorum, fencing)
+        let members = written.replication_factor.unwrap_or(default);
+        let quorum = written.write_quorum.unwrap_or(ClusterConfig::majority(members));
+        let shards = written.shards.unwrap_or(1);
+        let fencing = written.fencing.into();
+        let config = ClusterConfig::new(shards, members, quorum, written.election_quorum, fencing)
             .map_err(|error| anyhow!("cluster.{error}"))?;
+
         let replace_after = written.replace_after.0;
         if replace_after < REPLACE_AFTER_MIN {
-            let (given, least) = (written.replace_after, HumanDuration(REPLACE_AFTER_MIN));
+            let given = written.replace_after;
+            let least = HumanDuration(REPLACE_AFTER_MIN);
             bail!("cluster.replace_after is {given}; allowed: {least} or more");
         }
+
+        // A node compares only the settings that its config states with those of an existing
+        // cluster.
         let stated = [
             written.shards.map(|shards| Setting::Shards(shards.into())),
             written.replication_factor.map(Setting::ReplicationFactor),
@@ -133,7 +146,7 @@ impl ConfigFile {
         Ok(ClusterConfig { placement, replace_after, stated, ..config })
     }
 
-    fn checked_coordination(&self, n: usize) -> anyhow::Result<Option<ZooKeeperAddress>> {
+    fn checked_coordination(&self, members: usize) -> anyhow::Result<Option<ZooKeeperAddress>> {
         let written = &self.coordination;
         match (written.kind, &written.servers) {
             (CoordinationKind::Zookeeper, Some(servers)) => {
@@ -152,9 +165,10 @@ impl ConfigFile {
                         "coordination.auth_file is set, but coordination.kind is \"embedded\"; set it to \"zookeeper\""
                     );
                 }
+
                 // Only this process can reach the service, so a second node could never join.
                 let shards = usize::from(self.cluster.shards.unwrap_or(1));
-                for (key, count) in [("replication_factor", n), ("shards", shards)] {
+                for (key, count) in [("replication_factor", members), ("shards", shards)] {
                     if count != 1 {
                         bail!(
                             "cluster.{key} is {count}, but a node with coordination.kind \"embedded\" runs alone; \
@@ -177,6 +191,7 @@ impl ConfigFile {
                 bail!("http.listen is {http}, the same as node.listen; use another port");
             }
         }
+
         let advertise = self.node.advertise.as_ref().unwrap_or(listen);
         check_address("node.advertise", advertise)?;
         if advertise.starts_with("0.0.0.0:") || advertise.starts_with("[::]:") {
@@ -213,7 +228,9 @@ impl ConfigFile {
         ] {
             check_range(key, size, ByteSize(min_mib * MIB), ByteSize(max_mib * MIB))?;
         }
-        let (preallocate, segment) = (written.wal_preallocate, written.wal_segment);
+
+        let preallocate = written.wal_preallocate;
+        let segment = written.wal_segment;
         if preallocate > segment {
             bail!(
                 "storage.wal_preallocate is {preallocate}; allowed: up to storage.wal_segment, which is {segment}"
@@ -250,6 +267,7 @@ impl ConfigFile {
                 "timing.quorum_timeout is {quorum}; allowed: more than timing.heartbeat_interval, which is {heartbeat}"
             );
         }
+
         let drift = written.clock_drift_ppm;
         check_range("timing.clock_drift_ppm", drift, 0, DRIFT_PPM_MAX)?;
         Ok(Timing { clock_drift_ppm_max: drift, lease_reads: written.lease_reads, ..timing })

@@ -54,6 +54,7 @@ impl ConfigFile {
         if tls.cert.is_some() && tls.peer_ca.is_none() && !self.is_alone() {
             bail!("tls.peer_ca is not set; set it to the CA of the nodes' certificates");
         }
+
         if self.authenticates_clients() && !self.authenticates_peers() {
             bail!(
                 "auth.peer_token_file is not set; clients must authenticate, but any caller could act as a member of the cluster; \
@@ -66,6 +67,7 @@ impl ConfigFile {
                  cluster's records; set it, or allow this with coordination.allow_open = true (--allow-open-zookeeper)"
             );
         }
+
         self.check_open("node.listen", &self.node.listen)?;
         match &self.http.listen {
             Some(listen) => self.check_open("http.listen", listen),
@@ -79,6 +81,7 @@ impl ConfigFile {
         if self.auth.insecure || is_loopback(address) {
             return Ok(());
         }
+
         let risk = if self.tls.cert.is_none() {
             "connections would be in plain text; set tls.cert and tls.key"
         } else if !self.authenticates_clients() {
@@ -104,9 +107,11 @@ impl ConfigFile {
         ] {
             check_range(key, count, 1, COUNT_MAX)?;
         }
-        let (timeout, bytes) = (limits.handshake_timeout, limits.request_bytes);
+
+        let timeout = limits.handshake_timeout;
         check_range("limits.handshake_timeout", timeout, HANDSHAKE_MIN, HANDSHAKE_MAX)?;
         check_range("limits.http_idle_timeout", limits.http_idle_timeout, IDLE_MIN, IDLE_MAX)?;
+        let bytes = limits.request_bytes;
         check_range("limits.request_bytes", bytes, REQUEST_BYTES_MIN, REQUEST_BYTES_MAX)
     }
 }

@@ -6,9 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use kv::client::Client;
 use kv::credentials::Credentials;
-use kv::error::ClientError;
 
-use super::{describe, fetch_statuses};
+use super::{Detail, describe, fetch_statuses};
 use crate::cli::arguments::{self, Target};
 use crate::cli::{Exit, shutdown_requested, write_stdout};
 
@@ -36,31 +35,39 @@ impl Watch {
         target: &Target,
         access: &Credentials,
     ) -> anyhow::Result<Exit> {
-        let clears = !target.json && std::io::stdout().is_terminal();
+        let clear = if !target.json && std::io::stdout().is_terminal() { CLEAR } else { "" };
         let mut updates = 0;
-        let mut over = std::pin::pin!(shutdown_requested());
+        let mut shutdown = std::pin::pin!(shutdown_requested());
+
         loop {
             let update = async {
                 let refreshed = client.refresh().await;
                 let map = client.cluster().clone();
                 let timeout = target.timeout.min(self.interval.max(MIN_TIMEOUT));
-                (refreshed, fetch_statuses(&map, timeout, false, access).await)
+                (refreshed, fetch_statuses(&map, timeout, Detail::StatusOnly, access).await)
             };
             let (refreshed, nodes) = tokio::select! {
                 biased;
-                () = &mut over => return Ok(Exit::Done),
+                () = &mut shutdown => return Ok(Exit::Done),
                 update = update => update,
             };
-            let shown = describe(client.cluster(), &nodes, target.json);
-            let (fail, is_json) = (refreshed.err(), target.json);
-            let has_reader = write_stdout(frame(fail.as_ref(), &shown, is_json, clears) + "\n");
+
+            let description = describe(client.cluster(), &nodes, target.json);
+            // A note would break the format of one JSON object per line.
+            let note = match refreshed {
+                Err(fail) if !target.json => format!("\n\nthis cluster map is out of date: {fail}"),
+                _ => String::new(),
+            };
+            let has_reader = write_stdout(format!("{clear}{description}{note}\n"));
+
             updates += 1;
             if !has_reader || self.count.is_some_and(|count| updates >= count) {
                 return Ok(Exit::Done);
             }
+
             tokio::select! {
                 biased;
-                () = &mut over => return Ok(Exit::Done),
+                () = &mut shutdown => return Ok(Exit::Done),
                 () = tokio::time::sleep(self.interval) => {}
             }
         }
@@ -69,14 +76,3 @@ impl Watch {
 
 /// Minimum time that a node has for its status report.
 const MIN_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// Text of one update. If no node has answered, it contains the last map and a note. With JSON the
-/// note is left out, so that it stays one line.
-fn frame(fail: Option<&ClientError>, shown: &str, is_json: bool, clears: bool) -> String {
-    let clear = if clears { CLEAR } else { "" };
-    let note = match fail {
-        Some(fail) if !is_json => format!("\n\nthis cluster map is out of date: {fail}"),
-        _ => String::new(),
-    };
-    format!("{clear}{shown}{note}")
-}

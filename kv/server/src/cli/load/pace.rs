@@ -31,17 +31,19 @@ struct Arrivals {
     rate: f64,
     /// One permit for each operation that is due and not yet taken by a client.
     due: Semaphore,
+    /// Number of operations that have become due.
     released: AtomicU64,
+    /// Number of operations that clients have started.
     taken: AtomicU64,
 }
 
 impl Schedule {
     /// Starts a run now. With a rate, the loop is open.
-    pub(super) fn begin(lasts: Duration, rate: Option<f64>) -> Arc<Self> {
+    pub(super) fn begin(duration: Duration, rate: Option<f64>) -> Arc<Self> {
         let start = Instant::now();
         let schedule = Arc::new(Self {
             start,
-            end: start + lasts,
+            end: start + duration,
             stopped: AtomicBool::new(false),
             arrivals: rate.map(|rate| Arrivals {
                 rate,
@@ -50,6 +52,7 @@ impl Schedule {
                 taken: AtomicU64::new(0),
             }),
         });
+
         if schedule.arrivals.is_some() {
             let schedule = Arc::clone(&schedule);
             // The timer of the runtime is precise to a millisecond, which is longer than an
@@ -108,6 +111,7 @@ impl Schedule {
         let Some(arrivals) = &self.arrivals else {
             return;
         };
+
         while !self.is_stopped() {
             let now = Instant::now().min(self.end);
             let due = arrivals.count_at(now - self.start);
@@ -116,10 +120,13 @@ impl Schedule {
             if now == self.end {
                 break;
             }
+
+            // The sleep is limited, so that a stop is noticed even at a low rate.
             let next = self.start + arrivals.time_of(due);
             let wait = next.saturating_duration_since(Instant::now()).max(TICK);
             std::thread::sleep(wait.min(Duration::from_millis(100)));
         }
+
         arrivals.due.close();
     }
 }
@@ -148,6 +155,7 @@ mod tests {
             assert!(at <= Instant::now(), "nothing begins before it is due");
             due.push(at - schedule.start());
         }
+
         let expected: Vec<_> = (0..due.len() as u64).map(Duration::from_millis).collect();
         assert_eq!(due, expected);
         assert_eq!(due.len() as u64 + schedule.unsent(), 50);
@@ -160,6 +168,7 @@ mod tests {
         while !arrivals.due.is_closed() {
             tokio::task::yield_now().await;
         }
+
         assert_eq!(schedule.next().await, None);
         assert_eq!(schedule.unsent(), 20);
     }

@@ -16,6 +16,9 @@ pub(super) const NUMBER_DIGITS: usize = 20;
 /// Byte that fills a value after its number.
 const FILLER: u8 = b'.';
 
+/// Maximum weight of a kind of operation in a mix.
+const WEIGHT_MAX: u32 = 1_000_000;
+
 /// The kinds of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -61,33 +64,45 @@ impl Mix {
     }
 }
 
+/// Reason that a text is not a mix.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MixError {
+    #[error("`{0}` is invalid; expected a mix such as get=50,set=40,delete=10 (there is also cas)")]
+    Invalid(String),
+    #[error("`{0}` is too large; the maximum weight is {WEIGHT_MAX}")]
+    TooLarge(String),
+    #[error("`{0}` occurs twice")]
+    Repeated(String),
+    #[error("all weights are 0; at least one must be positive")]
+    AllZero,
+}
+
 impl FromStr for Mix {
-    type Err = String;
+    type Err = MixError;
 
     /// Parses `get=50,set=40,delete=10`. A kind that is not named does not occur.
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, MixError> {
         let mut weights = [None; 4];
         for part in text.split(',') {
-            let wrong = || {
-                format!(
-                    "`{part}` is invalid; expected a mix such as get=50,set=40,delete=10 (there is also cas)"
-                )
-            };
-            let (name, weight) = part.split_once('=').ok_or_else(wrong)?;
-            let place = Kind::ALL.iter().position(|kind| kind.name() == name);
-            let weight: u32 = weight.parse().map_err(|_| wrong())?;
-            if weight > 1_000_000 {
-                return Err(format!("`{part}` is too large; the maximum weight is 1000000"));
+            let invalid = || MixError::Invalid(part.to_owned());
+            let (name, weight) = part.split_once('=').ok_or_else(invalid)?;
+            let weight: u32 = weight.parse().map_err(|_| invalid())?;
+            if weight > WEIGHT_MAX {
+                return Err(MixError::TooLarge(part.to_owned()));
             }
-            if weights[place.ok_or_else(wrong)?].replace(weight).is_some() {
-                return Err(format!("`{name}` occurs twice"));
+
+            let index =
+                Kind::ALL.iter().position(|kind| kind.name() == name).ok_or_else(invalid)?;
+            if weights[index].replace(weight).is_some() {
+                return Err(MixError::Repeated(name.to_owned()));
             }
         }
+
         let weights = weights.map(Option::unwrap_or_default);
-        match weights.iter().sum() {
-            0_u32 => Err("all weights are 0; at least one must be positive".to_owned()),
-            _ => Ok(Self { weights }),
+        if weights.iter().all(|weight| *weight == 0) {
+            return Err(MixError::AllZero);
         }
+        Ok(Self { weights })
     }
 }
 
@@ -141,6 +156,8 @@ impl Generator {
     pub(super) fn new(plan: Plan, seed: u64, index: u32) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         rng = StdRng::seed_from_u64(rng.random::<u64>() ^ u64::from(index));
+
+        // Each client has its own range of numbers, so that all written values differ.
         let next_number = (u64::from(index) + 1) << 32;
         Self { plan, rng, next_number }
     }
@@ -153,6 +170,7 @@ impl Generator {
             // Ranks count from 1.
             Some(zipf) => (zipf.sample(&mut self.rng) as u64).clamp(1, self.plan.keys) - 1,
         };
+
         self.next_number += 1;
         Operation { kind, key: Plan::key(key), number: self.next_number, expected: None }
     }
@@ -185,6 +203,7 @@ mod tests {
     fn a_mix_names_each_kind_at_most_once() {
         let mix: Mix = "delete=1,get=3".parse().unwrap();
         assert_eq!(mix.weights, [3, 0, 1, 0]);
+
         for (bad, says) in [
             ("", "invalid"),
             ("get", "invalid"),
@@ -194,7 +213,7 @@ mod tests {
             ("get=0,set=0", "all weights are 0"),
             ("get=1000001", "the maximum weight"),
         ] {
-            let error = bad.parse::<Mix>().unwrap_err();
+            let error = bad.parse::<Mix>().unwrap_err().to_string();
             assert!(error.contains(says), "{bad}: {error}");
         }
     }
@@ -203,14 +222,17 @@ mod tests {
     fn the_same_seed_gives_the_same_operations_and_each_client_has_its_own() {
         let draw = |seed, index| {
             let mut generator = Generator::new(plan(None), seed, index);
-            let drawn = (0..50).map(|_| generator.next());
-            drawn.map(|drawn| (drawn.kind, drawn.key)).collect::<Vec<_>>()
+            (0..50)
+                .map(|_| generator.next())
+                .map(|operation| (operation.kind, operation.key))
+                .collect::<Vec<_>>()
         };
+
         assert_eq!(draw(1, 0), draw(1, 0));
         assert_ne!(draw(1, 0), draw(1, 1));
         assert_ne!(draw(1, 0), draw(2, 0));
-        let kinds = draw(1, 0).into_iter().map(|(kind, _)| kind);
-        let gets = kinds.filter(|kind| *kind == Kind::Get).count();
+
+        let gets = draw(1, 0).into_iter().filter(|(kind, _)| *kind == Kind::Get).count();
         assert!((10..40).contains(&gets), "{gets} of 50");
     }
 
@@ -221,10 +243,11 @@ mod tests {
         for _ in 0..1000 {
             *counts.entry(generator.next().key).or_insert(0) += 1;
         }
+
         assert!(counts.keys().all(|key| *key <= Plan::key(99)));
-        let most = counts.iter().max_by_key(|(_, count)| **count).unwrap();
-        assert_eq!(*most.0, Plan::key(0));
-        assert!(*most.1 > 100, "{most:?}");
+        let (hottest, count) = counts.iter().max_by_key(|(_, count)| **count).unwrap();
+        assert_eq!(*hottest, Plan::key(0));
+        assert!(*count > 100, "{count}");
     }
 
     #[test]

@@ -125,6 +125,7 @@ impl HistoryWriter {
     ) -> ClientId {
         let mut line = self.line(client_id, outcome.name(), operation, level);
         line.error = reason(outcome);
+
         let reply = match outcome {
             Outcome::Ok(reply) => Some(reply),
             Outcome::Fail(ClientError::Mismatch(present)) => Some(&**present),
@@ -141,7 +142,10 @@ impl HistoryWriter {
                 (reply.version_shard != reply.shard).then_some(reply.version_shard.0);
             line.node = Some(reply.node.0);
         }
+
         self.write(line);
+
+        // The operation may still take effect, and a process has only one operation in flight.
         if matches!(outcome, Outcome::Info(_)) {
             client_id.process = self.next_process();
         }
@@ -168,8 +172,9 @@ impl HistoryWriter {
         let is_read = operation.kind == Kind::Get;
         let expected = operation.expected.as_deref().map(|value| Box::new(Value::of(value)));
         let time = self.origin.elapsed().as_nanos();
+
         Line {
-            index: 0,
+            index: 0, // `write` sets it, under the lock.
             process: client_id.process,
             session: client_id.session,
             kind,
@@ -201,11 +206,13 @@ impl HistoryWriter {
         if state.failed.is_some() {
             return;
         }
+
         line.index = state.next_index;
         state.next_index += 1;
-        let written = serde_json::to_writer(&mut state.out, &line).map_err(io::Error::from);
-        let written = written.and_then(|()| state.out.write_all(b"\n"));
-        state.failed = written.err();
+        state.failed = serde_json::to_writer(&mut state.out, &line)
+            .map_err(io::Error::from)
+            .and_then(|()| state.out.write_all(b"\n"))
+            .err();
     }
 
     fn next_process(&self) -> u64 {

@@ -41,6 +41,33 @@ impl Report {
 
     /// Human-readable report: the parameters, the table, and why operations failed.
     pub(super) fn text(&self) -> String {
+        let mode = match self.rate {
+            None => "closed loop".to_owned(),
+            Some(rate) => format!("open loop of {rate} operations a second"),
+        };
+        let Self { clients, seed, .. } = self;
+        let seconds = self.measured.as_secs_f64();
+        let mut text =
+            format!("{mode}, {clients} clients, {seconds:.1} s measured, seed {seed}\n\n");
+        text += &self.table();
+
+        let total = self.stats.total();
+        for (outcome, reasons) in [("fail", &total.fail), ("info", &total.info)] {
+            for (reason, count) in reasons {
+                text += &format!("\n{outcome}: {count} {reason}");
+            }
+        }
+
+        if self.unsent > 0 {
+            text += &format!(
+                "\nnot started: {} operations that were due; the cluster does not keep up with the rate",
+                self.unsent
+            );
+        }
+        text
+    }
+
+    fn table(&self) -> String {
         let headings = [
             "OPERATION",
             "OK",
@@ -53,6 +80,7 @@ impl Report {
             "P99.9 MS",
             "MAX MS",
         ];
+
         let mut lines = Vec::new();
         for (name, stats) in self.rows() {
             let mut line = vec![
@@ -67,27 +95,7 @@ impl Report {
             line.push(millis(stats.latencies.max()));
             lines.push(line);
         }
-        let loop_of = match self.rate {
-            None => "closed loop".to_owned(),
-            Some(rate) => format!("open loop of {rate} operations a second"),
-        };
-        let (clients, seconds, seed) = (self.clients, self.measured.as_secs_f64(), self.seed);
-        let mut text =
-            format!("{loop_of}, {clients} clients, {seconds:.1} s measured, seed {seed}\n\n");
-        text += &output::table(&headings, &lines);
-        let total = self.stats.total();
-        for (outcome, reasons) in [("fail", &total.fail), ("info", &total.info)] {
-            for (reason, count) in reasons {
-                text += &format!("\n{outcome}: {count} {reason}");
-            }
-        }
-        if self.unsent > 0 {
-            text += &format!(
-                "\nnot started: {} operations that were due; the cluster does not keep up with the rate",
-                self.unsent
-            );
-        }
-        text
+        output::table(&headings, &lines)
     }
 
     /// JSON report. Latencies are in microseconds.
@@ -100,6 +108,7 @@ impl Report {
                 latencies.insert(quantile_name.to_owned(), json!(micros));
             }
             latencies.insert("max".to_owned(), json!(stats.latencies.max()));
+
             let row = json!({
                 "ok": stats.ok,
                 "ok_per_s": self.rate_of(&stats),
@@ -109,6 +118,7 @@ impl Report {
             });
             operations.insert(name.to_owned(), row);
         }
+
         json!({
             "seed": self.seed,
             "clients": self.clients,
@@ -127,14 +137,10 @@ impl Report {
         let mut log = IntervalLogWriterBuilder::new()
             .with_max_value_divisor(1000.0) // Shows the maximum in milliseconds.
             .begin_log_with(&mut out, &mut serializer)?;
+
         for (name, stats) in self.rows() {
-            let written = log.write_histogram(
-                &stats.latencies,
-                Duration::ZERO,
-                self.measured,
-                Tag::new(name),
-            );
-            written.map_err(|error| io::Error::other(error.to_string()))?;
+            log.write_histogram(&stats.latencies, Duration::ZERO, self.measured, Tag::new(name))
+                .map_err(|error| io::Error::other(error.to_string()))?;
         }
         out.flush()
     }

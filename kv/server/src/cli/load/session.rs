@@ -31,6 +31,12 @@ pub(super) struct Recording {
     pub(super) client_id: ClientId,
 }
 
+/// An operation of [`Session::visit`] whose outcome was not `ok`.
+pub(super) struct VisitFailure {
+    pub(super) key: Bytes,
+    pub(super) reason: &'static str,
+}
+
 impl Session {
     /// Performs operations until the run is over.
     pub(super) async fn run(
@@ -39,16 +45,23 @@ impl Session {
         mut stats: LoadStats,
     ) -> (Self, LoadStats) {
         while let Some(mut begun) = schedule.next().await {
-            let (mut operation, mut seen) = (self.generator.next(), None);
+            let mut operation = self.generator.next();
+            let mut seen = None;
+
+            // A `cas` first reads the key. The read counts as an operation of its own.
             if operation.kind == Kind::Cas {
                 let read = Operation { kind: Kind::Get, ..operation.clone() };
                 let outcome = self.perform(&read, self.level, None).await;
-                let over = Instant::now();
-                stats.note(Kind::Get, std::mem::replace(&mut begun, over), over, &outcome);
+                let read_end = Instant::now();
+                stats.note(Kind::Get, begun, read_end, &outcome);
                 self.progress.note(&outcome);
+
                 let Some(found) = outcome.ok() else { continue };
-                (operation.expected, seen) = (found.value, found.etag);
+                operation.expected = found.value;
+                seen = found.etag;
+                begun = read_end;
             }
+
             let outcome = self.perform(&operation, self.level, seen).await;
             stats.note(operation.kind, begun, Instant::now(), &outcome);
             self.progress.note(&outcome);
@@ -62,12 +75,12 @@ impl Session {
         mut self,
         kind: Kind,
         keys: impl Iterator<Item = u64>,
-    ) -> (Self, Result<(), (Bytes, &'static str)>) {
+    ) -> (Self, Result<(), VisitFailure>) {
         for number in keys {
             let operation = Operation { kind, key: Plan::key(number), number: 0, expected: None };
             let outcome = self.perform(&operation, Level::Quorum, None).await;
             if let Some(reason) = reason(&outcome) {
-                return (self, Err((operation.key, reason)));
+                return (self, Err(VisitFailure { key: operation.key, reason }));
             }
         }
         (self, Ok(()))
@@ -86,6 +99,7 @@ impl Session {
             let token = is_session_read.then(|| self.client.token(&key)).flatten();
             record.invoke(*client_id, operation, level, token);
         }
+
         let outcome = match operation.kind {
             Kind::Get => self.client.get(key, level.into()).await,
             Kind::Set => {
@@ -95,11 +109,11 @@ impl Session {
             Kind::Delete => self.client.delete(key).await,
             Kind::Cas => {
                 let value = self.generator.value(operation.number);
-                self.client
-                    .set_if(key, value, seen.map_or(Condition::Absent, Condition::Version))
-                    .await
+                let condition = seen.map_or(Condition::Absent, Condition::Version);
+                self.client.set_if(key, value, condition).await
             }
         };
+
         if let Some(Recording { record, client_id }) = &mut self.recording {
             *client_id = record.complete(*client_id, operation, level, &outcome);
         }

@@ -70,19 +70,20 @@ impl LoadStats {
     pub(super) fn note<T>(
         &mut self,
         kind: Kind,
-        begun: Instant,
-        over: Instant,
+        start: Instant,
+        end: Instant,
         outcome: &Outcome<T>,
     ) {
-        if begun < self.from {
+        if start < self.from {
             return;
         }
+
         let stats = &mut self.by_kind[kind as usize];
         match outcome {
             Outcome::Ok(_) => {
                 stats.ok += 1;
-                stats.ok_in_time += u64::from(over <= self.until);
-                let latency = micros(over.saturating_duration_since(begun));
+                stats.ok_in_time += u64::from(end <= self.until);
+                let latency = micros(end.saturating_duration_since(start));
                 let _ = stats.latencies.record(latency); // It grows as needed.
             }
             Outcome::Fail(error) => *stats.fail.entry(error.name()).or_default() += 1,
@@ -144,13 +145,16 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let undecided = Outcome::<()>::Info(Indeterminate::Undecided);
         let mut stats = LoadStats::new(at(100), at(200));
+
         stats.note(Kind::Get, at(99), at(150), &Outcome::Ok(()));
         stats.note(Kind::Get, at(100), at(150), &Outcome::Ok(()));
         stats.note(Kind::Get, at(190), at(5190), &Outcome::Ok(()));
         stats.note(Kind::Set, at(150), at(160), &undecided);
+
         let get = stats.of(Kind::Get);
         assert_eq!((get.ok, get.ok_in_time), (2, 1));
         assert!(get.latencies.max() >= 5_000_000, "a late answer is a latency");
+
         let mut twice = stats.clone();
         twice.add(&stats);
         let total = twice.total();

@@ -14,10 +14,14 @@ pub(super) fn first(text: &str) -> anyhow::Result<(Vec<u8>, &str)> {
         let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
         return Ok((word.into(), rest.trim_start()));
     };
+
     let mut word = Vec::new();
     loop {
         match letters.next().with_context(|| format!("the closing {quote} is missing"))? {
-            '\\' if letters.as_str().starts_with(quote) => word.extend(letters.next().map(|it| it as u8)),
+            '\\' if letters.as_str().starts_with(quote) => {
+                letters.next();
+                word.push(quote as u8);
+            }
             '\\' if quote == '"' => word.push(escaped(&mut letters).context(
                 r#"unknown escape; there are \n, \r, \t, \", \\, and \x with two hexadecimal digits"#,
             )?),
@@ -25,6 +29,7 @@ pub(super) fn first(text: &str) -> anyhow::Result<(Vec<u8>, &str)> {
             letter => word.extend(letter.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
+
     let rest = letters.as_str();
     ensure!(
         rest.is_empty() || rest.starts_with(char::is_whitespace),
@@ -49,7 +54,8 @@ fn escaped(letters: &mut std::str::Chars<'_>) -> Option<u8> {
 pub(super) fn value(text: &str) -> anyhow::Result<Vec<u8>> {
     if !text.starts_with(['"', '\'']) {
         let is_option = |word: &&str| {
-            word.starts_with("--") || REDIS_OPTIONS.iter().any(|it| it.eq_ignore_ascii_case(word))
+            word.starts_with("--")
+                || REDIS_OPTIONS.iter().any(|option| option.eq_ignore_ascii_case(word))
         };
         if let Some(option) = text.split_whitespace().skip(1).find(is_option) {
             bail!(
@@ -58,6 +64,7 @@ pub(super) fn value(text: &str) -> anyhow::Result<Vec<u8>> {
         }
         return Ok(text.into());
     }
+
     let (value, rest) = first(text)?;
     ensure!(
         rest.is_empty(),
@@ -77,6 +84,7 @@ mod tests {
         assert_eq!(value(r"'a\n\'b'").unwrap(), br"a\n'b");
         assert_eq!(value(r#""""#).unwrap(), b"");
         assert_eq!(value(r#"don't say "x""#).unwrap(), br#"don't say "x""#);
+
         for bad in [r#""a"#, r#""a"b"#, r#""a" b"#, r#""\q""#, r#""\x1""#, "a nx", "a --if-value b"]
         {
             assert!(value(bad).is_err(), "{bad}");

@@ -36,15 +36,13 @@ pub(super) async fn serve(base: &Client, seed: u64) -> anyhow::Result<()> {
         if std::io::stdin().lock().read_line(&mut line)? == 0 {
             return Ok(());
         }
+
         let request: Value = serde_json::from_str(&line).context("a request is not JSON")?;
         let operation = match Request::deserialize(&request).context("a request is invalid")? {
             Request::Init { timeout_ms, value_bytes } => {
-                session = Some(Session::new(
-                    base,
-                    seed,
-                    Duration::from_millis(timeout_ms),
-                    DataShape { value_bytes, ..DataShape::default() },
-                ));
+                let timeout = Duration::from_millis(timeout_ms);
+                let shape = DataShape { value_bytes, ..DataShape::default() };
+                session = Some(Session::new(base, seed, timeout, shape));
                 None
             }
             Request::Read { key, level } => {
@@ -57,26 +55,24 @@ pub(super) async fn serve(base: &Client, seed: u64) -> anyhow::Result<()> {
                 Some((key, Operation::Scan(level.unwrap_or(Level::Lease).into())))
             }
         };
-        let (mut reply, mut kind) =
-            (json!({}), format!("{}_ok", request["type"].as_str().unwrap_or_default()));
+
+        let mut reply = json!({});
+        let mut kind = format!("{}_ok", request["type"].as_str().unwrap_or_default());
         if let Some((key, operation)) = operation {
-            let answer = session
-                .as_mut()
-                .context("the first request must be init")?
-                .perform(&key, operation)
-                .await;
+            let session = session.as_mut().context("the first request must be init")?;
+            let answer = session.perform(&key, operation).await;
             reply = json!(answer);
             if let Some(rows) = &answer.rows {
                 reply["value"] = json!(rows);
             }
             if answer.error.is_some() {
-                (kind, reply["code"]) = (
-                    "error".to_owned(),
-                    json!(if answer.is_unknown { UNKNOWN } else { UNAVAILABLE }),
-                );
+                kind = "error".to_owned();
+                reply["code"] = json!(if answer.is_unknown { UNKNOWN } else { UNAVAILABLE });
             }
         }
-        (reply["type"], reply["in_reply_to"]) = (kind.into(), request["msg_id"].clone());
+
+        reply["type"] = kind.into();
+        reply["in_reply_to"] = request["msg_id"].clone();
         print(&reply.to_string());
     }
 }

@@ -17,10 +17,13 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before another attempt to connect.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-type Watched = Result<(), CoordinationError>;
+type WatchResult = Result<(), CoordinationError>;
 
 /// Runs a watch until it succeeds, with a new session after each error.
-async fn persist(address: ZooKeeperAddress, mut watch: impl AsyncFnMut(&dyn Session) -> Watched) {
+async fn retry_in_new_sessions(
+    address: ZooKeeperAddress,
+    mut watch: impl AsyncFnMut(&dyn Session) -> WatchResult,
+) {
     let zookeeper = ZooKeeper::new(address, None, SESSION_TIMEOUT);
     loop {
         if let Ok(session) = zookeeper.connect().await
@@ -33,7 +36,7 @@ async fn persist(address: ZooKeeperAddress, mut watch: impl AsyncFnMut(&dyn Sess
 }
 
 /// Waits until a znode that was read has changed, and returns its path.
-async fn change(session: &dyn Session) -> Result<String, CoordinationError> {
+async fn next_change(session: &dyn Session) -> Result<String, CoordinationError> {
     loop {
         match session.event().await {
             SessionEvent::Changed { path } => return Ok(path),
@@ -48,7 +51,8 @@ async fn nodes(session: &dyn Session) -> Result<BTreeMap<SessionId, NodeId>, Coo
     let mut nodes = BTreeMap::new();
     for name in session.children(NODES).await? {
         let path = format!("{NODES}/{name}");
-        nodes.extend(session.read(&path).await?.and_then(|it| it.owner).zip(node_of(&path)));
+        let owner = session.read(&path).await?.and_then(|znode| znode.owner);
+        nodes.extend(owner.zip(node_of(&path)));
     }
     Ok(nodes)
 }
@@ -57,34 +61,43 @@ async fn nodes(session: &dyn Session) -> Result<BTreeMap<SessionId, NodeId>, Coo
 pub(super) async fn electors(address: ZooKeeperAddress, shards: u64) {
     let mut electors: BTreeMap<u64, Option<NodeId>> = BTreeMap::new();
     let watch = async |session: &dyn Session| {
-        let (mut registered, mut changed) = (BTreeMap::new(), None);
+        let mut registered = BTreeMap::new();
+        let mut changed = None;
         loop {
+            // If one lock has changed, only that lock is read again. Otherwise everything is.
             let lock_of = |shard| shard_lock(ShardId(shard));
             let only = (0..shards).find(|shard| Some(lock_of(*shard)) == changed);
             if only.is_none() {
                 registered = nodes(session).await?;
             }
+
             for shard in only.map_or(0..shards, |shard| shard..shard + 1) {
                 let holder = lock::holder(session, &lock_of(shard)).await?;
                 let elector = holder.and_then(|holder| registered.get(&holder).copied());
                 if electors.insert(shard, elector).flatten() != elector {
-                    let (index, nodes) = (kv::events::clock::monotonic(), elector.as_slice());
-                    print(&json!({ "index": index, "event": "elector", "shard": shard, "nodes": nodes }).to_string());
+                    let event = json!({
+                        "index": kv::events::clock::monotonic(),
+                        "event": "elector",
+                        "shard": shard,
+                        "nodes": elector.as_slice(),
+                    });
+                    print(&event.to_string());
                 }
             }
-            changed = Some(change(session).await?);
+
+            changed = Some(next_change(session).await?);
         }
     };
-    persist(address, watch).await;
+    retry_in_new_sessions(address, watch).await;
 }
 
 /// Waits until a node is not registered.
 pub(super) async fn expiry(address: ZooKeeperAddress, node: NodeId) {
     let watch = async |session: &dyn Session| {
-        while nodes(session).await?.values().any(|it| *it == node) {
-            change(session).await?;
+        while nodes(session).await?.values().any(|registered| *registered == node) {
+            next_change(session).await?;
         }
         Ok(())
     };
-    persist(address, watch).await;
+    retry_in_new_sessions(address, watch).await;
 }
