@@ -42,6 +42,7 @@ fn guarded(request_bytes: &str) -> Watched {
 async fn unfinished_unauthenticated_calls_use_little_memory() {
     let node = guarded("256MiB");
     let before = node.memory_mib();
+
     let mut connection = Connection::open(&node.address).await;
     let paths = [
         "/grpc.health.v1.Health/Check",
@@ -51,6 +52,7 @@ async fn unfinished_unauthenticated_calls_use_little_memory() {
         "/kv.Kv/Pipeline",
         "/kv.Peer/Deliver",
     ];
+
     let mut calls = Vec::new();
     for number in 0..180 {
         let Some(mut call) = connection.call(paths[number % paths.len()], None).await else {
@@ -62,6 +64,7 @@ async fn unfinished_unauthenticated_calls_use_little_memory() {
         let _ = tokio::time::timeout(Duration::from_millis(200), sent).await;
         calls.push(call);
     }
+
     let grown = node.memory_mib().saturating_sub(before);
     assert!(grown < 32, "{grown} MiB more for {} calls", calls.len());
     node.still_serves();
@@ -73,6 +76,7 @@ async fn unauthenticated_health_streams_count_while_open() {
     let node = guarded("256MiB");
     let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
     let mut health = HealthClient::new(endpoint.connect().await.unwrap());
+
     let mut streams = Vec::new();
     let refusal = loop {
         match health.watch(HealthCheckRequest::default()).await {
@@ -81,6 +85,7 @@ async fn unauthenticated_health_streams_count_while_open() {
         }
         assert!(streams.len() < 50, "no limit");
     };
+
     assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
     node.still_serves();
 }
@@ -110,6 +115,7 @@ async fn health_stream_of_a_stranger_ends_at_its_time_limit() {
 async fn unfinished_writes_take_no_more_than_their_budget() {
     let node = guarded("2MiB");
     let before = node.memory_mib();
+
     let mut calls: Vec<Call> = Vec::new();
     for _ in 0..60 {
         let mut connection = Connection::open(&node.address).await;
@@ -118,8 +124,10 @@ async fn unfinished_writes_take_no_more_than_their_budget() {
         let _ = tokio::time::timeout(TIMEOUT, sent).await;
         calls.push(call);
     }
+
     let grown = node.memory_mib().saturating_sub(before);
     assert!(grown < 48, "{grown} MiB more");
+
     let mut good = node.client(&node.address, TIMEOUT);
     let large = Bytes::from(vec![b'v'; MIB]);
     for number in 0..20 {
@@ -138,6 +146,7 @@ async fn unread_replies_take_no_more_than_their_budget() {
     let large = Bytes::from(vec![b'v'; MIB]);
     good.set("large".into(), large.clone()).await.ok().unwrap();
     let before = node.memory_mib();
+
     let request = proto::GetRequest {
         key: Bytes::from_static(b"large"),
         level: proto::Level::Local.into(),
@@ -146,6 +155,7 @@ async fn unread_replies_take_no_more_than_their_budget() {
         since: 0,
     };
     let request = request.encode_to_vec();
+
     let mut unread = Vec::new();
     for _ in 0..20 {
         let mut connection = Connection::open(&node.address).await;
@@ -158,10 +168,12 @@ async fn unread_replies_take_no_more_than_their_budget() {
         }
         holds(&mut good, "kept").await;
     }
+
     for _ in 0..20 {
         let read = good.get("large".into(), kv_core::Level::Local).await;
         assert_eq!(read.ok().unwrap().value, Some(large.clone()));
     }
+
     let grown = node.memory_mib().saturating_sub(before);
     assert!(grown < 48, "{grown} MiB more");
     drop(unread);
@@ -184,6 +196,7 @@ async fn idle_unauthenticated_connections_lock_nobody_out() {
     let mut nodes = start(&files, &limits).await;
     let mut good = client(&nodes, certs.access("client"), TIMEOUT);
     serves(&mut good, "kept").await;
+
     let tls = || {
         let ca = std::fs::read(certs.path("peer-ca.pem")).unwrap();
         let ca = tonic::transport::Certificate::from_pem(ca);
@@ -195,21 +208,25 @@ async fn idle_unauthenticated_connections_lock_nobody_out() {
         let endpoint = endpoint.keep_alive_while_idle(true);
         endpoint.tls_config(tls()).unwrap().connect().await.unwrap()
     };
+
     let mut idle = Vec::new();
     for node in &nodes {
         for _ in 0..40 {
             idle.push(connect(&node.address).await);
         }
     }
+
     let mut health = HealthClient::new(connect(&nodes[0].address).await);
     let service = String::new();
     assert!(health.check(HealthCheckRequest { service }).await.is_ok());
     holds(&mut good, "kept").await;
     serves(&mut client(&nodes, certs.access("client"), TIMEOUT), "new").await;
+
     // A new writer needs new connections between the members.
     let writer = good.cluster().shards[&kv_core::ShardId(0)].writer.unwrap();
     nodes.retain(|node| node.node.handle().node != writer);
     serves(&mut good, "after").await;
+
     let evicted = nodes[0].count(AdmissionResult::Evicted);
     assert!(evicted >= 32, "{evicted}");
     drop(idle);
@@ -223,8 +240,10 @@ async fn distant_client_connects_through_a_flood() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let current = maximum;
     setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
+
     let node = guarded("256MiB");
     let address = node.address.clone();
+
     let flood = std::thread::spawn(move || {
         let (started, mut silent) = (Instant::now(), std::collections::VecDeque::new());
         for number in 0_u32..10_000 {
@@ -236,6 +255,7 @@ async fn distant_client_connects_through_a_flood() {
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
         }
     });
+
     // The limit of handshakes has been reached by then.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let far = far_away(node.address.clone(), Duration::from_millis(25)).await;
@@ -245,6 +265,7 @@ async fn distant_client_connects_through_a_flood() {
         holds(&mut distant, "kept").await;
         count += 1;
     }
+
     assert!(count > 5, "{count} clients");
     flood.join().unwrap();
     node.still_serves();
@@ -257,6 +278,7 @@ async fn ports_have_limits_of_their_own() {
     let node = Watched::start(&format!(
         "http.listen = \"{http}\"\nlimits.connections = 4\nlimits.unauthenticated_connections = 4\nlimits.handshakes = 4"
     ));
+
     let mut taken = Vec::new();
     for _ in 0..20 {
         let mut connection = TcpStream::connect(&http).await.unwrap();
@@ -264,6 +286,7 @@ async fn ports_have_limits_of_their_own() {
         connection.write_all(request).await.unwrap();
         taken.push(connection);
     }
+
     let mut client = node.client(&node.address, TIMEOUT);
     holds(&mut client, "kept").await;
     node.still_serves();
@@ -276,14 +299,17 @@ async fn digest_is_for_operators_and_does_not_stop_the_writer() {
     let nodes = start(&[certs.of_node(1)], &Limits::default()).await;
     let address = &nodes[0].address;
     let mut good = client(&nodes, certs.access("client"), TIMEOUT);
+
     for number in 0..40 {
         let value = Bytes::from(vec![b'v'; MIB]);
         let written = good.set(format!("large-{number}").into(), value).await;
         written.ok().unwrap();
     }
+
     let asked = Client::info(address, TIMEOUT, true, &certs.access("client")).await;
     let Err(ClientError::Rejected(status)) = asked else { panic!("{asked:?}") };
     assert!(status.message().contains("operator"), "{status:?}");
+
     let status = nodes[0].node.handle().status().await.unwrap();
     let access = certs.access("operator");
     let digests = (0..50).map(|_| Client::info(address, TIMEOUT, true, &access));
@@ -294,11 +320,13 @@ async fn digest_is_for_operators_and_does_not_stop_the_writer() {
         }
     };
     let (digests, ()) = tokio::join!(digests, writes);
+
     let digests = digests.into_iter().map(|info| info.unwrap().status);
     let has_digest = |status: &Option<kv::status::Status>| {
         status.as_ref().is_some_and(|status| status.digest.is_some())
     };
     assert!(digests.filter(has_digest).count() > 0);
+
     let now = nodes[0].node.handle().status().await.unwrap();
     assert_eq!(now.writer_of, status.writer_of);
 }
@@ -311,10 +339,12 @@ async fn refused_callers_write_few_log_lines() {
     );
     let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
     let mut peer = PeerClient::new(endpoint.connect().await.unwrap());
+
     for _ in 0..500 {
         let refused = peer.fetch_snapshot(proto::FetchSnapshotRequest {}).await;
         assert_eq!(refused.unwrap_err().code(), tonic::Code::Unauthenticated);
     }
+
     let said = node.process.kill_and_read();
     let lines = said.lines().filter(|line| line.contains("not a member"));
     assert!((1..10).contains(&lines.count()), "{said}");
@@ -328,11 +358,13 @@ async fn connection_ends_when_its_certificate_expires() {
     let nodes = start(&[certs.of_node(1)], &Limits::default()).await;
     let mut short = client(&nodes, certs.access("short"), Duration::from_secs(1));
     serves(&mut short, "kept").await;
+
     let started = Instant::now();
     while short.delete("none".into()).await.ok().is_some() {
         assert!(started.elapsed() < TIMEOUT, "it still works");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     let counters = nodes[0].admission.requests.counters();
     assert!(counters.get(AdmissionResult::CertificateExpired) > 0);
     holds(&mut client(&nodes, certs.access("client"), TIMEOUT), "kept").await;
@@ -345,6 +377,7 @@ async fn bad_member_does_not_end_a_shard() {
     let nodes = start(&[(); 3].map(|()| SecurityFiles::default()), &Limits::default()).await;
     let mut good = client(&nodes, Credentials::default(), TIMEOUT);
     serves(&mut good, "kept").await;
+
     for epoch in [1_000_000, (1 << 62) - 1] {
         for to in [1, 2] {
             let seal = proto::Envelope {
@@ -361,6 +394,7 @@ async fn bad_member_does_not_end_a_shard() {
             let sent = peer.deliver(futures::stream::iter([seal])).await;
             assert!(sent.is_ok(), "{sent:?}");
         }
+
         // The writer loses its role once, so the outcome of a write may be unknown.
         let started = Instant::now();
         let key = Bytes::from(epoch.to_string());
@@ -371,6 +405,7 @@ async fn bad_member_does_not_end_a_shard() {
             serves(&mut good, &format!("{epoch}-{number}")).await;
         }
     }
+
     holds(&mut good, "kept").await;
 }
 
@@ -386,6 +421,7 @@ async fn token_is_not_sent_in_plain_text() {
         timeout: Duration::from_secs(1),
         ..ClientConfig::default()
     };
+
     let mut client = Client::new(vec!["192.0.2.1:7001".to_owned()], options);
     let outcome = client.set("a".into(), "b".into()).await;
     assert!(matches!(outcome, Outcome::Fail(ClientError::PlainToken { .. })), "{outcome:?}");
@@ -397,6 +433,7 @@ async fn write_without_room_is_busy_and_not_unknown() {
     let node = guarded("2MiB");
     let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
     let client = KvClient::connect(endpoint).await.unwrap();
+
     let request = || {
         let value = vec![b'v'; MIB].into();
         let request = kv::wire::set_to_proto("large".into(), value, TIMEOUT);
@@ -405,11 +442,13 @@ async fn write_without_room_is_busy_and_not_unknown() {
         request.metadata_mut().insert("authorization", token);
         request
     };
+
     let writes = (0..40).map(|_| {
         let mut client = client.clone();
         async move { client.set(request()).await }
     });
     let replies = futures::future::join_all(writes).await;
+
     let refused = replies.iter().filter_map(|reply| reply.as_ref().err());
     let refused: Vec<_> = refused.map(tonic::Status::code).collect();
     let exhausted = tonic::Code::ResourceExhausted;

@@ -32,6 +32,7 @@ impl Cluster {
         };
         let port =
             std::iter::repeat_with(|| NEXT.fetch_add(20, Ordering::Relaxed)).find(is_free).unwrap();
+
         let flags = format!("cluster --shards {shards} --base-port {port} --http {}", port + 10);
         let process = Served::run(kv().args(flags.split(' ')));
         assert!(process.says().contains("the cluster is up"));
@@ -76,13 +77,14 @@ impl Cluster {
         let url = format!("http://127.0.0.1:{}{path}", self.port + 11);
         let request = ureq::http::Request::builder().method(method).uri(url);
         let request =
-            headers.iter().fold(request, |request, (name, it)| request.header(*name, *it));
+            headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+
         let mut reply = match method {
             "PUT" => agent.run(request.body("body").unwrap()),
             _ => agent.run(request.body(()).unwrap()),
         }
         .unwrap();
-        let etag = reply.headers().get("etag").map_or("", |it| it.to_str().unwrap()).to_owned();
+        let etag = reply.headers().get("etag").map_or("", |etag| etag.to_str().unwrap()).to_owned();
         (reply.status().as_u16(), etag, reply.body_mut().read_to_string().unwrap())
     }
 }
@@ -103,12 +105,14 @@ fn the_commands_write_only_if_their_condition_holds() {
     assert!(error(&cluster.run("set n 1 --if-exists")).contains("does not exist"));
     cluster.ok("put n -100 --if-absent");
     let etag = cluster.etag("n");
+
     for failing in ["set n 1 --if-absent", "set n 1 --if-value 100", "del n --if-value 1"] {
         assert!(error(&cluster.run(failing)).contains(&etag), "{failing}");
     }
     for wrong in ["set n 1 --if-version e1.o2", "set n 1 --if-exists --if-value -100"] {
         assert_eq!(cluster.run(wrong).status.code(), Some(2), "{wrong}");
     }
+
     assert_eq!(cluster.ok("get n"), "-100");
     cluster.ok(&format!("set n 2 --if-version {etag}"));
     error(&cluster.run(&format!("set n 3 --if-version {etag}")));
@@ -129,6 +133,7 @@ fn http_honors_preconditions() {
         assert_eq!((refused, &present), (412, &first));
         assert_eq!(status("PUT", &[("if-none-match", &first)]), 412);
         assert_eq!(status("GET", &[("if-none-match", &first)]), 304);
+
         for bad in [
             format!("W/{first}"),
             first.replace('"', ""),
@@ -139,6 +144,7 @@ fn http_honors_preconditions() {
         }
         assert_eq!(status("DELETE", &[("if-match", &first), ("if-none-match", "*")]), 400);
         assert_eq!(cluster.http("GET", path, &[]).1, first);
+
         assert_eq!(status("PUT", &[("if-match", &first)]), 200);
         for method in ["GET", "PUT", "DELETE"] {
             assert_eq!(status(method, &[("if-match", &first)]), 412, "{method}");
@@ -152,15 +158,17 @@ fn http_honors_preconditions() {
 async fn one_of_many_writes_with_one_condition_succeeds() {
     let cluster = Cluster::start(1);
     let client = client(cluster.nodes()).await;
+
     for round in 0..20 {
         let key = Bytes::from(format!("lock-{round}"));
         let take = async |seed| {
             client.new_session(seed).set_if(key.clone(), "mine".into(), Condition::Absent).await
         };
         let outcomes = join_all((0..32).map(take)).await;
-        let winners: Vec<_> = outcomes.iter().filter_map(|it| it.clone().ok()).collect();
+
+        let winners: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.clone().ok()).collect();
         assert_eq!(winners.len(), 1);
-        for outcome in outcomes.iter().filter(|it| it.name() != "ok") {
+        for outcome in outcomes.iter().filter(|outcome| outcome.name() != "ok") {
             let Outcome::Fail(ClientError::Mismatch(present)) = outcome else {
                 panic!("{outcome:?}")
             };
@@ -176,8 +184,9 @@ fn scan_rejects_a_foreign_cursor() {
     for key in keys.iter().map(String::as_str).chain(["other"]) {
         cluster.ok(&format!("set {key} 1"));
     }
+
     let (mut found, mut cursors) = (Vec::new(), vec![String::new()]);
-    while let Some(cursor) = cursors.last().filter(|it| *it != "null") {
+    while let Some(cursor) = cursors.last().filter(|cursor| *cursor != "null") {
         let (_, _, body) =
             cluster.http("GET", &format!("/kv?prefix=user%2F&limit=3&cursor={cursor}"), &[]);
         let page: Value = serde_json::from_str(&body).unwrap();
@@ -190,15 +199,18 @@ fn scan_rejects_a_foreign_cursor() {
         );
         cursors.push(page["cursor"].to_string().replace('"', ""));
     }
+
     assert_eq!(cluster.ok("scan --prefix user/").lines().collect::<Vec<_>>(), found);
     let resume = format!("scan --prefix user/ --cursor {}", cursors[1]);
     assert_eq!(cluster.ok(&resume).lines().collect::<Vec<_>>(), found[3..]);
     assert!(error(&other.run(&resume)).contains("another cluster"));
     assert!(error(&cluster.run(&resume.replace("user/", "u"))).contains("another prefix"));
+
     let foreign = format!("prefix=user/&cursor={}", cursors[1]);
     for query in [&*foreign, "cursor=x", "level=replica", "limit=0", "values=1", "prefx=a"] {
         assert_eq!(other.http("GET", &format!("/kv?{query}"), &[]).0, 400, "{query}");
     }
+
     found.sort();
     assert_eq!(found, keys);
 }
@@ -206,6 +218,7 @@ fn scan_rejects_a_foreign_cursor() {
 #[test]
 fn shell_follows_redis_cli_conventions() {
     let (cluster, state) = (Cluster::start(1), tempfile::tempdir().unwrap());
+
     let mut shell = cluster.command("repl");
     shell.env("XDG_STATE_HOME", state.path()).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut shell = shell.spawn().unwrap();
@@ -213,13 +226,16 @@ fn shell_follows_redis_cli_conventions() {
         "SET \"a b\" \"c d\"\nput e ''\nPut gone 1\nDEL gone\nset open \"x\nset f it's so\n";
     shell.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();
     assert!(shell.wait().unwrap().success());
+
     let expected = [("a b", "c d"), ("e", ""), ("f", "it's so")];
     assert_eq!(cluster.contents(), expected.map(|(key, value)| (key.into(), value.into())).into());
+
     assert_eq!(cluster.ok("info --watch --count 2 --interval 10ms --json").lines().count(), 2);
     let mut watch =
         cluster.command("info --watch --interval 10ms").stdout(Stdio::piped()).spawn().unwrap();
     drop(watch.stdout.take());
     assert!(watch.wait().unwrap().success(), "it ends with its reader");
+
     if let Ok(full) = std::fs::File::options().write(true).open("/dev/full") {
         // The exit code of a write reports its effect, even if its output is lost.
         for (command, code) in [("get f", 1), ("slot f", 1), ("delete absent", 0)] {
@@ -229,6 +245,7 @@ fn shell_follows_redis_cli_conventions() {
             assert!(String::from_utf8_lossy(&output.stderr).contains("cannot write to stdout"));
         }
     }
+
     let script = kv().args(["completions", "bash"]).output().unwrap().stdout;
     assert!(String::from_utf8(script).unwrap().contains("--if-version"));
 }
@@ -241,6 +258,7 @@ fn a_backup_under_load_is_restored_into_another_cluster() {
     let (source, top) = (Cluster::start(2), tempfile::tempdir().unwrap());
     let dir = top.path().join("backup");
     let (rounds, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+
     let nodes = source.nodes();
     let load = async {
         let client = client(nodes).await;
@@ -258,11 +276,13 @@ fn a_backup_under_load_is_restored_into_another_cluster() {
             rounds.fetch_add(1, Ordering::SeqCst);
         }
     };
+
     let (before, after) = std::thread::scope(|scope| {
         scope.spawn(|| tokio::runtime::Runtime::new().unwrap().block_on(load));
         while rounds.load(Ordering::SeqCst) == 0 {
             std::thread::sleep(Duration::from_millis(10));
         }
+
         let mut moving =
             source.command("admin move 200..500 --to 1").stdout(Stdio::null()).spawn().unwrap();
         let before = rounds.load(Ordering::SeqCst);
@@ -272,15 +292,19 @@ fn a_backup_under_load_is_restored_into_another_cluster() {
         assert!(created.status.success() && moving.wait().unwrap().success(), "{created:?}");
         (before, after)
     });
+
     let (target, restore) = (Cluster::start(3), format!("backup restore {}", dir.display()));
     target.ok("set k1 other");
     assert!(error(&target.run(&restore)).contains("data that differs from the backup"));
     assert_eq!(target.contents().len(), 1);
+
     target.ok("del k1");
     target.ok(&restore);
     let restored = target.contents();
     assert_eq!(restored.len() as u64, KEYS);
-    assert!(restored.values().all(|it| (before..=after).contains(&it.trim().parse().unwrap())));
+    assert!(
+        restored.values().all(|value| (before..=after).contains(&value.trim().parse().unwrap()))
+    );
 
     // An interrupted restore has written some of the keys.
     target.ok("del k2");
@@ -295,12 +319,14 @@ fn a_backup_under_load_is_restored_into_another_cluster() {
 fn damaged_backups_are_refused(dir: &Path, empty: &Cluster) {
     let verify = || kv().args(["backup", "verify"]).arg(dir).output().unwrap();
     assert!(verify().status.success());
+
     let mut keys = std::fs::read(dir.join("keys")).unwrap();
     *keys.last_mut().unwrap() ^= 1;
     std::fs::write(dir.join("keys"), keys).unwrap();
     assert!(error(&verify()).contains("damaged"));
     assert!(error(&empty.run(&format!("backup restore {}", dir.display()))).contains("damaged"));
     assert!(empty.contents().is_empty());
+
     std::fs::remove_file(dir.join("manifest.json")).unwrap();
     assert!(error(&verify()).contains("not a complete backup"));
 }
@@ -309,11 +335,13 @@ fn damaged_backups_are_refused(dir: &Path, empty: &Cluster) {
 fn a_backup_that_finds_no_space_leaves_nothing() {
     let (cluster, top) = (Cluster::start(1), tempfile::tempdir().unwrap());
     cluster.ok(&format!("set large {}", "x".repeat(50_000)));
+
     let mut limited = std::process::Command::new("sh");
     limited.args(["-c", "trap '' XFSZ; ulimit -f 8; exec \"$@\"", "sh", env!("CARGO_BIN_EXE_kv")]);
     limited
         .args(["backup", "create", "--node", &cluster.nodes()[0]])
         .arg(top.path().join("backup"));
+
     assert!(error(&limited.output().unwrap()).contains("no backup was made"));
     assert_eq!(std::fs::read_dir(top.path()).unwrap().count(), 0);
 }

@@ -66,6 +66,7 @@ fn usage_error_exits_with_2() {
     refused(&["get", "key", "--timeout", "5"], &["300ms"]);
     refused(&["kill"], &["--node <HOST:PORT>"]);
     refused(&["serve"], &["--data <DIR>"]);
+
     let everywhere = ["serve", "--data", "never-made", "--listen", "0.0.0.0:7001"];
     refused(&everywhere, &["a wildcard address", "--advertise"]);
     assert!(!std::path::Path::new("never-made").exists());
@@ -140,6 +141,7 @@ fn write_log(dir: &std::path::Path) {
             open(&files, options, &kv_core::LogEpochs::default()).await.unwrap();
         let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
         let task = tokio::spawn(writer.run(sender));
+
         log.promise(Epoch(1));
         reports.recv().await.unwrap().unwrap();
         for (offset, value) in [(1, "one"), (2, "two")] {
@@ -159,6 +161,7 @@ fn write_log(dir: &std::path::Path) {
 fn wal_can_be_inspected() {
     let dir = tempfile::tempdir().unwrap();
     write_log(dir.path());
+
     let path = dir.path().to_str().unwrap();
     let dump = kv(&["wal", "dump", path]);
     assert_eq!(dump.status.code(), Some(0), "{}", stderr(&dump));
@@ -174,6 +177,7 @@ fn wal_can_be_inspected() {
     ] {
         assert!(text.contains(words), "no `{words}` in:\n{text}");
     }
+
     let dump = stdout(&kv(&["wal", "dump", path, "--json"]));
     let lines: Vec<serde_json::Value> =
         dump.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -181,6 +185,7 @@ fn wal_can_be_inspected() {
     let sets = lines.iter().filter(|line| line["record"] == "set");
     let values: Vec<_> = sets.map(|line| line["value"].as_str().unwrap()).collect();
     assert_eq!(values, ["one", "two"]);
+
     let verify = kv(&["wal", "verify", path]);
     assert_eq!(stdout(&verify).lines().count(), 1);
 
@@ -229,6 +234,7 @@ fn wal_reports_dropped_entries_and_damage() {
         log.restart(LogEpochs::from_runs(&[(Epoch(7), Offset(1), Offset(100))]));
         log.promise(Epoch(8));
     });
+
     let text = stdout(&kv(&["wal", "dump", path]));
     for words in [
         "the log was reset, and continues after e7.o100, e7 promised",
@@ -243,11 +249,13 @@ fn wal_reports_dropped_entries_and_damage() {
     let end = bytes.len();
     bytes[end - 5] ^= 1;
     std::fs::write(&last, bytes).unwrap();
+
     let verify = kv(&["wal", "verify", path]);
     assert_eq!(verify.status.code(), Some(1));
     let said = stdout(&verify);
     assert!(said.contains("the log has a damaged tail"), "{said}");
     assert!(said.contains(&format!("from byte {} of wal/0000000002", end - 32)), "{said}");
+
     let verify = stdout(&kv(&["wal", "verify", path, "--json"]));
     let json: serde_json::Value = serde_json::from_str(&verify).unwrap();
     assert_eq!((&json["outcome"], &json["first"]), (&"damaged".into(), &101.into()));
@@ -263,6 +271,7 @@ fn inspection_does_not_create_a_missing_log() {
         assert_eq!(output.status.code(), Some(1));
         assert!(stderr(&output).contains(says), "{}", stderr(&output));
     }
+
     assert!(!absent.exists());
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }

@@ -37,6 +37,7 @@ impl Dir {
         let top = tempfile::tempdir().unwrap();
         let dir = Self { top, engine: engine.to_owned() };
         let (node, address) = dir.serve();
+
         let file = dir.top.path().join("value");
         for key in 0..KEYS {
             std::fs::write(&file, value(key)).unwrap();
@@ -44,6 +45,7 @@ impl Dir {
             let set = ask(&address, &["set", &key.to_string(), "--file", file]);
             assert!(set.status.success(), "{set:?}");
         }
+
         let first = dir.data().join("node/wal/0000000001");
         wait_until(|| !first.exists());
         node.kill();
@@ -162,15 +164,18 @@ fn engine_migration_keeps_all_data() {
         let way = format!("pairs from {} to {engine}; ", dir.engine);
         // Regression: it reported that nothing was moved, while everything was in the log.
         assert!(said.contains(&way) && said.contains(" entries are in the log"), "{said}");
+
         let old = std::mem::replace(&mut dir.engine, engine.to_owned());
         let line = dir.refuses_to_serve(&["--engine", &old]);
         assert!(line.contains(&format!("holds engine {engine}, not {old}")), "{line}");
         assert_eq!(dir.stat()["engine"], engine);
+
         let engines = std::fs::read_dir(dir.node()).unwrap();
         let names = engines.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         assert_eq!(names.filter(|name| name.starts_with("engine-")).count(), 1);
         dir.holds_everything();
     }
+
     let again = data(&["migrate", "--to", "redb", "--json"], &dir.data());
     let told: Value = serde_json::from_slice(&again.stdout).unwrap();
     assert_eq!(told["pairs"], 0, "there was nothing to do");
@@ -205,13 +210,16 @@ fn invalid_data_dir_is_named_in_the_error() {
 fn an_engine_of_another_name_or_build_is_refused() {
     let dir = Dir::used("redb");
     let before = dir.files();
+
     let unknown = data(&["migrate", "--to", "rocks"], &dir.data());
     assert_eq!(unknown.status.code(), Some(2));
     assert!(text(&unknown.stderr).contains("the engines are: memory, redb, sled, rocksdb"));
+
     let line = dir.refuses_to_serve(&["--engine", "sled"]);
     let both = ["start the node with `--engine redb`", "`kv data migrate --to sled "];
     assert!(both.iter().all(|way| line.contains(way)), "{line}");
     assert_eq!(dir.files(), before);
+
     #[cfg(not(feature = "rocksdb"))]
     {
         let line = refused(&data(&["migrate", "--to", "rocksdb"], &dir.data()));
@@ -236,6 +244,7 @@ fn a_dir_of_a_newer_version_is_refused() {
         let kept = std::fs::read(&path).unwrap();
         std::fs::write(&path, newer).unwrap();
         let before = dir.files();
+
         for line in [
             refused(&data(&["stat"], &dir.data())),
             refused(&data(&["migrate", "--to", "sled"], &dir.data())),
@@ -246,6 +255,7 @@ fn a_dir_of_a_newer_version_is_refused() {
                 "{line}"
             );
         }
+
         assert_eq!(dir.files(), before);
         std::fs::write(path, kept).unwrap();
     }
@@ -270,6 +280,7 @@ fn incomplete_dir_is_refused_and_left_unchanged() {
             let (path, away) = (dir.node().join(missing), dir.top.path().join("away"));
             std::fs::rename(&path, &away).unwrap();
             let before = dir.files();
+
             for line in [
                 refused(&data(&["stat"], &dir.data())),
                 refused(&data(&["migrate", "--to", "memory"], &dir.data())),
@@ -278,6 +289,7 @@ fn incomplete_dir_is_refused_and_left_unchanged() {
             ] {
                 assert!(line.contains(says), "{engine} without {missing}: {line}");
             }
+
             assert_eq!(dir.files(), before, "{engine} without {missing}");
             std::fs::rename(away, path).unwrap();
         }
@@ -294,6 +306,7 @@ fn incomplete_new_dir_is_refused() {
     let (node, address) = dir.serve();
     assert!(ask(&address, &["set", "a", "b"]).status.success());
     node.kill();
+
     for missing in ["wal", "engine"] {
         let (path, away) = (dir.node().join(missing), dir.top.path().join("away"));
         std::fs::rename(&path, &away).unwrap();
@@ -301,6 +314,7 @@ fn incomplete_new_dir_is_refused() {
         assert!(line.contains("no log") || line.contains("lacks `engine`"), "{line}");
         std::fs::rename(away, path).unwrap();
     }
+
     let (node, address) = dir.serve();
     assert_eq!(text(&ask(&address, &["get", "a"]).stdout), "b");
     node.kill();
@@ -314,9 +328,11 @@ fn start_makes_the_data_dir_private() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let address = free_address();
+
     let open = |path: &Path, mode| {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
     };
+
     for engine in ["redb", "sled"] {
         let data = data.join(engine);
         Served::spawn(&data, &address, &["--engine", engine]).wait().kill();
@@ -338,12 +354,15 @@ fn start_makes_the_data_dir_private() {
             }
             assert!(next > 8, "{found:?}");
         };
+
         private(&data);
+
         open(&data, 0o755);
         open(&data.join("node"), 0o755);
         open(&data.join("node/identity"), 0o644);
         let node = Served::spawn(&data, &address, &["--engine", engine]).wait();
         private(&data);
+
         let said = node.kill_and_read();
         let warnings = said.lines().filter(|line| line.contains("private to its owner"));
         assert_eq!(warnings.count(), 1, "{said}");

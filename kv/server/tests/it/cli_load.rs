@@ -77,12 +77,14 @@ fn make_stale(events: &mut [Event]) {
         let is_it = |event: &Event| event.process == process && event.kind == kind;
         events.iter().rposition(is_it)
     };
+
     let stale = (0..events.len()).rev().find_map(|at| {
         let read = &events[at];
         let is_ok = |event: &Event, f: &str| event.kind == EventKind::Ok && *event.f == *f;
         if !is_ok(read, "read") || read.value.is_null() {
             return None;
         }
+
         let asked = place(&events[..at], read.process, EventKind::Invoke)?;
         let is_write = |event: &&Event| is_ok(event, "write") && event.key == read.key;
         let seen = events[..asked].iter().filter(is_write);
@@ -90,10 +92,12 @@ fn make_stale(events: &mut [Event]) {
         if seen.value != read.value {
             return None;
         }
+
         let began = events.iter().position(|event| event.value == seen.value)?;
         let older = events[..began].iter().rfind(is_write)?;
         Some((at, older.value.clone()))
     });
+
     let (at, older) = stale.expect("some key was written twice and then read");
     events[at].value = older;
     events[at].version = None;
@@ -109,15 +113,18 @@ fn load_records_a_history_in_which_a_stale_read_is_detected() {
     let file = dir.path().join("history.jsonl");
     let more = ["--json", "--seed", "7", "--history", file.to_str().unwrap()];
     let run = [&FEW_KEYS[..], &more].concat();
+
     for _ in 0..2 {
         // In the second run, the keys have the values of the first one.
         let report = json(&cluster.run(&run));
         assert!(report["operations"]["get"]["ok"].as_u64() > Some(0), "{report}");
         assert!(report["operations"]["set"]["ok"].as_u64() > Some(0), "{report}");
+
         let mut events = events_in(&file);
         for (guarantee, verdict) in judge(&events) {
             assert_eq!(verdict, Verdict::Holds, "{guarantee}");
         }
+
         make_stale(&mut events);
         let judged = judge(&events);
         let (_, verdict) = judged.last().unwrap();
@@ -132,9 +139,11 @@ fn replica_reads_are_recorded_with_their_session_token() {
     let file = dir.path().join("history.jsonl");
     let more = ["--level", "replica", "--history", file.to_str().unwrap()];
     cluster.run(&[&FEW_KEYS[..], &more].concat());
+
     let events = events_in(&file);
     let is_tokened = |event: &&Event| event.kind == EventKind::Invoke && event.token.is_some();
     assert!(events.iter().filter(is_tokened).count() > 0);
+
     for (guarantee, verdict) in judge(&events) {
         if guarantee != Guarantee::Linearizable {
             assert_eq!(verdict, Verdict::Holds, "{guarantee}");
@@ -149,6 +158,7 @@ fn open_loop_keeps_its_rate_and_writes_histograms() {
     let file = dir.path().join("latencies.hlog");
     let run = ["--rate", "200", "--duration", "2s", "--distribution", "zipf", "--json"];
     let report = json(&cluster.run(&[&run[..], &["--histogram", file.to_str().unwrap()]].concat()));
+
     let all = &report["operations"]["all"];
     let sent = all["ok"].as_u64().unwrap() + sum(&all["fail"]) + sum(&all["info"]);
     assert_eq!(sent + report["unsent"].as_u64().unwrap(), 400, "{report}");
@@ -166,6 +176,7 @@ fn open_loop_keeps_its_rate_and_writes_histograms() {
         (line.tag().unwrap().as_str().to_owned(), histogram.len())
     });
     let counts: std::collections::BTreeMap<_, _> = counts.collect();
+
     assert_eq!(counts["all"], all["ok"].as_u64().unwrap(), "{counts:?}");
     assert_eq!(counts["all"], counts["get"] + counts["set"] + counts["delete"]);
 }
@@ -184,6 +195,7 @@ fn base64(text: &str) -> Vec<u8> {
         _ => 63,
     };
     let digits = text.bytes().filter(|byte| *byte != b'=').map(digit);
+
     let (mut bytes, mut held, mut bits) = (Vec::new(), 0_u32, 0);
     for digit in digits {
         held = held << 6 | u32::from(digit);
@@ -203,16 +215,19 @@ fn ctrl_c_prints_partial_results() {
     let file = dir.path().join("history.jsonl");
     let mut load = cluster.load(&["--duration", "60m", "--json", "--keys", "20", "--history"]);
     let mut load = load.arg(&file).stdout(Stdio::piped()).spawn().unwrap();
+
     // Once the history contains events of the run itself, the run is in progress.
     while std::fs::metadata(&file).map_or(0, |file| file.len()) < 20_000 {
         assert_eq!(load.try_wait().unwrap(), None, "it ended by itself");
         std::thread::yield_now();
     }
+
     let kill = format!("kill -INT {}", load.id());
     let sent = Command::new("sh").args(["-c", &kill]).status().unwrap();
     assert!(sent.success());
     let output = load.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0));
+
     let report = json(&output);
     assert!(report["operations"]["all"]["ok"].as_u64() > Some(0), "{report}");
     assert!(report["measured_s"].as_f64() < Some(3599.0), "{report}");
@@ -252,6 +267,7 @@ fn unreachable_cluster_and_unwritable_file_are_reported() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let unused = listener.local_addr().unwrap().to_string();
     drop(listener);
+
     for (arguments, word) in [
         (&["--node", &unused][..], unused.as_str()),
         (&["--history", "/nowhere/history.jsonl"], "/nowhere/history.jsonl"),
@@ -262,6 +278,7 @@ fn unreachable_cluster_and_unwritable_file_are_reported() {
         let output = command.output().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {said}");
+
         let errors = said.lines().filter(|line| line.starts_with("error: "));
         let errors: Vec<_> = errors.collect();
         let [error] = errors[..] else { panic!("{arguments:?}: not one line: {said}") };

@@ -75,12 +75,15 @@ fn node_reports_key_location_and_status() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path(), &["--node-id", "7"]);
     assert_eq!(node.ask(&["set", "a", "1"]).status.code(), Some(0));
+
     let slot = line(&node.ask(&["slot", "123456789", "--json"]));
     assert_eq!((&slot["slot"], &slot["writer"]), (&json!(294), &json!(7)));
+
     let info = line(&node.ask(&["info", "--json"]));
     assert_eq!(info["nodes"][0]["role"], "writer");
     assert_eq!(info["nodes"][0]["address"], node.address);
     assert_eq!(info["shards"][0]["slots"], json!([[0, 1024]]));
+
     let info = node.ask(&["info"]);
     let table = text(&info.stdout);
     assert!(table.contains("n7") && table.contains("0..1024"), "{table}");
@@ -127,14 +130,17 @@ fn a_node_is_killed_only_where_that_is_allowed() {
 fn a_dir_or_a_port_that_is_taken_is_named() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path(), &[]);
+
     let serve = |data: &Path, listen: &str| {
         let mut command = kv();
         command.arg("serve").arg("--data").arg(data);
         command.args(["--listen", listen]).output().unwrap()
     };
+
     let same_dir = serve(data.path(), &free_address());
     assert_eq!(same_dir.status.code(), Some(1));
     assert!(text(&same_dir.stderr).contains("is in use by another process"));
+
     let other = tempfile::tempdir().unwrap();
     let same_port = serve(other.path(), &node.address);
     assert_eq!(same_port.status.code(), Some(1));
@@ -147,6 +153,7 @@ fn a_node_that_starts_again_has_its_data() {
     let node = Node::start(data.path(), &[]);
     assert_eq!(node.ask(&["set", "kept", "yes"]).status.code(), Some(0));
     drop(node);
+
     let node = Node::start(data.path(), &[]);
     let get = node.ask(&["get", "kept"]);
     assert_eq!(text(&get.stdout), "yes", "{}", text(&get.stderr));
@@ -157,6 +164,7 @@ fn the_repl_takes_lines_from_a_pipe() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path(), &[]);
     assert_eq!(node.ask(&["set", "ready", "yes"]).status.code(), Some(0));
+
     let mut repl = kv();
     repl.args(["repl", "--node", &node.address]).env("XDG_STATE_HOME", data.path());
     repl.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -164,6 +172,7 @@ fn the_repl_takes_lines_from_a_pipe() {
     let lines = "set a hello, world\nget a\nlevel quorum\nnonsense\nget a\nexit\nget a\n";
     repl.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();
     let output = repl.wait_with_output().unwrap();
+
     assert_eq!(output.status.code(), Some(0));
     let said = text(&output.stdout);
     assert_eq!(said.matches("hello, world\n").count(), 2, "{said}");
@@ -192,6 +201,7 @@ async fn undecided(address: &str) -> kv::server::Server {
         shards: [(ShardId(0), view)].into(),
         nodes_needed: 1,
     };
+
     let (known, cluster) = watch::channel(map);
     tokio::spawn(async move {
         while let Some(ask) = asked.recv().await {
@@ -201,6 +211,7 @@ async fn undecided(address: &str) -> kv::server::Server {
         }
         drop(known);
     });
+
     let handle = NodeHandle::new(NodeId(1), asks, cluster);
     let deliver = Arc::new(|_, _| {});
     kv::server::serve(address, handle, deliver, false, &kv_server::admission::Admission::default())
@@ -212,6 +223,7 @@ async fn undecided(address: &str) -> kv::server::Server {
 async fn indeterminate_write_exits_with_3() {
     let address = free_address();
     let _server = undecided(&address).await;
+
     let run = |json: bool| {
         let mut command = kv();
         command.args(["set", "key", "value", "--node", &address]);
@@ -220,9 +232,11 @@ async fn indeterminate_write_exits_with_3() {
         }
         command.output().unwrap() // The server runs on its own threads.
     };
+
     let output = run(false);
     assert_eq!(output.status.code(), Some(3));
     assert!(text(&output.stderr).contains("read the key before you write it again"));
+
     let output = run(true);
     assert_eq!(output.status.code(), Some(3));
     assert_eq!(line(&output)["outcome"], "info");

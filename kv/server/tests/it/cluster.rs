@@ -26,6 +26,7 @@ async fn a_cluster_serves_and_survives_the_loss_of_a_writer() {
     for (number, address) in (1..).zip(&addresses) {
         nodes.push(Some(start(number, address, &cluster, &service).await));
     }
+
     let options = ClientConfig { timeout: Duration::from_secs(10), ..ClientConfig::default() };
     let mut client = Client::new(addresses, options);
     for number in 0..40_u32 {
@@ -33,9 +34,11 @@ async fn a_cluster_serves_and_survives_the_loss_of_a_writer() {
         let written = client.set(key, value).await;
         assert!(matches!(written, Outcome::Ok(_)), "{written:?}");
     }
+
     let writer = client.cluster().shards[&ShardId(0)].writer.unwrap();
     let index = usize::try_from(writer.0 - 1).unwrap();
     nodes[index] = None; // Dropping the node has the effect of killing its process.
+
     for number in 0..40_u32 {
         let key = Bytes::from(format!("key-{number}"));
         for level in [Level::Lease, Level::Quorum, Level::Replica] {
@@ -43,6 +46,7 @@ async fn a_cluster_serves_and_survives_the_loss_of_a_writer() {
             let Outcome::Ok(read) = read else { panic!("{level:?}: {read:?}") };
             assert_eq!(read.value, Some(Bytes::from(number.to_string())), "{level:?}");
         }
+
         let deleted = client.delete(key.clone()).await;
         assert!(matches!(deleted, Outcome::Ok(_)), "{deleted:?}");
         let read = client.get(key, Level::Lease).await.ok().unwrap();
@@ -64,11 +68,13 @@ async fn lease_read_without_replicas(lease_reads: bool) -> Outcome<kv::request::
         let environment = environment(disk, number, &service, transport);
         nodes.push(start_node(config, environment, Admission::default()).await.unwrap());
     }
+
     let options = ClientConfig { timeout: Duration::from_secs(10), ..ClientConfig::default() };
     let mut client = Client::new(addresses, options);
     let key = Bytes::from_static(b"key");
     let written = client.set(key.clone(), Bytes::from_static(b"x")).await;
     let writer = written.ok().unwrap().node;
+
     nodes.retain(|node| node.handle().node == writer);
     client.set_timeout(Duration::from_secs(1));
     client.get(key, Level::Lease).await
@@ -89,6 +95,7 @@ async fn cluster_without_enough_nodes_is_reported_as_such() {
     let service = Embedded::in_memory(timing().session_timeout);
     let address = free_address();
     let _node = start(1, &address, &cluster, &service).await;
+
     let options = ClientConfig { timeout: Duration::from_secs(2), ..ClientConfig::default() };
     let mut client = Client::new(vec![address], options);
     let Outcome::Fail(fail) = client.set("a".into(), "b".into()).await else {

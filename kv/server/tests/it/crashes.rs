@@ -131,10 +131,12 @@ impl Run {
         let (engine, seed) = (self.engine, self.seed);
         let events = self.clients.finish();
         node.kill();
+
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let file = dir.join(format!("kills-{engine}-{seed}.jsonl"));
-        let lines = events.iter().map(|it| serde_json::to_string(it).unwrap() + "\n");
+        let lines = events.iter().map(|event| serde_json::to_string(event).unwrap() + "\n");
         std::fs::write(&file, lines.collect::<String>()).unwrap();
+
         let history = History::from_events(&events).unwrap();
         let verdicts = checker::check_all(&history, &[], &GUARANTEES, &Limits::default());
         if verdicts.iter().all(|(_, verdict)| verdict.holds()) {
@@ -158,6 +160,7 @@ fn survives(engine: &'static str) {
             run.stat();
         }
     }
+
     let acknowledged = run.clients.acknowledged();
     eprintln!(
         "{engine}: {acknowledged} writes, checkpoints at {:?}, {} log files dropped of {}",
@@ -165,9 +168,11 @@ fn survives(engine: &'static str) {
         run.log_files_dropped,
         run.log_files_seen.len()
     );
+
     assert!(acknowledged > 10 * KILLS as usize, "vacuous: {acknowledged} writes");
     assert!(run.checkpoints.len() > 1, "vacuous: no checkpoint");
     assert!(run.log_files_dropped > 0, "vacuous: the log kept all");
+
     for (guarantee, verdict) in run.judge() {
         assert!(verdict.holds(), "{}: {verdict}", guarantee.name());
     }
@@ -216,14 +221,16 @@ fn rolled_back_disk_is_detected() {
     run.live();
     let old = run.dir.path().join("old");
     copy(&run.data(), &old);
+
     run.live_for(4 * KEYS as usize);
     // The clients' operations in flight cannot explain all of the lost writes.
     run.clients.stop();
     std::fs::remove_dir_all(run.data()).unwrap();
     copy(&old, &run.data());
+
     let verdicts = run.judge();
     for lost in [Guarantee::NoLostWrite, Guarantee::Linearizable] {
-        let (_, verdict) = verdicts.iter().find(|(it, _)| *it == lost).unwrap();
+        let (_, verdict) = verdicts.iter().find(|(guarantee, _)| *guarantee == lost).unwrap();
         assert!(verdict.is_violated(), "{}: {verdict}", lost.name());
     }
 }

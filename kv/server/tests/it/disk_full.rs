@@ -32,6 +32,7 @@ fn serve(data: &Path, address: &str, engine: &str) -> Vec<String> {
 fn fill(dir: &Path, address: &str) -> usize {
     let file = dir.join("value");
     std::fs::write(&file, "v".repeat(VALUE_BYTES)).unwrap();
+
     let started = Instant::now();
     for key in 0.. {
         let mut set = kv();
@@ -77,6 +78,7 @@ fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
         let mut serve = serve(&disk.join("data"), &address, engine);
         serve.push("--allow-kill".to_owned());
         let mut node = Served::run(&mut in_namespace(script, &disk, &serve)).wait();
+
         let keys = fill(dir.path(), &address);
         let largest = dir.path().join("largest");
         std::fs::write(&largest, "v".repeat(kv_core::limits::VALUE_BYTES_MAX)).unwrap();
@@ -84,6 +86,7 @@ fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
         let line = refusal(refused.status.code(), &String::from_utf8_lossy(&refused.stderr));
         assert!(line.contains("disk is full"), "{engine}: {line}");
         holds(&address, keys);
+
         for _ in 0..2 {
             assert!(run(&address, &["kill"]).status.success(), "{engine}");
             assert!(node.says().contains("stopped by a client"), "{engine}");
@@ -92,6 +95,7 @@ fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
             let deleted = run(&address, &["delete", "none"]);
             assert!(deleted.status.success(), "{engine}: {deleted:?}");
         }
+
         for key in 0..keys {
             let deleted = run(&address, &["delete", &key.to_string()]);
             assert!(deleted.status.success(), "{engine}: {deleted:?}");
@@ -120,6 +124,7 @@ fn full_disk_refuses_all_writes_until_space_is_freed() {
         let address = free_address();
         let serve = serve(&disk.join("data"), &address, engine);
         let node = Served::run(&mut in_namespace(script, &disk, &serve)).wait();
+
         let keys = 3; // Too few for a checkpoint, which could still run when the disk fills up.
         let file = dir.path().join("value");
         std::fs::write(&file, "v".repeat(VALUE_BYTES)).unwrap();
@@ -128,6 +133,7 @@ fn full_disk_refuses_all_writes_until_space_is_freed() {
             let words = ["set", &key, "--file", file.to_str().unwrap()];
             assert!(run(&address, &words).status.success(), "{engine}");
         }
+
         std::fs::write(dir.path().join("full"), "").unwrap();
         assert_eq!(node.says(), "full", "{engine}");
 
@@ -159,6 +165,7 @@ fn full_disk_at_startup_is_reported() {
         let set = kv().args(["set", "a", "b", "--node", &address]).output();
         assert!(set.unwrap().status.success());
         node.kill();
+
         let script = r#"mount -t tmpfs -o size=16m tmpfs "$0" && cp -r "$0/../data" "$0" || exit 9
             cat /dev/zero > "$0/filler" 2> /dev/null; exec "$@""#;
         let serve = serve(&disk.join("data"), &address, engine);
@@ -176,6 +183,7 @@ fn file_size_limit_stops_the_node() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         let address = free_address();
+
         let mut limited = Command::new("sh");
         // The limit is in blocks of 512 bytes. A segment of the log fits. Eight values do not fit
         // in one of sled's blobs, which it soon creates. (One of sixteen values may take long to
@@ -184,11 +192,13 @@ fn file_size_limit_stops_the_node() {
         limited.arg(env!("CARGO_BIN_EXE_kv"));
         let words = serve(&data, &address, engine);
         let node = Served::run(limited.args(&words)).wait();
+
         let keys = fill(dir.path(), &address);
         assert!(keys > 2, "vacuous: {keys} keys with {engine}");
         let (code, said) = node.stops();
         let line = refusal(code, &said);
         assert!(line.contains("File too large"), "{engine}: {line}");
+
         let node = Served::run(kv().args(&words)).wait();
         holds(&address, keys);
         node.kill();
@@ -205,6 +215,7 @@ fn a_read_only_dir_is_named() {
     let set = kv().args(["set", "a", "b", "--node", &address]).output();
     assert!(set.unwrap().status.success());
     node.kill();
+
     let within = |path: PathBuf| path.to_str().unwrap().to_owned();
     let there = within(data.clone());
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
@@ -219,6 +230,7 @@ fn a_read_only_dir_is_named() {
         let line = refusal(code, &said);
         assert!(line.contains("Read-only file system") && line.contains(&there), "{line}");
     }
+
     let node = Served::spawn(&data, &address, &[]).wait();
     node.kill();
 }

@@ -52,6 +52,7 @@ fn shards_survive_a_host_with_two_nodes() {
     wait_for("n1, n3, n5", || run(&addresses[5], "admin status"));
 
     nodes.drain(..2).for_each(Served::kill);
+
     // A scan needs the writers of all shards.
     wait_for("", || run(&addresses[5], "set survivor value"));
     wait_for("survivor", || run(&addresses[5], "scan"));

@@ -62,14 +62,16 @@ async fn health_check_and_reflection_work() {
     ];
     let answers = reflection.server_reflection_info(futures::stream::iter(asked));
     let mut answers = answers.await.unwrap().into_inner();
+
     let listed = answers.message().await.unwrap().unwrap();
     let Some(MessageResponse::ListServicesResponse(listed)) = listed.message_response else {
         panic!("{listed:?}")
     };
-    let names: Vec<&str> = listed.service.iter().map(|it| it.name.as_str()).collect();
+    let names: Vec<&str> = listed.service.iter().map(|service| service.name.as_str()).collect();
     for name in ["kv.Kv", "kv.Peer", "grpc.health.v1.Health"] {
         assert!(names.contains(&name), "{names:?}");
     }
+
     let file = answers.message().await.unwrap().unwrap();
     let found = matches!(file.message_response, Some(MessageResponse::FileDescriptorResponse(_)));
     assert!(found, "{file:?}");
@@ -84,12 +86,14 @@ async fn client_in_python_works() {
         let output = std::process::Command::new("python3").args(arguments).output();
         output.ok().filter(|output| output.status.success())
     };
+
     let cluster = ClusterConfig::new(1, 1, 1, None, Fencing::Epoch).unwrap();
     let service = Embedded::in_memory(timing().session_timeout);
     let address = free_address();
     let node = start(1, &address, &cluster, &service).await;
     let mut client = Client::new(vec![address.clone()], ClientConfig::default());
     client.set("ready".into(), "yes".into()).await.ok().unwrap();
+
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/client.py");
     let said = tokio::task::spawn_blocking(move || python(&[script, &address]));
     let said = String::from_utf8(said.await.unwrap().unwrap().stdout).unwrap();

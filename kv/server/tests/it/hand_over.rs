@@ -84,6 +84,7 @@ async fn no_request_fails_during_graceful_shutdown_of_the_writer() {
     let mut cluster = Cluster::start(3, 2).await;
     let mut client = cluster.client(0);
     let first = writer(&mut client).await;
+
     let is_over = Arc::new(AtomicBool::new(false));
     let tasks: Vec<_> = (0..CLIENTS)
         .map(|number| {
@@ -91,12 +92,14 @@ async fn no_request_fails_during_graceful_shutdown_of_the_writer() {
             tokio::spawn(work(client, number, is_over.clone()))
         })
         .collect();
+
     let stopping = cluster.take(first);
     let departure = stopping.stop(TIMEOUT).await.unwrap();
     let ShutdownResult::SteppedDown(second) = departure else { panic!("{departure:?}") };
     assert_ne!(second, first);
     // Two of three nodes are left, which is a write quorum.
     assert_eq!(writer(&mut client).await, second);
+
     is_over.store(true, Ordering::Relaxed);
     for task in tasks {
         let (count, longest) = task.await.unwrap();
@@ -110,6 +113,7 @@ async fn shard_keeps_serving_when_a_follower_stops() {
     let mut cluster = Cluster::start(3, 2).await;
     let mut client = cluster.client(0);
     let first = writer(&mut client).await;
+
     let follower = [1, 2, 3].map(NodeId).into_iter().find(|id| *id != first);
     let follower = cluster.take(follower.unwrap());
     assert_eq!(follower.stop(TIMEOUT).await.unwrap(), ShutdownResult::NotWriter);
@@ -130,6 +134,7 @@ async fn writer_without_a_successor_still_stops() {
     let mut cluster = Cluster::start(3, 2).await;
     let mut client = cluster.client(0);
     let first = writer(&mut client).await;
+
     let stopping = cluster.take(first);
     cluster.nodes.clear();
     let patience = Duration::from_millis(700);

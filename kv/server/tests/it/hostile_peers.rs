@@ -50,6 +50,7 @@ fn connect(address: &str) -> TcpStream {
 fn hears(address: &str, says: &[u8]) -> Vec<u8> {
     let mut stream = connect(address);
     let _ = stream.write_all(says); // The node may close the connection before the end.
+
     let mut heard = Vec::new();
     let mut part = [0; 1024];
     while let Ok(count @ 1..) = stream.read(&mut part) {
@@ -73,6 +74,7 @@ fn garbage(seed: u8) -> Vec<u8> {
 async fn garbage_closes_the_connection_and_is_counted() {
     let (nodes, mut good) = lone(Limits::default()).await;
     serves(&mut good, "kept").await;
+
     let address = nodes[0].address.clone();
     let hello = [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..], &[7; 600]].concat();
     let mut cut_short = PREFACE.to_vec();
@@ -80,11 +82,13 @@ async fn garbage_closes_the_connection_and_is_counted() {
     cut_short.extend(b"XXXX");
     let noise: Vec<Vec<u8>> = (1..=20).map(garbage).collect();
     let said: Vec<Vec<u8>> = noise.into_iter().chain([hello, cut_short]).collect();
+
     let count = said.len() as u64;
     let strangers = tokio::task::spawn_blocking(move || {
         said.iter().map(|says| hears(&address, says)).collect::<Vec<_>>()
     });
     assert!(strangers.await.unwrap().iter().all(Vec::is_empty));
+
     let counters = nodes[0].admission.requests.counters();
     until("each is counted", || counters.get(AdmissionResult::ProtocolError) == count).await;
     holds(&mut good, "kept").await;
@@ -97,6 +101,7 @@ async fn http_request_on_the_grpc_port_gets_an_explanation() {
     let heard = tokio::task::spawn_blocking(move || {
         hears(&address, b"GET /kv/a HTTP/1.1\r\nhost: node\r\n\r\n")
     });
+
     let heard = String::from_utf8(heard.await.unwrap()).unwrap();
     assert!(heard.starts_with("HTTP/1.1 400 "), "{heard}");
     assert!(heard.contains("serves gRPC"), "{heard}");
@@ -110,9 +115,11 @@ async fn tls_port_closes_plain_text_and_garbage_connections() {
     let nodes = start(&[certs.of_node(1)], &Limits::default()).await;
     let mut good = client(&nodes, certs.access("client"), TIMEOUT);
     serves(&mut good, "kept").await;
+
     let mut plain = client(&nodes, Credentials::default(), Duration::from_millis(500));
     let outcome = plain.delete(Bytes::from_static(b"kept")).await;
     assert!(matches!(outcome, Outcome::Fail(ClientError::Unreachable { .. })), "{outcome:?}");
+
     let address = nodes[0].address.clone();
     let strangers = tokio::task::spawn_blocking(move || {
         for seed in 1..=20 {
@@ -121,6 +128,7 @@ async fn tls_port_closes_plain_text_and_garbage_connections() {
         }
     });
     strangers.await.unwrap();
+
     let counters = nodes[0].admission.requests.counters();
     until("each is counted", || counters.get(AdmissionResult::ProtocolError) >= 40).await;
     holds(&mut good, "kept").await;
@@ -135,6 +143,7 @@ async fn flood_of_half_open_connections_locks_nobody_out() {
     };
     let (nodes, mut good) = lone(limits).await;
     serves(&mut good, "kept").await;
+
     let address = nodes[0].address.clone();
     let flood = tokio::task::spawn_blocking(move || {
         let mut silent = Vec::new();
@@ -151,6 +160,7 @@ async fn flood_of_half_open_connections_locks_nobody_out() {
         }
         silent
     });
+
     // Meanwhile, connected and new clients are served.
     let mut number = 0;
     while !flood.is_finished() || number < 5 {
@@ -159,6 +169,7 @@ async fn flood_of_half_open_connections_locks_nobody_out() {
         serves(&mut newcomer, &format!("newcomer-{number}")).await;
         number += 1;
     }
+
     let silent = flood.await.unwrap();
     let counters = nodes[0].admission.requests.counters().clone();
     assert!(counters.get(AdmissionResult::Evicted) > 1000, "{counters:?}");
@@ -176,17 +187,20 @@ async fn further_client_is_busy_until_another_one_has_gone() {
     let limits = Limits { connections: 3, ..Limits::default() };
     let (nodes, mut good) = lone(limits).await;
     serves(&mut good, "kept").await;
+
     let mut others = Vec::new();
     for _ in 0..2 {
         let mut other = client(&nodes, Credentials::default(), TIMEOUT);
         holds(&mut other, "kept").await;
         others.push(other);
     }
+
     let mut further = client(&nodes, Credentials::default(), Duration::from_millis(500));
     let outcome = further.set("a".into(), "b".into()).await;
     assert!(matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::Busy))), "{outcome:?}");
     assert!(nodes[0].count(AdmissionResult::LimitReached) > 0);
     holds(&mut good, "kept").await;
+
     drop(others);
     serves(&mut client(&nodes, Credentials::default(), TIMEOUT), "newcomer").await;
 }
@@ -197,6 +211,7 @@ async fn further_client_is_busy_until_another_one_has_gone() {
 fn messages_of_a_gib_are_refused_before_they_are_buffered() {
     let node = Watched::start("");
     let before = node.memory_mib();
+
     let mut head = vec![0];
     head.extend(GIB.to_be_bytes());
     for path in ["/kv.Kv/Set", "/kv.Peer/Deliver"] {
@@ -210,6 +225,7 @@ fn messages_of_a_gib_are_refused_before_they_are_buffered() {
             assert!(raw.hears(OUT_OF_RANGE), "{path} is refused");
         }
     }
+
     let grown = node.memory_mib().saturating_sub(before);
     assert!(grown < 64, "{grown} MiB more");
     node.still_serves();
@@ -225,6 +241,7 @@ async fn stalled_readers_use_little_memory_and_block_nobody() {
     let file = large.path().to_str().unwrap();
     assert!(node.ask(&["set", "large", "--file", file]).is_some());
     let before = node.memory_mib();
+
     let request = proto::GetRequest {
         key: Bytes::from_static(b"large"),
         level: proto::Level::Local.into(),
@@ -236,6 +253,7 @@ async fn stalled_readers_use_little_memory_and_block_nobody() {
         number,
         request: Some(proto::pipeline_request::Request::Get(request.clone())),
     };
+
     let mut slow: Vec<Raw> = Vec::new();
     for _ in 0..4 {
         let mut raw = Raw::connect(&node.address);
@@ -251,10 +269,12 @@ async fn stalled_readers_use_little_memory_and_block_nobody() {
         }
         slow.push(raw);
     }
+
     let mut good = node.client(&node.address, TIMEOUT);
     for _ in 0..20 {
         holds(&mut good, "kept").await;
     }
+
     // Replies of 1 GB in total were requested. Those beyond 16 MiB were refused, except for the
     // data in the streams' own windows.
     let grown = node.memory_mib().saturating_sub(before);
@@ -268,6 +288,7 @@ async fn too_large_message_is_refused_and_counted() {
     let (nodes, _) = lone(Limits::default()).await;
     let address = format!("http://{}", nodes[0].address);
     let mut client = KvClient::connect(address).await.unwrap();
+
     let request = kv::wire::set_to_proto("k".into(), vec![0; 3 << 20].into(), TIMEOUT);
     let refused = client.set(request).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::OutOfRange);
@@ -296,18 +317,21 @@ async fn overloaded_node_replies_busy_and_recovers() {
     let address = free_address();
     let _server =
         kv::server::serve(&address, handle, Arc::new(|_, _| {}), false, &admission).await.unwrap();
+
     let set = |client: &KvClient<_>| {
         let mut client = client.clone();
         let request = kv::wire::set_to_proto("k".into(), "v".into(), TIMEOUT);
         let request = kv::credentials::direct(tonic::Request::new(request));
         tokio::spawn(async move { client.set(request).await.unwrap().into_inner().result })
     };
+
     let client = KvClient::connect(format!("http://{address}")).await.unwrap();
     let held = [set(&client), set(&client)];
     let mut replies = Vec::new();
     for _ in &held {
         replies.push(next_request(&mut asked).await);
     }
+
     let busy = proto::write_reply::Result::Refusal(proto::Refusal {
         kind: Some(proto::refusal::Kind::Reason(proto::Reason::Busy.into())),
     });
@@ -319,6 +343,7 @@ async fn overloaded_node_replies_busy_and_recovers() {
         let is_request = matches!(ask, DriverRequest::Request(..));
         assert!(!is_request, "what was refused never reached the driver");
     }
+
     let written = || Outcome::Ok(Reply::written(Version::ZERO, ShardId(0), Epoch(1), NodeId(1)));
     for reply in replies {
         reply.send(written());
@@ -327,6 +352,7 @@ async fn overloaded_node_replies_busy_and_recovers() {
         let result = held.await.unwrap();
         assert!(matches!(result, Some(proto::write_reply::Result::Written(_))), "{result:?}");
     }
+
     let again = set(&client);
     let Some(DriverRequest::Request(_, _, reply)) = asked.recv().await else { panic!("a request") };
     reply.send(written());

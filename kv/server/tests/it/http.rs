@@ -45,6 +45,7 @@ impl Cluster {
         let config = ClusterConfig::new(2, 3, 2, None, Fencing::Epoch).unwrap();
         let service = Embedded::in_memory(timing().session_timeout);
         let addresses = free_addresses(6);
+
         let (mut nodes, mut faces) = (Vec::new(), Vec::new());
         for (number, address) in (1..).zip(&addresses) {
             let node = start(number, address, &config, &service).await;
@@ -56,6 +57,7 @@ impl Cluster {
             faces.push(face.await.unwrap());
             nodes.push(node);
         }
+
         let cluster = Self { nodes, faces };
         let mut client = Client::new(addresses, ClientConfig::default());
         for key in ["a", "b", "c", "d"] {
@@ -84,6 +86,7 @@ async fn ask(
         request = request.header(*name, *value);
     }
     let request = request.body(body.to_vec()).unwrap();
+
     let asked = tokio::task::spawn_blocking(move || {
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)
@@ -118,6 +121,7 @@ async fn every_node_answers_for_every_key() {
             let written = ask("PUT", *address, &path, &[], value.as_bytes()).await;
             assert_eq!(written.status, 200, "{written:?}");
             assert_eq!(written.json()["outcome"], "ok");
+
             let other = addresses[(number + 1) % count];
             for level in ["writer", "lease", "quorum"] {
                 let headers = [("Kv-Level", level)];
@@ -125,11 +129,13 @@ async fn every_node_answers_for_every_key() {
                 assert_eq!((read.status, &read.body[..]), (200, value.as_bytes()), "{level}");
                 assert_eq!(read.version, written.version);
             }
+
             let path = format!("/kv/{key}?level=replica&token={}&timeout=10s", written.token);
             let read = ask("GET", other, &path, &[], &[]).await;
             assert_eq!((read.status, &read.body[..]), (200, value.as_bytes()), "{read:?}");
         }
     }
+
     let deleted = ask("DELETE", addresses[0], "/kv/plain", &[], &[]).await;
     assert_eq!(deleted.status, 200, "{deleted:?}");
     let read = ask("GET", addresses[3], "/kv/plain?level=quorum", &[], &[]).await;
@@ -144,6 +150,7 @@ async fn a_wrong_request_is_refused_and_nothing_happens() {
     let cluster = Cluster::start(Limits::default()).await;
     let address = cluster.addresses()[0];
     let long = "k".repeat(4097);
+
     for (method, path, status) in [
         ("GET", "/kv/a?level=sometimes", 400),
         ("GET", "/kv/a?token=7", 400),
@@ -159,11 +166,13 @@ async fn a_wrong_request_is_refused_and_nothing_happens() {
         assert_eq!(answer.status, status, "{method} {path}: {answer:?}");
         assert_eq!(answer.json()["outcome"], "fail", "{method} {path}");
     }
+
     let large = vec![b'v'; 1024 * 1024 + 1];
     let answer = ask("PUT", address, "/kv/a", &[], &large).await;
     assert_eq!(answer.status, 413);
     let read = ask("GET", address, "/kv/a", &[], &[]).await;
     assert_eq!(read.body, b"x", "nothing of it was written");
+
     let largest = vec![b'v'; 1024 * 1024];
     let answer = ask("PUT", address, "/kv/a?timeout=20s", &[], &largest).await;
     assert_eq!(answer.status, 200, "{answer:?}");
@@ -181,11 +190,13 @@ async fn health_readiness_info_and_metrics_are_served() {
         let text = String::from_utf8(metrics.body).unwrap();
         assert!(text.contains("\nsplitbrain_committed_offset "), "{text}");
     }
+
     let info = ask("GET", addresses[0], "/info", &[], &[]).await.json();
     assert_eq!(info["node"], 1);
     assert_eq!(info["cluster"]["nodes"].as_array().unwrap().len(), 6);
     assert_eq!(info["cluster"]["shards"].as_array().unwrap().len(), 2);
     assert!(info["status"]["committed"].as_u64().unwrap() > 0);
+
     // The node's driver has stopped. Its HTTP API is still running, and reports that.
     drop(cluster.nodes.remove(0));
     for path in ["/healthz", "/readyz"] {
@@ -195,6 +206,7 @@ async fn health_readiness_info_and_metrics_are_served() {
     }
     let others = ask("GET", addresses[1], "/kv/a?timeout=10s", &[], &[]).await;
     assert_eq!(others.status, 200, "{others:?}");
+
     // A node of the other shard serves its own slots, but the cluster is not ready.
     cluster.nodes.drain(..2);
     for (path, status) in [("/readyz", 503), ("/readyz?scope=node", 200)] {
@@ -213,6 +225,7 @@ async fn partial_request_times_out_while_others_are_served() {
     };
     let cluster = Cluster::start(limits).await;
     let address = cluster.addresses()[0];
+
     let slow: Vec<TcpStream> = (0..8)
         .map(|_| {
             let mut stream = TcpStream::connect(address).unwrap();
@@ -220,12 +233,14 @@ async fn partial_request_times_out_while_others_are_served() {
             stream
         })
         .collect();
+
     for mut stream in slow {
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         let mut rest = Vec::new();
         let ended = tokio::task::spawn_blocking(move || stream.read_to_end(&mut rest));
         ended.await.unwrap().unwrap(); // The server has closed the connection.
     }
+
     let read = ask("GET", address, "/kv/a", &[], &[]).await;
     assert_eq!(read.status, 200, "their places are free again");
 }
@@ -262,6 +277,7 @@ async fn path_with_a_wrong_escape_is_refused() {
         let request = format!(
             "PUT /kv/{path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 1\r\n\r\nx"
         );
+
         let answer = tokio::task::spawn_blocking(move || {
             let mut stream = TcpStream::connect(address).unwrap();
             stream.write_all(request.as_bytes()).unwrap();

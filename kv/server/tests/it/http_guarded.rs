@@ -67,6 +67,7 @@ async fn tls_requires_a_client_certificate_except_for_health() {
     let nodes = start(&files, &Limits::default()).await;
     let mut by_grpc = client(&nodes, certs.access("client"), TIMEOUT);
     serves(&mut by_grpc, "key").await;
+
     let mut faces = Vec::new();
     for (number, node) in (1..).zip(&nodes) {
         // A node authenticates to the others as a member.
@@ -77,6 +78,7 @@ async fn tls_requires_a_client_certificate_except_for_health() {
         };
         faces.push(face(node, Client::new(vec![node.address.clone()], options)).await);
     }
+
     for (face, node) in faces.iter().zip(&nodes) {
         let https = |path: &str| url("https", face.address(), path);
         for path in ["/kv/key?timeout=20s", "/info", "/metrics"] {
@@ -89,6 +91,7 @@ async fn tls_requires_a_client_certificate_except_for_health() {
             let health = get(https(path), Some(tls(&certs, None)), None).await;
             assert_eq!(health, Some(200), "{path}");
         }
+
         let plain = get(url("http", face.address(), "/healthz"), None, None).await;
         assert_eq!(plain, None, "nothing in plain text");
         assert_eq!(node.count(AdmissionResult::Unauthenticated), 3);
@@ -105,6 +108,7 @@ async fn http_api_accepts_only_valid_tokens() {
     let nodes = start(&[files], &Limits::default()).await;
     let face =
         face(&nodes[0], Client::new(vec![nodes[0].address.clone()], ClientConfig::default())).await;
+
     let metrics = url("http", face.address(), "/metrics");
     assert_eq!(get(metrics.clone(), None, Some(TOKEN)).await, Some(200));
     let wrong = Some("another-token-0123456789");
@@ -205,6 +209,7 @@ async fn placement(
     change: Option<&'static str>,
 ) -> (u16, serde_json::Value) {
     let url = url("http", address, &format!("/placement{query}"));
+
     let asked = tokio::task::spawn_blocking(move || {
         let config = ureq::Agent::config_builder().http_status_as_error(false);
         let agent = ureq::Agent::new_with_config(config.build());
@@ -230,6 +235,7 @@ async fn only_operators_see_and_change_the_placement() {
     let (clients, operators) = (certs.path("tokens"), certs.path("operators"));
     write(&clients, &format!("{TOKEN}\n"));
     write(&operators, &format!("{OPERATOR}\n"));
+
     let mut files = SecurityFiles::default();
     files.auth.client_tokens_file = Some(clients);
     files.auth.operator_tokens_file = Some(operators);
@@ -243,14 +249,17 @@ async fn only_operators_see_and_change_the_placement() {
         let (status, reply) = placement(at, TOKEN, "", change).await;
         assert_eq!((status, &reply["error"]), (403, &"forbidden".into()));
     }
+
     while placement(at, OPERATOR, "", None).await.1["shards"] == serde_json::json!([]) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+
     let (status, reply) = placement(at, OPERATOR, "", removal).await;
     assert_eq!(status, 409, "{reply}");
     assert!(reply["message"].as_str().unwrap().contains("the only one"));
     let (status, reply) = placement(at, OPERATOR, "", Some(r#"{"remove":0}"#)).await;
     assert_eq!(status, 400, "{reply}");
+
     let rebalance = Some(r#""rebalance""#);
     let (status, reply) = placement(at, OPERATOR, "?dry_run=true", rebalance).await;
     assert_eq!((status, &reply["dry_run"]), (200, &true.into()), "{reply}");

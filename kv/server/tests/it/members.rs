@@ -46,6 +46,7 @@ async fn every_replica_of_a_shard_is_replaced_while_clients_write() {
         assert_eq!(record.voters, [writer, kept, spare].map(node).into());
         let record = change(operator, replace(writer, another)).await;
         assert_eq!(record.voters, [kept, spare, another].map(node).into());
+
         change(operator, Command::SetQuorum { shard: None, quorum: 3 }).await;
         change(operator, Command::SetQuorum { shard: None, quorum: 2 }).await;
         let record = change(
@@ -71,6 +72,7 @@ async fn every_replica_of_a_shard_is_replaced_while_clients_write() {
     shard.converge_among(&[spare, another]).await;
     let installed = |event: &Event| matches!(event, Event::Installed { .. });
     assert!(shard.events[spare].has(installed), "the log was cut off");
+
     for number in 100_000..100_050 {
         let key = Bytes::from(format!("key-{}", number % 50));
         let read = client.get(key, Level::Lease).await.ok().unwrap();
@@ -85,6 +87,7 @@ async fn impossible_changes_are_refused_with_the_reason() {
     shard.roles().await;
     let mut operator = shard.client();
     let spare = node(shard.add_node().await);
+
     let add = |shard, node| Command::AddReplica { shard, node, quorum: None };
     for (command, reason) in [
         (add(None, NodeId(9)), "n9 is not running; start it first"),
@@ -100,6 +103,7 @@ async fn impossible_changes_are_refused_with_the_reason() {
     ] {
         assert_eq!(operator.submit(&command, 1, false).await.unwrap_err().to_string(), reason);
     }
+
     let planned = operator.submit(&add(None, spare), 1, true).await.unwrap();
     assert_eq!(planned.plan, ["change shard s0 to n1, n2, n3, n4 (write quorum 2)"]);
     assert_eq!(operator.overview().await.unwrap().requests, [], "a dry run changes nothing");

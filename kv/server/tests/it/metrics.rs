@@ -32,6 +32,7 @@ async fn the_writer_counts_its_requests_its_phases_and_its_replicas() {
     for (number, address) in (1..).zip(&addresses) {
         nodes.push(start(number, address, &cluster, &service).await);
     }
+
     let options = ClientConfig { timeout: Duration::from_secs(10), ..ClientConfig::default() };
     let mut client = Client::new(addresses, options);
     let mut writer = None;
@@ -44,10 +45,12 @@ async fn the_writer_counts_its_requests_its_phases_and_its_replicas() {
         let read = client.get(key, Level::Quorum).await;
         assert!(matches!(read, Outcome::Ok(_)), "{read:?}");
     }
+
     let writer = writer.unwrap();
     let (writers, others): (Vec<_>, Vec<_>) =
         nodes.iter().map(|node| node.handle().clone()).partition(|handle| handle.node == writer);
     let text = writers[0].metrics().await;
+
     let is = |name: &str| value(&text, &format!("splitbrain_{name}")).unwrap_or(f64::NAN);
     let ok = r#"outcome="ok",reason="""#;
     let writes = WRITES as f64;
@@ -60,18 +63,21 @@ async fn the_writer_counts_its_requests_its_phases_and_its_replicas() {
         let count = is(&format!(r#"write_phase_duration_seconds_count{{phase="{phase}"}}"#));
         assert_eq!(count, writes, "{phase}:\n{text}");
     }
+
     assert_eq!(is(r#"events_total{event="promoted"}"#), 1.0);
     assert_eq!(is("writer_epoch"), 1.0);
     let end = is("log_end_offset");
     assert_eq!(end, writes + 1.0, "the writes, and the start of the epoch");
     assert_eq!(is("committed_offset"), end);
     assert_eq!(is("applied_offset"), end);
+
     for other in &others {
         let replica = other.node.0;
         let matched = is(&format!(r#"replica_matched_offset{{replica="{replica}"}}"#));
         let lag = is(&format!(r#"replica_lag_entries{{replica="{replica}"}}"#));
         assert_eq!(matched + lag, end, "{text}");
     }
+
     assert!(is("log_bytes") > 0.0);
     assert_eq!(is(r#"queue_length{queue="requests"}"#), 0.0);
     assert_eq!(is("requests_in_flight"), 0.0);
@@ -94,17 +100,20 @@ async fn metrics_follow_the_rules_of_prometheus() {
         start(1, &addresses[0], &cluster, &service).await,
         start(2, &addresses[1], &cluster, &service).await,
     ];
+
     let options = ClientConfig { timeout: Duration::from_secs(10), ..ClientConfig::default() };
     let writer =
         Client::new(addresses, options).set("k".into(), "v".into()).await.ok().unwrap().node;
     let writer = nodes.iter().find(|node| node.handle().node == writer).unwrap();
     let text = as_prometheus_text(&writer.handle().metrics().await);
+
     let mut command = Command::new("promtool");
     command.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut promtool = command.spawn().unwrap();
     let mut stdin = promtool.stdin.take().unwrap();
     stdin.write_all(text.as_bytes()).unwrap();
     drop(stdin);
+
     let checked = promtool.wait_with_output().unwrap();
     let said = String::from_utf8(checked.stderr).unwrap();
     assert!(checked.status.success() && said.is_empty(), "{said}");

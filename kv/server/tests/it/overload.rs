@@ -88,6 +88,7 @@ async fn snapshot_over_a_slow_link_sends_one_copy() {
     let (mut shard, [writer, replica, _]) = start().await;
     shard.stop_node(replica).await;
     shard.replace_disk(replica);
+
     let mut client = shard.client();
     for number in 0..VALUES {
         client.set(format!("big-{number}").into(), vec![0; VALUE_BYTES].into()).await.ok().unwrap();

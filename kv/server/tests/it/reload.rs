@@ -58,6 +58,7 @@ async fn renewed_nodes_serve_beyond_the_old_expiry() {
     let mut nodes = start(&[certs.of_node(1), certs.of_node(2)], &Limits::default()).await;
     let access = certs.access("client");
     serves(&mut client(&nodes, access.clone(), TIMEOUT), "ready").await;
+
     let issue = |lifetime| {
         certs.issue_for("peer-ca", "node-1", Some("kv://node/1"), lifetime);
         certs.issue_for("peer-ca", "node-2", Some("kv://node/2"), lifetime);
@@ -68,6 +69,7 @@ async fn renewed_nodes_serve_beyond_the_old_expiry() {
     let expiry = tokio::time::sleep(lifetime + Duration::from_secs(1));
     reload(&mut nodes);
     all_serve(&nodes, &access).await;
+
     let (requests, stream) = mpsc::unbounded();
     let mut open = connect(&nodes[0], &access).await;
     let mut replies = open.pipeline(stream).await.unwrap().into_inner();
@@ -104,6 +106,7 @@ async fn cas_rotate_and_the_removed_one_loses_its_connections() {
     ["node-1.pem", "node-1.key", "node-2.pem", "node-2.key"].into_iter().for_each(copy);
     reload(&mut nodes);
     all_serve(&nodes, &old_client).await;
+
     let (requests, stream) = mpsc::unbounded();
     let mut open = connect(&nodes[0], &old_client).await;
     let mut replies = open.pipeline(stream).await.unwrap().into_inner();
@@ -127,6 +130,7 @@ async fn tokens_rotate_and_the_removed_one_loses_its_streams() {
         write(&dir.path().join("clients"), &tokens.join("\n"));
         write(&dir.path().join("peers"), &tokens.join("\n").replace("token", "peer"));
     };
+
     list(&[OLD_TOKEN]);
     let mut nodes = start(&[files.clone(), files], &Limits::default()).await;
     let old = bearer(OLD_TOKEN);
@@ -225,6 +229,7 @@ async fn process_reports_the_expiry_and_follows_its_files() {
     let now = time::OffsetDateTime::now_utc();
     let soon = now + time::Duration::DAY;
     certs.issue_between("peer-ca", "node-1", None, (now - time::Duration::WEEK, soon));
+
     let config = certs.path("kv.toml");
     write(&config, "tls.cert = 'node-1.pem'\ntls.key = 'node-1.key'");
     let http = free_address();

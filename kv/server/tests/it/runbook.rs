@@ -160,15 +160,18 @@ fn a_restore_needs_the_nodes_of_a_shard_that_has_taken_over_slots() {
     site.start(&[4, 5, 6]);
     site.until("admin status", "slots 512..1024\n");
     site.set("new");
+
     site.stop(&[1, 2, 3, 4, 5, 6]);
     site.zookeeper.lose_data(None);
     assert_has(&site.refusal(1, ""), "restore-records");
     assert_has(&site.restore("n1 n2 n3", 1), "n4, n5, n6 are missing");
+
     let described = site.kv("admin describe n4").output().unwrap();
     std::fs::write(site.dir.path().join("n4.json"), described.stdout).unwrap();
     let all = "n1 n2 n3 n4.json n5 n6";
     assert_has(&site.restore(&format!("{all} --dry-run"), 0), "would restore");
     assert_has(&site.refusal(1, ""), "restore-records");
+
     site.restore(all, 0);
     site.start(&[1, 2, 3, 4, 5, 6]);
     assert_eq!(site.get(), "new");
@@ -181,10 +184,12 @@ fn a_restore_takes_the_write_quorum_that_only_some_nodes_have_seen() {
     site.stop(&[3]);
     site.run("admin set-quorum 2");
     site.set("new");
+
     site.stop(&[1, 2]);
     site.zookeeper.lose_data(None);
     assert_has(&site.restore("n3", 1), "n1, n2 are missing");
     assert_has(&site.restore("n3 n1 n2", 0), "write quorum 2");
+
     site.start(&[3, 1, 2]);
     assert_eq!(site.get(), "new");
 }
@@ -194,10 +199,12 @@ fn a_restore_takes_the_write_quorum_that_only_some_nodes_have_seen() {
 fn a_restore_without_lost_nodes_says_what_may_be_lost() {
     let mut site = Site::new("", &[1, 2, 3]);
     site.until("info --json", r#""outages":[]"#);
+
     site.stop(&[1, 2, 3]);
     site.zookeeper.lose_data(None);
     assert_has(&site.restore("n1 --lost 2,3", 0), "may have lost acknowledged writes");
     assert_has(&site.refusal(2, ""), "restored without this directory");
+
     site.lose_disks(&[2, 3]);
     site.start(&[1, 2, 3]);
     site.until("admin accept-loss --shard 0 --lost 2,3", "done");
@@ -210,15 +217,18 @@ fn nodes_notice_an_older_backup_and_a_restore_keeps_what_was_decided_since() {
     let mut site = Site::new("--shards 2", &[1, 2, 3, 4, 5, 6]);
     site.start(&[7]);
     site.until("admin status", "idle: n7");
+
     let backup = site.zookeeper.back_up();
     site.run("admin move 600..700 --to 0");
     site.run("admin drain 7");
     site.set("new");
+
     site.zookeeper.lose_data(Some(backup.path()));
     for (_, node) in std::mem::take(&mut site.nodes) {
         let (code, said) = node.stops();
         assert_has(&served::refusal(code, &said), "went back in time");
     }
+
     site.restore("n1 n2 n3 n4 n5 n6 n7", 0);
     site.start(&[1, 2, 3, 4, 5, 6, 7]);
     assert_eq!(site.get(), "new");
@@ -232,12 +242,15 @@ fn the_nodes_of_a_removed_shard_join_no_new_one() {
     let mut site = Site::new("--shards 2", &[1, 2, 3, 4, 5, 6]);
     site.run("admin remove-shard 1");
     site.stop(&[4, 5, 6]);
+
     site.start(&[7, 8, 9]);
     site.until("admin status", "slots 512..1024\n");
     assert_has(&site.run("admin status"), "shard s2: n7, n8, n9");
+
     site.start(&[4]);
     site.until("admin status", "retired: n4");
     assert_has(&site.refused("admin replace 7 --with 4"), "belongs to shard s1");
+
     site.lose_disks(&[4]);
     site.start(&[4]);
     site.until("admin status", "idle: n4");
@@ -251,12 +264,15 @@ fn slots_that_came_by_a_migration_are_served_after_an_accepted_loss() {
     let mut site = Site::new("", &[1, 2, 3]);
     site.start(&[4, 5, 6]);
     site.until("admin status", "slots 512..1024\n");
+
     site.lose_disks(&[4, 5, 6]);
     site.start(&[4, 5, 6]);
     site.until("admin status", "repairing: n4, n5, n6");
+
     let info = site.run("info");
     assert_has(&info, "slots 512..1024 cannot be served");
     assert!(!info.contains(" ok "), "{info}");
+
     site.run("admin accept-loss --lost 4,5,6");
     site.set("new");
     assert_eq!(site.get(), "new");
@@ -266,12 +282,15 @@ fn slots_that_came_by_a_migration_are_served_after_an_accepted_loss() {
 #[ignore = "long, needs ZooKeeper"]
 fn a_pending_request_refuses_contradictions_and_its_withdrawal_is_an_error() {
     let mut site = Site::new("--shards 2", &[1, 2, 3, 4, 5, 6]);
+
     site.stop(&[4, 5, 6]);
     let waiting = site.command("admin move 0..100 --to 1").spawn().unwrap();
     site.until("admin status", "request 1: move 0..100 --to 1; waits for a writer of shard s1");
     assert_has(&site.refused("admin remove-shard 1"), "kv admin withdraw 1");
+
     site.run("admin withdraw 1");
     assert_has(&expect(&waiting.wait_with_output().unwrap(), 1), "withdrawn");
+
     site.start(&[4, 5, 6]);
     site.run("admin remove-shard 1");
     assert_eq!(site.get(), "old");
@@ -284,9 +303,11 @@ fn one_replica_grows_to_three_that_survive_their_writer() {
     site.run("admin set-placement on-request");
     site.start(&[2, 3]);
     site.until("admin status", "idle: n2, n3");
+
     site.run("admin add-replica 2");
     assert_has(&site.run("admin add-replica 3"), "`kv admin set-quorum 2 --shard 0`");
     assert_has(&site.run("info"), "the shard stops if its writer fails");
+
     site.run("admin set-quorum 2");
     site.stop(&[1]);
     site.set("new");
@@ -302,6 +323,7 @@ fn a_node_whose_settings_contradict_the_cluster_refuses_to_start() {
         assert_has(&site.refusal(node, "--fencing none"), r#"fencing = "epoch""#);
         assert_has(&site.refusal(node, "--write-quorum 1"), "cluster.write_quorum is 1");
     }
+
     site.start(&[3]);
     site.stop(&[1]);
     site.set("new");
@@ -313,6 +335,7 @@ fn a_node_that_authenticates_callers_needs_private_records() {
     use std::os::unix::fs::PermissionsExt as _;
     let mut site = Site::new("--replication-factor 1", &[1]);
     site.stop(&[1]);
+
     let token = "0123456789abcdef0123456789abcdef";
     let config = "[auth]\npeer_token_file = \"token\"\n";
     for (name, text) in [("secret", "kv:secret"), ("token", token), ("kv.toml", config)] {
@@ -320,9 +343,11 @@ fn a_node_that_authenticates_callers_needs_private_records() {
         std::fs::write(&file, text).unwrap();
         std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o600)).unwrap();
     }
+
     assert_has(&site.refusal(1, "--config kv.toml"), "coordination.auth_file is not set");
     site.flags = "--config kv.toml --zookeeper-auth-file secret";
     assert_has(&site.refusal(1, site.flags), "anyone who reaches ZooKeeper");
+
     site.chroot = "private";
     site.restore("n1 --zookeeper-auth-file secret", 0);
     site.start(&[1]);
@@ -334,14 +359,17 @@ fn a_node_that_authenticates_callers_needs_private_records() {
 fn older_copies_of_directories_do_not_outvote_a_newer_one_after_a_restore() {
     let mut site = Site::new("", &[1, 2, 3]);
     site.until("info --json", r#""outages":[]"#);
+
     site.stop(&[1, 3]);
     site.copy("n1", "backup");
     site.start(&[1]);
     site.set("new");
+
     site.lose_disks(&[1]);
     site.stop(&[2]);
     site.copy("backup", "n1");
     site.zookeeper.lose_data(None);
+
     site.restore("n1 n2 n3", 0);
     site.start(&[1, 3]);
     site.until("admin status", "repairing: n1, n3");
@@ -353,18 +381,22 @@ fn older_copies_of_directories_do_not_outvote_a_newer_one_after_a_restore() {
 #[ignore = "long, needs ZooKeeper"]
 fn a_restore_refuses_a_directory_that_was_given_up() {
     let mut site = Site::new("--shards 2 --replication-factor 1", &[1, 2]);
+
     site.stop(&[2]);
     site.copy("n2", "given-up");
     site.lose_disks(&[2]);
     site.start(&[2]);
     site.until("admin status", "repairing: n2");
     site.run("admin accept-loss --lost 2");
+
     site.set("new");
     site.run("admin status");
+
     site.stop(&[1, 2]);
     assert_has(&site.restore("n1 given-up", 1), "was given up");
     site.zookeeper.lose_data(None);
     assert_has(&site.restore("n1 given-up", 1), "was given up");
+
     site.restore("n1 n2", 0);
     site.start(&[1, 2]);
     assert_eq!(site.get(), "new");

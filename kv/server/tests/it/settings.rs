@@ -57,6 +57,7 @@ fn example_config_lists_every_setting_and_default() {
         assert!(data.as_str().unwrap().ends_with("data"), "{data}");
     }
     assert_eq!(example, defaults);
+
     // A key without a fixed default appears as a comment.
     let lines = std::fs::read_to_string(self::example()).unwrap();
     for (section, keys) in &defaults {
@@ -86,6 +87,7 @@ fn flags_override_only_their_own_settings() {
         dir.path(),
         "[node]\nid = 3\ndata = \"here\"\nlisten = \"127.0.0.1:7003\"\n[storage]\ncache = \"8MiB\"\ncheckpoint = \"9MiB\"\n",
     );
+
     let settings = printed(&file, &["--engine-cache-mib", "5", "--node-id", "4"]);
     assert_eq!(settings["node"]["id"].as_integer(), Some(4));
     assert_eq!(settings["node"]["listen"].as_str(), Some("127.0.0.1:7003"));
@@ -102,15 +104,18 @@ fn a_node_runs_from_its_file() {
     let settings = format!("[node]\nid = 5\ndata = \"data\"\nlisten = \"{address}\"\n");
     let file = written(dir.path(), &settings);
     let node = Served::run(kv().args(["serve", "--config"]).arg(&file)).wait();
+
     let ask = |words: &[&str]| {
         let mut command = kv();
         command.args(words).args(["--node", &address, "--timeout", "20s"]);
         command.output().unwrap()
     };
+
     let set = ask(&["set", "greeting", "hello"]);
     assert!(set.status.success(), "{set:?}");
     let info = ask(&["info"]);
     assert!(text(&info.stdout).contains("n5"), "{info:?}");
+
     node.kill();
     assert!(dir.path().join("data/node").is_dir());
 }
@@ -124,11 +129,13 @@ fn node_logs_json_when_configured() {
     );
     let file = written(dir.path(), &settings);
     let told = dir.path().join("told");
+
     let mut command = kv();
     command.args(["serve", "--config"]).arg(&file);
     command.stderr(std::fs::File::create(&told).unwrap());
     command.stdout(std::process::Stdio::null());
     let mut node = command.spawn().unwrap();
+
     let started = std::time::Instant::now();
     let lines = loop {
         let lines = std::fs::read_to_string(&told).unwrap();
@@ -140,6 +147,7 @@ fn node_logs_json_when_configured() {
     };
     node.kill().unwrap();
     node.wait().unwrap();
+
     let whole = lines.rsplit_once('\n').unwrap().0;
     let events = whole.lines().filter(|line| line.starts_with('{'));
     let events: Vec<serde_json::Value> =
@@ -148,6 +156,7 @@ fn node_logs_json_when_configured() {
         let event = events.iter().find(|event| event["event"] == name);
         event.unwrap_or_else(|| panic!("no {name}: {lines}"))
     };
+
     assert_eq!(of("started")["node"], 1);
     assert_eq!(of("promoted")["epoch"], 1);
     assert_eq!(of("promised")["level"], "DEBUG");
@@ -216,6 +225,7 @@ fn public_address_requires_security_or_insecure_flag() {
     let open = "[node]\ndata = \"d\"\nlisten = \"10.0.0.1:7001\"\n";
     let tls = "[tls]\ncert = \"c\"\nkey = \"k\"\n";
     let zookeeper = "[coordination]\nkind = \"zookeeper\"\nservers = \"zk:2181\"\n";
+
     for (settings, says) in [
         (open.to_owned(), "plain text"),
         (format!("{open}{tls}"), "clients would not authenticate"),
@@ -247,10 +257,12 @@ fn public_address_requires_security_or_insecure_flag() {
         let line = refused(&settings);
         assert!(line.contains(says), "{says} is not in: {line}");
     }
+
     let dir = tempfile::tempdir().unwrap();
     let file = written(dir.path(), open);
     let settings = printed(&file, &["--insecure"]);
     assert_eq!(settings["auth"]["insecure"].as_bool(), Some(true));
+
     let asks = "[auth]\nclient_tokens_file = \"tokens\"\n";
     let file = written(dir.path(), &format!("{open}{tls}{asks}"));
     let settings = printed(&file, &[]);
@@ -280,6 +292,7 @@ fn a_node_with_certificates_and_tokens_serves_the_command_line_and_shows_no_secr
     let file = written(dir.path(), &settings);
     let shown = print_config(&file, &[]);
     assert!(!text(&shown.stdout).contains(TOKEN) && !text(&shown.stderr).contains(TOKEN));
+
     let node = Served::run(kv().args(["serve", "--config"]).arg(&file)).wait();
     let ask = |words: &[&str], flags: &[(&str, &str)]| {
         let mut command = kv();
@@ -289,6 +302,7 @@ fn a_node_with_certificates_and_tokens_serves_the_command_line_and_shows_no_secr
         }
         command.output().unwrap()
     };
+
     let ca = ("--tls-ca", "certs/peer-ca.pem");
     let token = ("--token-file", "tokens");
     let cert = ("--tls-cert", "certs/client.pem");
@@ -299,6 +313,7 @@ fn a_node_with_certificates_and_tokens_serves_the_command_line_and_shows_no_secr
     assert_eq!(text(&get.stdout), "1", "{get:?}");
     let info = ask(&["info"], &[ca, cert, key]);
     assert!(text(&info.stdout).contains("writer"), "{info:?}");
+
     for (flags, says) in [
         (&[ca][..], "use a token"),
         (&[("--tls-ca", "certs/client-ca.pem"), token][..], "invalid peer certificate"),
@@ -307,6 +322,7 @@ fn a_node_with_certificates_and_tokens_serves_the_command_line_and_shows_no_secr
         let line = refusal(refused.status.code(), text(&refused.stderr));
         assert!(line.contains(says), "{line}");
     }
+
     let plain = ask(&["get", "a"], &[token]);
     let line = refusal(plain.status.code(), text(&plain.stderr));
     assert!(line.contains("no node answers"), "{line}");

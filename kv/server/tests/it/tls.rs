@@ -52,7 +52,11 @@ fn either(certs: &Certs) -> SecurityFiles {
 
 /// Opens a connection with the certificate of that name, if any, even if the certificate is
 /// invalid.
-async fn channel(certs: &Certs, node: &Guarded, name: Option<&str>) -> Result<Channel, String> {
+async fn channel(
+    certs: &Certs,
+    node: &Guarded,
+    name: Option<&str>,
+) -> Result<Channel, tonic::transport::Error> {
     let pem = |name: String| std::fs::read(certs.path(&name)).unwrap();
     let mut tls =
         ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem("peer-ca.pem".to_owned())));
@@ -60,9 +64,10 @@ async fn channel(certs: &Certs, node: &Guarded, name: Option<&str>) -> Result<Ch
         let identity = Identity::from_pem(pem(format!("{name}.pem")), pem(format!("{name}.key")));
         tls = tls.identity(identity);
     }
+
     let endpoint = Endpoint::from_shared(format!("https://{}", node.address)).unwrap();
     let connecting = endpoint.tls_config(tls).unwrap();
-    connecting.connect().await.map_err(|error| format!("{error:?}"))
+    connecting.connect().await
 }
 
 async fn deliver<T>(channel: Channel, change: T, from: u64) -> Status
@@ -75,6 +80,7 @@ where
         to: 1,
         message: Some(proto::PeerMessage { epoch: 1, body: Some(commit) }),
     };
+
     let mut request = Request::new(stream::iter(vec![envelope]));
     change(&mut request);
     match PeerClient::new(channel).deliver(request).await {
@@ -90,6 +96,7 @@ async fn three_nodes_with_certificates_serve_a_client_with_one_through_the_loss_
     let mut nodes = start(&files, &Limits::default()).await;
     let mut client = client(&nodes, certs.access("client"), TIMEOUT);
     serves(&mut client, "before").await;
+
     let writer = client.cluster().shards[&ShardId(0)].writer.unwrap();
     nodes.retain(|node| node.node.handle().node != writer);
     holds(&mut client, "before").await;
@@ -127,6 +134,7 @@ async fn client_needs_a_token_or_a_certificate() {
         assert!(status.message().contains(says), "{status:?}");
         assert!(!format!("{status:?}").contains("staple"), "{status:?}");
     }
+
     assert!(nodes[0].count(AdmissionResult::Unauthenticated) > 0);
     holds(&mut known, "token").await;
 }
@@ -140,9 +148,11 @@ async fn foreign_and_expired_certificates_are_refused() {
         let from = others.path(&format!("client.{end}"));
         std::fs::copy(from, certs.path(&format!("foreign.{end}"))).unwrap();
     }
+
     let nodes = start(&[certs.of_node(1)], &Limits::default()).await;
     let mut known = client(&nodes, certs.access("client"), TIMEOUT);
     serves(&mut known, "kept").await;
+
     for (name, why) in [("expired", "it has expired"), ("foreign", "no trusted CA")] {
         let before = nodes[0].count(AdmissionResult::CertificateRefused);
         let channel = channel(&certs, &nodes[0], Some(name)).await.unwrap();
@@ -153,6 +163,7 @@ async fn foreign_and_expired_certificates_are_refused() {
         }
         assert!(nodes[0].count(AdmissionResult::CertificateRefused) > before);
     }
+
     let outcome = client(&nodes, certs.access("foreign"), TIMEOUT).delete("kept".into()).await;
     let Outcome::Fail(error) = outcome else { panic!("{outcome:?}") };
     assert!(error.to_string().contains("the node has refused the certificate"), "{error}");
@@ -197,6 +208,7 @@ async fn certificate_without_its_key_fails_the_handshake() {
 async fn client_rejects_an_expired_node_certificate() {
     let certs = Certs::make();
     certs.issue("peer-ca", "expired", Some("kv://node/1"), PAST);
+
     let pem = |end: &str| std::fs::read(certs.path(&format!("expired.{end}"))).unwrap();
     let certificates = pem("pem");
     let chain = CertificateDer::pem_slice_iter(&certificates).map(Result::unwrap);
@@ -208,6 +220,7 @@ async fn client_rejects_an_expired_node_certificate() {
         .with_no_client_auth()
         .with_single_cert(chain.collect(), key)
         .unwrap();
+
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let acceptor = TlsAcceptor::from(Arc::new(config));
@@ -215,6 +228,7 @@ async fn client_rejects_an_expired_node_certificate() {
         let (tcp, _) = listener.accept().await.unwrap();
         let _ = acceptor.accept(tcp).await;
     });
+
     let access = certs.access("client");
     let asked = Client::info(&address, TIMEOUT, false, &access).await;
     let error = asked.unwrap_err().to_string();
@@ -230,6 +244,7 @@ async fn callers_cannot_impersonate_a_member() {
     let node = &nodes[0];
     let mut known = client(&nodes, certs.access("client"), TIMEOUT);
     serves(&mut known, "kept").await;
+
     for (name, code) in [
         (None, Code::Unauthenticated),
         (Some("nameless"), Code::Unauthenticated),
@@ -243,6 +258,7 @@ async fn callers_cannot_impersonate_a_member() {
         let refused = peer.fetch_snapshot(proto::FetchSnapshotRequest {}).await.unwrap_err();
         assert_eq!(refused.code(), code, "{name:?}: {refused:?}");
     }
+
     let with = |token: &'static str| {
         move |request: &mut Request<_>| {
             let text = format!("Bearer {token}").parse().unwrap();
@@ -269,6 +285,7 @@ async fn a_node_of_another_cluster_is_refused() {
     let nodes = start(&[SecurityFiles::default()], &Limits::default()).await;
     let mut client = client(&nodes, Credentials::default(), TIMEOUT);
     serves(&mut client, "kept").await;
+
     let own = nodes[0].node.handle().cluster_id().unwrap();
     let endpoint = Endpoint::from_shared(format!("http://{}", nodes[0].address)).unwrap();
     let channel = endpoint.connect().await.unwrap();
@@ -278,6 +295,7 @@ async fn a_node_of_another_cluster_is_refused() {
             request.metadata_mut().insert(CLUSTER_HEADER, name);
         }
     };
+
     assert_eq!(deliver(channel.clone(), of(own), 2).await.code(), Code::Ok);
     let other = deliver(channel, of(own ^ 1), 2).await;
     assert_eq!(other.code(), Code::FailedPrecondition);
@@ -296,12 +314,14 @@ fn mismatched_tls_files_are_named_in_the_error() {
     certs.issue("peer-ca", "early", Some("kv://node/1"), (2089, 2090));
     certs.issue("peer-ca", "nameless", None, NOW);
     write(&certs.path("empty.pem"), "nothing of the kind");
+
     let with = |cert: &str, key: &str| {
         let mut files = certs.of_node(1);
         files.tls.cert = Some(certs.path(cert));
         files.tls.key = Some(certs.path(key));
         files
     };
+
     for (files, says) in [
         (with("expired.pem", "expired.key"), &["expired.pem", "expired at"][..]),
         (with("early.pem", "early.key"), &["early.pem", "not valid before"]),
@@ -328,6 +348,7 @@ fn world_readable_secret_causes_a_warning() {
     let key = certs.path("node-1.key");
     let mode = std::fs::metadata(&key).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "`kv certs` keeps its keys to itself");
+
     let load = || Security::load(&certs.of_node(1), NodeId(1), false).unwrap().warnings;
     assert_eq!(load(), Vec::<String>::new());
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o640)).unwrap();
@@ -341,6 +362,7 @@ async fn only_an_operator_changes_the_cluster() {
     let nodes = start(&[certs.of_node(1)], &Limits::default()).await;
     let mut known = client(&nodes, certs.access("client"), TIMEOUT);
     serves(&mut known, "kept").await;
+
     let mut refusals = Vec::new();
     for name in ["client", "operator"] {
         let channel = channel(&certs, &nodes[0], Some(name)).await.unwrap();
@@ -351,6 +373,7 @@ async fn only_an_operator_changes_the_cluster() {
         };
         refusals.push(KvClient::new(channel).change(change).await.unwrap_err());
     }
+
     assert_eq!(refusals[0].code(), tonic::Code::PermissionDenied);
     assert_eq!(refusals[1].code(), tonic::Code::FailedPrecondition);
     assert!(refusals[1].message().contains("is the only one"));

@@ -47,6 +47,7 @@ async fn node_with_blocked_sync() -> (Node, Arc<SyncBarrier>) {
     let service = Embedded::in_memory(LONG);
     let address = ports::free_address();
     let node = nodes::start_on(Arc::new(disk), 1, &address, &cluster, &service).await;
+
     while !matches!(set(node.handle(), 0, LONG).await, Outcome::Ok(_)) {
         tokio::task::yield_now().await;
     }
@@ -83,6 +84,7 @@ async fn are_waiting(node: &NodeHandle, count: u64) {
 async fn writes_that_come_during_a_sync_share_the_next_one() {
     let (node, barrier) = node_with_blocked_sync().await;
     let handle = node.handle();
+
     barrier.is_open.send_replace(false);
     let before = barrier.begun.load(Ordering::SeqCst);
     let writes = join_all((1..=101).map(|key| set(handle, key, LONG)));
@@ -91,6 +93,7 @@ async fn writes_that_come_during_a_sync_share_the_next_one() {
         barrier.is_open.send_replace(true);
     };
     let (answers, ()) = tokio::join!(writes, opened);
+
     for answer in answers {
         assert!(matches!(answer, Outcome::Ok(_)), "{answer:?}");
     }
@@ -102,6 +105,7 @@ async fn writes_that_come_during_a_sync_share_the_next_one() {
 async fn a_write_that_never_reached_the_log_in_time_has_not_happened() {
     let (node, barrier) = node_with_blocked_sync().await;
     let handle = node.handle();
+
     barrier.is_open.send_replace(false);
     let short = Duration::from_millis(300);
     let second = async {
@@ -111,6 +115,7 @@ async fn a_write_that_never_reached_the_log_in_time_has_not_happened() {
     let (logged, held) = tokio::join!(set(handle, 1, short), second);
     assert_eq!(logged, Outcome::Info(()), "it is in the log, and may become durable");
     assert_eq!(held, Outcome::Fail(Refusal::NotReady));
+
     barrier.is_open.send_replace(true);
     assert!(matches!(set(handle, 3, LONG).await, Outcome::Ok(_)));
     assert!(is_there(handle, 1).await);

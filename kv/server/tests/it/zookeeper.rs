@@ -93,12 +93,14 @@ async fn a_server_that_pauses_for_a_moment_costs_no_session() {
     let (server, session) = long_session().await;
     session.multi(create("nodes/1", CreateMode::Ephemeral)).await.unwrap();
     session.read("marker").await.unwrap();
+
     server.pause();
     assert_eq!(next(session.as_ref()).await, SessionEvent::Disconnected);
     server.go_on();
     assert_eq!(next(session.as_ref()).await, SessionEvent::Connected);
     let own = session.read("nodes/1").await.unwrap().unwrap();
     assert_eq!(own.owner, Some(session.id()));
+
     let other = client(&server.address()).connect().await.unwrap();
     let marker = create("marker", CreateMode::Persistent);
     other.multi(marker).await.unwrap();
@@ -115,6 +117,7 @@ async fn after_a_long_pause_the_client_learns_whether_its_session_lives() {
     let session = client(&server.address()).connect().await.unwrap();
     let mine = create("nodes/1", CreateMode::Ephemeral);
     session.multi(mine).await.unwrap();
+
     server.pause();
     let asked_at = Instant::now();
     let unanswered = session.multi(set("nodes/1")).await;
@@ -122,6 +125,7 @@ async fn after_a_long_pause_the_client_learns_whether_its_session_lives() {
     assert!(asked_at.elapsed() < SESSION_TIMEOUT, "a call is bounded");
     assert_eq!(next(session.as_ref()).await, SessionEvent::Disconnected);
     tokio::time::sleep(SESSION_TIMEOUT * 2).await;
+
     server.go_on();
     let other = client(&server.address()).connect().await;
     let learned = next_state(session.as_ref()).await;
@@ -144,18 +148,21 @@ async fn a_restart_of_the_server_forgets_nothing() {
     session.multi(create("shards/0", CreateMode::Persistent)).await.unwrap();
     session.multi(create("nodes/1", CreateMode::Ephemeral)).await.unwrap();
     session.read("nodes/2").await.unwrap();
+
     server.kill();
     assert_eq!(next(session.as_ref()).await, SessionEvent::Disconnected);
     let while_down = session.read("nodes/1").await;
     assert_eq!(while_down, Err(CoordinationError::Unreachable));
     let silent = tokio::time::timeout(session.timeout() * 2, session.event()).await;
     assert!(silent.is_err(), "no server can report that it is over: {silent:?}");
+
     server.run();
     assert_eq!(next_state(session.as_ref()).await, SessionEvent::Connected);
     let own = session.read("nodes/1").await.unwrap().unwrap();
     assert_eq!(own.owner, Some(session.id()));
     let kept = session.read("shards/0").await.unwrap().unwrap();
     assert_eq!((kept.data, kept.owner), (b"here".to_vec(), None));
+
     // The watched znodes are invalidated, then read and watched again.
     while session.read("nodes/2").await.unwrap().is_none() {
         let second = create("nodes/2", CreateMode::Ephemeral);
@@ -187,10 +194,12 @@ async fn partitioned_session_expires_after_its_lease() {
     assert_eq!(next(cut_off.as_ref()).await, SessionEvent::Disconnected);
     let refused = cut_off.multi(set("nodes/1")).await;
     assert_eq!(refused, Err(CoordinationError::Unreachable));
+
     gone(watcher.as_ref(), "nodes/1").await;
     assert!(Instant::now() > lease_end, "the session ended within its lease");
     let silent = tokio::time::timeout(SESSION_TIMEOUT * 2, cut_off.event()).await;
     assert!(silent.is_err(), "no server can report it yet: {silent:?}");
+
     let connected = tokio::time::timeout(SESSION_TIMEOUT * 3, service.connect()).await;
     let connected = connected.expect("a connection is given up");
     assert_eq!(connected.err(), Some(CoordinationError::Unreachable));
@@ -199,6 +208,7 @@ async fn partitioned_session_expires_after_its_lease() {
     assert_eq!(next(cut_off.as_ref()).await, SessionEvent::Expired);
     let over = cut_off.read("nodes/1").await;
     assert_eq!(over, Err(CoordinationError::Expired));
+
     let fresh = service.connect().await.unwrap();
     assert_ne!(fresh.id(), cut_off.id());
     let again = registry::register(fresh.as_ref(), NodeId(1), "a:1", &[], None).await;
@@ -219,6 +229,7 @@ async fn a_session_outlives_any_one_server_of_three() {
     session.multi(create("nodes/1", CreateMode::Ephemeral)).await.unwrap();
     let granted = session.timeout();
     assert!(granted < timeout, "what is granted counts: {granted:?}");
+
     let mut versions = 0;
     for server in &mut servers {
         server.kill();
@@ -228,6 +239,7 @@ async fn a_session_outlives_any_one_server_of_three() {
             assert!(started.elapsed() < TIMEOUT, "the others do not serve");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+
         let own = session.read("nodes/1").await.unwrap().unwrap();
         assert!(own.version > versions, "a later answer is older");
         versions = own.version;
@@ -235,6 +247,7 @@ async fn a_session_outlives_any_one_server_of_three() {
         server.run();
         server.wait();
     }
+
     servers[0].kill();
     let fresh = service.connect().await;
     assert!(fresh.is_ok(), "two of three are enough");
@@ -247,9 +260,11 @@ async fn clusters_in_two_chroots_do_not_see_each_other() {
     let at = |chroot: &str| client(&format!("{}{chroot}", server.address()));
     let blue = at("/stores/blue").connect().await.unwrap();
     let green = at("/stores/green").connect().await.unwrap();
+
     let mine = create("shards/0", CreateMode::Persistent);
     blue.multi(mine).await.unwrap();
     assert_eq!(green.read("shards/0").await, Ok(None));
+
     let root = at("").connect().await.unwrap();
     let seen = root.read("stores/blue/shards/0").await.unwrap();
     assert_eq!(seen.map(|znode| znode.data), Some(b"here".to_vec()));
@@ -269,11 +284,13 @@ async fn znodes_are_private_to_their_identity() {
     };
     let address = format!("{}/closed", server.address());
     let at = |identity| ZooKeeper::new(address.parse().unwrap(), identity, SESSION_TIMEOUT);
+
     let owner = at(identity("kv:right\n")).connect().await.unwrap();
     let mine = create("shards/0", CreateMode::Persistent);
     owner.multi(mine).await.unwrap();
     let again = at(identity("kv:right")).connect().await.unwrap();
     assert!(again.read("shards/0").await.unwrap().is_some());
+
     let refused = CoordinationError::Forbidden;
     for stranger in [identity("kv:wrong"), None] {
         let stranger = at(stranger).connect().await.unwrap();

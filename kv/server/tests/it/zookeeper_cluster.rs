@@ -29,6 +29,7 @@ fn a_cluster_over_zookeeper_outlives_its_writers() {
         cluster.revive(node);
         cluster.wait_until_caught_up(node);
     }
+
     assert!(cluster.acknowledged() > 10 * KILLS, "vacuous");
     cluster.judge();
 }
@@ -40,6 +41,7 @@ fn stopped_writer_steps_down_and_cleans_up() {
     let mut cluster = Cluster::start(Server::with_tick(zookeeper::TICK * 2), "4s", 3);
     let (node, said) = cluster.stop_writer();
     assert!(said.contains("is the writer now"), "{said}");
+
     let address = cluster.zookeeper_address().parse().unwrap();
     let zookeeper = ZooKeeper::new(address, None, Duration::from_secs(4));
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -48,6 +50,7 @@ fn stopped_writer_steps_down_and_cleans_up() {
         session.read(&format!("nodes/{}", node + 1)).await.unwrap()
     });
     assert_eq!(left, None, "its session has ended with it");
+
     cluster.wait_for_writes(10);
     cluster.revive(node);
     cluster.wait_until_caught_up(node);
@@ -62,6 +65,7 @@ fn writer_is_replaced_by_a_new_node_while_clients_write() {
     let [with, node] = [new, old].map(|index| (index + 1).to_string());
     let said = cluster.admin(&["replace", &node, "--with", &with]);
     assert!(said.contains("n4") && !said.contains(&format!("n{node}")), "{said}");
+
     cluster.kill(old);
     cluster.wait_for_writes(10);
     // With the old writer gone for good, the shard survives another loss only if the new node
@@ -80,6 +84,7 @@ fn cluster_grows_and_shrinks_by_a_shard_while_clients_write() {
     for _ in 0..3 {
         cluster.add_node();
     }
+
     cluster.admin(&["rebalance"]);
     let status = cluster.admin(&["status"]);
     assert!(status.contains("slots 0..512") && status.contains("slots 512..1024"), "{status}");
@@ -104,6 +109,7 @@ fn all_nodes_asked_to_stop_at_once_stop_soon() {
     eprintln!("all have stopped after {took:?}");
     // Two seconds, and two more for a busy machine.
     assert!(took < Duration::from_secs(4), "{took:?}");
+
     (0..3).for_each(|node| cluster.revive(node));
     cluster.wait_for_writes(10);
     cluster.judge();
@@ -113,14 +119,17 @@ fn all_nodes_asked_to_stop_at_once_stop_soon() {
 #[ignore = "long, needs ZooKeeper"]
 fn cluster_recovers_when_zookeeper_returns() {
     let mut cluster = Cluster::start(Server::start(), SESSION_TIMEOUT, 2);
+
     cluster.zookeeper.kill();
     // Longer than a session survives without a server. The writer's lease ends, so `lease` reads
     // wait. Writes need no lease.
     cluster.wait_for_writes(10);
     std::thread::sleep(Duration::from_secs(3));
+
     cluster.zookeeper.run();
     cluster.zookeeper.wait();
     cluster.wait_for_writes(10);
+
     let (node, _) = cluster.kill_writer();
     cluster.revive(node);
     cluster.wait_until_caught_up(node);
@@ -138,6 +147,7 @@ fn node_whose_disk_fails_exits_with_the_reason() {
     for round in 0..ROUNDS {
         let (data, address) = (dir.path().join(round.to_string()), free_address());
         let zookeeper = format!("{}/{round}", server.address());
+
         let mut limited = Command::new("sh");
         // The limit is 2 MiB, in blocks of 512 bytes. A process that ignores the signal gets an
         // error, as from a full disk.
@@ -146,9 +156,11 @@ fn node_whose_disk_fails_exits_with_the_reason() {
         limited.args(["--listen", &address, "--zookeeper", &zookeeper]);
         limited.args(["--replication-factor", "1", "--engine", "memory"]);
         let node = Served::run(&mut limited).wait();
+
         let to_node = ["--node", &address, "--timeout", "60s"];
         let set = served::kv().args(["set", "a", "b"]).args(to_node).output();
         assert!(set.as_ref().unwrap().status.success(), "{set:?}");
+
         // Many clients wait when the disk fails. The node needs a moment to end all of their
         // requests.
         let mut load = served::kv();
@@ -159,6 +171,7 @@ fn node_whose_disk_fails_exits_with_the_reason() {
         let mut load = load.unwrap();
         load.kill().unwrap();
         load.wait().unwrap();
+
         let line = served::refusal(code, &said);
         assert!(line.contains("File too large"), "{round}: {line}");
         assert!(said.trim_end().ends_with(&line), "not the last line: {said}");
@@ -186,6 +199,7 @@ fn a_node_waits_for_zookeeper_and_says_so_once() {
     let zookeeper = server.address();
     let flags = ["--zookeeper", &zookeeper, "--replication-factor", "1"];
     let node = Served::spawn(data.path(), &address, &flags).wait();
+
     std::thread::sleep(Duration::from_secs(4));
     server.run();
     server.wait();
@@ -194,6 +208,7 @@ fn a_node_waits_for_zookeeper_and_says_so_once() {
         .output()
         .unwrap();
     assert!(set.status.success(), "{set:?}");
+
     let said = node.kill_and_read();
     assert_eq!(said.matches("no answer from ZooKeeper").count(), 1, "{said}");
     assert!(said.contains(&format!("ZooKeeper at {zookeeper} answers")), "{said}");
@@ -206,7 +221,7 @@ fn foreign_node_is_refused_with_the_reason() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
     let [here, there, secret, odd] =
-        ["here", "there", "secret", "odd"].map(|it| format!("{}/{it}", server.address()));
+        ["here", "there", "secret", "odd"].map(|chroot| format!("{}/{chroot}", server.address()));
     let short = ["--session-timeout", "1s", "--replication-factor", "1"];
     let with = |flags: &[&'static str]| [flags, &short].concat();
 
@@ -240,11 +255,13 @@ fn foreign_node_is_refused_with_the_reason() {
     std::fs::write(&mine, "kv:right\n").unwrap();
     std::fs::write(&yours, "kv:wrong\n").unwrap();
     let auth = |file: &Path| ["--zookeeper-auth-file".to_owned(), file.display().to_string()];
+
     let [flag, mine] = auth(&mine);
     let owner = [&one[..], &["--zookeeper", &secret, &flag, &mine]].concat();
     let data = at("owner");
     let _owner = serve(&data, &owner).wait();
     until_joined(&data);
+
     let [flag, yours] = auth(&yours);
     for flags in [vec![flag.as_str(), &yours], vec![]] {
         let stranger = [&two[..], &["--zookeeper", &secret], &flags].concat();

@@ -59,6 +59,7 @@ fn the_largest_value_moves_after_a_smaller_one() {
     let site = Site::new(TWO_SINGLE_NODES, &[1, 2]);
     site.set_bytes("a", 10_000);
     site.set_bytes("b", VALUE_BYTES_MAX);
+
     site.run("admin remove-shard 1 --wait 60s");
     assert_has(&site.run("get b"), &"v".repeat(VALUE_BYTES_MAX));
     site.until("info --json", r#""role":"removed""#);
@@ -130,6 +131,7 @@ fn a_removed_member_serves_no_reads() {
     let site = Site::new("", &[1, 2, 3]);
     let read = format!("get {KEY} --level replica --replica 3 --timeout 1s");
     site.until(&read, "old");
+
     site.run("admin remove-replica 3");
     site.set("new");
     site.until(&read, "no longer serves");

@@ -62,6 +62,7 @@ impl Clients {
             acknowledged: AtomicUsize::new(0),
             is_over: AtomicBool::new(false),
         });
+
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -76,6 +77,7 @@ impl Clients {
                 }
             })
         };
+
         Self {
             tasks: (1..=CLIENTS).map(client).collect(),
             runtime,
@@ -176,7 +178,8 @@ impl Session {
                     _ => asked,
                 };
                 self.record(EventKind::Ok, f, key, value, |event| {
-                    event.version = reply.version.map(|it| (it.epoch.0, it.offset.0).into());
+                    event.version =
+                        reply.version.map(|version| (version.epoch.0, version.offset.0).into());
                     event.shard = Some(u32::try_from(reply.shard.0).unwrap());
                     event.version_shard = Some(u32::try_from(reply.version_shard.0).unwrap());
                     event.node = Some(reply.node.0);
@@ -208,6 +211,7 @@ impl Session {
         let mut event = Event::new(self.process, kind, f, &key.to_string(), value);
         event.session = Some(self.number);
         more(&mut event);
+
         let mut events = self.recorder.events.lock().unwrap();
         event.index = Some(events.len() as u64);
         event.time = u64::try_from(self.recorder.started.elapsed().as_nanos()).unwrap();

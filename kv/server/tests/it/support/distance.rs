@@ -9,6 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 pub(crate) async fn far_away(node: String, delay: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
+
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             let node = node.clone();
@@ -20,6 +21,7 @@ pub(crate) async fn far_away(node: String, delay: Duration) -> String {
                     (near.into_split(), far.into_split());
                 let (there, back) = (late(delay), late(delay));
                 let ((mut there_in, mut there_out), (mut back_in, mut back_out)) = (there, back);
+
                 tokio::select! {
                     _ = copy(&mut near_in, &mut there_in) => {}
                     _ = copy(&mut there_out, &mut far_out) => {}
@@ -36,6 +38,7 @@ pub(crate) async fn far_away(node: String, delay: Duration) -> String {
 fn late(delay: Duration) -> (tokio::io::DuplexStream, tokio::io::DuplexStream) {
     let (near, mut middle) = tokio::io::duplex(1 << 16);
     let (mut onward, far) = tokio::io::duplex(1 << 16);
+
     tokio::spawn(async move {
         let mut part = vec![0; 1 << 16];
         while let Ok(count @ 1..) = middle.read(&mut part).await {

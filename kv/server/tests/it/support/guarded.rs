@@ -97,6 +97,7 @@ impl Certs {
         let pem = |end: &str| std::fs::read_to_string(self.path(&format!("{ca}.{end}"))).unwrap();
         let ca_key = KeyPair::from_pem(&pem("key")).unwrap();
         let issuer = Issuer::from_ca_cert_pem(&pem("pem"), ca_key).unwrap();
+
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         let loopback = std::net::Ipv4Addr::LOCALHOST.into();
         params.subject_alt_names.push(SanType::IpAddress(loopback));
@@ -105,6 +106,7 @@ impl Certs {
         (params.not_before, params.not_after) = times;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &issuer).unwrap();
         write(&self.path(&format!("{name}.pem")), &certificate.pem());
@@ -137,6 +139,7 @@ pub(crate) async fn start(files: &[SecurityFiles], limits: &Limits) -> Vec<Guard
     let count = files.len();
     let cluster =
         ClusterConfig::new(1, count, ClusterConfig::majority(count), None, Fencing::Epoch).unwrap();
+
     let mut nodes = Vec::new();
     for ((number, files), address) in (1..).zip(files).zip(free_addresses(count as u16)) {
         let id = NodeId(number);
@@ -146,6 +149,7 @@ pub(crate) async fn start(files: &[SecurityFiles], limits: &Limits) -> Vec<Guard
         let transport = GrpcTransport::with_access(id, number, loaded.access);
         let disk = Arc::new(MemoryFileSystem::default());
         let environment = super::nodes::environment(disk, number, &service, transport);
+
         let node = start_node(config, environment, admission.clone());
         nodes.push(Guarded {
             node: node.await.unwrap(),

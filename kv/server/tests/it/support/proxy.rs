@@ -46,6 +46,7 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (is_cut, cut) = watch::channel(false);
+
         let inbound = Arc::<Wire>::default();
         let wire = inbound.clone();
         let task = tokio::spawn(async move {
@@ -53,6 +54,7 @@ impl Proxy {
                 tokio::spawn(connect(client, target.clone(), cut.clone(), wire.clone()));
             }
         });
+
         Self { address, is_cut, inbound, task }
     }
 
@@ -97,9 +99,11 @@ async fn connect(
     let Ok(server) = TcpStream::connect(&target).await else {
         return;
     };
+
     for socket in [&client, &server] {
         let _ = socket.set_nodelay(true); // It may be closed already.
     }
+
     let (from_client, to_client) = tokio::io::split(client);
     let (from_server, to_server) = tokio::io::split(server);
     tokio::join!(
@@ -117,6 +121,7 @@ async fn forward(
     let mut buffer = vec![0; 16 * 1024];
     loop {
         let count = from.read(&mut buffer).await.unwrap_or_default();
+
         // The end of a connection is held back, too.
         if cut.wait_for(|is_cut| !is_cut).await.is_err() {
             return;

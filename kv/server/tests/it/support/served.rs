@@ -33,6 +33,7 @@ impl Served {
         command.stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = ProcessGroup::spawn(command).unwrap();
+
         let stdout = BufReader::new(process.child().stdout.take().unwrap());
         let (tell, says) = mpsc::channel();
         std::thread::spawn(move || {
@@ -96,6 +97,7 @@ impl Served {
             assert!(started.elapsed() < TIMEOUT, "the node goes on");
             std::thread::sleep(Duration::from_millis(10));
         };
+
         let mut said = String::new();
         let stderr = self.process.child().stderr.take();
         stderr.unwrap().read_to_string(&mut said).unwrap();

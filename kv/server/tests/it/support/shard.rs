@@ -113,6 +113,7 @@ impl Shard {
         self.addresses.extend(free_addresses(1));
         self.nodes.push(None);
         self.events.push(Recorded::default());
+
         self.start_node(index).await.unwrap();
         self.registered(index).await;
         index
@@ -126,6 +127,7 @@ impl Shard {
     pub(crate) async fn start_node(&mut self, index: usize) -> Result<(), NodeError> {
         let id = NodeId(index as u64 + 1);
         self.starts += 1;
+
         let address = self.addresses[index].clone();
         let config = NodeConfig {
             id,
@@ -144,6 +146,7 @@ impl Shard {
             allow_kill: false,
             migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,
         };
+
         self.events[index] = Recorded::default();
         let environment = Environment {
             file_system: self.files(index),
@@ -195,12 +198,14 @@ impl Shard {
             for &index in members {
                 statuses.push(self.status(index).await.unwrap());
             }
+
             let told = |status: &Status| (status.end, status.committed, status.digest);
             let first = told(&statuses[0]);
             let are_repaired = statuses.iter().all(|status| !status.is_repairing);
             if are_repaired && statuses.iter().all(|status| told(status) == first) {
                 return;
             }
+
             assert!(started.elapsed() < Duration::from_secs(30), "{statuses:?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -232,6 +237,7 @@ impl Shard {
                     return [index, (index + 1) % 3, (index + 2) % 3];
                 }
             }
+
             assert!(started.elapsed() < Duration::from_secs(30), "no writer");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

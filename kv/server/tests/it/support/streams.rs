@@ -33,6 +33,7 @@ impl Connection {
         if let Some(token) = token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
+
         let mut requests = self.requests.clone().ready().await.ok()?;
         let (reply, body) = requests.send_request(request.body(()).unwrap(), false).ok()?;
         Some(Call { reply, body })
@@ -47,6 +48,7 @@ impl Call {
         if self.body.send_data(head.into(), false).is_err() {
             return;
         }
+
         while count > 0 {
             self.body.reserve_capacity(count.min(16 * 1024));
             let capacity = std::future::poll_fn(|context| self.body.poll_capacity(context));

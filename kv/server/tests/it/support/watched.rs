@@ -28,12 +28,14 @@ impl Watched {
         std::fs::write(&config, settings).unwrap();
         std::fs::write(data.path().join("token"), TOKEN).unwrap();
         std::fs::write(data.path().join("peer.token"), "only-nodes-know-this-one").unwrap();
+
         let address = free_address();
         let mut command = kv();
         command.args(["serve", "--engine", "memory", "--listen", &address]);
         command.arg("--config").arg(config);
         command.arg("--data").arg(data.path().join("data"));
         let process = Served::run(&mut command).wait();
+
         let node = Self { process, address, data };
         assert!(node.ask(&["set", "kept", "precious"]).is_some());
         node

@@ -146,6 +146,7 @@ pub(crate) fn end_session(address: &str, session: u64) {
 fn take_over_and_close(address: &str, session: u64) -> std::io::Result<bool> {
     let mut connection = TcpStream::connect(address)?;
     connection.set_read_timeout(Some(TIMEOUT))?;
+
     let mut connect = Vec::new();
     connect.extend(0_i32.to_be_bytes()); // protocol version
     connect.extend(0_i64.to_be_bytes()); // last transaction seen
@@ -154,9 +155,11 @@ fn take_over_and_close(address: &str, session: u64) -> std::io::Result<bool> {
     connect.extend(16_i32.to_be_bytes());
     connect.extend(password(session));
     connect.push(0); // not read-only
+
     let mut close = 1_i32.to_be_bytes().to_vec();
     close.extend((-11_i32).to_be_bytes());
     connection.write_all(&[framed(&connect), framed(&close)].concat())?;
+
     let answer = receive(&mut connection)?;
     let granted = answer.get(8..16).map(<[u8]>::to_vec);
     if granted != Some(session.to_be_bytes().to_vec()) {
@@ -185,6 +188,7 @@ fn password(session: u64) -> [u8; 16] {
     const SECRET: u64 = 0xB341_5C00;
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
     const MASK: u64 = (1 << 48) - 1;
+
     let mut seed = ((session ^ SECRET) ^ MULTIPLIER) & MASK;
     let mut bytes = [0; 16];
     for chunk in bytes.chunks_mut(4) {

@@ -50,6 +50,7 @@ impl Cluster {
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap(),
             addresses,
         };
+
         for index in 0..NODES {
             cluster.revive(index);
         }
@@ -84,6 +85,7 @@ impl Cluster {
         self.addresses.push(free_address());
         self.nodes.push(None);
         self.revive(index);
+
         wait("the node is registered", || {
             let map = self.info(index).map(|info| info.cluster);
             map.is_some_and(|map| map.nodes.contains_key(&NodeId(index as u64 + 1)))
@@ -209,10 +211,12 @@ impl Cluster {
     /// file.
     pub(crate) fn judge(self) {
         let events = self.clients.finish();
+
         let name = format!("zookeeper-cluster-{}.jsonl", self.seed);
         let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        let lines = events.iter().map(|it| serde_json::to_string(it).unwrap() + "\n");
+        let lines = events.iter().map(|event| serde_json::to_string(event).unwrap() + "\n");
         std::fs::write(&file, lines.collect::<String>()).unwrap();
+
         let history = History::from_events(&events).unwrap();
         let verdicts = checker::check_all(&history, &[], &GUARANTEES, &Limits::default());
         for (guarantee, verdict) in verdicts {
