@@ -132,6 +132,7 @@ impl Backend for SimBackend {
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
         let run = |watched: &_| simulate(scenario, seed, watched);
+
         // A stuck thread cannot be stopped, so the process exits.
         watchdog::watch(WATCHDOG_INTERVAL, run, |last| {
             let replay = replay_command(scenario, seed);
@@ -146,18 +147,18 @@ impl Backend for SimBackend {
 
 /// Runs a scenario in a runtime of its own. The watchdog follows it through `watched`.
 fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) -> RunResult {
-    let stated = Settings::of(scenario);
+    let settings = Settings::of(scenario);
     let steps = steps(scenario);
 
-    let mut config = madsim::Config::default();
-    if stated.grpc_links {
+    let mut runtime_config = madsim::Config::default();
+    if settings.grpc_links {
         let healthy = network::LinkConditions::default();
-        config.net.send_latency = healthy.latency_min..healthy.latency_max;
+        runtime_config.net.send_latency = healthy.latency_min..healthy.latency_max;
     }
-    let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);
+    let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, runtime_config);
 
     let is_directed = !steps.is_empty();
-    let settings = sim_config(scenario, &stated, &steps, seed);
+    let config = sim_config(scenario, &settings, &steps, seed);
     let is_fenced = is_fenced(scenario);
     let scenario = Arc::new(scenario.clone());
 
@@ -165,13 +166,14 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
         let recorder = Recorder::new();
         watched.get_or_init(|| Arc::downgrade(&recorder));
         let start = Instant::now();
-        let cluster = Cluster::start(settings.clone(), recorder.clone());
+
+        let cluster = Cluster::start(config.clone(), recorder.clone());
         let addresses: Vec<String> = cluster.addresses().into_values().collect();
 
         let coordination = cluster.coordination().clone();
         let checks = cluster.checks().clone();
         let cluster = Arc::new(SimCluster {
-            settings,
+            config,
             scenario: scenario.clone(),
             start,
             recorder,
@@ -186,7 +188,7 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
         });
 
         let mut result = match cluster.ready(is_directed).await {
-            Ok(()) => run(&cluster, &steps, stated.session_timeout).await,
+            Ok(()) => run(&cluster, &steps, settings.session_timeout).await,
             Err(failure) => RunResult { events: cluster.drain(), ..RunResult::failed(failure) },
         };
 
@@ -214,18 +216,18 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
 /// Returns the config of the cluster. A run with `steps` is directed: they deliver its messages.
 fn sim_config(
     scenario: &Scenario,
-    stated: &Settings,
+    settings: &Settings,
     steps: &[DirectedStep],
     seed: u64,
 ) -> SimConfig {
     let is_directed = !steps.is_empty();
     let timing = if is_directed {
-        direction::timing(steps, stated.lease_reads)
+        direction::timing(steps, settings.lease_reads)
     } else {
         Timing {
-            lease_reads: stated.lease_reads,
+            lease_reads: settings.lease_reads,
             transfer_timeout: TRANSFER_TIMEOUT,
-            ..Timing::for_session_timeout(stated.session_timeout)
+            ..Timing::for_session_timeout(settings.session_timeout)
         }
     };
 
@@ -233,13 +235,13 @@ fn sim_config(
         seed,
         nodes: u64::from(scenario.cluster.nodes),
         clients: u64::from(scenario.workload.clients) + 1, // One for the final checks.
-        cluster: ClusterConfig { replace_after: REPLACE_AFTER, ..stated.config.clone() },
+        cluster: ClusterConfig { replace_after: REPLACE_AFTER, ..settings.config.clone() },
         timing,
-        storage: storage(scenario, stated, seed),
+        storage: storage(scenario, settings, seed),
         holds_messages: is_directed,
-        grpc_links: stated.grpc_links,
-        vary_addresses: stated.vary_addresses,
-        tail_latency: stated.tail_latency,
+        grpc_links: settings.grpc_links,
+        vary_addresses: settings.vary_addresses,
+        tail_latency: settings.tail_latency,
     }
 }
 
@@ -250,7 +252,7 @@ async fn run(
     session_timeout: Duration,
 ) -> RunResult {
     cluster.recorder.begin_workload();
-    let mut run = Run::begin(cluster.scenario.clone(), cluster.clone(), cluster.settings.seed);
+    let mut run = Run::begin(cluster.scenario.clone(), cluster.clone(), cluster.config.seed);
     let operator =
         Arc::new(SimOperator::begin(cluster.clone(), run.record.clone(), session_timeout).await);
 
@@ -274,6 +276,7 @@ async fn run(
         entries: recorded.entries,
         ..Message::default()
     });
+
     let origin = Instant::now() - run.record.now();
     let mut result = run.finish(cluster.exited().await, messages.collect());
 
@@ -286,7 +289,7 @@ async fn run(
 
 /// A simulated [`Cluster`], as the test bed sees it.
 struct SimCluster {
-    settings: SimConfig,
+    config: SimConfig,
     scenario: Arc<Scenario>,
     start: Instant,
     recorder: Arc<Recorder>,
@@ -301,6 +304,13 @@ struct SimCluster {
     sessions: Mutex<Sessions>,
     /// Backups of the coordination service, by the index of their fault.
     backups: Mutex<BTreeMap<usize, Tree>>,
+}
+
+/// How a client uses its connections to the nodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Connections {
+    Reused,
+    OnePerRequest,
 }
 
 #[async_trait]
@@ -353,15 +363,15 @@ impl testbed::cluster::Cluster for SimCluster {
     }
 
     fn client(&self, session: u64) -> Box<dyn Client> {
-        let base = if self.settings.grpc_links {
-            let shared =
-                self.shared.get_or_init(|| [0, 1].map(|session| self.new_client(session, true)));
+        let base = if self.config.grpc_links {
+            let new_client = |session| self.new_client(session, Connections::Reused);
+            let shared = self.shared.get_or_init(|| [0, 1].map(new_client));
             &shared[usize::from(session % 2 == 1)]
         } else {
-            &self.new_client(session, false)
+            &self.new_client(session, Connections::OnePerRequest)
         };
 
-        let seed = stream(self.settings.seed, "client", session).random();
+        let seed = stream(self.config.seed, "client", session).random();
         let shape = Settings::of(&self.scenario).shape;
         Box::new(StoreClient(Session::new(base, seed, self.scenario.workload.deadline, shape)))
     }
@@ -383,7 +393,7 @@ impl testbed::cluster::Cluster for SimCluster {
                 from: Endpoint::Node(from),
                 to: Endpoint::Node(to),
             } => {
-                let conditions = Some(simulated(conditions));
+                let conditions = Some(simulated_conditions(conditions));
                 cluster.network().set_link_conditions(NodeId(from), NodeId(to), conditions);
             }
             ResolvedFault::PowerLoss(Endpoint::Node(node)) => cluster.power_loss(NodeId(node)),
@@ -591,21 +601,19 @@ impl SimCluster {
         let endpoints = |endpoint| match endpoint {
             Endpoint::Node(node) => vec![network::Endpoint::Node(NodeId(node))],
             Endpoint::Service(_) => vec![network::Endpoint::Coordination],
-            Endpoint::Clients => {
-                (0..self.settings.clients).map(network::Endpoint::Client).collect()
-            }
+            Endpoint::Clients => (0..self.config.clients).map(network::Endpoint::Client).collect(),
         };
 
         let to = endpoints(to);
         endpoints(from).into_iter().flat_map(|from| to.iter().map(move |to| (from, *to))).collect()
     }
 
-    fn new_client(&self, session: u64, keeps_connections: bool) -> kv::client::Client {
+    fn new_client(&self, session: u64, connections: Connections) -> kv::client::Client {
         let config = ClientConfig {
-            connect_each_time: !keeps_connections,
+            connect_each_time: connections == Connections::OnePerRequest,
             streams: session % 2 == 1, // Both ways to send a request are used.
             cluster: self.id.get().copied(),
-            ..ClientConfig::for_session_timeout(self.settings.timing.session_timeout)
+            ..ClientConfig::for_session_timeout(self.config.timing.session_timeout)
         };
         kv::client::Client::new(self.addresses.clone(), config)
     }
@@ -614,48 +622,48 @@ impl SimCluster {
 /// Returns the storage config. If the scenario sets no sizes, half of the seeds use the production
 /// defaults. The others use small sizes, so that even short runs trim their logs and lagging
 /// members need snapshots. Snapshots and slot copies always span several messages.
-fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
+fn storage(scenario: &Scenario, settings: &Settings, seed: u64) -> Storage {
     let mut storage =
-        Storage { engine: stated.engine, vary_sizes: stated.vary_sizes, ..Storage::default() };
+        Storage { engine: settings.engine, vary_sizes: settings.vary_sizes, ..Storage::default() };
     let mut rng = stream(seed, "storage", 0);
 
-    let states_sizes = stated.segment_bytes.is_some()
-        || stated.checkpoint_bytes.is_some()
-        || stated.log_retain_bytes.is_some();
-    if !states_sizes && scenario.sections.is_empty() && rng.random_bool(0.5) {
+    let has_sizes = settings.segment_bytes.is_some()
+        || settings.checkpoint_bytes.is_some()
+        || settings.log_retain_bytes.is_some();
+    if !has_sizes && scenario.sections.is_empty() && rng.random_bool(0.5) {
         storage.wal.segment_bytes = rng.random_range(1024..8192);
         storage.store.checkpoint_bytes = rng.random_range(2048..16_384);
         storage.store.tombstones_max = rng.random_range(1..16);
         storage.log_retain_bytes = rng.random_range(0..8192);
     }
-    if stated.every_request {
+    if settings.every_request {
         // Its client relies on the shard to remember a delete.
         storage.store.tombstones_max = Storage::default().store.tombstones_max;
     }
 
     let value_bytes =
         usize::try_from(scenario.workload.value_bytes).expect("a value fits into memory");
-    storage.store.part_bytes = match stated.part_bytes {
+    storage.store.part_bytes = match settings.part_bytes {
         Some(bytes) => bytes as usize,
         // In small parts, the largest value would take thousands of round trips.
-        None if stated.shape.has_extreme_sizes => storage.store.part_bytes,
+        None if settings.shape.has_extreme_sizes => storage.store.part_bytes,
         None => rng.random_range(100..2000) + 2 * value_bytes,
     };
 
-    if let Some(bytes) = stated.segment_bytes {
+    if let Some(bytes) = settings.segment_bytes {
         storage.wal.segment_bytes = bytes;
     }
-    if let Some(bytes) = stated.checkpoint_bytes {
+    if let Some(bytes) = settings.checkpoint_bytes {
         storage.store.checkpoint_bytes = bytes;
     }
-    if let Some(bytes) = stated.log_retain_bytes {
+    if let Some(bytes) = settings.log_retain_bytes {
         storage.log_retain_bytes = bytes;
     }
     storage
 }
 
 /// Converts link conditions to those of the simulated network.
-fn simulated(conditions: LinkConditions) -> network::LinkConditions {
+fn simulated_conditions(conditions: LinkConditions) -> network::LinkConditions {
     let healthy = network::LinkConditions::default();
     let queue = conditions.queue.unwrap_or(LinkConditions::QUEUE);
     let capacity = conditions.bandwidth.map(|bandwidth| network::Capacity { bandwidth, queue });

@@ -149,16 +149,20 @@ impl Observer {
 
 impl Events for Observer {
     fn record(&self, event: ShardEvent, replica: &Replica) {
-        let (checks, process) = (&self.checks, self.process);
+        let checks = &self.checks;
+        let process = self.process;
+
         checks.check(|state| {
             let checked = state.storage.on_event(process.node, &self.disk, &event.event, replica);
-            checked.map_err(|what| format!("{process} {what}"))
+            checked.map_err(|error| format!("{process} {error}"))
         });
+
         if let (Some(shard), &Event::Committed { version, chain }) = (event.shard, &event.event) {
             checks.check(|state| {
                 state.audit.committed(shard, process, version, chain.into(), replica)
             });
         }
+
         let mut sequence = self.sequence.lock();
         checks.recorder.record(process, *sequence, event);
         *sequence += 1;
@@ -168,7 +172,7 @@ impl Events for Observer {
         self.checks.recorder.step(self.process);
         self.checks.check(|state| {
             state.audit.before_step(self.process, input, replica);
-            self.duties.lock().on_input(input).map_err(|what| format!("{} {what}", self.process))
+            self.duties.lock().on_input(input).map_err(|error| format!("{} {error}", self.process))
         });
     }
 
@@ -179,6 +183,7 @@ impl Events for Observer {
 
     fn lease_extended(&self, session: SessionId, until: Duration) {
         let lease = leases::Lease { node: self.process.node, clock: self.clock.clone(), until };
+
         let mut state = self.checks.state.lock();
         let checked = state.leases.extended(session, lease, self.checks.recorder.now());
         self.checks.keep_first(&mut state.long_lease, checked);

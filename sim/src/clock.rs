@@ -52,6 +52,7 @@ impl SimClock {
 
     fn change(&self, change: impl FnOnce(&mut Reading)) {
         let mut reading = self.0.lock();
+        // The time that has passed so far still counts at the old speed.
         reading.shows = reading.show();
         reading.at = Instant::now();
         change(&mut reading);
@@ -68,6 +69,7 @@ impl Reading {
         if self.is_stopped {
             return self.shows;
         }
+
         let passed = self.at.elapsed();
         let drift = passed.mul_f64(f64::from(self.drift_ppm.unsigned_abs()) / 1e6);
         if self.drift_ppm < 0 {

@@ -179,6 +179,7 @@ impl Cluster {
         let simulator = Handle::current();
         let network = Network::new(mix(config.seed, Purpose::Network, 0));
         let server = machine(&simulator, "coordination", [10, 0, 0, 1]);
+
         if config.holds_messages {
             network.hold();
         }
@@ -187,6 +188,7 @@ impl Cluster {
         let session_timeout = config.timing.session_timeout;
         let checks = Checks::new(recorder);
         let coordination = CoordinationService::new(session_timeout, checks.clone());
+
         if config.holds_messages {
             coordination.set_cluster_id()
         } else if config.tail_latency {
@@ -350,6 +352,7 @@ impl Cluster {
             machine.disk.clone(),
         );
         state.lock().observer = Some(observer.clone());
+
         let transport = if self.config.grpc_links {
             self.network.grpc_transport(node, &address, process_seed)
         } else {
@@ -366,6 +369,7 @@ impl Cluster {
 
         let (sender, shutdown) = oneshot::channel();
         state.lock().shutdown = Some(sender);
+
         let cluster = &self.config.cluster;
         let needed = placement::nodes_needed(cluster.shards, cluster.replication_factor);
         let is_spare = node.0 > needed as u64 && incarnation == 1;
@@ -607,12 +611,12 @@ enum Purpose {
 fn mix(seed: u64, purpose: Purpose, index: u64) -> u64 {
     // SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA
     // 2014).
-    let mut z = seed
+    let mut mixed = seed
         .wrapping_add((purpose as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15))
         .wrapping_add(index.wrapping_mul(0xD1B5_4A32_D192_ED03));
-    z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    z ^ (z >> 31)
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    mixed ^ (mixed >> 31)
 }
 
 /// Creates a machine of the simulator with this IP address.

@@ -53,6 +53,7 @@ mod part;
 mod power;
 mod replacement;
 
+pub(crate) use audit::DiskViolation;
 pub use inode::PAGE_BYTES;
 pub use part::{ENGINE, FileRole, LOG, SNAPSHOT};
 pub use replacement::DiskCopy;
@@ -164,7 +165,7 @@ struct State {
     /// Whether a power loss keeps the order in which pages were written.
     keeps_order: bool,
     /// The power loss that waits for its moment.
-    cut: Option<ScheduledPowerLoss>,
+    scheduled_loss: Option<ScheduledPowerLoss>,
     /// Whether the scheduled power loss has happened and the machine has not been stopped yet.
     is_off: bool,
     /// File whose last write the next power loss tears.
@@ -175,8 +176,8 @@ struct State {
     capacity_bytes: Option<u64>,
     /// Capacity of a disk that is low on space, and reports its free space.
     reported_capacity_bytes: Option<u64>,
-    /// Description of the first wrong write to the log.
-    wrong_write: Option<String>,
+    /// The first wrong write to the log.
+    wrong_write: Option<DiskViolation>,
     counters: DiskCounters,
     published: watch::Sender<DiskCounters>,
 }
@@ -204,7 +205,7 @@ impl SimDisk {
             holds_syncs: false,
             is_strict: false,
             keeps_order: false,
-            cut: None,
+            scheduled_loss: None,
             is_off: false,
             torn: None,
             next_sync_fails: None,

@@ -71,25 +71,30 @@ const DEMO: &str = "writer-isolated";
 const DEMO_SEEDS: std::ops::RangeInclusive<u64> = 1..=20;
 
 /// Runs the suite, and prints its result.
-fn run(all: &[Batch], options: &RunnerConfig, backend: &dyn Backend) -> Result<Outcome, Error> {
-    let scenarios: Vec<&[Batch]> = all.chunk_by(|a, b| a.scenario.id == b.scenario.id).collect();
+fn run(
+    all_batches: &[Batch],
+    config: &RunnerConfig,
+    backend: &dyn Backend,
+) -> Result<Outcome, Error> {
+    let scenarios: Vec<&[Batch]> =
+        all_batches.chunk_by(|one, next| one.scenario.id == next.scenario.id).collect();
     let mut total = Summary { outcome: Outcome::AsExpected, batches: Vec::new() };
     let mut example = None;
 
     eprint!("Running {} fault scenarios against our store:", scenarios.len());
     for (index, batches) in scenarios.iter().enumerate() {
-        let reports = run_all(backend, batches, options, &|_, _| {})?;
-        let summary = Summary::new(batches, &reports, &options.again);
+        let reports = run_all(backend, batches, config, &|_, _| {})?;
+        let summary = Summary::new(batches, &reports, &config.again);
 
         for ((batch, reports), summary) in batches.iter().zip(&reports).zip(&summary.batches) {
-            remove_others(options, batch, reports, &summary.pages)?;
+            remove_runs_without_page(config, batch, reports, &summary.pages)?;
 
             if example.is_none() && summary.variant == Fencing::None.name() {
                 let lost = reports.iter().find(|report| loses_a_write(report));
                 example = lost.and_then(|report| lost_write(backend, &batch.scenario, report.seed));
             }
         }
-        write_pages(backend, options, batches, &summary)?;
+        write_pages(backend, config, batches, &summary)?;
 
         total.outcome = total.outcome.max(summary.outcome);
         total.batches.extend(summary.batches);
@@ -99,7 +104,7 @@ fn run(all: &[Batch], options: &RunnerConfig, backend: &dyn Backend) -> Result<O
 
     print(&Tally::of(&total.batches).to_string());
     print(&example.unwrap_or_default());
-    if let Some(out) = &options.out {
+    if let Some(out) = &config.out {
         let index = Matrix::new(&total, backend.name(), Path::new("")).write(out)?;
         print(&format!("\nEvery scenario, with diagrams: {}\n", index.display()));
     }
@@ -120,17 +125,21 @@ fn show_progress(done: usize, all: usize) {
 fn demo(backend: &dyn Backend) -> Result<Outcome, Error> {
     let scenario = store().find(DEMO)?;
     let unfenced = Arc::new(scenario.under("none"));
+
     for seed in DEMO_SEEDS {
         let Some(text) = lost_write(backend, &unfenced, seed) else {
             continue;
         };
+
         let fenced = Arc::new(scenario.under("epoch"));
         let (report, _) = run_seed(backend, &fenced, seed);
         let is_safe = report.failures.is_empty() && !loses_a_write(&report);
         let fenced = if is_safe { "no acknowledged write is lost" } else { "A WRITE IS LOST, TOO" };
+
         print(&format!("{}\nThe same faults with fencing: {fenced}.\n", text.trim_start()));
         return Ok(if is_safe { Outcome::AsExpected } else { Outcome::NotAsExpected });
     }
+
     print("no write was lost in any run\n");
     Ok(Outcome::NotAsExpected)
 }
@@ -162,6 +171,7 @@ fn wrapped(line: &str) -> String {
     let indent = if line.starts_with("So ") { 3 } else { TIMELINE_INDENT };
     let mut text = String::new();
     let mut width = 0;
+
     for word in line.split_inclusive(' ') {
         if width + word.trim_end().chars().count() > LINE_WIDTH {
             text.truncate(text.trim_end().len());
@@ -177,15 +187,16 @@ fn wrapped(line: &str) -> String {
 }
 
 /// Removes the runs of a batch that have no page, so that the runs do not fill the disk.
-fn remove_others(
-    options: &RunnerConfig,
+fn remove_runs_without_page(
+    config: &RunnerConfig,
     batch: &Batch,
     reports: &[SeedReport],
     pages: &[u64],
 ) -> Result<(), Error> {
-    let Some(out) = options.out.as_ref().filter(|_| !options.keep_all) else {
+    let Some(out) = config.out.as_ref().filter(|_| !config.keep_all) else {
         return Ok(());
     };
+
     let others = reports.iter().filter(|report| !pages.contains(&report.seed));
     for report in others.filter(|report| report.is_worth_keeping()) {
         run_dir::remove(out, &batch.scenario, report.seed)?;

@@ -70,6 +70,7 @@ impl Recorder {
         let (index, time) = self.stamp();
         let mut state = self.state.lock();
         state.last_time = time;
+
         match (event.shard, &event.event) {
             (Some(shard), Event::ShardRecord(published)) => {
                 let newest = state.configurations.entry(shard).or_insert_with(|| published.clone());
@@ -79,17 +80,18 @@ impl Recorder {
             }
             (Some(shard), &Event::Promoted(epoch)) => {
                 let newest = state.writers.entry(shard).or_insert((epoch, node));
-                if epoch >= newest.0 {
+                let (newest_epoch, _) = *newest;
+                if epoch >= newest_epoch {
                     *newest = (epoch, node);
                 }
             }
             _ => {}
         }
-        let (time, node) = (nanoseconds(time), Some(node));
+
         state.recorded.push(RecordedEvent {
             index,
-            time,
-            node,
+            time: nanoseconds(time),
+            node: Some(node),
             incarnation,
             sequence,
             kind: event,
@@ -158,22 +160,24 @@ fn nanoseconds(time: Duration) -> u64 {
 /// If the checker cannot parse the event. `sim/tests/it/node_events.rs` keeps the two in sync.
 #[must_use]
 pub fn kind_of(recorded: kv_core::ShardEvent) -> NodeEventKind {
-    let version = |it: kv_core::Version| (it.epoch.0, it.offset.0).into();
+    let convert = |version: kv_core::Version| (version.epoch.0, version.offset.0).into();
+
     // Per-entry events are too frequent to convert through JSON.
     let event = match recorded.event {
-        kv_core::Event::Synced(it) => Transition::Synced(version(it)),
-        kv_core::Event::Committed { version: it, chain } => {
-            Transition::Committed { version: version(it), chain }
+        kv_core::Event::Synced(version) => Transition::Synced(convert(version)),
+        kv_core::Event::Committed { version, chain } => {
+            Transition::Committed { version: convert(version), chain }
         }
-        kv_core::Event::Acknowledged { version: it, members } => {
+        kv_core::Event::Acknowledged { version, members } => {
             let members = members.into_iter().map(|member| member.0).collect();
-            Transition::Acknowledged { version: version(it), members }
+            Transition::Acknowledged { version: convert(version), members }
         }
         _ => {
             let json = serde_json::to_value(recorded).and_then(serde_json::from_value);
             return json.expect("the checker reads the events of the store");
         }
     };
+
     let shard = recorded.shard.and_then(|shard| shard.0.try_into().ok());
     NodeEventKind::Node(checker::node_events::ShardEvent { shard, event })
 }

@@ -94,10 +94,12 @@ impl Settings {
         let is_on = |name| scenario.parameter(name).and_then(toml::Value::as_bool) == Some(true);
         let size = |name| Some(value(name)?.parse::<ByteSize>().ok()?.0);
         let count = |name| value(name)?.parse::<u16>().ok();
-        let timeout = value("session_timeout").and_then(|it| it.parse::<HumanDuration>().ok());
+        let timeout =
+            value("session_timeout").and_then(|timeout| timeout.parse::<HumanDuration>().ok());
+
         Self {
             config: config(scenario).expect("it was checked"),
-            engine: value("engine").and_then(|it| it.parse().ok()).expect("it was checked"),
+            engine: value("engine").and_then(|engine| engine.parse().ok()).expect("it was checked"),
             segment_bytes: size("segment_bytes"),
             checkpoint_bytes: size("checkpoint_bytes"),
             log_retain_bytes: size("log_retain_bytes"),
@@ -134,10 +136,10 @@ pub fn has_operator(scenario: &Scenario) -> bool {
 
 fn config(scenario: &Scenario) -> Result<ClusterConfig, ConfigError> {
     let count = |name| usize::try_from(scenario.parameter(name)?.as_integer()?).ok();
-    let n = scenario.members().into();
-    let q = count("write_quorum").unwrap_or(ClusterConfig::majority(n));
+    let members = scenario.members().into();
+    let write_quorum = count("write_quorum").unwrap_or(ClusterConfig::majority(members));
     let fencing = if is_fenced(scenario) { Fencing::Epoch } else { Fencing::None };
-    ClusterConfig::new(scenario.shards(), n, q, count("election_quorum"), fencing)
+    ClusterConfig::new(scenario.shards(), members, write_quorum, count("election_quorum"), fencing)
 }
 
 /// Validation and random generation of the store's scenarios.
@@ -162,13 +164,14 @@ impl SystemHooks for StoreHooks {
 
     fn check_fault(&self, scenario: &Scenario, scheduled: &ScheduledFault) -> Result<(), Problem> {
         let mut targets = scheduled.fault.targets().into_iter().flat_map(|group| group.0);
-        if let Some(elector) = targets.find(|it| matches!(it, Target::Role(ELECTOR, _)))
+        if let Some(elector) = targets.find(|target| matches!(target, Target::Role(ELECTOR, _)))
             && scenario.members() < 2
         {
             let message =
                 format!("{elector} cannot exist: with replication_factor 1 there is no election");
             return Err(Problem::Invalid(message));
         }
+
         match &scheduled.fault {
             Fault::Action(action) => action::check(scenario, scheduled, action),
             Fault::Disk { fault, .. } => {
@@ -181,6 +184,7 @@ impl SystemHooks for StoreHooks {
                     }
                     _ => return Ok(()),
                 };
+
                 let why =
                     format!("needs {size} in [cluster], such as \"8KiB\": without it {without}");
                 scenario.parameter(size).map(drop).ok_or(Problem::contradiction(fault.name(), why))
@@ -206,11 +210,11 @@ impl SystemHooks for StoreHooks {
     }
 
     fn describe(&self, scenario: &Scenario) -> String {
-        let ClusterConfig { shards, replication_factor: n, write_quorum: q, .. } =
+        let ClusterConfig { shards, replication_factor, write_quorum, .. } =
             Settings::of(scenario).config;
         let shards = checker::text::counted(shards.into(), "shard");
-        let nodes = checker::text::counted(n, "node");
-        format!("{shards} of {nodes}; a write is acknowledged when it is on {q}")
+        let nodes = checker::text::counted(replication_factor, "node");
+        format!("{shards} of {nodes}; a write is acknowledged when it is on {write_quorum}")
     }
 
     /// The unfenced protocol has no checkpoints or snapshots, because even its committed entries

@@ -38,6 +38,7 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(1);
         let delays: Vec<_> = (0..100_000).map(|_| tail.draw(&mut rng)).collect();
         let late = delays.iter().filter(|delay| !delay.is_zero()).count();
+
         assert!((800..1200).contains(&late), "{late}");
         let longest = delays.iter().max().copied().unwrap();
         assert!(longest > Duration::from_secs(4) && longest <= Duration::from_millis(1 << 13));

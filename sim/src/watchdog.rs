@@ -26,17 +26,21 @@ pub fn watch<T>(
     let (running, ended) = mpsc::channel::<()>();
     thread::scope(|scope| {
         scope.spawn(move || {
-            let (mut last, mut polls) = (None, 0);
+            let mut last = None;
+            let mut polls = 0;
             while ended.recv_timeout(poll_interval) == Err(RecvTimeoutError::Timeout) {
                 let recorder: Option<Arc<Recorder>> = recorder.get().and_then(Weak::upgrade);
                 let now = recorder.map(|recorder| recorder.progress());
                 polls = if now == last { polls + 1 } else { 0 };
                 last = now;
+
                 if let (POLLS_MAX, Some((_, event))) = (polls, &last) {
                     return on_stuck(event.clone());
                 }
             }
         });
+
+        // Dropping the sender ends the other thread, even if `run` panics.
         let _running = running;
         run(recorder)
     })

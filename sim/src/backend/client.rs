@@ -24,6 +24,7 @@ pub(super) struct DirectClient {
     pub(super) deadline: Duration,
 }
 
+/// The key and the operation of an invocation, in the store's types.
 fn operation(invocation: &Invocation) -> (&str, Operation) {
     let operation = match (invocation.function, invocation.level) {
         (Function::READ, Some(checker::Level::Local)) => Operation::Read(Level::Local),
@@ -42,17 +43,20 @@ fn operation(invocation: &Invocation) -> (&str, Operation) {
         (Function::SCAN, _) => Operation::Scan(Level::Lease),
         (other, _) => unreachable!("the system file does not list {other:?}"),
     };
+
     (invocation.key.as_deref().expect("a register has a key"), operation)
 }
 
 fn completion(answer: Answer) -> Completion {
+    let kind = match (&answer.error, answer.is_unknown) {
+        (None, _) => EventKind::Ok,
+        (Some(_), false) => EventKind::Fail,
+        (Some(_), true) => EventKind::Info,
+    };
     let row = |(key, value): (String, i64)| Value::from([Value::from(&*key), value.into()]);
+
     Completion {
-        kind: match (&answer.error, answer.is_unknown) {
-            (None, _) => EventKind::Ok,
-            (Some(_), false) => EventKind::Fail,
-            (Some(_), true) => EventKind::Info,
-        },
+        kind,
         value: answer.rows.map_or(answer.value.into(), |rows| rows.into_iter().map(row).collect()),
         version: answer.version.map(Into::into),
         version_shard: answer.version_shard,
@@ -80,6 +84,7 @@ impl Client for DirectClient {
         let Some(node) = &self.node else {
             return Completion::of(EventKind::Fail);
         };
+
         let (name, operation) = operation(invocation);
         let key = DataShape::default().key(name);
         let request = match operation {
@@ -90,6 +95,7 @@ impl Client for DirectClient {
                 unreachable!("a directed run has no such step")
             }
         };
+
         let (outcome, _) = node.request(request, self.deadline).await;
         completion(Answer::new(name.as_bytes(), client_outcome(outcome)))
     }

@@ -31,21 +31,25 @@ pub(super) async fn run(run: &Run, cluster: &SimCluster, steps: &[DirectedStep])
         low_space: Vec::new(),
     };
     run.record.note(None, links);
+
     let mut operations = Vec::new();
     let mut failures = Vec::new();
-    cluster.begin(steps.iter().any(|step| matches!(step.what, StepKind::Retry(_)))).await;
+    cluster.begin_directed(steps).await;
     for (index, step) in (1..).zip(steps) {
-        note(run, index, step);
-        if let Err(why) = cluster.perform(step).await {
+        note_step(run, index, step);
+        if let Err(error) = cluster.perform(step).await {
+            let why = error.to_string();
             failures.push(Failure::StepMissed { step: index, what: in_one_line(step), why });
             break;
         }
+
         if step.is_operation() {
-            operations.push(operation(run, cluster, operations.len() as u64, step).await);
+            operations.push(start_operation(run, cluster, operations.len() as u64, step).await);
             sleep(2 * POLL_INTERVAL).await; // The immediate effects of the operation.
         }
     }
-    cluster.end().await;
+
+    cluster.end_directed().await;
     for operation in operations {
         operation.await.expect("a client does not panic");
     }
@@ -53,7 +57,7 @@ pub(super) async fn run(run: &Run, cluster: &SimCluster, steps: &[DirectedStep])
 }
 
 /// Starts a new client that performs the operation of a step.
-async fn operation(
+async fn start_operation(
     run: &Run,
     cluster: &SimCluster,
     number: u64,
@@ -62,17 +66,19 @@ async fn operation(
     let node = cluster.cluster.lock().await.handle(step.node());
     let deadline = run.scenario.workload.deadline;
     let mut session = run.session(number, Box::new(DirectClient { node, deadline }));
+
     let (function, level): (Function, Option<Level>) = match &step.what {
         StepKind::Read(_, level) => (Function::READ, Some(*level)),
         _ => (Function::WRITE, None),
     };
+
     let work = Box::pin(async move {
         session.perform_single(function, KEY, level).await;
     });
     cluster.spawn(number, work).await
 }
 
-fn note(run: &Run, index: usize, step: &DirectedStep) {
+fn note_step(run: &Run, index: usize, step: &DirectedStep) {
     let fields = [("step", json!(index)), ("what", json!(in_one_line(step)))];
     run.record.note(None, NodeEventKind::other("directed_step", fields));
 }

@@ -12,13 +12,12 @@ use std::time::Duration;
 
 use kv::config::Timing;
 use kv_core::{Body, NodeId, SessionId};
-
 use tokio::time::{sleep, timeout};
 
 use super::SimCluster;
 use super::messages::choose;
 use crate::network::Held;
-use crate::system::directed::{DirectedStep, StepKind};
+use crate::system::directed::{DirectedStep, MessageMatcher, StepKind};
 
 /// Time for the cluster to settle after a step: several syncs and round trips to the coordination
 /// service.
@@ -38,115 +37,157 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 /// Poll interval for the state of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Why a step was not possible.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StepError {
+    #[error("no such message was sent")]
+    NotSent,
+    #[error("the receiver is down")]
+    ReceiverDown,
+    #[error("the commit timeout had no effect")]
+    NoRollback,
+    #[error("the quorum timeout had no effect")]
+    NoRelease,
+    #[error("the node did not retry the election")]
+    NoRetry,
+    #[error("no conditional set is pending")]
+    NoPendingSet,
+    #[error("the node did not register again")]
+    NotRegistered,
+}
+
 /// Timing of a directed run.
 pub(super) fn timing(steps: &[DirectedStep], lease_reads: bool) -> Timing {
-    let asked = |is_it: fn(&StepKind) -> bool| {
-        if steps.iter().any(|step| is_it(&step.what)) { AWAITED_TIMER } else { UNUSED_TIMER }
+    let timeout_for = |awaits_timer: fn(&StepKind) -> bool| {
+        if steps.iter().any(|step| awaits_timer(&step.what)) { AWAITED_TIMER } else { UNUSED_TIMER }
     };
+
     Timing {
         lease_reads,
-        commit_timeout: asked(|what| matches!(what, StepKind::Rollback(_))),
-        quorum_timeout: asked(|what| matches!(what, StepKind::Release(_))),
-        seal_interval: asked(|what| matches!(what, StepKind::StopWaiting(_))),
+        commit_timeout: timeout_for(|what| matches!(what, StepKind::Rollback(_))),
+        quorum_timeout: timeout_for(|what| matches!(what, StepKind::Release(_))),
+        seal_interval: timeout_for(|what| matches!(what, StepKind::StopWaiting(_))),
         election_timeout: UNUSED_TIMER,
-        election_backoff: asked(|what| matches!(what, StepKind::Retry(_))),
+        election_backoff: timeout_for(|what| matches!(what, StepKind::Retry(_))),
         ..Timing::for_session_timeout(SESSION)
     }
 }
 
 impl SimCluster {
-    /// Starts directed mode. With `retries`, an election waits for a step even if it is next in the
-    /// queue for the lock.
-    pub(super) async fn begin(&self, retries: bool) {
+    /// Starts directed mode. If a step retries an election, every election waits for such a step,
+    /// even if its node is next in the queue for the lock.
+    pub(super) async fn begin_directed(&self, steps: &[DirectedStep]) {
         sleep(SETTLE).await;
+
         let cluster = self.cluster.lock().await;
         cluster.coordination().direct();
-        if retries {
+        if steps.iter().any(|step| matches!(step.what, StepKind::Retry(_))) {
             cluster.coordination().hold_turns();
         }
+
         let mut sessions = self.sessions.lock().await;
         for node in cluster.nodes() {
-            sessions.extend(self.coordination.session_of(node).map(|it| (node, it)));
+            sessions.extend(self.coordination.session_of(node).map(|session| (node, session)));
             if let Some(disk) = cluster.disk(node) {
                 disk.set_strict(true);
             }
         }
     }
 
-    pub(super) async fn end(&self) {
+    /// Ends directed mode, and gives the nodes time to catch up.
+    pub(super) async fn end_directed(&self) {
         let cluster = self.cluster.lock().await;
         cluster.network().stop_holding();
         cluster.coordination().end_directed();
+
         for node in cluster.nodes() {
             if let Some(disk) = cluster.disk(node) {
                 disk.hold_syncs(false);
                 disk.set_strict(false);
             }
         }
+
         drop(cluster);
         sleep(CATCH_UP_TIME).await;
     }
 
-    pub(super) async fn perform(&self, step: &DirectedStep) -> Result<(), String> {
+    /// Causes the event of a step, and waits for the cluster to settle.
+    pub(super) async fn perform(&self, step: &DirectedStep) -> Result<(), StepError> {
         if step.hold_syncs {
             self.hold_syncs(step.node(), true).await;
         }
+
         match &step.what {
             StepKind::Write(_) | StepKind::Read(..) => {} // A client performs these.
-            StepKind::Deliver(message) => {
-                let sent = self.wait_for(SENT_TIMEOUT, |held| choose(held, message)).await;
-                let sent = sent.ok_or("no such message was sent")?;
-                for message in sent {
-                    if !self.cluster.lock().await.network().deliver_held(message) {
-                        return Err("the receiver is down".to_owned());
-                    }
-                    sleep(SETTLE).await;
-                }
-            }
+            StepKind::Deliver(matcher) => self.deliver(matcher).await?,
             StepKind::Sync(node) => self.hold_syncs(*node, false).await,
             StepKind::LoseSession { node, seen_by, early } => {
-                self.lose_session(*node, *early).await;
+                if !early {
+                    self.outlast_lease(*node).await;
+                }
+                self.coordination.expire_session(self.session(*node).await);
                 self.refresh_record(*seen_by).await;
             }
-            StepKind::Expire(node) => {
-                let session = self.session(*node).await;
-                self.coordination.hold_first_reads(true);
-                self.coordination.expire_session(session);
-                self.coordination.set_notified(session, true);
-                let back = self.wait_until_back(*node).await;
-                self.coordination.hold_first_reads(false);
-                back?;
-            }
+            StepKind::Expire(node) => self.expire(*node).await?,
             StepKind::RefreshRecord(node) => self.refresh_record(*node).await,
             StepKind::Crash(node) => self.crash(*node).await?,
             StepKind::Rollback(node) => {
-                self.wait_for_timer(*node, "the commit timeout had no effect").await?;
+                self.wait_for_timer(*node).await.ok_or(StepError::NoRollback)?;
             }
             StepKind::Release(node) => {
-                self.wait_for_timer(*node, "the quorum timeout had no effect").await?;
+                self.wait_for_timer(*node).await.ok_or(StepError::NoRelease)?;
             }
-            StepKind::Retry(node) => {
-                // If the node is next in the queue for the lock, this is enough. Otherwise its
-                // retry timer has to expire.
-                let session = self.session(*node).await;
-                let sets = self.coordination.sets_of(session);
-                self.coordination.take_turn(session);
-                self.refresh_record(*node).await;
-                if self.coordination.sets_of(session) == sets {
-                    self.wait_for_timer(*node, "the node did not retry the election").await?;
-                }
-            }
+            StepKind::Retry(node) => self.retry_election(*node).await?,
             StepKind::StopWaiting(node) => {
                 // With too few replies, this has no effect yet.
-                let _ = self.wait_for_timer(*node, "").await;
+                let _ = self.wait_for_timer(*node).await;
             }
             StepKind::Set(node) => {
                 if !self.coordination.release_sets(self.session(*node).await) {
-                    return Err("no conditional set is pending".to_owned());
+                    return Err(StepError::NoPendingSet);
                 }
             }
         }
+
         sleep(SETTLE).await;
+        Ok(())
+    }
+
+    async fn deliver(&self, matcher: &MessageMatcher) -> Result<(), StepError> {
+        let sent = self.wait_for(SENT_TIMEOUT, |held| choose(held, matcher)).await;
+        for message in sent.ok_or(StepError::NotSent)? {
+            if !self.cluster.lock().await.network().deliver_held(message) {
+                return Err(StepError::ReceiverDown);
+            }
+            sleep(SETTLE).await;
+        }
+        Ok(())
+    }
+
+    /// Ends a node's session, tells the node, and waits until it has a new one. The new session
+    /// does not see the shard record until a later step.
+    async fn expire(&self, node: NodeId) -> Result<(), StepError> {
+        let session = self.session(node).await;
+        self.coordination.hold_first_reads(true);
+        self.coordination.expire_session(session);
+        self.coordination.set_notified(session, true);
+
+        let registered = self.wait_until_back(node).await;
+        self.coordination.hold_first_reads(false);
+        registered
+    }
+
+    async fn retry_election(&self, node: NodeId) -> Result<(), StepError> {
+        let session = self.session(node).await;
+        let sets = self.coordination.sets_of(session);
+
+        // If the node is next in the queue for the lock, this is enough. Otherwise its retry timer
+        // has to expire.
+        self.coordination.take_turn(session);
+        self.refresh_record(node).await;
+        if self.coordination.sets_of(session) == sets {
+            self.wait_for_timer(node).await.ok_or(StepError::NoRetry)?;
+        }
         Ok(())
     }
 
@@ -162,15 +203,14 @@ impl SimCluster {
         }
     }
 
-    /// Expires a node's session. Unless `early`, the node's clock first jumps past the end of its
-    /// lease.
-    async fn lose_session(&self, node: NodeId, early: bool) {
-        if !early && let Some(clock) = self.cluster.lock().await.clock(node) {
-            clock.jump(self.settings.timing.session_timeout);
+    /// Moves a node's clock past the end of its lease.
+    async fn outlast_lease(&self, node: NodeId) {
+        if let Some(clock) = self.cluster.lock().await.clock(node) {
+            clock.jump(self.config.timing.session_timeout);
         }
-        self.coordination.expire_session(self.session(node).await);
     }
 
+    /// Lets a node receive its pending notifications, and then holds later ones again.
     async fn refresh_record(&self, node: NodeId) {
         let session = self.session(node).await;
         self.coordination.set_notified(session, true);
@@ -178,36 +218,39 @@ impl SimCluster {
         self.coordination.set_notified(session, false);
     }
 
-    async fn crash(&self, node: NodeId) -> Result<(), String> {
+    async fn crash(&self, node: NodeId) -> Result<(), StepError> {
         let session = self.session(node).await;
         self.cluster.lock().await.power_loss(node);
         self.hold_syncs(node, false).await;
+
         self.coordination.expire_session(session);
         self.cluster.lock().await.restart(node);
         self.wait_until_back(node).await
     }
 
     /// Waits until a node is registered under a new session.
-    async fn wait_until_back(&self, node: NodeId) -> Result<(), String> {
+    async fn wait_until_back(&self, node: NodeId) -> Result<(), StepError> {
         let before = self.session(node).await;
-        let is_back = async {
+        let new_session = async {
             loop {
-                let now = self.coordination.session_of(node);
-                if let Some(now) = now.filter(|now| *now != before) {
-                    return now;
+                let current = self.coordination.session_of(node);
+                if let Some(session) = current.filter(|session| *session != before) {
+                    return session;
                 }
                 sleep(POLL_INTERVAL).await;
             }
         };
-        let back = timeout(REGISTER_TIMEOUT, is_back).await;
-        let session = back.map_err(|_| "the node did not register again".to_owned())?;
+
+        let session =
+            timeout(REGISTER_TIMEOUT, new_session).await.map_err(|_| StepError::NotRegistered)?;
+
         self.sessions.lock().await.insert(node, session);
         Ok(())
     }
 
     /// Waits until a timer of a node has made it set the record or, in the unfenced protocol, roll
-    /// back writes.
-    async fn wait_for_timer(&self, node: NodeId, why_not: &str) -> Result<(), String> {
+    /// back writes. Returns `None` if neither happens.
+    async fn wait_for_timer(&self, node: NodeId) -> Option<()> {
         let session = self.session(node).await;
         let sets = self.coordination.sets_of(session);
         let rollbacks = |held: &[Held]| {
@@ -217,17 +260,18 @@ impl SimCluster {
             held.iter().filter(is_rollback).count()
         };
         let before = rollbacks(&self.cluster.lock().await.network().held());
+
         let has_fired = |held: &[Held]| {
             let fired = self.coordination.sets_of(session) > sets || rollbacks(held) > before;
             fired.then_some(())
         };
-        let fired = self.wait_for(2 * AWAITED_TIMER, has_fired).await;
-        fired.ok_or_else(|| why_not.to_owned())
+        self.wait_for(2 * AWAITED_TIMER, has_fired).await
     }
 
+    /// Polls the held messages until `find` returns a value, for at most `time_limit`.
     async fn wait_for<T>(
         &self,
-        within: Duration,
+        time_limit: Duration,
         find: impl Fn(&[Held]) -> Option<T>,
     ) -> Option<T> {
         let found = async {
@@ -239,7 +283,7 @@ impl SimCluster {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(within, found).await.ok()
+        timeout(time_limit, found).await.ok()
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::cluster::RESERVE_BYTES;
 use crate::disk::{
-    DirtyPages, DiskCopy, DiskCounters, FileRole, LOG, OperationFilter, SNAPSHOT, SimDisk,
+    DirtyPages, DiskCopy, DiskCounters, FileRole, Flip, LOG, OperationFilter, SNAPSHOT, SimDisk,
 };
 use checker::Event;
 use kv::coordination::registry::disk_path;
@@ -47,17 +47,19 @@ impl SimCluster {
     ) -> String {
         let disk = self.cluster.lock().await.disk(node).cloned();
         let disk = disk.expect("a fault resolves to existing nodes");
-        let mut counters = disk.watch();
+        let mut updates = disk.watch();
         let before = disk.counters();
+
+        // Each fault has a counter that rises when it takes effect.
         let (count, what): (fn(&DiskCounters) -> u64, String) = match fault {
             DiskFault::FailedFsync => {
                 disk.fail_next_sync(DirtyPages::Dropped);
                 let what = "a sync fails, and its data is lost";
-                (|now| now.syncs_failed, what.to_owned())
+                (|counters| counters.syncs_failed, what.to_owned())
             }
             DiskFault::Full => {
                 disk.set_free_space(0);
-                (|now| now.writes_refused, "a write finds no space".to_owned())
+                (|counters| counters.writes_refused, "a write finds no space".to_owned())
             }
             DiskFault::LowSpace => {
                 // Taking the space of a write that is under way is the fault `full`.
@@ -69,30 +71,30 @@ impl SimCluster {
                 let free = Settings::of(&self.scenario).free_bytes.unwrap_or(free);
                 disk.set_reported_space(Some(free));
                 let what = format!("the node sees that {} KiB are free", free / 1024);
-                (|now| now.space_reports, what)
+                (|counters| counters.space_reports, what)
             }
             DiskFault::LostWrites => {
                 disk.ignore_syncs(true);
                 disk.set_strict(true); // Only what is durable survives the power loss at the end.
                 let what = "a sync reports success and makes nothing durable";
-                (|now| now.syncs_ignored, what.to_owned())
+                (|counters| counters.syncs_ignored, what.to_owned())
             }
             DiskFault::TornTail => {
                 disk.power_off_in_write(LOG);
                 let what = "power is lost during a write to the log";
-                (|now| now.power_cuts, what.to_owned())
+                (|counters| counters.power_cuts, what.to_owned())
             }
             DiskFault::PowerLossInCheckpoint => {
                 let operation = rng.random_range(1..=CHECKPOINT_OPERATIONS_MAX);
                 disk.power_off_after(operation, OperationFilter::OfCheckpoints);
                 let what = format!("power is lost at operation {operation} of a checkpoint");
-                (|now| now.power_cuts, what)
+                (|counters| counters.power_cuts, what)
             }
             DiskFault::PowerLossInSnapshot => {
                 let operation = rng.random_range(1..=SNAPSHOT_OPERATIONS_MAX);
                 disk.power_off_after(operation, OperationFilter::OfFiles(SNAPSHOT.to_owned()));
                 let what = format!("power is lost at operation {operation} on a snapshot");
-                (|now| now.power_cuts, what)
+                (|counters| counters.power_cuts, what)
             }
             DiskFault::BitFlip(target) => return self.flip_bit(node, &disk, role(target)).await,
             DiskFault::BitFlipIn(_) => unreachable!("it is refused before the run"),
@@ -104,16 +106,19 @@ impl SimCluster {
                 let copy = disk.copy();
                 let recorded = self.disk_records(node).await;
                 sleep(age).await;
+
                 while self.disk_records(node).await < recorded + RECORDS_SINCE_COPY {
                     sleep(POLL_INTERVAL).await;
                 }
+
                 self.replace_disk(node, &disk, &copy).await;
                 let age = HumanDuration(age);
                 return format!("the disk is replaced by a copy that is {age} old");
             }
         };
-        let happened = counters.wait_for(|now| count(now) > count(&before));
-        happened.await.expect("the disk outlives the run");
+
+        let has_happened = |counters: &DiskCounters| count(counters) > count(&before);
+        updates.wait_for(has_happened).await.expect("the disk outlives the run");
         what
     }
 
@@ -139,9 +144,10 @@ impl SimCluster {
                 let is_alive = cluster.is_alive(node);
                 cluster.strict_power_loss(node);
                 if let Some(flip) = disk.flip_bit_of(role) {
-                    let (file, byte) = (flip.file, flip.byte);
+                    let Flip { file, byte } = flip;
                     return format!("power is lost, and a bit flips in byte {byte} of {file}");
                 }
+
                 if is_alive {
                     cluster.restart(node); // The file had not been synced.
                 }
@@ -153,9 +159,9 @@ impl SimCluster {
 
 /// Finds a delete that was refused for lack of space. Clients could never free such a disk.
 pub(super) fn refused_delete(scenario: &Scenario, history: &[Event]) -> Option<Failure> {
-    // A few keys take the rest of the reserve if another program has taken most of it, or if they
-    // are of the largest size: it is 500 times smaller than a real one. The unfenced protocol never
-    // frees its log.
+    // The reserve does not suffice if another program has taken most of it, or if keys have the
+    // largest size: it is 500 times smaller than a real one. The unfenced protocol never frees its
+    // log.
     let settings = Settings::of(scenario);
     let has_reserve = settings.free_bytes.is_none_or(|free| free >= FREE_BYTES.start);
     if !has_reserve || settings.shape.has_extreme_sizes || !is_fenced(scenario) {

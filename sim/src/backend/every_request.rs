@@ -37,7 +37,8 @@ impl SimCluster {
         if !Settings::of(&self.scenario).every_request {
             return None;
         }
-        let mut rng = stream(self.settings.seed, "every request", 0);
+
+        let mut rng = stream(self.config.seed, "every request", 0);
         let deadline = self.scenario.workload.deadline;
         let end = Instant::now() + self.scenario.workload.duration.saturating_sub(deadline);
 
@@ -49,7 +50,7 @@ impl SimCluster {
             }
             Ok(())
         };
-        self.with_client(work).await.err().map(|what| Failure::Invariant { what })
+        self.with_client(work).await.err()
     }
 }
 
@@ -58,24 +59,28 @@ async fn use_new_key(
     [left, right]: &mut [Client; 2],
     rng: &mut StdRng,
     end: Instant,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
     let key = Bytes::from([PRIVATE_PREFIX, &rng.random::<[u8; 8]>()].concat());
     let mut state = KeyState::default();
 
     for _ in (0..PAIRS_PER_KEY).take_while(|_| Instant::now() < end) {
         sleep(PAUSE).await;
+
         let first = state.draw_request(&key, rng);
         let second = state.draw_request(&key, rng);
         let (first, second) =
-            futures::join!(Exchange::of(left, first), Exchange::of(right, second));
+            futures::join!(Exchange::perform(left, first), Exchange::perform(right, second));
         if [&first, &second].iter().any(|exchange| matches!(exchange.outcome, Outcome::Info(_))) {
             break;
         }
 
         let in_order = |one, other| state.clone().after(one)?.after(other);
         let next = in_order(&first, &second).or_else(|| in_order(&second, &first));
-        state = next.ok_or_else(|| {
-            format!("a key has {:?}, and no order explains {first:?} and {second:?}", state.present)
+        state = next.ok_or_else(|| Failure::Invariant {
+            what: format!(
+                "a key has {:?}, and no order explains {first:?} and {second:?}",
+                state.present
+            ),
         })?;
     }
     Ok(())
@@ -90,10 +95,11 @@ struct Exchange {
 
 impl Exchange {
     /// Performs a request. A scan continues up to the page that has the slot of its key.
-    async fn of(client: &mut Client, mut request: Request) -> Self {
+    async fn perform(client: &mut Client, mut request: Request) -> Self {
         loop {
             let outcome = client.perform(request.clone()).await;
             let page = outcome.clone().ok().and_then(Reply::into_page);
+
             if let (Request::Scan(scan), Some(page)) = (&mut request, page) {
                 scan.cursor = page.cursor;
                 if page.rows.is_empty()
@@ -122,6 +128,7 @@ impl KeyState {
     fn draw_request(&self, key: &Bytes, rng: &mut StdRng) -> Request {
         let key = key.clone();
         let level = if rng.random() { Level::Lease } else { Level::Quorum };
+
         match rng.random_range(0..10) {
             0 => Request::Get { key, level, token: None, since: Epoch(0) },
             1 => Request::Scan(Box::new(Scan {
@@ -148,11 +155,13 @@ impl KeyState {
             Condition::Exists,
             Condition::Value(draw_value(rng)),
         ];
+
         if let (Some(&last), Some(&any)) = (self.etags.last(), self.etags.choose(rng)) {
             let of_other_cluster = Etag { cluster: !last.cluster, ..last };
             let etag = *[last, last, any, of_other_cluster].choose(rng).expect("there are some");
             conditions.extend([Condition::Version(etag), Condition::OtherVersion(etag)]);
         }
+
         conditions.swap_remove(rng.random_range(0..conditions.len()))
     }
 

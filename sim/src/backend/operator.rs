@@ -1,6 +1,6 @@
 //! Store-specific actions of a simulated run. Most of them are admin commands.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,7 +16,7 @@ use testbed::spec::scenario::{Action, End};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::SimCluster;
+use super::{Connections, SimCluster};
 use crate::system::action::{
     self, LOAD, LOST_DISKS, LOST_MACHINE, LOST_RECORDS, SESSION_LOSS, SLOW_COORDINATION,
 };
@@ -31,14 +31,14 @@ pub(super) struct SimOperator {
     /// The cluster before the first command.
     pub(super) first: Overview,
     /// The cluster after the last one.
-    pub(super) last: std::sync::OnceLock<Overview>,
+    pub(super) last: OnceLock<Overview>,
     /// What went wrong in a burst of load.
-    pub(super) overload: std::sync::OnceLock<Failure>,
+    pub(super) overload: OnceLock<Failure>,
 }
 
 /// Records an event from `kv_testbed`.
 pub(super) fn note(record: &RunRecorder, mut event: serde_json::Value) {
-    let node = event.as_object_mut().and_then(|it| it.shift_remove("node")?.as_u64());
+    let node = event.as_object_mut().and_then(|fields| fields.shift_remove("node")?.as_u64());
     record.note(node, serde_json::from_value(event).expect("the checker reads these events"));
 }
 
@@ -52,10 +52,11 @@ impl SimOperator {
         let mut first = Overview::default();
         if has_operator(&cluster.scenario) {
             first = cluster
-                .with_client(|mut it| async move { it.overview().await })
+                .with_client(|mut client| async move { client.overview().await })
                 .await
                 .unwrap_or_default();
         }
+
         let recorder = record.clone();
         let operator = Arc::new(Operator::new(Vec::new(), move |event| note(&recorder, event)));
         Self {
@@ -64,8 +65,8 @@ impl SimOperator {
             operator,
             session_timeout,
             first,
-            last: Default::default(),
-            overload: Default::default(),
+            last: OnceLock::new(),
+            overload: OnceLock::new(),
         }
     }
 
@@ -76,12 +77,15 @@ impl SimOperator {
         index: usize,
         action: &Action<Endpoint>,
     ) -> FaultResult {
-        let (scheduled, now) = (&self.cluster.scenario.faults[index], Instant::now());
-        let (accepted_by, done_by) =
-            (now + nemesis.start_timeout(index), now + nemesis.time_until(scheduled.end));
-        let order = action::order(action, action.target.and_then(Endpoint::node).unwrap_or(0));
-        let (order, operator) = (order.expect("it was checked"), self.operator.clone());
-        let mut rng = stream(self.cluster.settings.seed, "commands", index as u64);
+        let scheduled = &self.cluster.scenario.faults[index];
+        let now = Instant::now();
+        let accepted_by = now + nemesis.start_timeout(index);
+        let done_by = now + nemesis.time_until(scheduled.end);
+
+        let target = action.target.and_then(Endpoint::node).unwrap_or(0);
+        let order = action::order(action, target).expect("it was checked");
+        let operator = self.operator.clone();
+        let mut rng = stream(self.cluster.config.seed, "commands", index as u64);
         let work = move |mut client: Client| async move {
             while Instant::now() < accepted_by {
                 if let Some(outcome) = operator.attempt(&mut client, order, &mut rng, done_by).await
@@ -92,6 +96,7 @@ impl SimOperator {
             }
             None
         };
+
         match self.cluster.with_client(work).await {
             Some(Err(error)) if scheduled.end != End::WithTheWorkload => {
                 FaultResult::Failed(error.to_string())
@@ -118,13 +123,13 @@ impl Actions for SimOperator {
             LOAD => {
                 let load = action::argument(&actions[0]).expect("it was checked");
                 let length = nemesis.time_until(self.cluster.scenario.faults[index].end);
-                if let Err(what) = self.cluster.burst(load, length).await {
-                    self.overload.get_or_init(|| Failure::BrokenPromise { what });
+                if let Err(failure) = self.cluster.burst(load, length).await {
+                    self.overload.get_or_init(|| failure);
                 }
                 return FaultResult::Fired;
             }
             LOST_DISKS => {
-                let nodes = actions.iter().filter_map(|it| it.target?.node());
+                let nodes = actions.iter().filter_map(|action| action.target?.node());
                 return self.lose_disks(nemesis, index, nodes.collect()).await;
             }
             LOST_MACHINE => {
@@ -138,6 +143,7 @@ impl Actions for SimOperator {
             SLOW_COORDINATION => self.cluster.scenario.faults[index].end,
             _ => return self.command(nemesis, index, &actions[0]).await,
         };
+
         let faults: Vec<_> = actions.into_iter().map(ResolvedFault::Action).collect();
         nemesis.hold(index, &faults, end).await;
         FaultResult::Fired
@@ -151,9 +157,11 @@ impl SimCluster {
         &self,
         work: impl FnOnce(Client) -> F,
     ) -> T {
-        let (work, (sender, result)) = (work(self.new_client(0, false)), oneshot::channel());
+        let work = work(self.new_client(0, Connections::OnePerRequest));
+        let (sender, result) = oneshot::channel();
         // The receiver is gone only if the run is over.
         let work = Box::pin(async move { drop(sender.send(work.await)) });
+
         let session = u64::from(self.scenario.workload.clients);
         self.spawn(session, work).await.await.expect("the operator does not panic");
         result.await.expect("the work has ended")

@@ -61,7 +61,7 @@ struct Outcomes {
 
 impl SimCluster {
     /// Runs a burst of load. The error says what went wrong, if the checks apply.
-    pub(super) async fn burst(&self, load: Load, length: Duration) -> Result<(), String> {
+    pub(super) async fn burst(&self, load: Load, length: Duration) -> Result<(), Failure> {
         let timeout = self.scenario.workload.deadline.max(TIMEOUT_MIN);
         let end = Instant::now() + length;
         let work = move |mut client: Client| {
@@ -71,6 +71,7 @@ impl SimCluster {
             join_all((0..load.clients).map(write))
         };
         let outcomes = self.with_client(work).await;
+
         let Some(bandwidth) = slowest_link_without_failures(&self.scenario) else { return Ok(()) };
 
         // The last values are still on their way at the end.
@@ -78,13 +79,15 @@ impl SimCluster {
         let write_time = bandwidth.time_for(load.value_bytes.0 + WRITE_BYTES);
         let write_time = write_time.max(Load::INTERVAL / load.clients);
         let possible = length.saturating_sub(values_ahead).div_duration_f64(write_time) as u64;
+
         let ok: u64 = outcomes.iter().map(|client| client.ok).sum();
         let unknown: u64 = outcomes.iter().map(|client| client.unknown).sum();
         if ok < possible / 2 || unknown > 0 {
-            return Err(format!(
+            let what = format!(
                 "under load, {ok} writes were ok and {unknown} had an unknown outcome; nothing has \
                  failed, and the links can carry {possible}"
-            ));
+            );
+            return Err(Failure::BrokenPromise { what });
         }
 
         sleep(RECOVERY).await;
@@ -93,29 +96,34 @@ impl SimCluster {
             client.set_timeout(limit);
             client.set(key(0), Bytes::new()).await.ok()
         };
+
         // A move may have frozen the key.
         let has_commands = self.scenario.faults.iter().any(|other| other.fault.is_command());
         if !has_commands && self.with_client(write).await.is_none() {
-            return Err(format!(
-                "{RECOVERY:?} after the load, a write takes more than {limit:.1?}"
-            ));
+            let what = format!("{RECOVERY:?} after the load, a write takes more than {limit:.1?}");
+            return Err(Failure::BrokenPromise { what });
         }
         Ok(())
     }
 
     /// Finds a wait for a write that the bandwidth does not explain. The load began at `origin`.
     pub(super) async fn check_waits(&self, result: &RunResult, origin: Instant) -> Option<Failure> {
-        let conditions =
-            self.scenario.faults.iter().filter_map(|scheduled| match scheduled.fault {
+        let conditions: Vec<_> = self
+            .scenario
+            .faults
+            .iter()
+            .filter_map(|scheduled| match scheduled.fault {
                 Fault::Network { conditions, .. } => Some(conditions),
                 _ => None,
-            });
-        let conditions: Vec<_> = conditions.collect();
+            })
+            .collect();
+
         let is_promised = self.scenario.expected(Guarantee::Availability) == Expectation::Holds;
         if conditions.is_empty() || !conditions.iter().all(is_only_limited) || !is_promised {
             return None;
         }
 
+        // The checker excuses every wait during a slow link, so hide those links from it.
         let mut events = result.events.clone();
         for event in &mut events {
             if let NodeEventKind::Links { slow_links, .. } = &mut event.kind {
@@ -126,20 +134,23 @@ impl SimCluster {
         let transfers = self.cluster.lock().await.network().transfers();
         let timeout = self.scenario.workload.availability_timeout;
         let at = |nanoseconds| origin + Duration::from_nanos(nanoseconds);
-        checker::gaps(&History::from_events(&result.history).ok()?, &events).iter().find_map(
-            |gap| {
-                let waited =
-                    Some(Duration::from_nanos(gap.waited_ns)).filter(|waited| *waited > timeout)?;
-                let useful = transfers.useful_time(&(at(gap.from_ns)..at(gap.to_ns)));
-                let what = format!(
-                    "from {:.3} s on, clients waited {waited:.1?} for a write to shard {}, and the \
+        let history = History::from_events(&result.history).ok()?;
+
+        checker::gaps(&history, &events).iter().find_map(|gap| {
+            let waited = Duration::from_nanos(gap.waited_ns);
+            if waited <= timeout {
+                return None;
+            }
+
+            let useful = transfers.useful_time(&(at(gap.from_ns)..at(gap.to_ns)));
+            let what = format!(
+                "from {:.3} s on, clients waited {waited:.1?} for a write to shard {}, and the \
                  links carried new data for only {useful:.1?} of that",
-                    gap.from_ns as f64 / 1e9,
-                    gap.shard
-                );
-                (waited > timeout + 2 * useful).then_some(Failure::BrokenPromise { what })
-            },
-        )
+                gap.from_ns as f64 / 1e9,
+                gap.shard
+            );
+            (waited > timeout + 2 * useful).then_some(Failure::BrokenPromise { what })
+        })
     }
 
     /// Checks a finished run, if nothing has failed in it.
@@ -148,7 +159,7 @@ impl SimCluster {
 
         let transfers = self.cluster.lock().await.network().transfers();
         let repeated = transfers.copies().find(|(_, copies)| *copies > COPIES_MAX);
-        let upset = result.events.iter().find_map(|recorded| {
+        let disruption = result.events.iter().find_map(|recorded| {
             let NodeEventKind::Node(ShardEvent { event, .. }) = &recorded.kind else { return None };
             let what = match event {
                 Transition::Demoted { .. } => "loses the writer role",
@@ -160,8 +171,8 @@ impl SimCluster {
 
         let what = if let Some((node, copies)) = repeated {
             format!("{node} was sent {copies:.1} copies of a snapshot or of moving slots")
-        } else if let Some(upset) = upset {
-            upset
+        } else if let Some(disruption) = disruption {
+            disruption
         } else {
             let unknown = result.history.iter().find(|event| event.kind == EventKind::Info)?;
             format!("at {:.3} s, a write has an unknown outcome", unknown.time as f64 / 1e9)
@@ -224,7 +235,7 @@ fn slowest_link_without_failures(scenario: &Scenario) -> Option<Bandwidth> {
         }
     }
 
-    // No store can answer a client whose deadline is shorter than the way of a value.
+    // No store can answer a client whose deadline is shorter than the transfer of a value.
     let slowest = bandwidths.into_iter().min()?;
     let has_time = slowest.time_for(largest_value(scenario)) * VALUES_AHEAD + DEADLINE_MIN
         <= scenario.workload.deadline;

@@ -1,12 +1,12 @@
 //! The fault `lost_records`: the coordination service loses its data, and the code behind `kv admin
 //! describe` and `kv admin restore-records` restores it.
 
-use kv::coordination::registry;
 use kv::coordination::snapshot::read_records;
+use kv::coordination::{CoordinationError, registry};
 use kv::data_dir::DataDirError;
 use kv::error::NodeError;
 use kv::operator::describe::Description;
-use kv::operator::restore::{Lost, restore_records};
+use kv::operator::restore::{Lost, RestoreError, restore_records};
 use kv::stored_records::Known;
 use kv::wal::WalError;
 use kv_core::{NodeId, ShardId};
@@ -27,12 +27,27 @@ pub(super) enum RecordsStep {
     Restore,
 }
 
+/// Why a [`RecordsStep`] has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RecordsError {
+    #[error("{0} has not seen the current records")]
+    NotSeen(NodeId),
+    #[error("{0} is still running, although the records were reset to an older state")]
+    NotNoticed(NodeId),
+    #[error(transparent)]
+    Coordination(#[from] CoordinationError),
+    #[error(transparent)]
+    Describe(#[from] NodeError),
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+}
+
 impl SimCluster {
     pub(super) async fn take_records_step(
         &self,
         fault: usize,
         step: RecordsStep,
-    ) -> Result<(), String> {
+    ) -> Result<(), RecordsError> {
         match step {
             RecordsStep::BackUp => {
                 self.backups.lock().await.insert(fault, self.coordination.backup());
@@ -50,46 +65,52 @@ impl SimCluster {
 
     /// R34: checks that every running node has seen the current records. Otherwise it could not
     /// detect older ones.
-    async fn check_seen(&self) -> Result<(), String> {
-        let read = read_records(&self.coordination.operator()).await;
-        let (_, records) = read.map_err(|error| error.to_string())?;
+    async fn check_seen(&self) -> Result<(), RecordsError> {
+        let (_, records) = read_records(&self.coordination.operator()).await?;
+
         let cluster = self.cluster.lock().await;
         let has_seen = |node: &NodeId| {
             let known = cluster.disk(*node).and_then(|disk| Known::read(&*disk.mount()).ok());
             known.is_some_and(|known| !known.records.are_behind(&records))
         };
+
         match cluster.nodes().into_iter().find(|node| cluster.is_alive(*node) && !has_seen(node)) {
-            Some(node) => Err(format!("{node} has not seen the current records")),
+            Some(node) => Err(RecordsError::NotSeen(node)),
             None => Ok(()),
         }
     }
 
-    async fn check_noticed(&self) -> Result<(), String> {
-        let read = read_records(&self.coordination.operator()).await;
-        let (_, records) = read.map_err(|error| error.to_string())?;
+    /// Checks that no node is running if the record of a shard is older than one that was seen.
+    async fn check_noticed(&self) -> Result<(), RecordsError> {
+        let (_, records) = read_records(&self.coordination.operator()).await?;
         let is_older = |shard: ShardId| {
-            let present = records.shards.get(&shard).map(|it| (it.record.epoch, Some(it.revision)));
-            let seen = self.recorder.configuration(shard).map(|it| it.order());
+            let present =
+                records.shards.get(&shard).map(|shard| (shard.record.epoch, Some(shard.revision)));
+            let seen = self.recorder.configuration(shard).map(|published| published.order());
             present < seen && !records.desired.is_removed(shard)
         };
-        let went_back = (0..self.settings.nodes).map(ShardId).any(is_older);
+        let went_back = (0..self.config.nodes).map(ShardId).any(is_older);
+
         let cluster = self.cluster.lock().await;
         match cluster.nodes().into_iter().find(|node| went_back && cluster.is_alive(*node)) {
-            Some(node) => Err(format!(
-                "{node} is still running, although the records were reset to an older state"
-            )),
+            Some(node) => Err(RecordsError::NotNoticed(node)),
             None => Ok(()),
         }
     }
 
-    async fn restore(&self) -> Result<(), String> {
+    async fn restore(&self) -> Result<(), RecordsError> {
         self.coordination.end_sessions();
+
         let cluster = self.cluster.lock().await;
-        let disks =
-            cluster.nodes().into_iter().filter_map(|node| Some(cluster.disk(node)?.mount()));
-        let disks: Vec<_> = disks.collect();
+        let disks: Vec<_> = cluster
+            .nodes()
+            .into_iter()
+            .filter_map(|node| Some(cluster.disk(node)?.mount()))
+            .collect();
         drop(cluster);
-        let (mut descriptions, mut lost) = (Vec::new(), Lost::Nodes([].into()));
+
+        let mut descriptions = Vec::new();
+        let mut lost = Lost::Nodes([].into());
         for (seed, disk) in (0..).zip(disks) {
             match Description::of(&disk, seed).await {
                 Ok(description) => descriptions.push(description),
@@ -98,12 +119,15 @@ impl SimCluster {
                     NodeError::DataDir(DataDirError::NoNode { .. })
                     | NodeError::Wal(WalError::NoLog { .. }),
                 ) => lost = Lost::Others,
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(error.into()),
             }
         }
+
         let operator = self.coordination.operator();
-        let restored = restore_records(&operator, &descriptions, &lost, false).await;
-        let restored = restored.map_err(|error| error.to_string())?;
+        let is_dry_run = false;
+        let restored = restore_records(&operator, &descriptions, &lost, is_dry_run).await?;
+
+        // A voter without a disk record will repair its disk. Tell the checks that it has a reason.
         let cluster = self.cluster.lock().await;
         for node in restored.shards.into_iter().flat_map(|shard| shard.voters) {
             let is_trusted = self.coordination.peek(&registry::disk_path(node)).is_some();

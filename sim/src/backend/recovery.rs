@@ -1,6 +1,7 @@
 //! Faults from which a cluster does not recover by itself. An operator follows `docs/runbook.md`.
 
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,7 +38,9 @@ impl SimOperator {
         index: usize,
         nodes: Vec<u64>,
     ) -> FaultResult {
-        let (cluster, seed) = (&self.cluster, self.cluster.settings.seed);
+        let cluster = &self.cluster;
+        let seed = cluster.config.seed;
+
         let kills: Vec<_> =
             nodes.iter().map(|node| ResolvedFault::Kill(Endpoint::Node(*node))).collect();
         for (&node, kill) in nodes.iter().zip(&kills) {
@@ -46,22 +49,22 @@ impl SimOperator {
             cluster.break_simulated_disk(NodeId(node), DiskFault::Replaced, rng).await;
         }
         nemesis.note_links().await;
+
         sleep(nemesis.time_until(cluster.scenario.faults[index].end)).await;
         nemesis.heal_all(index, &kills).await;
+
         let give_up_at = Instant::now() + nemesis.time_left() + STEP_TIMEOUT;
         let repair = |client| {
-            let (cluster, record, operator) =
-                (cluster.clone(), self.record.clone(), self.operator.clone());
             let repair = Repair {
-                cluster,
-                record,
-                operator,
+                cluster: cluster.clone(),
+                record: self.record.clone(),
+                operator: self.operator.clone(),
                 client,
                 rng: stream(seed, "commands", index as u64),
             };
             repair.run(nodes.into_iter().map(NodeId).collect(), give_up_at)
         };
-        cluster.with_client(repair).await.map_or_else(FaultResult::Failed, |()| FaultResult::Fired)
+        fault_result(cluster.with_client(repair).await)
     }
 
     /// Makes the coordination service lose its data, and restores it at the end of the fault.
@@ -72,9 +75,10 @@ impl SimOperator {
         action: &Action<Endpoint>,
     ) -> FaultResult {
         let LostRecords { backup, while_running } = argument(action).expect("it was checked");
-        let kills: Vec<_> = (1..=self.cluster.settings.nodes)
-            .map(|it| ResolvedFault::Kill(Endpoint::Node(it)))
+        let kills: Vec<_> = (1..=self.cluster.config.nodes)
+            .map(|node| ResolvedFault::Kill(Endpoint::Node(node)))
             .collect();
+
         // Each step is retried, because other faults may block it.
         let step = async |step: RecordsStep| {
             let deadline = Instant::now() + nemesis.time_left() + STEP_TIMEOUT;
@@ -85,11 +89,13 @@ impl SimOperator {
                 }
             }
         };
+
         let mut result = Ok(());
         if let Some(age) = backup {
             result = step(RecordsStep::BackUp).await;
             sleep(age.0).await;
         }
+
         nemesis.set_active(index, action, true).await;
         if while_running {
             result = result.and(step(RecordsStep::Lose).await);
@@ -102,13 +108,26 @@ impl SimOperator {
             result = result.and(step(RecordsStep::Lose).await);
         }
         nemesis.note_links().await;
+
         sleep(nemesis.time_until(self.cluster.scenario.faults[index].end)).await;
         result = result.and(step(RecordsStep::Restore).await);
         nemesis.heal_all(index, &kills).await;
         nemesis.set_active(index, action, false).await;
-        result.map_or_else(FaultResult::Failed, |()| FaultResult::Fired)
+        fault_result(result)
     }
 }
+
+fn fault_result(result: Result<(), impl Error>) -> FaultResult {
+    match result {
+        Ok(()) => FaultResult::Fired,
+        Err(error) => FaultResult::Failed(error.to_string()),
+    }
+}
+
+/// A [`Repair`] has timed out. It holds the last known state of the cluster.
+#[derive(Debug, thiserror::Error)]
+#[error("the lost disks were not repaired: {}", one_line(.0))]
+struct NotRepaired(Box<Overview>);
 
 /// A simulated operator who recovers nodes that have lost their disks.
 struct Repair {
@@ -121,17 +140,23 @@ struct Repair {
 
 impl Repair {
     /// Waits until the nodes are repaired, and accepts the data loss in shards that cannot elect a
-    /// writer otherwise. On timeout, the error describes the state of the cluster.
-    async fn run(mut self, nodes: BTreeSet<NodeId>, give_up_at: Instant) -> Result<(), String> {
+    /// writer otherwise.
+    async fn run(
+        mut self,
+        nodes: BTreeSet<NodeId>,
+        give_up_at: Instant,
+    ) -> Result<(), NotRepaired> {
         let mut last = Overview::default();
         while Instant::now() < give_up_at {
             sleep(operator::RETRY_AFTER).await;
             let Ok(overview) = self.client.overview().await else { continue };
+
             let lacking = &overview.down | &overview.repairing;
             if lacking.is_disjoint(&nodes) && self.are_repaired(&nodes).await {
                 return Ok(());
             }
-            for shard in overview.shards.iter().filter(|it| it.writer.is_none()) {
+
+            for shard in overview.shards.iter().filter(|shard| shard.writer.is_none()) {
                 let lost = &shard.voters & &lacking;
                 // A node that is only down still has its data, so the runbook waits for it.
                 if !lost.is_empty() && lost.is_subset(&(&nodes & &overview.repairing)) {
@@ -140,25 +165,35 @@ impl Repair {
             }
             last = overview;
         }
-        Err(format!("the lost disks were not repaired: {}", one_line(&last)))
+        Err(NotRepaired(Box::new(last)))
     }
 
     /// Whether all these nodes have joined on their new disks, and are repaired or have no role.
     /// The coordination service may still show their earlier processes.
     async fn are_repaired(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let (statuses, scenario) = (self.cluster.statuses().await, &self.cluster.scenario);
-        let shards = (0..scenario.shards_max()).filter_map(|it| self.cluster.shard(it.into()));
-        let members: BTreeSet<u64> = shards.flat_map(|shard| shard.members).collect();
-        let is_repaired = |node: &u64| statuses.get(node).is_some_and(|it| it.committed.0 > 0);
-        let is_settled = self.record.now() >= scenario.workload.duration;
-        is_settled || nodes.iter().all(|node| !members.contains(&node.0) || is_repaired(&node.0))
+        let statuses = self.cluster.statuses().await;
+        let scenario = &self.cluster.scenario;
+        let members: BTreeSet<u64> = (0..scenario.shards_max())
+            .filter_map(|shard| self.cluster.shard(shard.into()))
+            .flat_map(|shard| shard.members)
+            .collect();
+
+        let is_repaired =
+            |node: &u64| statuses.get(node).is_some_and(|status| status.committed.0 > 0);
+        let has_workload_ended = self.record.now() >= scenario.workload.duration;
+        has_workload_ended
+            || nodes.iter().all(|node| !members.contains(&node.0) || is_repaired(&node.0))
     }
 
+    /// Accepts the loss of these members' data, and records which slots it affects. If another
+    /// request is in the way, withdraws that one instead.
     async fn accept_loss(&mut self, shard: ShardId, lost: BTreeSet<NodeId>) {
         let Self { record, operator, client, rng, .. } = self;
-        let (command, now) =
-            (Command::AcceptLoss { shard: Some(shard), lost, at: 0 }, Instant::now());
-        match client.submit(&command, rng.random(), true).await {
+        let command = Command::AcceptLoss { shard: Some(shard), lost, at: 0 };
+        let now = Instant::now();
+
+        let is_dry_run = true;
+        match client.submit(&command, rng.random(), is_dry_run).await {
             Ok(_) => {}
             Err(AdminError::Refused(why)) => {
                 // The refusal names the conflicting request.
@@ -171,11 +206,16 @@ impl Repair {
             }
             Err(_) => return,
         }
+
         let Ok(before) = client.overview().await else { return };
         if operator.send(client, command, rng, now).await.is_some() {
-            let of_shard = before.shards.into_iter().filter(|it| it.shard == shard);
-            let slots = of_shard.flat_map(|it| it.slots);
-            let slots = slots.map(|it| (it.start().into(), it.end().into())).collect();
+            let slots = before
+                .shards
+                .into_iter()
+                .filter(|overview| overview.shard == shard)
+                .flat_map(|overview| overview.slots)
+                .map(|range| (range.start().into(), range.end().into()))
+                .collect();
             let shard = u32::try_from(shard.0).unwrap_or(u32::MAX);
             record.note(None, NodeEventKind::AcceptedLoss { shard, slots });
         }

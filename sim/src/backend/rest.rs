@@ -30,21 +30,24 @@ pub(super) async fn unfinished(
 ) -> Vec<String> {
     let timing = &config.timing;
     let mut unfinished = Vec::new();
+
     for (handle, observer) in processes {
         // A node keeps the files of a transfer until the transfer times out.
-        let mut excess = excess(handle, observer, config, value_bytes).await;
+        let mut excess = excess_resource(handle, observer, config, value_bytes).await;
         if excess.is_some() {
             sleep(2 * timing.transfer_timeout.min(TRANSFER_WAIT_MAX)).await;
-            excess = self::excess(handle, observer, config, value_bytes).await;
+            excess = excess_resource(handle, observer, config, value_bytes).await;
         }
         unfinished.extend(excess.map(|what| format!("{} {what}", handle.node)));
     }
-    let before = checks.recorder.now().saturating_sub(timing.session_timeout);
+
+    let overdue_before = checks.recorder.now().saturating_sub(timing.session_timeout);
     let operator = coordination.operator();
     for shard in registry::shards(&operator).await.unwrap_or_default() {
         if let Some(node) = coordination.holder_of(&shard_lock(shard)) {
             unfinished.push(format!("{node} holds the election lock of {shard}"));
         }
+
         let Ok(Some((_, record))) = registry::record(&operator, shard).await else { continue };
         for (handle, observer) in processes {
             let node = handle.node;
@@ -55,7 +58,8 @@ pub(super) async fn unfinished(
             if !record.has_member(node) {
                 continue;
             }
-            if let Some(awaited) = observer.unanswered(before) {
+
+            if let Some(awaited) = observer.unanswered(overdue_before) {
                 unfinished.push(format!(
                     "{node} has waited for {awaited} for more than a session timeout"
                 ));
@@ -65,6 +69,7 @@ pub(super) async fn unfinished(
                 unfinished.push(format!("{node} is still repairing its disk"));
             }
         }
+
         // A late reply of the coordination service may delay one renewal.
         if let Some(writer) = record.writer.filter(|_| timing.lease_reads)
             && checks.has_lease_lapsed(writer.session, timing.session_timeout)
@@ -76,19 +81,21 @@ pub(super) async fn unfinished(
 }
 
 /// Describes a resource that an idle node holds beyond its configured limits.
-async fn excess(
+async fn excess_resource(
     handle: &NodeHandle,
     observer: &Observer,
     config: &SimConfig,
     value_bytes: u64,
 ) -> Option<String> {
     let gauges = timeout(STATUS_TIMEOUT, handle.status()).await.ok()??.gauges;
+
     let storage = &config.storage;
     // The log since the last checkpoint and the log for other members, in whole files. One entry
     // may exceed each limit.
     let files = 2 * (storage.wal.segment_bytes + storage.wal.preallocate_bytes);
     let entries = 4 * value_bytes.max(storage.store.part_bytes as u64);
     let log_max = 2 * storage.store.checkpoint_bytes + storage.log_retain_bytes + files + entries;
+
     let names = observer.disk.mount().list("").unwrap_or_default();
     if let Some(snapshot) = names.iter().find(|name| name.starts_with(SNAPSHOT)) {
         Some(format!("keeps the file {snapshot}, which no member needs"))

@@ -22,9 +22,10 @@ impl SimCluster {
         let mut cluster = self.cluster.lock().await;
         let mut nodes = cluster.nodes();
         nodes.retain(|node| {
-            let flipped = cluster.disk(*node).map(|it| it.counters().bits_flipped);
+            let flipped = cluster.disk(*node).map(|disk| disk.counters().bits_flipped);
             cluster.is_up(*node) && flipped == Some(0)
         });
+
         for node in &nodes {
             cluster.strict_power_loss(*node);
             // Expires the session, as a longer outage would, so that the new process need not wait
@@ -34,14 +35,16 @@ impl SimCluster {
             }
             cluster.restart(*node);
         }
+
         sleep(RECOVERY).await;
-        let stopped = nodes.iter().filter_map(|node| {
+        let stopped = nodes.iter().find_map(|node| {
             let why = cluster.failure(*node)?;
             Some(format!("{node} has stopped: {why}"))
         });
+
         let failure = |what| Failure::Invariant {
             what: format!("after the final power loss and restart of all nodes: {what}"),
         };
-        self.checks.violation().into_iter().chain(stopped).next().map(failure)
+        self.checks.violation().or(stopped).map(failure)
     }
 }

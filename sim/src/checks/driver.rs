@@ -9,6 +9,16 @@ use std::time::Duration;
 
 use kv_core::{Effect, Input, Replica, Timer};
 
+/// A breach of the contract. The text continues a sentence that begins with the name of the
+/// process.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DriverViolation {
+    #[error("fires the timer `{0:?}`, which is not set")]
+    UnsetTimer(Timer),
+    #[error("gets a second result of one conditional set")]
+    SecondSetResult,
+}
+
 /// A replica's active timers, and the start times of its pending requests.
 #[derive(Debug, Default)]
 pub(super) struct Duties {
@@ -19,14 +29,13 @@ pub(super) struct Duties {
 }
 
 impl Duties {
-    /// The error continues a sentence that begins with the name of the process.
-    pub(super) fn on_input(&mut self, input: &Input) -> Result<(), String> {
+    pub(super) fn on_input(&mut self, input: &Input) -> Result<(), DriverViolation> {
         match input {
             Input::Timer(timer) if !self.timers.remove(timer) => {
-                return Err(format!("fires the timer `{timer:?}`, which is not set"));
+                return Err(DriverViolation::UnsetTimer(*timer));
             }
             Input::Set(_) if self.set.take().is_none() => {
-                return Err("gets a second result of one conditional set".to_owned());
+                return Err(DriverViolation::SecondSetResult);
             }
             Input::Record(_) => self.read = None,
             Input::Lock(_) => self.lock = None,
@@ -52,8 +61,9 @@ impl Duties {
                 _ => {}
             }
         }
+
         if replica.session().is_none() {
-            self.read = None; // The next session begins with a reading.
+            self.read = None; // The next session begins with a read of the record.
         }
     }
 
@@ -65,7 +75,9 @@ impl Duties {
             (self.read, "the shard record"),
             (self.lock, "the election lock"),
         ];
-        let found = requests.into_iter().find(|(since, _)| since.is_some_and(|it| it < before));
-        found.map(|(_, awaited)| awaited)
+        requests
+            .into_iter()
+            .find(|(since, _)| since.is_some_and(|since| since < before))
+            .map(|(_, awaited)| awaited)
     }
 }

@@ -8,6 +8,14 @@ use kv_core::{NodeId, SessionId};
 
 use crate::clock::SimClock;
 
+/// A lease that is still valid when its session may have ended.
+#[derive(Debug, thiserror::Error)]
+#[error("the lease of {node} holds {} µs longer than its session (R16)", .beyond.as_micros())]
+pub(super) struct LongLease {
+    node: NodeId,
+    beyond: Duration,
+}
+
 /// The lease of a session.
 #[derive(Debug)]
 pub(super) struct Lease {
@@ -19,13 +27,12 @@ pub(super) struct Lease {
 
 impl Lease {
     /// Checks the lease against the guaranteed remaining lifetime of its session.
-    fn check(&self, session_left: Duration) -> Result<(), String> {
+    fn check(&self, session_left: Duration) -> Result<(), LongLease> {
         let beyond = self.until.saturating_sub(self.clock.now() + session_left);
         if beyond.is_zero() {
             return Ok(());
         }
-        let (node, beyond) = (self.node, beyond.as_micros());
-        Err(format!("the lease of {node} holds {beyond} µs longer than its session (R16)"))
+        Err(LongLease { node: self.node, beyond })
     }
 }
 
@@ -47,7 +54,7 @@ impl Leases {
         session: SessionId,
         lease: Lease,
         now: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), LongLease> {
         let end = self.sessions.get(&session);
         let checked = end.map_or(Ok(()), |end| lease.check(end.saturating_sub(now)));
         self.leases.insert(session, lease);
@@ -58,7 +65,7 @@ impl Leases {
         self.leases.remove(&session);
     }
 
-    pub(super) fn session_ended(&mut self, session: SessionId) -> Result<(), String> {
+    pub(super) fn session_ended(&mut self, session: SessionId) -> Result<(), LongLease> {
         self.sessions.remove(&session);
         self.leases.remove(&session).map_or(Ok(()), |lease| lease.check(Duration::ZERO))
     }

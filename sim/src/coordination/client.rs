@@ -50,8 +50,9 @@ impl SimCoordination {
 #[async_trait]
 impl Coordination for SimCoordination {
     async fn connect(&self) -> Result<Box<dyn Session>, CoordinationError> {
-        let endpoint = Endpoint::bind("0.0.0.0:0").await;
-        let endpoint = endpoint.map_err(|_| CoordinationError::Unreachable)?;
+        let endpoint =
+            Endpoint::bind("0.0.0.0:0").await.map_err(|_| CoordinationError::Unreachable)?;
+
         let server = self.server;
         let opening = exchange(&endpoint, server, Request::Open);
         let reply = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
@@ -59,8 +60,9 @@ impl Coordination for SimCoordination {
             // If a session was opened, no client learns of it.
             return Err(CoordinationError::Unreachable);
         };
+
         let (events, incoming) = mpsc::unbounded_channel();
-        let link = Link {
+        let link = Arc::new(Link {
             endpoint,
             server,
             session,
@@ -68,8 +70,8 @@ impl Coordination for SimCoordination {
             state: watch::Sender::new(State::Connected(1)),
             changed: Notify::new(),
             heard_at: watch::Sender::new(Instant::now()),
-        };
-        let link = Arc::new(link);
+        });
+
         let task = tokio::spawn(keep_alive(link.clone(), events));
         Ok(Box::new(SimSession {
             link,
@@ -87,8 +89,8 @@ impl Coordination for SimCoordination {
 async fn exchange(endpoint: &Endpoint, server: SocketAddr, request: Request) -> Option<Reply> {
     let reply_to = madsim::rand::random();
     let envelope = Envelope { reply_to, request };
-    let sent = endpoint.send_to_raw(server, REQUESTS, Box::new(envelope)).await;
-    sent.ok()?;
+    endpoint.send_to_raw(server, REQUESTS, Box::new(envelope)).await.ok()?;
+
     let (message, _) = endpoint.recv_from_raw(reply_to).await.ok()?;
     let reply = message.downcast::<Reply>();
     Some(*reply.expect("the service sends this"))
@@ -128,19 +130,22 @@ impl Link {
     }
 
     /// Sends a call on the current connection. Fails if that connection is given up.
-    async fn call_within(&self, bound: Duration, call: Call) -> Result<Reply, CoordinationError> {
+    async fn call_within(&self, timeout: Duration, call: Call) -> Result<Reply, CoordinationError> {
+        // Subscribe before reading the state, so that no change is missed.
         let changed = self.changed.notified();
         let connection = match *self.state.borrow() {
             State::Connected(connection) => connection,
             State::Disconnected(_) => return Err(CoordinationError::Unreachable),
             State::Expired => return Err(CoordinationError::Expired),
         };
+
         let reply = tokio::select! {
             biased;
             reply = self.request(connection, call) => reply,
             () = changed => None,
-            () = tokio::time::sleep(bound) => None,
+            () = tokio::time::sleep(timeout) => None,
         };
+
         match reply {
             Some(Reply::Failed(error)) => Err(error),
             Some(Reply::Broken) | None => Err(CoordinationError::Unknown),
@@ -154,6 +159,7 @@ impl Link {
         let request = Request::Session { session, connection, call };
         let reply = exchange(&self.endpoint, self.server, request).await?;
         self.heard_at.send_replace(Instant::now());
+
         match reply {
             Reply::Failed(CoordinationError::Expired) => self.set_state(State::Expired),
             Reply::Broken if *self.state.borrow() == State::Connected(connection) => {
@@ -177,8 +183,9 @@ async fn keep_alive(link: Arc<Link>, events: mpsc::UnboundedSender<SessionEvent>
                 tokio::select! {
                     biased;
                     () = polls.poll(&link, &events) => {}
-                    () = silent(&link, silence) => {}
+                    () = wait_for_silence(&link, silence) => {}
                 }
+
                 let is_silent = link.heard_at.borrow().elapsed() >= silence;
                 if is_silent && *link.state.borrow() == state {
                     link.set_state(State::Disconnected(connection));
@@ -212,9 +219,11 @@ impl Polls {
         self.number += 1;
         let is_urgent = std::mem::replace(&mut self.was_missed, true);
         let poll = Call::Poll { number: self.number, acknowledged: self.acknowledged, is_urgent };
+
         let hold = if is_urgent { Duration::ZERO } else { link.timeout / POLLS_PER_TIMEOUT };
-        let bound = hold + link.timeout / ROUND_TRIPS_PER_TIMEOUT;
-        if let Ok(Reply::Events(news)) = link.call_within(bound, poll).await {
+        let timeout = hold + link.timeout / ROUND_TRIPS_PER_TIMEOUT;
+
+        if let Ok(Reply::Events(news)) = link.call_within(timeout, poll).await {
             self.was_missed = false;
             for (number, path) in news {
                 if number > self.acknowledged {
@@ -228,7 +237,7 @@ impl Polls {
 }
 
 /// Waits until nothing has been received for `silence`.
-async fn silent(link: &Link, silence: Duration) {
+async fn wait_for_silence(link: &Link, silence: Duration) {
     loop {
         let until = *link.heard_at.borrow() + silence;
         if Instant::now() >= until {
@@ -242,8 +251,9 @@ async fn silent(link: &Link, silence: Duration) {
 /// delayed one.
 async fn reconnect(link: &Link, connection: u64, events: &mpsc::UnboundedSender<SessionEvent>) {
     let next = connection + 1;
-    let bound = link.timeout / ROUND_TRIPS_PER_TIMEOUT;
-    let reply = tokio::time::timeout(bound, link.request(next, Call::Reconnect)).await;
+    let timeout = link.timeout / ROUND_TRIPS_PER_TIMEOUT;
+    let reply = tokio::time::timeout(timeout, link.request(next, Call::Reconnect)).await;
+
     match reply {
         Ok(Some(Reply::Reconnected)) => {
             link.set_state(State::Connected(next));

@@ -63,7 +63,7 @@ struct State {
     message_count: u64,
     outgoing: Vec<(ReplyTo, Reply)>,
     /// Replies that are sent later.
-    late: Vec<(Duration, ReplyTo, Reply)>,
+    late: Vec<LateReply>,
     /// Random source for late replies and broken connections; `None` disables both.
     rng: Option<StdRng>,
     /// Maximum additional delay of every reply.
@@ -80,11 +80,11 @@ struct Connection {
     polls_seen: u64,
     waiting: Option<Waiting>,
     /// Messages that the follower has received, in order, and of which the leader may not know yet.
-    heard: VecDeque<Heard>,
+    heard: VecDeque<Arrival>,
 }
 
 /// A message that extends a session once the leader knows of it.
-struct Heard {
+struct Arrival {
     at: Duration,
     /// Time at which the leader knows of the message, unless the follower has failed by then.
     reported_by: Duration,
@@ -94,6 +94,12 @@ struct Heard {
 struct Waiting {
     reply_to: ReplyTo,
     until: Duration,
+}
+
+struct LateReply {
+    due_at: Duration,
+    to: ReplyTo,
+    reply: Reply,
 }
 
 #[derive(Clone, Copy)]
@@ -168,6 +174,7 @@ impl CoordinationService {
     pub async fn serve(&self, address: SocketAddr) -> io::Result<Infallible> {
         let endpoint = Endpoint::bind(address).await?;
         self.state().begin();
+
         // Dropping a receive that has begun would lose its message, so it is kept across
         // iterations.
         let mut reception = Box::pin(endpoint.recv_from_raw(REQUESTS));
@@ -181,15 +188,15 @@ impl CoordinationService {
             for (to, reply) in outgoing {
                 endpoint.send_to_raw(to.address, to.mailbox, Box::new(reply)).await?;
             }
+
             tokio::select! {
                 biased;
                 received = &mut reception => {
                     let (message, from) = received?;
                     reception = Box::pin(endpoint.recv_from_raw(REQUESTS));
-                    let envelope = message.downcast::<Envelope>();
-                    let Envelope { reply_to: mailbox, request } = *envelope.expect("clients send this");
-                    let address = from;
-                    self.state().on_request(ReplyTo { address, mailbox }, request);
+                    let envelope = message.downcast::<Envelope>().expect("clients send this");
+                    let reply_to = ReplyTo { address: from, mailbox: envelope.reply_to };
+                    self.state().on_request(reply_to, envelope.request);
                 }
                 () = self.shared.changed_by_test.notified() => {}
                 () = sleep_until_some(next_deadline) => {}
@@ -221,8 +228,8 @@ impl CoordinationService {
         let state = self.state();
         let owner = |path: &str| state.tree.peek(path)?.owner;
         let holder = *queue_of(&state.tree, lock).first()?;
-        let mut nodes = state.tree.peek_children(NODES);
-        nodes.find_map(|name| {
+
+        state.tree.peek_children(NODES).find_map(|name| {
             let path = format!("{NODES}/{name}");
             node_of(&path).filter(|_| owner(&path) == Some(holder))
         })
@@ -233,13 +240,14 @@ impl CoordinationService {
     pub fn set_cluster_id(&self) {
         let tree = &mut self.state().tree;
         let session = tree.open_session(None);
-        let name = Change::Create {
+        let create = Change::Create {
             path: CLUSTER.to_owned(),
             data: format!("{:016x}", 1).into_bytes(),
             mode: CreateMode::Persistent,
         };
-        let named = tree.multi(session, vec![name]);
-        assert!(named.is_ok(), "no name was set before");
+
+        let created = tree.multi(session, vec![create]);
+        assert!(created.is_ok(), "no name was set before");
         tree.end_session(session);
     }
 
@@ -276,21 +284,21 @@ impl Connection {
     /// Starts a new connection. The follower asks the leader at once whether the session is alive.
     /// Only a message on the connection shows that the client has it, too.
     fn begin(&mut self, now: Duration) {
-        let reported_by = now;
-        self.heard = VecDeque::from([Heard { at: now, reported_by }]);
+        self.heard = VecDeque::from([Arrival { at: now, reported_by: now }]);
     }
 
     /// Records a message on the current connection. It shows that the follower is alive, so the
     /// leader knows of the earlier messages that were due for a report. Returns the time of the
     /// last of them, from which the leader counts the session's timeout.
     fn hear(&mut self, now: Duration, report_interval: Duration) -> Option<Duration> {
-        let mut known = None;
+        let mut last_reported = None;
         while let Some(heard) = self.heard.pop_front_if(|heard| heard.reported_by <= now) {
-            known = Some(heard.at);
+            last_reported = Some(heard.at);
         }
+
         let reported_by = now + report_interval;
-        self.heard.push_back(Heard { at: now, reported_by });
-        known
+        self.heard.push_back(Arrival { at: now, reported_by });
+        last_reported
     }
 }
 
@@ -320,6 +328,7 @@ impl State {
         let deadline = Some(self.now() + self.session_timeout);
         self.outgoing.clear();
         self.late.clear();
+
         for (session, connection) in &mut self.sessions {
             connection.waiting = None;
             connection.heard.clear();
@@ -332,6 +341,7 @@ impl State {
     fn on_request(&mut self, reply_to: ReplyTo, request: Request) {
         self.message_count += 1;
         self.on_time();
+
         match request {
             Request::Open => {
                 let timeout = self.session_timeout;
@@ -339,6 +349,7 @@ impl State {
                 self.checks.session_kept(session, timeout);
                 let connection = Connection { number: 1, ..Connection::default() };
                 self.sessions.insert(session, connection);
+
                 if let Some(control) = &mut self.control {
                     control.opened(session);
                 }
@@ -354,6 +365,7 @@ impl State {
         if self.holds(session, reply_to, &call) {
             return;
         }
+
         let now = self.now();
         let Some(connection) = self.sessions.get_mut(&session) else {
             return self.reply(reply_to, Reply::Failed(CoordinationError::Expired));
@@ -361,6 +373,7 @@ impl State {
         if self.ignored.contains(&session) {
             return;
         }
+
         if matches!(call, Call::Reconnect) {
             if number > connection.number {
                 connection.number = number;
@@ -370,15 +383,21 @@ impl State {
             }
             return;
         }
+
         if number != connection.number {
             return; // The client has given up this connection, and waits for no reply.
         }
-        if let Some(known) = connection.hear(now, self.session_timeout / REPORTS_PER_TIMEOUT) {
-            let deadline = known + self.session_timeout;
+
+        if let Some(last_reported) =
+            connection.hear(now, self.session_timeout / REPORTS_PER_TIMEOUT)
+        {
+            let deadline = last_reported + self.session_timeout;
             let kept = self.tree.keep_session(session, Some(deadline));
             assert!(kept.is_ok(), "a session that is over has no connection");
             self.checks.session_kept(session, deadline - now);
         }
+
+        // A call whose connection breaks may or may not have taken effect.
         let breaks = |rng: &mut StdRng| rng.random_ratio(1, BROKEN_ONE_IN);
         if self.rng.as_mut().is_some_and(breaks) {
             let is_performed = self.rng.as_mut().is_some_and(|rng| rng.random_bool(0.5));
@@ -387,6 +406,7 @@ impl State {
             }
             return self.reply(reply_to, Reply::Broken);
         }
+
         match call {
             Call::Poll { number, acknowledged, is_urgent } => {
                 self.tree.acknowledge(session, acknowledged);
@@ -427,12 +447,13 @@ impl State {
         let hold =
             if is_urgent { Duration::ZERO } else { self.session_timeout / POLLS_PER_TIMEOUT };
         let until = self.now() + hold;
-        let connection = self.sessions.get_mut(&session);
-        let connection = connection.expect("the session lives");
+        let connection = self.sessions.get_mut(&session).expect("the session lives");
+
+        // A later poll may have overtaken this one. The client then waits for the later one.
         if number > connection.polls_seen {
             connection.polls_seen = number;
             connection.waiting = Some(Waiting { reply_to, until });
-        } // Otherwise a later poll has overtaken this one, and the client waits for the later one.
+        }
     }
 
     /// Ends the overdue sessions, and replies to the polls that have an event or were held long
@@ -442,11 +463,14 @@ impl State {
         for session in self.tree.expire(now) {
             self.forget_connection(session);
         }
-        let due = self.late.extract_if(.., |(at, ..)| *at <= now);
-        self.outgoing.extend(due.map(|(_, to, reply)| (to, reply)));
+
+        let due = self.late.extract_if(.., |late| late.due_at <= now);
+        self.outgoing.extend(due.map(|late| (late.to, late.reply)));
+
         let mut replies = Vec::new();
         for (session, connection) in &mut self.sessions {
-            let is_notified = self.control.as_ref().is_none_or(|it| it.is_notified(*session));
+            let is_notified =
+                self.control.as_ref().is_none_or(|control| control.is_notified(*session));
             let events = if is_notified { self.tree.events(*session) } else { Vec::new() };
             if let Some(waiting) =
                 connection.waiting.take_if(|waiting| !events.is_empty() || waiting.until <= now)
@@ -454,15 +478,19 @@ impl State {
                 replies.push((waiting.reply_to, Reply::Events(events)));
             }
         }
+
         for (reply_to, reply) in replies {
             self.reply(reply_to, reply);
         }
     }
 
     fn next_deadline(&self) -> Option<Duration> {
-        let polls = self.sessions.values().filter_map(|c| c.waiting.as_ref());
-        let polls = polls.map(|waiting| waiting.until);
-        let late = self.late.iter().map(|(at, ..)| *at);
+        let polls = self
+            .sessions
+            .values()
+            .filter_map(|connection| connection.waiting.as_ref())
+            .map(|waiting| waiting.until);
+        let late = self.late.iter().map(|late| late.due_at);
         polls.chain(late).chain(self.tree.next_deadline()).min()
     }
 
@@ -476,6 +504,7 @@ impl State {
         self.checks.session_ended(session);
         let is_ignored = self.ignored.remove(&session);
         let connection = self.sessions.remove(&session);
+
         if let Some(waiting) = connection.and_then(|connection| connection.waiting)
             && !is_ignored
             && !self.holds_end(session, waiting.reply_to)
@@ -489,10 +518,11 @@ impl State {
         let draw = |rng: &mut StdRng| {
             if max.is_zero() { LATE.draw(rng) } else { LATE.draw(rng) + max.mul_f64(rng.random()) }
         };
+
         let delay = self.rng.as_mut().map(draw);
         match delay.filter(|delay| !delay.is_zero()) {
             Some(delay) => {
-                self.late.push((self.now() + delay, reply_to, reply));
+                self.late.push(LateReply { due_at: self.now() + delay, to: reply_to, reply });
             }
             None => self.outgoing.push((reply_to, reply)),
         }

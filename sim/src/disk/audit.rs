@@ -6,6 +6,19 @@ use std::collections::BTreeSet;
 use super::part::{ENGINE, SNAPSHOT, is_log_segment};
 use super::{SimDisk, State};
 
+/// A wrong use of a disk. The text continues a sentence that begins with the name of the process.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum DiskViolation {
+    #[error("treats `{0}` as durable although it is not synced")]
+    NotSynced(String),
+    #[error("keeps old files: {0:?}")]
+    OldFiles(BTreeSet<String>),
+    #[error("overwrote old records at byte {byte} of `{file}`")]
+    OverwrittenRecords { file: String, byte: usize },
+    #[error("wrote to `{0}` before its directory entry was synced")]
+    NameNotSynced(String),
+}
+
 impl SimDisk {
     /// Notes that a restore of the records has treated this disk as an older copy (R32).
     pub fn distrust(&self) {
@@ -20,33 +33,40 @@ impl SimDisk {
     }
 
     /// Checks that no power loss could change the files whose names begin with the prefix.
-    pub(crate) fn check_synced(&self, prefix: &str) -> Result<(), String> {
+    pub(crate) fn check_synced(&self, prefix: &str) -> Result<(), DiskViolation> {
         let state = self.state();
-        let mut files = state.names.list().into_iter().filter(|(name, _)| name.starts_with(prefix));
-        files.try_for_each(|(name, inode)| {
-            let is_synced = state.names.is_durable(&name) && state.inodes[inode].is_synced();
-            if is_synced || state.has_ignored_syncs() {
-                return Ok(());
+        if state.has_ignored_syncs() {
+            return Ok(()); // The node cannot know that its syncs had no effect.
+        }
+
+        for (name, inode) in state.names.list() {
+            let is_synced = || state.names.is_durable(&name) && state.inodes[inode].is_synced();
+            if name.starts_with(prefix) && !is_synced() {
+                return Err(DiskViolation::NotSynced(name));
             }
-            Err(format!("treats `{name}` as durable although it is not synced"))
-        })
+        }
+        Ok(())
     }
 
     /// Checks that there is one engine, and at most one offered and one fetched snapshot. No job
     /// may be running.
-    pub(crate) fn check_no_old_files(&self) -> Result<(), String> {
+    pub(crate) fn check_no_old_files(&self) -> Result<(), DiskViolation> {
         let files = self.state().names.list();
-        let limits = [(ENGINE, 1), (SNAPSHOT, 2)];
-        limits.into_iter().try_for_each(|(kind, max)| {
-            let stems = files.iter().filter_map(|(name, _)| name.split('.').next());
-            let of_kind = stems.filter(|stem| stem.starts_with(kind) && *stem != kind);
-            let kept: BTreeSet<&str> = of_kind.collect();
-            if kept.len() <= max { Ok(()) } else { Err(format!("keeps old files: {kept:?}")) }
-        })
+        for (kind, max) in [(ENGINE, 1), (SNAPSHOT, 2)] {
+            let kept: BTreeSet<&str> = files
+                .iter()
+                .filter_map(|(name, _)| name.split('.').next())
+                .filter(|stem| stem.starts_with(kind) && *stem != kind)
+                .collect();
+            if kept.len() > max {
+                return Err(DiskViolation::OldFiles(kept.into_iter().map(str::to_owned).collect()));
+            }
+        }
+        Ok(())
     }
 
     /// Checks the writes to the log so far.
-    pub(crate) fn check_log_writes(&self) -> Result<(), String> {
+    pub(crate) fn check_log_writes(&self) -> Result<(), DiskViolation> {
         self.state().wrong_write.clone().map_or(Ok(()), Err)
     }
 }
@@ -59,14 +79,14 @@ impl State {
         if self.wrong_write.is_some() || !is_log_segment(name) || self.has_ignored_syncs() {
             return;
         }
+
         let old = self.inodes[inode].content().iter().skip(position);
-        let mut pairs = old.zip(bytes);
-        if let Some(at) = pairs.position(|(old, new)| *old != 0 && old != new) {
+        if let Some(at) = old.zip(bytes).position(|(old, new)| *old != 0 && old != new) {
             let byte = position + at;
-            self.wrong_write = Some(format!("overwrote old records at byte {byte} of `{name}`"));
-        } else if !self.names.is_durable(name) {
             self.wrong_write =
-                Some(format!("wrote to `{name}` before its directory entry was synced"));
+                Some(DiskViolation::OverwrittenRecords { file: name.to_owned(), byte });
+        } else if !self.names.is_durable(name) {
+            self.wrong_write = Some(DiskViolation::NameNotSynced(name.to_owned()));
         }
     }
 

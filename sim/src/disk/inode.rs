@@ -17,7 +17,9 @@
 //! So a page may be newer than the length, which then hides it. Or the length may be newer than a
 //! page, which then contains zeros.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -73,7 +75,7 @@ impl Operation {
     }
 
     /// Pages that the operation writes to.
-    fn pages(&self) -> std::ops::Range<usize> {
+    fn pages(&self) -> Range<usize> {
         match self {
             Self::Write { position, bytes } if !bytes.is_empty() => {
                 position / PAGE_BYTES..(position + bytes.len()).div_ceil(PAGE_BYTES)
@@ -87,6 +89,7 @@ fn write(content: &mut Vec<u8>, position: usize, bytes: &[u8]) {
     if bytes.is_empty() {
         return;
     }
+
     let end = position + bytes.len();
     if content.len() < end {
         content.resize(end, 0);
@@ -190,6 +193,7 @@ impl Inode {
         let promised = self.count_up_to(self.promised);
         let pending = std::mem::take(&mut self.pending);
         self.settled += pending.len() as u64;
+
         let survival = Survival::draw(&pending, rng, survivors);
         survival.apply(&pending, promised, &mut self.durable, counters);
         self.cached.clone_from(&self.durable);
@@ -197,15 +201,12 @@ impl Inode {
 
     /// Flips a random bit in a range of the durable bytes, which readers see, too. Returns the
     /// offset of the byte.
-    pub(super) fn flip_bit(
-        &mut self,
-        rng: &mut StdRng,
-        among: std::ops::Range<usize>,
-    ) -> Option<u64> {
+    pub(super) fn flip_bit(&mut self, rng: &mut StdRng, among: Range<usize>) -> Option<u64> {
         let among = among.start..among.end.min(self.durable.len());
         if among.is_empty() {
             return None;
         }
+
         let byte = rng.random_range(among);
         let bit = 1 << rng.random_range(0..8);
         self.durable[byte] ^= bit;
@@ -223,9 +224,33 @@ struct Survival {
     lengths: usize,
     /// End of the file after the surviving part of the next operation.
     end_of_part: Option<usize>,
-    /// For each page: the number of surviving operations that write to it, and the number of bytes
-    /// kept of the next one.
-    pages: BTreeMap<usize, (usize, usize)>,
+    /// What survives of each page that was written to.
+    pages: BTreeMap<usize, PageSurvival>,
+}
+
+/// Part of the writes to one page that survives a power loss.
+#[derive(Clone, Copy, Debug, Default)]
+struct PageSurvival {
+    /// Number of writes that survive completely.
+    whole_writes: usize,
+    /// Number of bytes kept of the next write.
+    torn_bytes: usize,
+}
+
+impl PageSurvival {
+    /// Number of bytes kept of a write to this range of the file, which lies within the page.
+    /// `earlier_writes` is the number of unsynced writes to the page before this one.
+    fn kept_bytes(self, earlier_writes: usize, range: Range<usize>) -> usize {
+        match earlier_writes.cmp(&self.whole_writes) {
+            Ordering::Less => range.len(),
+            Ordering::Equal if self.torn_bytes >= range.len() => range.len(),
+            Ordering::Equal if range.end.is_multiple_of(PAGE_BYTES) => {
+                self.torn_bytes.min(range.len().saturating_sub(HOLE_BYTES_MIN))
+            }
+            Ordering::Equal => self.torn_bytes,
+            Ordering::Greater => 0,
+        }
+    }
 }
 
 impl Survival {
@@ -247,15 +272,16 @@ impl Survival {
             Survivors::SomePages => {
                 let mut survival =
                     Self { lengths: rng.random_range(0..=pending.len()), ..Self::default() };
-                let mut touched: BTreeMap<usize, usize> = BTreeMap::new();
+                let mut writes_per_page: BTreeMap<usize, usize> = BTreeMap::new();
                 for page in pending.iter().flat_map(Operation::pages) {
-                    *touched.entry(page).or_default() += 1;
+                    *writes_per_page.entry(page).or_default() += 1;
                 }
-                for (page, times) in touched {
-                    let whole = rng.random_range(0..=times);
-                    let torn =
+
+                for (page, writes) in writes_per_page {
+                    let whole_writes = rng.random_range(0..=writes);
+                    let torn_bytes =
                         if rng.random_bool(0.5) { rng.random_range(0..PAGE_BYTES) } else { 0 };
-                    survival.pages.insert(page, (whole, torn));
+                    survival.pages.insert(page, PageSurvival { whole_writes, torn_bytes });
                 }
                 survival
             }
@@ -267,15 +293,16 @@ impl Survival {
     fn prefix(pending: &[Operation], survive: usize, torn: impl FnOnce(&[u8]) -> usize) -> Self {
         let mut survival = Self { lengths: survive, ..Self::default() };
         for page in pending[..survive].iter().flat_map(Operation::pages) {
-            survival.pages.entry(page).or_default().0 += 1;
+            survival.pages.entry(page).or_default().whole_writes += 1;
         }
+
         if let Some(Operation::Write { position, bytes }) = pending.get(survive) {
             let kept = torn(bytes).min(bytes.len());
             let end = position + kept;
             for page in Operation::pages(&pending[survive]) {
                 let from = (page * PAGE_BYTES).max(*position);
-                let there = end.saturating_sub(from).min(PAGE_BYTES);
-                survival.pages.entry(page).or_default().1 = there;
+                let torn_bytes = end.saturating_sub(from).min(PAGE_BYTES);
+                survival.pages.entry(page).or_default().torn_bytes = torn_bytes;
             }
             survival.end_of_part = (kept > 0).then_some(end);
         }
@@ -293,62 +320,59 @@ impl Survival {
     ) {
         let mut length = durable.len();
         let mut written = durable.len();
-        let mut touched: BTreeMap<usize, usize> = BTreeMap::new();
-        let (mut is_lost_before, mut is_out_of_order) = (false, false);
+        let mut writes_per_page: BTreeMap<usize, usize> = BTreeMap::new();
+        let mut is_lost_before = false;
+        let mut is_out_of_order = false;
+
         for (index, operation) in pending.iter().enumerate() {
-            let counts = index < self.lengths;
+            let keeps_length = index < self.lengths;
             let lost_before = counters.operations_lost;
             match operation {
                 Operation::SetLen(len) => {
-                    if counts {
+                    if keeps_length {
                         length = *len;
                         written = written.min(*len);
                         durable.truncate(*len);
                     }
-                    counters.operations_lost += u64::from(!counts);
+                    counters.operations_lost += u64::from(!keeps_length);
                 }
                 Operation::Write { position, bytes } => {
                     let end = position + bytes.len();
-                    if counts {
+                    if keeps_length {
                         length = length.max(end);
                     } else if index == self.lengths {
                         length = length.max(self.end_of_part.unwrap_or(0));
                     }
-                    let (mut kept, mut is_kept_somewhere) = (0, false);
+
+                    let mut kept = 0;
                     for page in operation.pages() {
-                        let (whole, torn) = self.pages.get(&page).copied().unwrap_or_default();
-                        let times = touched.entry(page).or_default();
                         let from = (page * PAGE_BYTES).max(*position);
                         let upto = ((page + 1) * PAGE_BYTES).min(end);
-                        let there = match (*times).cmp(&whole) {
-                            std::cmp::Ordering::Less => upto - from,
-                            std::cmp::Ordering::Equal if torn >= upto - from => upto - from,
-                            std::cmp::Ordering::Equal if upto == (page + 1) * PAGE_BYTES => {
-                                torn.min((upto - from).saturating_sub(HOLE_BYTES_MIN))
-                            }
-                            std::cmp::Ordering::Equal => torn,
-                            std::cmp::Ordering::Greater => 0,
-                        };
-                        *times += 1;
-                        let slice = &bytes[from - position..from - position + there];
-                        self::write(durable, from, slice);
-                        if there > 0 {
-                            written = written.max(from + there);
-                            is_kept_somewhere = true;
+                        let survival = self.pages.get(&page).copied().unwrap_or_default();
+                        let earlier_writes = writes_per_page.entry(page).or_default();
+                        let kept_in_page = survival.kept_bytes(*earlier_writes, from..upto);
+                        *earlier_writes += 1;
+
+                        self::write(durable, from, &bytes[from - position..][..kept_in_page]);
+                        if kept_in_page > 0 {
+                            written = written.max(from + kept_in_page);
                             is_out_of_order |= is_lost_before;
                         }
-                        is_lost_before |= there < upto - from;
-                        kept += there;
+                        is_lost_before |= kept_in_page < upto - from;
+                        kept += kept_in_page;
                     }
-                    counters.writes_torn += u64::from(is_kept_somewhere && kept < bytes.len());
+
+                    counters.writes_torn += u64::from(kept > 0 && kept < bytes.len());
                     counters.operations_lost +=
-                        u64::from(kept < bytes.len() || (end > length && !counts));
+                        u64::from(kept < bytes.len() || (end > length && !keeps_length));
                 }
             }
+
             if index < promised {
                 counters.promised_lost += counters.operations_lost - lost_before;
             }
         }
+
         counters.files_out_of_order += u64::from(is_out_of_order);
         counters.hollow_bytes += length.saturating_sub(written.min(length)) as u64;
         durable.resize(length, 0);

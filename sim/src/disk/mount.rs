@@ -49,6 +49,7 @@ impl Mount {
         } else {
             tokio::task::yield_now().await;
         }
+
         while self.state()?.holds_syncs {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -69,9 +70,9 @@ impl Mount {
     }
 }
 
-fn absent(state: &State, name: &str) -> io::Error {
-    let path = format!("{}/{name}: no such file", state.name);
-    io::Error::new(io::ErrorKind::NotFound, path)
+fn not_found(state: &State, name: &str) -> io::Error {
+    let why = format!("{}/{name}: no such file", state.name);
+    io::Error::new(io::ErrorKind::NotFound, why)
 }
 
 #[async_trait]
@@ -88,8 +89,8 @@ impl FileSystem for Mount {
                 inode
             }
         };
-        let (mount, name) = (self.clone(), name.to_owned());
-        Ok(Arc::new(Handle { mount, inode, name }))
+
+        Ok(Arc::new(Handle { mount: self.clone(), inode, name: name.to_owned() }))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
@@ -100,7 +101,7 @@ impl FileSystem for Mount {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.state()?;
         if state.names.find(from).is_none() {
-            return Err(absent(&state, from));
+            return Err(not_found(&state, from));
         }
         state.names.rename(from, to);
         state.after(Change::Name(to));
@@ -112,8 +113,9 @@ impl FileSystem for Mount {
         let mut files = state.names.list();
         files.retain(|(file, _)| is_at(file, name));
         if files.is_empty() {
-            return Err(absent(&state, name));
+            return Err(not_found(&state, name));
         }
+
         state.free_nothing(|state| {
             files.iter().for_each(|(file, _)| state.names.remove(file));
         });
@@ -144,6 +146,7 @@ impl FileSystem for Mount {
         if state.locked_by.is_some() {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         state.locks_given += 1;
         state.locked_by = Some(state.locks_given);
         Ok(Box::new(Lock { disk: self.disk.clone(), number: state.locks_given }))
@@ -157,10 +160,10 @@ impl FileSystem for Mount {
     fn disk_space(&self) -> Option<DiskSpace> {
         let mut state = self.disk.state();
         let free = state.reported_capacity_bytes.and_then(|_| state.free_bytes())?;
+
         state.counters.space_reports += 1;
         state.notify();
-        let total = TOTAL_BYTES;
-        Some(DiskSpace { free, total })
+        Some(DiskSpace { free, total: TOTAL_BYTES })
     }
 
     fn describe(&self) -> String {
@@ -222,6 +225,8 @@ impl File for Handle {
 
     fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.mount.state()?;
+
+        // A full disk takes the part of a write that fits, and then fails it.
         let len = state.inodes[self.inode].len();
         let mut fitting = bytes.len();
         if let Some(free) = state.free_bytes()
@@ -230,12 +235,14 @@ impl File for Handle {
             let end_max = len + free;
             fitting = fitting.min(index(end_max.saturating_sub(position))?);
         }
+
         if fitting > 0 {
             state.audit_write(&self.name, self.inode, index(position)?, &bytes[..fitting]);
             state.inodes[self.inode].write(index(position)?, &bytes[..fitting]);
             let bytes = len_without_zeros(&bytes[..fitting]);
-            state.after(Change::Write(&self.name, self.inode, bytes));
+            state.after(Change::Write { name: &self.name, inode: self.inode, bytes });
         }
+
         if fitting < bytes.len() {
             state.counters.writes_refused += 1;
             state.notify();
@@ -252,10 +259,12 @@ impl File for Handle {
             state.notify();
             return Err(self.full(&state));
         }
+
         let len = index(len)?;
-        match grown {
-            0 => state.free_nothing(|state| state.inodes[self.inode].set_len(len)),
-            _ => state.inodes[self.inode].set_len(len),
+        if grown == 0 {
+            state.free_nothing(|state| state.inodes[self.inode].set_len(len));
+        } else {
+            state.inodes[self.inode].set_len(len);
         }
         state.after(Change::File(&self.name));
         Ok(())
@@ -286,6 +295,7 @@ impl Handle {
             }
             return Err(self.error(&state, io::ErrorKind::Other, "input/output error"));
         }
+
         state.counters.syncs += 1;
         if state.ignores_syncs {
             let is_dirty = state.inodes[self.inode].promise(operations);
@@ -294,6 +304,7 @@ impl Handle {
         } else {
             state.inodes[self.inode].settle(operations);
         }
+
         state.after(Change::File(&self.name));
         Ok(())
     }

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 /// Mapping from names to inodes.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    seen: BTreeMap<String, usize>,
+    visible: BTreeMap<String, usize>,
     durable: BTreeMap<String, usize>,
     pending: Vec<Change>,
     /// Number of changes before the first of `pending`.
@@ -43,27 +43,27 @@ impl Change {
 impl Names {
     /// Creates a directory with these names, all of them synced.
     pub(super) fn synced(names: impl Iterator<Item = (String, usize)>) -> Self {
-        let seen: BTreeMap<String, usize> = names.collect();
-        Self { durable: seen.clone(), seen, ..Self::default() }
+        let visible: BTreeMap<String, usize> = names.collect();
+        Self { durable: visible.clone(), visible, ..Self::default() }
     }
 
     pub(super) fn find(&self, name: &str) -> Option<usize> {
-        self.seen.get(name).copied()
+        self.visible.get(name).copied()
     }
 
     /// Whether the name refers to the same file after any power loss.
     pub(super) fn is_durable(&self, name: &str) -> bool {
-        self.durable.get(name) == self.seen.get(name)
+        self.durable.get(name) == self.visible.get(name)
     }
 
     /// All names, sorted.
     pub(super) fn list(&self) -> Vec<(String, usize)> {
-        self.seen.iter().map(|(name, inode)| (name.clone(), *inode)).collect()
+        self.visible.iter().map(|(name, inode)| (name.clone(), *inode)).collect()
     }
 
     /// Whether a name refers to the inode.
     pub(super) fn has(&self, inode: usize) -> bool {
-        self.seen.values().any(|named| *named == inode)
+        self.visible.values().any(|named| *named == inode)
     }
 
     pub(super) fn create(&mut self, name: &str, inode: usize) {
@@ -79,7 +79,7 @@ impl Names {
     }
 
     fn change(&mut self, change: Change) {
-        change.perform(&mut self.seen);
+        change.perform(&mut self.visible);
         self.pending.push(change);
     }
 
@@ -110,12 +110,14 @@ impl Names {
         if is_strict {
             pending.clear();
         }
-        let survive = rng.random_range(0..=pending.len());
-        for change in &pending[..survive] {
+
+        let survivors = rng.random_range(0..=pending.len());
+        for change in &pending[..survivors] {
             change.perform(&mut self.durable);
         }
+
         self.settled += count;
-        self.seen.clone_from(&self.durable);
-        count - survive as u64
+        self.visible.clone_from(&self.durable);
+        count - survivors as u64
     }
 }

@@ -15,7 +15,7 @@ pub const SNAPSHOT: &str = "snapshot";
 /// Number of bytes at the end of the log that belong to its last record, if the log has any.
 const TAIL_BYTES: usize = 16;
 /// A log file with no more bytes than this has no records yet.
-const BEGUN_BYTES: usize = 160;
+const EMPTY_SEGMENT_BYTES: usize = 160;
 
 /// Role of files in a node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,29 +27,37 @@ pub enum FileRole {
     Engine,
 }
 
+/// A range of durable bytes in a file.
+struct Region {
+    file: String,
+    inode: usize,
+    bytes: Range<usize>,
+}
+
 impl SimDisk {
     /// Whether there are durable bytes with that role.
     pub fn has(&self, role: FileRole) -> bool {
-        !self.state().places(role).is_empty()
+        !self.state().regions(role).is_empty()
     }
 
     /// Flips a random bit among the durable bytes with that role; `None` if there are none.
     pub fn flip_bit_of(&self, role: FileRole) -> Option<Flip> {
         let mut state = self.state();
-        let mut places = state.places(role);
-        if places.is_empty() {
+        let mut regions = state.regions(role);
+        if regions.is_empty() {
             return None;
         }
-        let chosen = rand::Rng::random_range(&mut state.rng, 0..places.len());
-        let (file, inode, bytes) = places.swap_remove(chosen);
+
+        let chosen = rand::Rng::random_range(&mut state.rng, 0..regions.len());
+        let Region { file, inode, bytes } = regions.swap_remove(chosen);
         state.flip(file, inode, bytes)
     }
 }
 
 impl State {
     /// Files with that role, and the range of their bytes that belongs to it.
-    fn places(&self, role: FileRole) -> Vec<(String, usize, Range<usize>)> {
-        let mut places: Vec<(String, usize, Range<usize>)> = self
+    fn regions(&self, role: FileRole) -> Vec<Region> {
+        let mut regions: Vec<Region> = self
             .names
             .list()
             .into_iter()
@@ -57,22 +65,28 @@ impl State {
                 FileRole::Engine => name.starts_with(ENGINE),
                 FileRole::SealedSegment | FileRole::LogTail => is_log_segment(name),
             })
-            .map(|(name, inode)| (name, inode, 0..self.inodes[inode].durable().len()))
+            .map(|(file, inode)| Region {
+                file,
+                inode,
+                bytes: 0..self.inodes[inode].durable().len(),
+            })
             .collect();
+
         match role {
             FileRole::Engine => {}
-            FileRole::SealedSegment => drop(places.pop()),
+            FileRole::SealedSegment => drop(regions.pop()),
             FileRole::LogTail => {
-                places = places.pop().into_iter().collect();
-                for (_, inode, bytes) in &mut places {
+                regions = regions.pop().into_iter().collect();
+                for Region { inode, bytes, .. } in &mut regions {
                     // Space that is allocated and not written yet contains zeros.
                     let end = len_without_zeros(self.inodes[*inode].durable());
-                    *bytes = if end > BEGUN_BYTES { end - TAIL_BYTES..end } else { 0..0 };
+                    *bytes = if end > EMPTY_SEGMENT_BYTES { end - TAIL_BYTES..end } else { 0..0 };
                 }
             }
         }
-        places.retain(|(_, _, bytes)| !bytes.is_empty());
-        places
+
+        regions.retain(|region| !region.bytes.is_empty());
+        regions
     }
 
     pub(super) fn flip(&mut self, file: String, inode: usize, among: Range<usize>) -> Option<Flip> {

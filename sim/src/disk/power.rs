@@ -19,8 +19,12 @@ pub(super) struct ScheduledPowerLoss {
 /// Change of a file or a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change<'a> {
-    /// Write to a file: its name, its inode, and the number of bytes without the zeros at the end.
-    Write(&'a str, usize, usize),
+    /// Write to a file. `bytes` does not count the zeros at its end.
+    Write {
+        name: &'a str,
+        inode: usize,
+        bytes: usize,
+    },
     /// Change of a file's length, or a sync of the file.
     File(&'a str),
     /// Creation or renaming of a file.
@@ -34,7 +38,7 @@ impl OperationFilter {
     fn counts(&self, change: Change<'_>) -> bool {
         match (self, change) {
             (Self::Everything, _) => true,
-            (Self::OfFiles(begin), change) => change.name().starts_with(begin.as_str()),
+            (Self::OfFiles(prefix), change) => change.name().starts_with(prefix.as_str()),
             (Self::OfCheckpoints, Change::Remove(_)) => true,
             (Self::OfCheckpoints, change) => change.name().starts_with(super::part::ENGINE),
         }
@@ -44,7 +48,7 @@ impl OperationFilter {
 impl Change<'_> {
     fn name(&self) -> &str {
         match self {
-            Self::Write(name, ..) | Self::File(name) | Self::Name(name) | Self::Remove(name) => {
+            Self::Write { name, .. } | Self::File(name) | Self::Name(name) | Self::Remove(name) => {
                 name
             }
             Self::SyncNames => "",
@@ -62,23 +66,24 @@ impl SimDisk {
     /// If `operations` is 0.
     pub fn power_off_after(&self, operations: u64, counted: OperationFilter) {
         assert!(operations > 0, "a power loss needs at least one operation");
-        self.state().cut = Some(ScheduledPowerLoss { left: operations, counted, tears: false });
+        self.state().scheduled_loss =
+            Some(ScheduledPowerLoss { left: operations, counted, tears: false });
     }
 
     /// Schedules a power loss in the middle of the next write to a file whose name begins with the
     /// prefix. The power loss keeps a part of that write. Only writes of more than one byte count.
     /// Zeros at the end are not included, because they are preallocated space.
-    pub fn power_off_in_write(&self, name_begins: &str) {
-        self.state().cut = Some(ScheduledPowerLoss {
+    pub fn power_off_in_write(&self, prefix: &str) {
+        self.state().scheduled_loss = Some(ScheduledPowerLoss {
             left: 1,
-            counted: OperationFilter::OfFiles(name_begins.to_owned()),
+            counted: OperationFilter::OfFiles(prefix.to_owned()),
             tears: true,
         });
     }
 
     /// Cancels a scheduled power loss that has not happened yet.
     pub fn cancel_power_loss(&self) {
-        self.state().cut = None;
+        self.state().scheduled_loss = None;
     }
 
     /// Whether a scheduled power loss has happened since the machine's last start.
@@ -90,20 +95,23 @@ impl SimDisk {
 impl State {
     /// Counts an operation that was performed. The power loss may follow it.
     pub(super) fn after(&mut self, change: Change<'_>) {
-        let Some(cut) = &mut self.cut else { return };
+        let Some(loss) = &mut self.scheduled_loss else { return };
+
         let torn = match change {
-            Change::Write(_, inode, bytes) if bytes > 1 => Some(inode),
+            Change::Write { inode, bytes, .. } if bytes > 1 => Some(inode),
             _ => None,
         };
-        if !cut.counted.counts(change) || (cut.tears && torn.is_none()) {
+        if !loss.counted.counts(change) || (loss.tears && torn.is_none()) {
             return;
         }
-        cut.left -= 1;
-        if cut.left > 0 {
+
+        loss.left -= 1;
+        if loss.left > 0 {
             return;
         }
-        self.torn = torn.filter(|_| cut.tears);
-        self.cut = None;
+
+        self.torn = torn.filter(|_| loss.tears);
+        self.scheduled_loss = None;
         self.is_off = true;
         self.counters.power_cuts += 1;
         self.notify();

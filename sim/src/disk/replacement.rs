@@ -20,8 +20,9 @@ impl SimDisk {
             .names
             .list()
             .into_iter()
-            .map(|(name, inode)| (name, state.inodes[inode].content().to_vec()));
-        DiskCopy { files: files.collect() }
+            .map(|(name, inode)| (name, state.inodes[inode].content().to_vec()))
+            .collect();
+        DiskCopy { files }
     }
 
     /// Replaces the disk by one with these files, all of them synced. The node must be down.
@@ -30,14 +31,14 @@ impl SimDisk {
         let mut state = self.state();
         state.end_incarnation();
         state.replacements += 1;
-        state.free_nothing(|state| state.hold(copy));
+        state.free_nothing(|state| state.set_files(copy));
         state.is_off = false;
         state.torn = None;
     }
 }
 
 impl State {
-    fn hold(&mut self, copy: &DiskCopy) {
+    fn set_files(&mut self, copy: &DiskCopy) {
         self.inodes = copy.files.values().cloned().map(Inode::synced).collect();
         self.names = Names::synced(copy.files.keys().cloned().zip(0..));
     }

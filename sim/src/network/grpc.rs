@@ -39,8 +39,11 @@ struct GrpcLinks {
 
 impl Transport for GrpcLinks {
     fn listen(&self, deliver: MessageHandler) -> MessageHandler {
-        let (network, node, address) = (self.network.clone(), self.node, self.address.clone());
+        let network = self.network.clone();
+        let node = self.node;
+        let address = self.address.clone();
         network.listen(node, &address, deliver);
+
         // The stream has its own latency. Random delays behind it would reorder most messages of a
         // burst, which no connection does.
         let mut healthy = LinkConditions::default();

@@ -37,6 +37,7 @@ impl Network {
         let state = self.state();
         let receiver = state.listeners.values().find(|(node, _)| *node == held.to).cloned();
         drop(state);
+
         if let Some((_, deliver)) = &receiver {
             deliver(held.from, held.message.into());
         }
@@ -50,6 +51,7 @@ impl State {
         let Some(held) = &mut self.held else {
             return false;
         };
+
         if let Ok(PeerMessage::Protocol(message)) = kv::wire::decode(bytes.clone()) {
             let message = Held { from, to, message };
             held.retain(|known| *known != message);

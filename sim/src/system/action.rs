@@ -47,8 +47,10 @@ impl Load {
 
     /// The loads of a valid scenario.
     pub fn all(scenario: &Scenario) -> impl Iterator<Item = Self> {
-        let loads = scenario.actions().filter(|action| action.name == LOAD);
-        loads.map(|action| argument(action).expect("it was checked"))
+        scenario
+            .actions()
+            .filter(|action| action.name == LOAD)
+            .map(|action| argument(action).expect("it was checked"))
     }
 
     fn check(self) -> Result<(), Problem> {
@@ -115,8 +117,11 @@ pub(super) fn check(
     scheduled: &ScheduledFault,
     action: &Action,
 ) -> Result<(), Problem> {
-    let (n, shards_max) = (scenario.members(), scenario.shards_max());
-    let (nodes, members) = (scenario.cluster.nodes, scenario.shards().saturating_mul(n));
+    let shard_size = scenario.members();
+    let shards_max = scenario.shards_max();
+    let nodes = scenario.cluster.nodes;
+    let members = scenario.shards().saturating_mul(shard_size);
+
     let why = match action.name {
         LOST_RECORDS if let Some(age) = argument::<LostRecords, _>(action)?.backup => {
             return scheduled.check_age("backup", age.0, &scenario.workload);
@@ -134,9 +139,9 @@ pub(super) fn check(
             Order::ReplaceMember(_) | Order::Drain(_) if nodes <= members => {
                 format!("needs an idle node: set nodes in [cluster] to more than {members}")
             }
-            Order::Reshard(Resharding::AddShards) if nodes - members < n => format!(
+            Order::Reshard(Resharding::AddShards) if nodes - members < shard_size => format!(
                 "needs the nodes of a whole shard: set nodes in [cluster] to at least {}",
-                members + n
+                members + shard_size
             ),
             Order::Reshard(Resharding::Remove(shard) | Resharding::Move { to: shard, .. })
             | Order::Admin(AdminAction::AddReplica(shard) | AdminAction::SetQuorum { shard, .. })

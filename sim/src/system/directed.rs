@@ -194,6 +194,7 @@ impl fmt::Display for DirectedStep {
             StepKind::Retry(node) => writeln!(f, "retry = \"{node}\"")?,
             StepKind::StopWaiting(node) => writeln!(f, "stop_waiting = \"{node}\"")?,
         }
+
         if self.hold_syncs {
             writeln!(f, "hold_syncs = true")?;
         }
@@ -205,6 +206,7 @@ impl fmt::Display for MessageMatcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, from, to, epoch, numbers } = self;
         writeln!(f, "deliver = \"{kind}\"\nfrom = \"{from}\"\nto = \"{to}\"\nepoch = {epoch}")?;
+
         let numbers = [
             ("after", numbers.after),
             ("upto", numbers.upto),

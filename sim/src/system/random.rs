@@ -12,14 +12,12 @@ mod operator;
 mod themes;
 
 use std::ops::RangeInclusive;
-
 use std::time::Duration;
 
 use kv::config::Timing;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-
 use testbed::seed::stream;
 use testbed::spec::scenario::{
     Count, CountUnit, DiskFault, Fault, FaultKind, Generator, MachineFault, Random, Rhythm,
@@ -91,6 +89,7 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
     let mut rng = stream(seed, "scenario", 0);
     let latest_ms = millis(drawn.workload.duration.saturating_sub(random.quiet_period));
     let theme = Theme::draw(is_fenced(&drawn), latest_ms, &mut rng);
+
     draw_cluster(&mut drawn, theme, &mut rng);
     draw_session_timeout(&mut drawn, &mut rng);
     data::draw(&mut drawn, theme, &mut rng);
@@ -116,28 +115,33 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
         common.near_share = 0.0;
     }
 
-    let draw = Draw {
+    let draw = FaultDraw {
         common,
         timing,
         latest_ms,
         shards: drawn.shards(),
-        n: drawn.members(),
+        shard_size: drawn.members(),
         nodes: drawn.cluster.nodes,
         replacements_left: settings.config.write_quorum - 1,
         copies_disks: theme == Theme::OldDisks,
         has_triggers: true,
     };
     drawn.faults = draw.faults(theme, &kinds, random.faults);
+    fit_settings_to_faults(&mut drawn, theme, &mut rng);
+    drawn
+}
 
+/// Draws the settings that only some faults allow.
+fn fit_settings_to_faults(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {
     // Leases are safe only while the clocks run, and a client knows its keys only while no write
     // is lost.
     let has = |kind| drawn.faults.iter().any(|scheduled| scheduled.fault.kind() == kind);
     let lease_reads = !has(FaultKind::Suspend);
-    let keeps_writes = is_fenced(&drawn) && !has(FaultKind::Action(LOST_DISKS));
+    let keeps_writes = is_fenced(drawn) && !has(FaultKind::Action(LOST_DISKS));
     let needs_tails = has(FaultKind::Action(SLOW_COORDINATION));
-    set(&mut drawn, "lease_reads", lease_reads);
+    set(drawn, "lease_reads", lease_reads);
     if keeps_writes && rng.random_ratio(1, 3) {
-        set(&mut drawn, "every_request", true);
+        set(drawn, "every_request", true);
     }
 
     // The small disks of a run have no room for the pages of a tree.
@@ -147,33 +151,32 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
     let has_choice = !drawn.cluster.parameters.contains_key("engine")
         && !drawn.faults.iter().any(is_low_on_space);
     if has_choice && rng.random_ratio(1, 16) {
-        set(&mut drawn, "engine", "redb");
+        set(drawn, "engine", "redb");
     }
 
     // Tail latency finds races, but it also excuses waits of seconds.
     if !needs_tails && (theme == Theme::Overload || rng.random_ratio(1, 5)) {
-        set(&mut drawn, "tail_latency", false);
+        set(drawn, "tail_latency", false);
     }
-    drawn
 }
 
 fn draw_cluster(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {
     let mut shapes = SHAPES.to_vec();
-    shapes.retain(|(n, q)| theme.allows(*n, *q));
-    let (n, q) = *shapes.choose(rng).expect("each theme allows some");
-    let shards = rng.random_range(1..=(NODES_MAX / n).clamp(1, 3)).max(theme.shards_min());
+    shapes.retain(|(members, write_quorum)| theme.allows(*members, *write_quorum));
+    let (members, write_quorum) = *shapes.choose(rng).expect("each theme allows some");
+    let shards = rng.random_range(1..=(NODES_MAX / members).clamp(1, 3)).max(theme.shards_min());
 
     drawn.cluster.parameters.remove("election_quorum");
     set(drawn, "shards", shards as i64);
-    set(drawn, "replication_factor", n as i64);
-    set(drawn, "write_quorum", q as i64);
+    set(drawn, "replication_factor", members as i64);
+    set(drawn, "write_quorum", write_quorum as i64);
 
     let idle = if theme.has_operator() {
-        *[1, 2, n, n + 1].choose(rng).expect("there are some")
+        *[1, 2, members, members + 1].choose(rng).expect("there are some")
     } else {
         0
     };
-    drawn.cluster.nodes = u16::try_from(shards * n + idle).expect("a cluster is small");
+    drawn.cluster.nodes = u16::try_from(shards * members + idle).expect("a cluster is small");
 
     if rng.random_ratio(1, 8) {
         set(drawn, "grpc_links", true);
@@ -204,10 +207,10 @@ fn set(drawn: &mut Scenario, name: &str, value: impl Into<toml::Value>) {
 
 /// The triggers that show that a fault has led the cluster onto a rare path.
 fn rare_events(fault: &Fault) -> &'static [&'static str] {
-    let automates = |it: &&toml::Value| it.as_str() == Some("automate");
+    let automates = |argument: &toml::Value| argument.as_str() == Some("automate");
     match fault {
-        Fault::Action(it)
-            if it.name == "reshard" || it.argument.as_ref().filter(automates).is_some() =>
+        Fault::Action(action)
+            if action.name == "reshard" || action.argument.as_ref().is_some_and(automates) =>
         {
             &["slots(S) importing", "slots(S) frozen", "slots(S) imported", "slots(S) adopted"]
         }
@@ -233,13 +236,13 @@ fn millis(time: Duration) -> u64 {
 }
 
 /// The generator, and what the store's own faults depend on.
-struct Draw<'a> {
+struct FaultDraw<'a> {
     common: Generator<'a>,
     timing: Timing,
     /// Time by which all faults have ended.
     latest_ms: u64,
     shards: u16,
-    n: u16,
+    shard_size: u16,
     nodes: u16,
     /// Number of disks that may still be replaced. If Q disks are replaced, a write may be lost on
     /// every member that had it.
@@ -250,15 +253,15 @@ struct Draw<'a> {
     has_triggers: bool,
 }
 
-impl Draw<'_> {
-    fn faults(mut self, theme: Theme, kinds: &[FaultKind], most: u32) -> Vec<ScheduledFault> {
-        let count = self.common.rng.random_range(1..=most) as usize;
-        let (first, rest) = self.faults_of(theme, count);
-        let mut first = first.into_iter();
+impl FaultDraw<'_> {
+    fn faults(mut self, theme: Theme, kinds: &[FaultKind], count_max: u32) -> Vec<ScheduledFault> {
+        let count = self.common.rng.random_range(1..=count_max) as usize;
+        let (themed, others) = self.faults_of(theme, count);
+        let mut themed = themed.into_iter();
 
         let mut faults = Vec::new();
-        for _ in 0..first.len() + rest {
-            let fault = first.next().unwrap_or_else(|| self.scheduled(kinds, &faults));
+        for _ in 0..themed.len() + others {
+            let fault = themed.next().unwrap_or_else(|| self.scheduled(kinds, &faults));
             if !faults.contains(&fault) {
                 faults.push(fault); // A duplicate has no effect.
             }
@@ -278,7 +281,7 @@ impl Draw<'_> {
         let kind = self.common.one_of(kinds);
         let fault = self.fault(kind);
         self.common.schedule(fault, |common| {
-            if self.has_triggers { trigger(common, self.n, earlier) } else { None }
+            if self.has_triggers { trigger(common, self.shard_size, earlier) } else { None }
         })
     }
 
@@ -310,20 +313,20 @@ impl Draw<'_> {
 fn trigger(common: &mut Generator<'_>, members: u16, earlier: &[ScheduledFault]) -> Option<Start> {
     let shard = common.shard();
     let rare: Vec<_> = earlier.iter().flat_map(|scheduled| rare_events(&scheduled.fault)).collect();
-    if let Some(&&turn) = rare.choose(common.rng).filter(|_| common.rng.random_bool(0.4)) {
-        return Some(when(turn, shard));
+    if let Some(&&event) = rare.choose(common.rng).filter(|_| common.rng.random_bool(0.4)) {
+        return Some(when(event, shard));
     }
 
     match common.rng.random_range(0..10) {
         0 | 1 if members > 1 => {
-            let turns = [
+            let events = [
                 "writer(S) elected",
                 "writer(S) demoted",
                 "writer(S) released",
                 "writer(S) rolled back",
                 "election(S) started",
             ];
-            Some(when(common.one_of(&turns), shard))
+            Some(when(common.one_of(&events), shard))
         }
         2 => {
             let what = common.one_of(&CountUnit::ALL);
@@ -348,14 +351,16 @@ mod tests {
         let text = "name = \"x\"\nrandom = { faults = 8, quiet_period = \"6s\" }\n";
         let scenario = Arc::new(store().parse("x", "x.toml", text).unwrap());
         let mut kinds = BTreeSet::new();
-        let mut words = String::new();
+        let mut all_files = String::new();
+
         for seed in 0..1000 {
             let drawn = scenario.drawn(seed);
             assert_eq!(drawn, scenario.drawn(seed));
             assert_eq!(drawn, drawn.drawn(seed + 1), "nothing is left to chance");
             let again = store().parse("x", "x.toml", &drawn.to_toml()).unwrap();
             assert_eq!(again, *drawn, "{}", drawn.to_toml());
-            words += &drawn.to_toml();
+
+            all_files += &drawn.to_toml();
             for fault in &drawn.faults {
                 kinds.insert(fault.fault.kind());
                 let over = match (fault.end, fault.start_by) {
@@ -369,11 +374,13 @@ mod tests {
                 assert!(over <= Duration::from_secs(24), "{fault:?}");
             }
         }
+
         let store = store();
         let actions = store.system.base().actions.names().map(Name::new).map(FaultKind::Action);
         assert!(kinds.insert(FaultKind::SlowThreads), "simulated nodes have no threads");
         assert!(kinds.insert(FaultKind::Reset) && kinds.insert(FaultKind::Hold), "nor TCP");
         assert_eq!(kinds, FaultKind::COMMON.into_iter().chain(actions).collect());
+
         for word in [
             "when = ",
             "after = ",
@@ -403,7 +410,7 @@ mod tests {
             "bandwidth",
             "tail_latency = false",
         ] {
-            assert!(words.contains(word), "{word} is never drawn");
+            assert!(all_files.contains(word), "{word} is never drawn");
         }
     }
 }

@@ -26,9 +26,9 @@ pub(super) struct ManualControl {
     /// Whether the first read of new sessions is held.
     holds_first_reads: bool,
     /// Sessions that have read no shard record yet.
-    blind: BTreeSet<SessionId>,
+    before_first_read: BTreeSet<SessionId>,
     /// Whether a lock passes to the next session only when a directed step allows it.
-    turns_wait: bool,
+    holds_turns: bool,
     /// Sessions that were notified that another one holds a lock.
     queued: BTreeSet<SessionId>,
     /// Number of shard record writes that have arrived, by session.
@@ -58,7 +58,7 @@ struct HeldCall {
 impl ManualControl {
     pub(super) fn opened(&mut self, session: SessionId) {
         if self.holds_first_reads {
-            self.blind.insert(session);
+            self.before_first_read.insert(session);
         }
     }
 
@@ -88,9 +88,11 @@ impl CoordinationService {
         let Some(control) = state.control.take() else {
             return;
         };
+
         for held in control.held.into_values().flatten() {
             state.finish(held);
         }
+
         drop(state);
         self.shared.changed_by_test.notify_one();
     }
@@ -101,22 +103,25 @@ impl CoordinationService {
         let Some(control) = &mut state.control else {
             return;
         };
+
         if !is_notified {
             control.notified.remove(&session);
             return;
         }
+
         control.notified.insert(session);
         state.release(Hold::Ended, session);
         state.release_reads(session);
+
         drop(state);
         self.shared.changed_by_test.notify_one();
     }
 
     /// Sets whether sessions opened from now on wait for the shard record until they are notified
     /// or request a change.
-    pub fn hold_first_reads(&self, blind: bool) {
+    pub fn hold_first_reads(&self, hold: bool) {
         if let Some(control) = &mut self.state().control {
-            control.holds_first_reads = blind;
+            control.holds_first_reads = hold;
         }
     }
 
@@ -124,7 +129,7 @@ impl CoordinationService {
     /// [`take_turn`](Self::take_turn) is called.
     pub fn hold_turns(&self) {
         if let Some(control) = &mut self.state().control {
-            control.turns_wait = true;
+            control.holds_turns = true;
         }
     }
 
@@ -134,6 +139,7 @@ impl CoordinationService {
         let Some(control) = &mut state.control else {
             return;
         };
+
         control.queued.remove(&session);
         state.release(Hold::LockTurn, session);
         drop(state);
@@ -146,18 +152,22 @@ impl CoordinationService {
         if state.control.is_none() {
             return false;
         }
-        let any = state.release(Hold::Rollback, session);
+
+        let has_released = state.release(Hold::Rollback, session);
         drop(state);
         self.shared.changed_by_test.notify_one();
-        any
+        has_released
     }
 
     /// Number of shard record writes of a session that have arrived in the directed run.
     pub fn sets_of(&self, session: SessionId) -> u64 {
         let state = self.state();
-        let control = state.control.as_ref();
-        let arrived = control.and_then(|control| control.arrived.get(&session));
-        arrived.copied().unwrap_or_default()
+        state
+            .control
+            .as_ref()
+            .and_then(|control| control.arrived.get(&session))
+            .copied()
+            .unwrap_or_default()
     }
 }
 
@@ -171,10 +181,12 @@ impl State {
         let Some(control) = &mut self.control else {
             return false;
         };
+
         let reason = match call {
             // Before a node registers, it reads the record only to compare its disk.
             Call::Read(path) => {
-                let is_first = shard_of(path).is_some() && control.blind.contains(&session);
+                let is_first =
+                    shard_of(path).is_some() && control.before_first_read.contains(&session);
                 (is_first && is_registered(tree, session)).then_some(Hold::FirstRead)
             }
             Call::Multi(changes) if changes.iter().any(is_of_shard) => {
@@ -183,7 +195,7 @@ impl State {
                 self.release_reads(session);
                 is_rollback.then_some(Hold::Rollback)
             }
-            Call::Children(path) if control.turns_wait && path.starts_with(LOCKS) => {
+            Call::Children(path) if control.holds_turns && path.starts_with(LOCKS) => {
                 let is_next = is_next(tree, session, path);
                 if is_next == Some(false) {
                     control.queued.insert(session);
@@ -193,6 +205,7 @@ impl State {
             }
             _ => None,
         };
+
         if let (Some(reason), Some(control)) = (reason, &mut self.control) {
             control.hold(reason, session, reply_to, Some(call));
         }
@@ -216,17 +229,18 @@ impl State {
         let Some(held) = control.and_then(|control| control.held.get_mut(&reason)) else {
             return false;
         };
+
         let released: Vec<_> = held.extract_if(.., |call| call.session == session).collect();
-        let any = !released.is_empty();
+        let has_released = !released.is_empty();
         for call in released {
             self.finish(call);
         }
-        any
+        has_released
     }
 
     fn release_reads(&mut self, session: SessionId) {
         if let Some(control) = &mut self.control {
-            control.blind.remove(&session);
+            control.before_first_read.remove(&session);
         }
         self.release(Hold::FirstRead, session);
     }
@@ -241,9 +255,8 @@ impl State {
 
 /// Whether a node is registered under a session.
 fn is_registered(tree: &Tree, session: SessionId) -> bool {
-    let mut nodes = tree.peek_children(NODES);
     let owner = |name: &str| tree.peek(&format!("{NODES}/{name}"))?.owner;
-    nodes.any(|name| owner(name) == Some(session))
+    tree.peek_children(NODES).any(|name| owner(name) == Some(session))
 }
 
 /// Whether a session is the first in the queue of a lock; `None` if it is not in the queue.
@@ -258,9 +271,9 @@ fn is_rollback(tree: &Tree, change: &Change) -> bool {
     let Change::Set { path, data, .. } = change else {
         return false;
     };
-    let known = tree.peek(path);
-    let known = known.and_then(|known| decode_shard(&known.data).ok());
-    let raises = |new: &ShardRecord| known.is_some_and(|known| known.epoch < new.epoch);
+
+    let old = tree.peek(path).and_then(|znode| decode_shard(&znode.data).ok());
+    let raises = |new: &ShardRecord| old.is_some_and(|old| old.epoch < new.epoch);
     let new = decode_shard(data).ok();
     new.is_some_and(|new| new.fencing == Fencing::Epoch && new.writer.is_some() && raises(&new))
 }

@@ -15,7 +15,7 @@ use super::{DirectedStep, MessageKind, MessageMatcher, Numbers, StepKind};
 #[derive(Deserialize)]
 struct File {
     #[serde(default)]
-    step: Vec<Spanned<Written>>,
+    step: Vec<Spanned<RawStep>>,
     workload: Option<Workload>,
 }
 
@@ -27,7 +27,7 @@ struct Workload {
 /// `[[step]]`: one step of a directed run. Nodes are named `n1`, `n2`, and so on.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct RawStep {
     /// Type of the message to deliver. Needs `from`, `to` and `epoch`; further numbers are
     /// optional.
     deliver: Option<Spanned<String>>,
@@ -68,8 +68,11 @@ struct Written {
 #[must_use]
 pub fn steps(scenario: &Scenario) -> Vec<DirectedStep> {
     let file: File = toml::from_str(&scenario.sections).expect("`read` has written them");
-    let steps = file.step.into_iter().map(|written| step(scenario.cluster.nodes, written));
-    steps.collect::<Located<_>>().expect("`read` has checked them")
+    file.step
+        .into_iter()
+        .map(|raw| parse_step(scenario.cluster.nodes, raw))
+        .collect::<Located<_>>()
+        .expect("`read` has checked them")
 }
 
 /// Reads the steps of a file into its scenario, which gets one client for each operation. Refuses
@@ -77,6 +80,7 @@ pub fn steps(scenario: &Scenario) -> Vec<DirectedStep> {
 pub(in crate::system) fn read(text: &str, scenario: &mut Scenario) -> Located<()> {
     let file: File = toml::from_str(text).map_err(of_toml)?;
     let Some(first) = file.step.first().map(Spanned::span) else { return Ok(()) };
+
     let workload = &scenario.workload;
     let has_operations = !workload.script.is_empty() || workload.kind != WorkloadKind::REGISTER;
     if !scenario.faults.is_empty() || scenario.random.is_some() || has_operations {
@@ -87,13 +91,15 @@ pub(in crate::system) fn read(text: &str, scenario: &mut Scenario) -> Located<()
         let why = "needs a cluster of one shard; write shards = 1";
         return Err((first, Problem::contradiction("step", why)));
     }
+
     let mut operations = 0;
-    for written in file.step {
-        let step = step(scenario.cluster.nodes, written)?;
+    for raw in file.step {
+        let step = parse_step(scenario.cluster.nodes, raw)?;
         operations += u32::from(step.is_operation());
         scenario.sections += &format!("\n[[step]]\n{step}");
     }
-    match file.workload.and_then(|it| it.clients) {
+
+    match file.workload.and_then(|workload| workload.clients) {
         Some(clients) if *clients.get_ref() < operations => {
             let allowed = "at least one for each operation that the steps ask for";
             return Err(out_of_range(&clients, "clients", allowed));
@@ -105,20 +111,20 @@ pub(in crate::system) fn read(text: &str, scenario: &mut Scenario) -> Located<()
 }
 
 fn parse_node(nodes: u16, name: &Spanned<String>, field: &'static str) -> Located<NodeId> {
-    let number = name.get_ref().strip_prefix('n');
-    let number = number.and_then(|number| number.parse::<u64>().ok());
+    let number = name.get_ref().strip_prefix('n').and_then(|number| number.parse::<u64>().ok());
     match number {
         Some(number) if (1..=u64::from(nodes)).contains(&number) => Ok(NodeId(number)),
         _ => {
-            let allowed = format!("\"n1\" to \"n{}\"", nodes);
+            let allowed = format!("\"n1\" to \"n{nodes}\"");
             Err(out_of_range(name, field, allowed))
         }
     }
 }
 
-fn step(nodes: u16, written: Spanned<Written>) -> Located<DirectedStep> {
-    let span = written.span();
-    let step = written.into_inner();
+fn parse_step(nodes: u16, raw: Spanned<RawStep>) -> Located<DirectedStep> {
+    let span = raw.span();
+    let step = raw.into_inner();
+
     let named = [
         ("write", &step.write),
         ("read", &step.read),
@@ -135,15 +141,18 @@ fn step(nodes: u16, written: Spanned<Written>) -> Located<DirectedStep> {
     ];
     let given: Vec<_> =
         named.into_iter().filter_map(|(name, node)| Some((name, node.as_ref()?))).collect();
-    let hold_syncs = step.hold_syncs;
+
     let what = match (given.as_slice(), &step.deliver) {
-        ([], Some(kind)) => StepKind::Deliver(message(nodes, &span, kind, &step)?),
+        ([], Some(kind)) => StepKind::Deliver(parse_matcher(nodes, &span, kind, &step)?),
         ([(name, node)], None) => {
-            kind_of(nodes, &span, name, parse_node(nodes, node, name)?, &step)?
+            parse_kind(nodes, &span, name, parse_node(nodes, node, name)?, &step)?
         }
         _ => {
-            let names = given.iter().map(|(name, _)| *name);
-            let names: Vec<_> = names.chain(step.deliver.as_ref().map(|_| "deliver")).collect();
+            let names: Vec<_> = given
+                .iter()
+                .map(|(name, _)| *name)
+                .chain(step.deliver.as_ref().map(|_| "deliver"))
+                .collect();
             let given = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             let allowed = named.map(|(name, _)| name).join(", ");
             let problem = Problem::ExactlyOne {
@@ -154,10 +163,17 @@ fn step(nodes: u16, written: Spanned<Written>) -> Located<DirectedStep> {
             return Err((span, problem));
         }
     };
-    Ok(DirectedStep { what, hold_syncs })
+
+    Ok(DirectedStep { what, hold_syncs: step.hold_syncs })
 }
 
-fn kind_of(nodes: u16, span: &Span, name: &str, node: NodeId, step: &Written) -> Located<StepKind> {
+fn parse_kind(
+    nodes: u16,
+    span: &Span,
+    name: &str,
+    node: NodeId,
+    step: &RawStep,
+) -> Located<StepKind> {
     Ok(match name {
         "write" => StepKind::Write(node),
         "read" => StepKind::Read(node, read_level(step)?),
@@ -181,15 +197,16 @@ fn kind_of(nodes: u16, span: &Span, name: &str, node: NodeId, step: &Written) ->
     })
 }
 
-fn message(
+fn parse_matcher(
     nodes: u16,
     span: &Span,
     kind: &Spanned<String>,
-    step: &Written,
+    step: &RawStep,
 ) -> Located<MessageMatcher> {
     let Ok(kind) = kind.get_ref().parse::<MessageKind>() else {
         return Err(out_of_range(kind, "deliver", MessageKind::VARIANTS.join(", ")));
     };
+
     Ok(MessageMatcher {
         kind,
         from: parse_node(nodes, required(span, &step.from, "from")?, "from")?,
@@ -210,7 +227,7 @@ fn required<'a, T>(span: &Span, given: &'a Option<T>, field: &'static str) -> Lo
         .ok_or_else(|| (span.clone(), Problem::contradiction(field, "is missing in this step")))
 }
 
-fn read_level(step: &Written) -> Located<checker::Level> {
+fn read_level(step: &RawStep) -> Located<checker::Level> {
     let Some(name) = &step.level else {
         return Ok(checker::Level::Lease);
     };

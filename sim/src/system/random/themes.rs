@@ -17,7 +17,7 @@ use testbed::units::{Bandwidth, ByteSize};
 use self::setbacks::SETBACK_MS_MIN;
 pub(super) use self::setbacks::Setback;
 use super::operator::{admin, reshard};
-use super::{Draw, LASTS_MS_MAX, SECOND_MS, millis, when};
+use super::{FaultDraw, LASTS_MS_MAX, SECOND_MS, millis, when};
 use crate::system::action::{self, LOAD, LOST_MACHINE};
 use crate::system::{COORDINATION, ELECTOR};
 
@@ -123,7 +123,7 @@ impl Theme {
     }
 }
 
-impl Draw<'_> {
+impl FaultDraw<'_> {
     /// Draws the faults of a theme. Returns them, and how many of `count` others may be added.
     pub(super) fn faults_of(&mut self, theme: Theme, count: usize) -> (Vec<ScheduledFault>, usize) {
         let faults = match theme {
@@ -156,9 +156,11 @@ impl Draw<'_> {
         if fails_at + LASTS_MS_MAX > self.latest_ms {
             return Vec::new();
         }
+
         self.replacements_left -= 1;
         self.common.earliest_ms = fails_at;
         self.has_triggers = false;
+
         let node = Group(vec![Target::Node(self.common.rng.random_range(1..=self.nodes))]);
         let clone = Fault::Machine(node.clone(), MachineFault::Clone);
         let failure = self.failure(node);
@@ -177,7 +179,7 @@ impl Draw<'_> {
         let (command, receivers) = if self.common.rng.random_ratio(3, 4) {
             (self.move_all(source, target), self.members(target))
         } else {
-            let idle = (self.shards * self.n + 1..=self.nodes).map(Target::Node);
+            let idle = (self.shards * self.shard_size + 1..=self.nodes).map(Target::Node);
             (action::on("replace_member", Group(vec![Target::AnyOf(source)])), idle.collect())
         };
         let mut faults = vec![self.command_at(at, command)];
@@ -187,6 +189,7 @@ impl Draw<'_> {
                 if self.common.rng.random_ratio(3, 4) { receivers } else { self.members(source) };
             let count = self.common.rng.random_range(1..=nodes.len());
             let node = Group(nodes.choose_multiple(self.common.rng, count).copied().collect());
+
             let from = self.common.rng.random_range(SECOND_MS..at);
             let small_disks = Fault::Disk { node, fault: DiskFault::LowSpace };
             let lasts = self.latest_ms - at - SECOND_MS;
@@ -214,6 +217,7 @@ impl Draw<'_> {
                 ("clients".to_owned(), self.common.one_of(&[8, 32, 64]).into()),
                 ("value_bytes".to_owned(), value_bytes.to_string().into()),
             ]);
+
             let from = self.common.rng.random_range(limited_from + 1..self.latest_ms / 2);
             let until = from + self.common.rng.random_range(SECOND_MS..self.latest_ms / 3);
             self.common.changes_ms.extend([from, until]);
@@ -227,6 +231,7 @@ impl Draw<'_> {
             } else {
                 admin(AdminAction::AddReplica(source))
             };
+
             let at = self.common.rng.random_range(limited_from + 1..self.latest_ms / 2);
             faults.push(self.command_at(at, command));
         }
@@ -340,15 +345,16 @@ impl Draw<'_> {
     /// Two shards, which differ if there are several.
     fn two_shards(&mut self) -> (u16, u16) {
         let first = self.common.shard();
-        (first, (first + self.common.rng.random_range(1..self.shards.max(2))) % self.shards)
+        let distance = self.common.rng.random_range(1..self.shards.max(2));
+        (first, (first + distance) % self.shards)
     }
 
-    /// The first members of a shard.
+    /// The members that a shard has at the start.
     fn members(&self, shard: u16) -> Vec<Target> {
-        (1..=self.n).map(|member| Target::Node(shard * self.n + member)).collect()
+        (1..=self.shard_size).map(|member| Target::Node(shard * self.shard_size + member)).collect()
     }
 
-    /// Moves the first slots of a shard to another one.
+    /// Moves the slots that a shard has at the start to another shard.
     fn move_all(&self, source: u16, target: u16) -> Fault {
         let slots =
             SlotRange::partition(self.shards).expect("there are shards")[usize::from(source)];

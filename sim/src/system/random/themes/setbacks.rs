@@ -10,7 +10,7 @@ use testbed::spec::scenario::{
     BitFlipTarget, DiskFault, Fault, Group, LinkConditions, MachineFault, ScheduledFault, Target,
 };
 
-use super::{Draw, SECOND_MS, at_ms, during, when};
+use super::{FaultDraw, SECOND_MS, at_ms, during, when};
 use crate::system::action::{self, LOST_DISKS, LOST_RECORDS, SESSION_LOSS};
 
 /// Time for faults that a setback needs.
@@ -60,7 +60,7 @@ impl Setback {
     }
 }
 
-impl Draw<'_> {
+impl FaultDraw<'_> {
     /// Draws the faults of a setback. They all end by [`SETBACK_MS_MIN`].
     pub(super) fn setback(&mut self, setback: Setback) -> Vec<ScheduledFault> {
         self.replacements_left = 0;
@@ -72,8 +72,10 @@ impl Draw<'_> {
         let members = self.members(shard);
         let member = self.common.one_of(&members);
         let writer = Target::Writer(shard);
+
         let only = |target| Group(vec![target]);
         let disk = |target, fault| Fault::Disk { node: only(target), fault };
+
         let delay = Duration::from_millis(self.common.rng.random_range(60..160));
         let late_toward = |target| Fault::Network {
             conditions: LinkConditions { delay, ..LinkConditions::default() },
@@ -128,7 +130,7 @@ impl Draw<'_> {
             }
             Setback::RecordsLostInMove => {
                 let steps = [("slots(S) frozen", other), ("slots(S) imported", shard)];
-                let (step, of) = self.common.one_of(&steps);
+                let (step, step_shard) = self.common.one_of(&steps);
 
                 // The age of the backup delays the loss, up to the flip and beyond it.
                 let age = format!("{}ms", self.common.rng.random_range(1..80));
@@ -140,7 +142,11 @@ impl Draw<'_> {
                         end,
                     ),
                     self.command_at(at, self.move_all(other, shard)),
-                    self.optional(when(step, of), action::with(&LOST_RECORDS, backup), SECOND_MS),
+                    self.optional(
+                        when(step, step_shard),
+                        action::with(&LOST_RECORDS, backup),
+                        SECOND_MS,
+                    ),
                 ]
             }
             Setback::DisksLostAfterMove => vec![
