@@ -88,6 +88,7 @@ impl fmt::Display for Action {
             let body = &message.body;
             write!(f, "{node} receives from {from} ({}): {body}", message.epoch)?;
         }
+
         match self.event {
             Event::Deliver(..) => Ok(()),
             Event::Mirrored(_) => f.write_str(", and prefers the last of equal logs"),
@@ -121,6 +122,7 @@ impl fmt::Display for Action {
             Event::Retry => write!(f, "{node} considers an election again after its backoff"),
             Event::StopWaiting => write!(f, "the elector {node} stops waiting for more voters"),
         }?;
+
         f.write_str(match self.sync {
             Sync::AtOnce => "",
             Sync::Later => " (not synced yet)",

@@ -148,23 +148,24 @@ impl Bounds {
             ("quorum", self.quorum, 1, self.voters),
             ("epochs", self.epochs, 1, BOUND_MAX),
         ];
-        let budget = self.budget.named();
-        let budget = budget.map(|(bound, given)| (bound, given, 0, BOUND_MAX));
-        let mut ranges = ranges.into_iter().chain(budget);
-        if let Some((bound, given, least, most)) =
-            ranges.find(|(_, given, least, most)| !(*least..=*most).contains(given))
-        {
-            return Err(Error::OutOfRange { bound, given, least, most });
+        let budget = self.budget.named().map(|(bound, given)| (bound, given, 0, BOUND_MAX));
+        for (bound, given, least, most) in ranges.into_iter().chain(budget) {
+            if !(least..=most).contains(&given) {
+                return Err(Error::OutOfRange { bound, given, least, most });
+            }
         }
+
         if self.budget.rollbacks > 0 && self.epochs < 2 {
             return Err(Error::Idle { bound: "rollbacks", needs: "a second epoch (--epochs 2)" });
         }
+
         if self.bad_clocks && self.budget.lost_sessions == 0 {
             return Err(Error::Idle {
                 bound: "bad-clocks",
                 needs: "a lost session (--lost-sessions 1)",
             });
         }
+
         self.election_quorum().map(|_| ())
     }
 
@@ -185,8 +186,7 @@ impl Bounds {
 
 /// Parses a fencing mode: `epoch` or `none`.
 pub fn fencing_named(name: &str) -> Option<Fencing> {
-    let modes = [Fencing::Epoch, Fencing::None];
-    modes.into_iter().find(|mode| mode.name() == name)
+    [Fencing::Epoch, Fencing::None].into_iter().find(|mode| mode.name() == name)
 }
 
 /// Serializes a fencing mode by its name.

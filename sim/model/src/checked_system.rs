@@ -29,11 +29,11 @@ pub struct CheckedSystem {
     pub system: System,
     checked: Vec<Property>,
     goal: Goal,
-    seen: Arc<Seen>,
+    progress: Arc<Progress>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct Progress {
     /// The first state that violates each property.
     first: [OnceLock<u64>; Property::ALL.len()],
     halted: AtomicBool,
@@ -42,27 +42,27 @@ struct Seen {
 impl CheckedSystem {
     /// Creates a model that checks the properties `checked`, and stops at `goal`.
     pub fn new(system: System, checked: Vec<Property>, goal: Goal) -> Self {
-        Self { system, checked, goal, seen: Arc::default() }
+        Self { system, checked, goal, progress: Arc::default() }
     }
 
     /// Stops the exploration: no new state is visited from now on.
     pub fn halt(&self) {
-        self.seen.halted.store(true, Ordering::Relaxed);
+        self.progress.halted.store(true, Ordering::Relaxed);
     }
 
     /// Undoes [`Self::halt`], so that stateright can reconstruct the paths to the violations.
     pub fn resume(&self) {
-        self.seen.halted.store(false, Ordering::Relaxed);
+        self.progress.halted.store(false, Ordering::Relaxed);
     }
 
     /// Whether the exploration was stopped, by a call of [`Self::halt`] or because the goal was
     /// reached.
     pub fn is_halted(&self) -> bool {
-        self.seen.halted.load(Ordering::Relaxed)
+        self.progress.halted.load(Ordering::Relaxed)
     }
 
     fn is_broken(&self, property: Property) -> bool {
-        self.seen.first[property as usize].get().is_some()
+        self.progress.first[property as usize].get().is_some()
     }
 
     fn has_reached_goal(&self) -> bool {
@@ -72,12 +72,14 @@ impl CheckedSystem {
         }
     }
 
+    /// Whether a property holds for stateright: in every state but the first that violates it.
     fn keeps(&self, property: Property, state: &State) -> bool {
         if !state.broken.has(property) {
             return true;
         }
+
         let hash = hash_of(state);
-        let first = self.seen.first[property as usize].get_or_init(|| hash);
+        let first = self.progress.first[property as usize].get_or_init(|| hash);
         if self.has_reached_goal() {
             self.halt();
         }
@@ -87,6 +89,7 @@ impl CheckedSystem {
 
 type Condition = fn(&CheckedSystem, &State) -> bool;
 
+/// Stateright takes a function pointer for each property, which cannot capture the property.
 fn keeps<const PROPERTY: usize>(checked: &CheckedSystem, state: &State) -> bool {
     checked.keeps(Property::ALL[PROPERTY], state)
 }
@@ -125,9 +128,11 @@ impl Model for CheckedSystem {
     }
 
     fn properties(&self) -> Vec<stateright::Property<Self>> {
-        let always = self.checked.iter().map(|property| {
-            stateright::Property::always(property.name(), KEEPS[*property as usize])
-        });
-        always.collect()
+        self.checked
+            .iter()
+            .map(|property| {
+                stateright::Property::always(property.name(), KEEPS[*property as usize])
+            })
+            .collect()
     }
 }

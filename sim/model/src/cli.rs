@@ -51,18 +51,7 @@ enum Command {
     /// A violation is printed as the shortest trace that leads to it. With `--fencing none`, the
     /// search continues until an acknowledged write is lost.
     #[command(after_help = EXIT_CODES)]
-    Check {
-        #[command(flatten)]
-        flags: Flags,
-        /// Print the result as JSON.
-        #[arg(long)]
-        json: bool,
-        #[command(flatten)]
-        files: Files,
-        /// Open the violation in the playground.
-        #[arg(long, conflicts_with = "json")]
-        open: bool,
-    },
+    Check(CheckArguments),
     /// Model-check the migration of a slot between two shards.
     #[command(after_help = EXIT_CODES)]
     Reshard(ReshardFlags),
@@ -70,14 +59,28 @@ enum Command {
     Play(PlayFlags),
 }
 
+#[derive(Debug, Args)]
+struct CheckArguments {
+    #[command(flatten)]
+    flags: Flags,
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    files: Files,
+    /// Open the violation in the playground.
+    #[arg(long, conflicts_with = "json")]
+    open: bool,
+}
+
 /// Runs `cargo model` with the process's arguments, and returns its exit code.
 pub fn main() -> ExitCode {
-    let done = match Arguments::parse().command {
-        Command::Check { flags, json, files, open } => check(&flags, json, &files, open),
+    let result = match Arguments::parse().command {
+        Command::Check(arguments) => check(&arguments),
         Command::Reshard(flags) => Ok(reshard(&flags)),
         Command::Play(flags) => play(&flags),
     };
-    done.unwrap_or_else(|error| {
+    result.unwrap_or_else(|error| {
         eprintln!("error: {error}");
         ExitCode::from(USAGE)
     })
@@ -125,42 +128,32 @@ impl Files {
     }
 }
 
-fn check(flags: &Flags, as_json: bool, files: &Files, opens: bool) -> Result<ExitCode, Error> {
+fn check(arguments: &CheckArguments) -> Result<ExitCode, Error> {
+    let CheckArguments { flags, files, .. } = arguments;
     let plans = flags.plans()?;
     files.check_dirs()?;
     if files.scenario.is_some() {
         plans.iter().try_for_each(|plan| scenario_export::check(&plan.bounds))?;
     }
+
     let mut worst = Outcome::Holds;
     let mut explorations = Vec::new();
     let mut worst_trace = None;
     for plan in &plans {
-        let findings = explore_visibly(plan)?;
+        let findings = explore_with_progress(plan)?;
         let outcome = Outcome::of(&findings, flags.demands_all());
         let wanted = match &plan.goal {
             Goal::Each(properties) => properties,
             Goal::Any(_) => &Vec::new(),
         };
         let violation = report::main_violation(&findings, wanted);
-        if as_json {
+
+        if arguments.json {
             explorations.push(report::as_json(&findings, outcome));
         } else {
-            print(&format!("{}\n", report::text(&findings)));
-            if let Some((property, trace)) = violation {
-                print(&format!(
-                    "VIOLATED: {} ({}). The shortest path has {}:\n\n{}",
-                    property.name(),
-                    property.meaning(),
-                    show::steps(trace.steps.len()),
-                    trace.text()
-                ));
-            }
-            if outcome == Outcome::Vacuous {
-                print(
-                    "FAILED: an event under `sometimes` was never reached, so the properties may hold vacuously.\n",
-                );
-            }
+            print_findings(&findings, outcome, violation);
         }
+
         if let Some((property, trace)) = violation
             && outcome > worst
         {
@@ -169,17 +162,37 @@ fn check(flags: &Flags, as_json: bool, files: &Files, opens: bool) -> Result<Exi
         }
         worst = worst.max(outcome);
     }
-    if as_json {
+
+    if arguments.json {
         let all = json!({ "outcome": worst.name(), "explorations": explorations });
         print(&format!("{all:#}\n"));
     }
-    if opens {
+    if arguments.open {
         match worst_trace {
-            Some(trace) => serve(Play::open(&trace)?, 0, true)?,
+            Some(trace) => serve(Play::open(&trace)?, 0, Browser::Open)?,
             None => eprintln!("There is no violation to open."),
         }
     }
     Ok(ExitCode::from(worst.exit_code()))
+}
+
+fn print_findings(findings: &Findings, outcome: Outcome, violation: Option<(Property, &Trace)>) {
+    print(&format!("{}\n", report::text(findings)));
+
+    if let Some((property, trace)) = violation {
+        print(&format!(
+            "VIOLATED: {} ({}). The shortest path has {}:\n\n{}",
+            property.name(),
+            property.meaning(),
+            show::steps(trace.steps.len()),
+            trace.text()
+        ));
+    }
+    if outcome == Outcome::Vacuous {
+        print(
+            "FAILED: an event under `sometimes` was never reached, so the properties may hold vacuously.\n",
+        );
+    }
 }
 
 fn reshard(flags: &ReshardFlags) -> ExitCode {
@@ -197,7 +210,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Explores, and reports the progress on stderr: on a terminal in one line that is updated,
 /// otherwise once a minute.
-fn explore_visibly(plan: &Plan) -> Result<Findings, Error> {
+fn explore_with_progress(plan: &Plan) -> Result<Findings, Error> {
     if !std::io::stderr().is_terminal() {
         let mut reported = Duration::ZERO;
         return explore(plan, &mut |counts: &Counts| {
@@ -207,9 +220,11 @@ fn explore_visibly(plan: &Plan) -> Result<Findings, Error> {
             }
         });
     }
+
     let bar = ProgressBar::new_spinner();
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
     bar.set_style(style.expect("the template is right"));
+
     let findings = explore(plan, &mut |counts: &Counts| {
         bar.set_message(report::counts(counts));
         bar.tick();
@@ -227,16 +242,28 @@ fn play(flags: &PlayFlags) -> Result<ExitCode, Error> {
         }
         None => Play::new(play::bounds(flags.fencing, flags.voters, flags.quorum))?,
     };
-    serve(first, flags.port, !flags.no_browser)?;
+
+    let browser = if flags.no_browser { Browser::None } else { Browser::Open };
+    serve(first, flags.port, browser)?;
     Ok(ExitCode::SUCCESS)
 }
 
+/// Whether the playground opens its page in a browser.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Browser {
+    Open,
+    None,
+}
+
 /// Serves the playground until the process ends.
-fn serve(first: Play, port: u16, opens_browser: bool) -> Result<(), Error> {
+fn serve(first: Play, port: u16, browser: Browser) -> Result<(), Error> {
     let server = Server::bind(port, first)?;
     let url = server.url();
     print(&format!("The playground is at {url}. Press Ctrl-C to stop it.\n"));
-    if opens_browser && let Err(error) = open_browser(&url) {
+
+    if browser == Browser::Open
+        && let Err(error) = open_browser(&url)
+    {
         eprintln!("{error}");
     }
     server.serve()

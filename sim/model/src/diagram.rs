@@ -18,7 +18,7 @@ use crate::network::Envelope;
 use crate::service::place;
 use crate::show;
 use crate::state::State;
-use crate::trace::{Step, Trace, is_idle};
+use crate::trace::{Step, Trace, is_heartbeat};
 
 const LEFT: f64 = 70.0;
 const COLUMN: f64 = 190.0;
@@ -32,16 +32,11 @@ const LINE: f64 = 15.0;
 
 /// Draws a trace as SVG.
 pub fn draw(trace: &Trace) -> String {
-    let numbers = 0..trace.steps.len();
-    let captions: Vec<_> = numbers.map(|index| captions(trace, index)).collect();
-    let mut rows = vec![TOP, TOP + ROW];
-    for (step, lines) in trace.steps.iter().zip(&captions) {
-        let above = rows.last().copied().unwrap_or(TOP);
-        let at_once = step.followed.iter().filter_map(arriving).count();
-        let lines = lines.len().max(at_once + 1) as f64;
-        rows.push(above + ROW.max(lines * LINE + LINE));
-    }
+    let captions: Vec<_> = (0..trace.steps.len()).map(|index| captions(trace, index)).collect();
+    let rows = rows(trace, &captions);
     let mut diagram = Diagram { trace, captions, rows, drawing: Drawing::default() };
+
+    // The marks of violations come first, so that everything else is drawn over them.
     for (index, step) in trace.steps.iter().enumerate() {
         if !step.broken.is_empty() {
             let top = diagram.rows[index + 1] - 20.0;
@@ -49,6 +44,7 @@ pub fn draw(trace: &Trace) -> String {
             diagram.drawing.mark((top, top + ROW.max(lines * LINE + 20.0)));
         }
     }
+
     diagram.lifelines();
     for index in 0..trace.steps.len() {
         diagram.messages(index);
@@ -56,9 +52,23 @@ pub fn draw(trace: &Trace) -> String {
     for (index, step) in trace.steps.iter().enumerate() {
         diagram.step(index, step);
     }
+
     let width = captions_x(trace.first.members.len()) + CAPTION_WIDTH;
     let size = (width, diagram.rows[trace.steps.len() + 1]);
     diagram.drawing.file(size, "Steps of a trace")
+}
+
+/// Vertical positions of the steps. Each has room for its caption and for the messages that follow
+/// it at once.
+fn rows(trace: &Trace, captions: &[Vec<(Colour, String)>]) -> Vec<f64> {
+    let mut rows = vec![TOP, TOP + ROW];
+    for (step, lines) in trace.steps.iter().zip(captions) {
+        let above = rows.last().copied().unwrap_or(TOP);
+        let at_once = step.followed.iter().filter_map(arriving).count();
+        let lines = lines.len().max(at_once + 1) as f64;
+        rows.push(above + ROW.max(lines * LINE + LINE));
+    }
+    rows
 }
 
 /// Horizontal position of a member's line.
@@ -97,6 +107,7 @@ impl Diagram<'_> {
                 self.drawing.line(x(node), times, line);
             }
         }
+
         for node in trace.first.nodes() {
             let name = (x(node), TOP - 34.0);
             self.drawing.name(name, &node.to_string());
@@ -110,6 +121,7 @@ impl Diagram<'_> {
         let log = |state: &State| show::log(state.member(node));
         let role = |state: &State| show::role(state.member(node));
         let committed = |state: &State| state.member(node).replica.committed();
+
         let mut words = Vec::new();
         if before.is_none_or(|before| role(before) != role(state)) {
             words.push(role(state));
@@ -120,9 +132,11 @@ impl Diagram<'_> {
         if before.is_some_and(|before| committed(before) != committed(state)) {
             words.push(format!("committed {}", committed(state)));
         }
+
         if words.is_empty() {
             return;
         }
+
         let at = (x(node) + 9.0, self.rows[row] - 6.0);
         let epoch = member.replica.role_of();
         let colour = epoch.map_or(Colour::Text, |epoch| Colour::Epoch(epoch.0));
@@ -135,9 +149,9 @@ impl Diagram<'_> {
         let trace = self.trace;
         let step = &trace.steps[index];
         let here = self.rows[index + 1];
-        let followed = step.followed.iter().filter_map(arriving);
-        let at_once = followed.enumerate();
-        for (count, arriving) in at_once.filter(|(_, arriving)| !is_idle(arriving)) {
+        let followed = step.followed.iter().filter_map(arriving).enumerate();
+
+        for (count, arriving) in followed.filter(|(_, arriving)| !is_heartbeat(arriving)) {
             let at = here + count as f64 * LINE;
             let from = match trace.sent_in(index, &arriving) {
                 Some(sent) if sent < index => self.rows[sent + 1],
@@ -145,6 +159,7 @@ impl Diagram<'_> {
             };
             self.arrow(&arriving, from, at + LINE);
         }
+
         if let Some(arriving) = step.action.event.arriving() {
             let from = trace.sent_in(index, &arriving).map_or(0, |sent| sent + 1);
             self.arrow(&arriving, self.rows[from], here);
@@ -152,10 +167,12 @@ impl Diagram<'_> {
     }
 
     fn arrow(&mut self, envelope: &Envelope, from_y: f64, to_y: f64) {
-        let (from, to) = (x(envelope.from), x(envelope.to));
+        let from = x(envelope.from);
+        let to = x(envelope.to);
         let end = to - 5.0 * (to - from).signum();
         let drawing = &mut self.drawing;
         drawing.arrow((from, from_y), (end, to_y), Colour::Muted, false);
+
         let near = |from: f64, to: f64| (from * 2.0 + to * 3.0) / 5.0;
         let at = (near(from, to), near(from_y, to_y).round() - 7.0);
         let words = show::short(&envelope.message.body);
@@ -167,6 +184,7 @@ impl Diagram<'_> {
         let here = self.rows[row];
         let node = step.action.node;
         self.drawing.dot((x(node), here));
+
         if let Event::LoseSession { writer } = step.action.event {
             self.fault(writer, row, "session ends");
         }
@@ -176,13 +194,16 @@ impl Diagram<'_> {
         if matches!(step.action.event, Event::ReplaceDisk { .. }) {
             self.fault(node, row, "disk replaced");
         }
+
         for member in step.after.nodes() {
             self.changes(row, member, Some(&step.before), &step.after);
         }
+
         let number = (14.0, here + 4.0);
         let drawing = &mut self.drawing;
         drawing.text(number, Anchor::Start, Colour::Muted, &row.to_string());
-        let (x, mut y) = (captions_x(self.trace.first.members.len()), here + 4.0);
+        let x = captions_x(self.trace.first.members.len());
+        let mut y = here + 4.0;
         for (colour, words) in &self.captions[index] {
             drawing.text((x, y), Anchor::Start, *colour, words);
             y += LINE;
@@ -190,7 +211,8 @@ impl Diagram<'_> {
     }
 
     fn fault(&mut self, node: NodeId, row: usize, words: &str) {
-        let (x, y) = (x(node), self.rows[row]);
+        let x = x(node);
+        let y = self.rows[row];
         self.drawing.cross((x, y));
         let at = (x + 11.0, y + 15.0);
         self.drawing.label(at, Anchor::Start, Colour::Violated, words);
@@ -203,35 +225,39 @@ fn captions(trace: &Trace, index: usize) -> Vec<(Colour, String)> {
     let step = &trace.steps[index];
     let mut captions = vec![(Colour::Text, caption(step))];
     captions.extend(step.notes.iter().map(|note| (Colour::Text, note.clone())));
+
     let record = show::record(&step.after);
     if show::record(&step.before) != record {
         captions.push((Colour::Muted, format!("record: {record}")));
     }
-    let lost = step.sent.iter().filter(|sent| !is_idle(sent) && !arrives(trace, index, sent));
-    let lost: Vec<_> =
-        lost.map(|sent| format!("{} to {}", show::short(&sent.message.body), sent.to)).collect();
+
+    let lost: Vec<_> = step
+        .sent
+        .iter()
+        .filter(|sent| !is_heartbeat(sent) && !arrives(trace, index, sent))
+        .map(|sent| format!("{} to {}", show::short(&sent.message.body), sent.to))
+        .collect();
     if !lost.is_empty() {
         captions.push((Colour::Muted, format!("does not arrive: {}", lost.join(", "))));
     }
+
     for (property, how) in &step.broken {
         captions.push((Colour::Violated, format!("VIOLATED: {} ({how})", property.name())));
     }
+
     let in_lines = |(colour, words): (Colour, String)| {
-        let lines = wrapped(&words);
-        lines.into_iter().map(move |line| (colour, line))
+        wrapped(&words).into_iter().map(move |line| (colour, line))
     };
     captions.into_iter().flat_map(in_lines).collect()
 }
 
 /// Whether a message that was sent in a step, or a part of it, arrives in this one or later.
 fn arrives(trace: &Trace, sent: usize, envelope: &Envelope) -> bool {
-    let mut later = trace.steps.iter().enumerate().skip(sent);
-    later.any(|(index, step)| {
+    trace.steps.iter().enumerate().skip(sent).any(|(index, step)| {
         let event = step.action.event.arriving().filter(|_| index > sent);
         let followed = step.followed.iter().filter_map(arriving);
-        let mut arriving = event.into_iter().chain(followed);
-        arriving.any(|other| {
-            is_of(&other, envelope) && trace.sent_in(index, &other).unwrap_or(sent) <= sent
+        event.into_iter().chain(followed).any(|other| {
+            is_alike(&other, envelope) && trace.sent_in(index, &other).unwrap_or(sent) <= sent
         })
     })
 }
@@ -249,7 +275,7 @@ fn arriving(action: &Action) -> Option<Envelope> {
 }
 
 /// Whether two messages have the same link, epoch and kind.
-fn is_of(one: &Envelope, other: &Envelope) -> bool {
+fn is_alike(one: &Envelope, other: &Envelope) -> bool {
     let kind = |envelope: &Envelope| std::mem::discriminant(&envelope.message.body);
     one.link() == other.link() && kind(one) == kind(other)
 }

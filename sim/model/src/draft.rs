@@ -12,13 +12,13 @@ use crate::service::{Service, place};
 use crate::state::{ModelMember, State};
 
 /// The members, n1 first, each copied on its first write.
-pub(crate) type Drafted<'a> = ArrayVec<Part<'a, ModelMember>, VOTERS_MAX>;
+pub(crate) type DraftMembers<'a> = ArrayVec<Part<'a, ModelMember>, VOTERS_MAX>;
 
 /// A state under construction.
 #[derive(Debug)]
 pub struct Draft {
     /// The members, n1 first.
-    pub(crate) members: Drafted<'static>,
+    pub(crate) members: DraftMembers<'static>,
     pub(crate) network: Part<'static, Network>,
     /// The coordination service, which few steps change.
     pub(crate) service: Interned<Service>,

@@ -8,10 +8,9 @@
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use strum::VariantArray as _;
-
 use rustix::time::{ClockId, clock_gettime};
 use stateright::{Checker, Model};
+use strum::VariantArray as _;
 
 use crate::bounds::Bounds;
 use crate::checked_system::{CheckedSystem, Goal};
@@ -110,6 +109,7 @@ pub fn explore(plan: &Plan, report: &mut dyn FnMut(&Counts)) -> Result<Findings,
     if is_shortest || findings.violated().next().is_none() {
         return Ok(findings);
     }
+
     let again = Plan {
         order: Order::BreadthFirst,
         goal: Goal::Each(findings.violated().map(|(property, _)| property).collect()),
@@ -117,6 +117,7 @@ pub fn explore(plan: &Plan, report: &mut dyn FnMut(&Counts)) -> Result<Findings,
         ..plan.clone()
     };
     let shortest = explore_once(&again, report)?;
+
     let properties = findings.properties.into_iter().map(|(property, trace)| {
         let shortest = shortest.counterexample(property).cloned();
         (property, shortest.or(trace))
@@ -147,6 +148,7 @@ fn explore_system(plan: &Plan, system: System, report: &mut dyn FnMut(&Counts)) 
     let symmetric = system.bounds.symmetric;
     let checked = CheckedSystem::new(system, plan.properties.clone(), plan.goal.clone());
     let builder = checked.clone().checker().threads(plan.threads);
+
     match (plan.order, symmetric) {
         (Order::BreadthFirst, _) => finish(plan, &checked, builder.spawn_bfs(), report),
         (Order::DepthFirst, false) => finish(plan, &checked, builder.spawn_dfs(), report),
@@ -164,8 +166,9 @@ fn finish(
     mut checker: impl Checker<CheckedSystem>,
     report: &mut dyn FnMut(&Counts),
 ) -> Findings {
-    let (start, processor_before) = (Instant::now(), processor_time());
-    let mut is_late = false;
+    let start = Instant::now();
+    let processor_before = processor_time();
+    let mut has_timed_out = false;
     let handles = checker.handles();
     let count = || Counts {
         states: checker.state_count(),
@@ -175,30 +178,38 @@ fn finish(
         elapsed: start.elapsed(),
         processor: processor_time().saturating_sub(processor_before),
     };
+
     while !handles.iter().all(JoinHandle::is_finished) {
+        // Poll often at first, so that a short exploration does not wait for a whole interval.
         thread::park_timeout(REPORT_INTERVAL.min(start.elapsed() / 10 + Duration::from_millis(1)));
         report(&count());
         if plan.timeout.is_some_and(|timeout| start.elapsed() >= timeout) && !checked.is_halted() {
-            is_late = true;
+            has_timed_out = true;
             checked.halt();
         }
     }
+
     for handle in handles {
         if let Err(panic) = handle.join() {
             std::panic::resume_unwind(panic);
         }
     }
+
     let counts = count();
-    let ending = match (is_late, checked.is_halted()) {
-        (true, _) => Ending::TimedOut,
-        (false, true) => Ending::Found,
-        (false, false) => Ending::Complete,
+    let ending = if has_timed_out {
+        Ending::TimedOut
+    } else if checked.is_halted() {
+        Ending::Found
+    } else {
+        Ending::Complete
     };
+
     let milestones = &checked.system.milestones;
     let reached = Milestone::VARIANTS
         .iter()
         .map(|&milestone| (milestone, milestones.count(milestone)))
         .collect();
+
     checked.resume();
     let mut discoveries = checker.discoveries();
     let properties = plan.properties.iter().map(|property| {

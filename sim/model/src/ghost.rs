@@ -129,12 +129,12 @@ impl ViolatedProperties {
 
 /// A write and its offset in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Placed {
+pub struct LoggedWrite {
     pub offset: Offset,
     pub item: Item,
 }
 
-impl Placed {
+impl LoggedWrite {
     /// Whether the log contains the write at or below `upto`.
     pub fn is_in(self, log: &[Item], upto: Offset) -> bool {
         self.offset <= upto && log.get(length(self.offset.previous())) == Some(&self.item)
@@ -148,7 +148,7 @@ pub struct WaitingRead {
     pub node: NodeId,
     pub request: u64,
     /// The oldest write that it may return.
-    pub floor: Option<Placed>,
+    pub floor: Option<LoggedWrite>,
 }
 
 /// History that only the checks read. The replicas cannot see it.
@@ -157,7 +157,7 @@ pub struct GhostState {
     pub logs: Logs,
     pub promises: Promises,
     /// The writes that ended as `ok`, sorted by offset.
-    pub acknowledged: Vec<Placed>,
+    pub acknowledged: Vec<LoggedWrite>,
     /// The values of the writes that ended as `fail`.
     pub failed: Vec<u8>,
     /// Every value that any member has committed.
@@ -165,7 +165,7 @@ pub struct GhostState {
     /// The `quorum` reads, and those of failed compare-and-sets.
     pub reads: Vec<WaitingRead>,
     /// For each failed compare-and-set without a reply, by request: the write that it saw.
-    pub compared: Vec<(u64, Placed)>,
+    pub compared: Vec<(u64, LoggedWrite)>,
 }
 
 internable!(GhostState);
@@ -173,7 +173,7 @@ internable!(GhostState);
 impl GhostState {
     /// The oldest write that a read starting now may return: the newest acknowledged write. Writes
     /// that earlier reads returned are committed, so [`Property::CommittedStays`] covers them.
-    pub fn floor(&self) -> Option<Placed> {
+    pub fn floor(&self) -> Option<LoggedWrite> {
         self.acknowledged.last().copied()
     }
 

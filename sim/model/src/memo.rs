@@ -18,7 +18,7 @@ pub(crate) struct Step {
     /// The replica after the step; `None` if an assertion of the core failed.
     pub(crate) replica: Option<Interned<Replica>>,
     /// Effects of the step. Most timers are left out: they are actions that may happen at any time.
-    pub(crate) asked: Box<[StepEffect]>,
+    pub(crate) effects: Box<[StepEffect]>,
 }
 
 #[derive(Debug)]
@@ -34,12 +34,12 @@ pub(crate) enum StepEffect {
 const STEPS_MAX: usize = 400_000;
 
 thread_local! {
-    static KNOWN: RefCell<IntMap<u64, Rc<Step>>> = RefCell::default();
+    static CACHE: RefCell<IntMap<u64, Rc<Step>>> = RefCell::default();
 }
 
 /// Returns the cached result of a step, or takes the step.
 pub(crate) fn step(replica: &Interned<Replica>, input: Input, sync: Sync) -> Rc<Step> {
-    remember(replica, hash_of(&(&input, sync)), || take(replica, input, sync))
+    cached(replica, hash_of(&(&input, sync)), || take_step(replica, input, sync))
 }
 
 /// The step of a message that arrives. Of a `Prepare`, only the first `count` entries arrive.
@@ -50,9 +50,9 @@ pub(crate) fn deliver(
     sync: Sync,
 ) -> Rc<Step> {
     let input = hash_of(&(envelope.hash_value(), count, sync));
-    remember(replica, input, || {
+    cached(replica, input, || {
         let Envelope { from, message, .. } = envelope.prefix(count);
-        take(replica, Input::Message { from, message }, sync)
+        take_step(replica, Input::Message { from, message }, sync)
     })
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn learn(
     sync: Sync,
 ) -> Rc<Step> {
     let input = hash_of(&(service.hash_value(), "learn", sync));
-    remember(replica, input, || take(replica, Input::Record(service.observe()), sync))
+    cached(replica, input, || take_step(replica, Input::Record(service.observe()), sync))
 }
 
 /// The step of a message that arrives at a replica, taken with the names in reverse order.
@@ -73,12 +73,14 @@ pub(crate) fn deliver_mirrored(
     mirror: &Permutation,
 ) -> Rc<Step> {
     let input = hash_of(&(envelope.hash_value(), mirror));
-    remember(replica, input, || {
-        let (from, message) =
-            (mirror.node(envelope.from), mirror.with(|names| names.message(&envelope.message)));
+    cached(replica, input, || {
+        let from = mirror.node(envelope.from);
+        let message = mirror.with(|names| names.message(&envelope.message));
         let before = mirror.with(|names| replica.renamed(names));
-        let mut taken = take(&before, Input::Message { from, message }, Sync::Later);
-        for effect in taken.effects.iter_mut().flatten() {
+        let mut raw = take_step(&before, Input::Message { from, message }, Sync::Later);
+
+        // Translate the result back to the real names.
+        for effect in raw.effects.iter_mut().flatten() {
             match effect {
                 Effect::SetRecord { record, .. } => {
                     **record = mirror.with(|names| names.record(record))
@@ -90,9 +92,8 @@ pub(crate) fn deliver_mirrored(
                 _ => {} // No other effect of an election has names that matter here.
             }
         }
-        let after = taken.after;
-        taken.after = after.map(|after| mirror.with(|names| after.renamed(names)));
-        taken
+        raw.after = raw.after.map(|after| mirror.with(|names| after.renamed(names)));
+        raw
     })
 }
 
@@ -102,51 +103,58 @@ pub(crate) fn forgetting(
     sessions: &[SessionId],
     followers: &[NodeId],
 ) -> Interned<Replica> {
-    let step = remember(replica, hash_of(&(sessions, followers)), || {
+    let step = cached(replica, hash_of(&(sessions, followers)), || {
         let after = replica.forgetting(sessions).having_sent(followers);
-        Taken { after: Some(after), effects: Vec::new() }
+        RawStep { after: Some(after), effects: Vec::new() }
     });
     step.replica.unwrap_or(*replica)
 }
 
 /// A step before its effects are translated.
-struct Taken {
+struct RawStep {
     after: Option<Replica>,
     /// The effects; `None` marks the point at which the disk has synced.
     effects: Vec<Option<Effect>>,
 }
 
-fn remember(replica: &Interned<Replica>, input: u64, take: impl FnOnce() -> Taken) -> Rc<Step> {
+fn cached(
+    replica: &Interned<Replica>,
+    input: u64,
+    take_step: impl FnOnce() -> RawStep,
+) -> Rc<Step> {
     let key = hash_of(&(replica.hash_value(), input));
-    KNOWN.with_borrow_mut(|known| {
-        if known.len() >= STEPS_MAX {
-            known.clear();
+    CACHE.with_borrow_mut(|cache| {
+        if cache.len() >= STEPS_MAX {
+            cache.clear();
         }
-        let new = || Rc::new(Step::new(replica.id(), take()));
-        Rc::clone(known.entry(key).or_insert_with(new))
+        let new = || Rc::new(Step::new(replica.id(), take_step()));
+        Rc::clone(cache.entry(key).or_insert_with(new))
     })
 }
 
-fn take(before: &Replica, input: Input, sync: Sync) -> Taken {
+fn take_step(before: &Replica, input: Input, sync: Sync) -> RawStep {
     let mut replica = before.clone();
     let mut effects = Vec::new();
+
     // A planted bug may fail an assertion of the core; that counts as finding it.
-    let done = catch_unwind(AssertUnwindSafe(|| {
+    let result = catch_unwind(AssertUnwindSafe(|| {
         let mut next = Some(input);
         while let Some(input) = next.take() {
-            let mut asked = Vec::new();
-            replica.step(input, &mut asked);
-            let durable = asked.iter().filter(|effect| is_durable(effect)).count();
-            let syncs = sync == Sync::AtOnce && durable > 0 && asked.iter().all(is_local);
-            effects.extend(asked.into_iter().map(Some));
+            let mut new_effects = Vec::new();
+            replica.step(input, &mut new_effects);
+
+            let durable = new_effects.iter().filter(|effect| is_durable(effect)).count();
+            let syncs = sync == Sync::AtOnce && durable > 0 && new_effects.iter().all(is_local);
+            effects.extend(new_effects.into_iter().map(Some));
             if syncs {
                 effects.push(None);
                 next = Some(Input::Synced(durable));
             }
         }
     }));
-    let after = done.is_ok().then_some(replica);
-    Taken { after, effects }
+
+    let after = result.is_ok().then_some(replica);
+    RawStep { after, effects }
 }
 
 /// Whether the disk syncs the effect, and the replica waits for the confirmation.
@@ -173,14 +181,14 @@ fn is_local(effect: &Effect) -> bool {
 }
 
 impl Step {
-    fn new(from: NodeId, Taken { after, effects }: Taken) -> Self {
-        let asked = |effect: Option<Effect>| match effect {
+    fn new(from: NodeId, RawStep { after, effects }: RawStep) -> Self {
+        let translate = |effect: Option<Effect>| match effect {
             None => Some(StepEffect::Synced),
-            Some(effect) => asked(from, effect),
+            Some(effect) => translate(from, effect),
         };
         Self {
             replica: after.map(Interned::new),
-            asked: effects.into_iter().filter_map(asked).collect(),
+            effects: effects.into_iter().filter_map(translate).collect(),
         }
     }
 
@@ -191,37 +199,37 @@ impl Step {
 
     /// Whether the step changes nothing, given the messages in flight.
     pub(crate) fn is_idle(&self, replica: &Interned<Replica>, network: &Network) -> bool {
-        let merging = Merging::of(replica, true);
-        let is_idle = |asked: &StepEffect| match asked {
+        let merging = Merging::All;
+        let is_idle = |effect: &StepEffect| match effect {
             StepEffect::Send(envelope) => network.has_sent(envelope, merging),
             StepEffect::Other(effect) => matches!(**effect, Effect::SetTimer(_)),
             StepEffect::Synced => false,
         };
-        self.keeps(replica) && self.asked.iter().all(is_idle)
+        self.keeps(replica) && self.effects.iter().all(is_idle)
     }
 
     /// Whether the step, or its immediate consequences, may write to the disk.
     pub(crate) fn may_write_disk(&self) -> bool {
         let writes = |effect: &Effect| {
-            let leads_on =
+            let leads_to_input =
                 matches!(effect, Effect::Lock | Effect::ReadRecord | Effect::SetRecord { .. });
-            leads_on || is_durable(effect)
+            leads_to_input || is_durable(effect)
         };
-        let mut asked = self.asked.iter();
-        asked.any(|asked| matches!(asked, StepEffect::Other(effect) if writes(effect)))
+        self.effects
+            .iter()
+            .any(|effect| matches!(effect, StepEffect::Other(effect) if writes(effect)))
     }
 
     /// Whether the step only updates the member's own knowledge and sends messages. Applying an
     /// entry that the replica learns to be committed counts as such an update.
     pub(crate) fn is_quiet(&self) -> bool {
-        let mut asked = self.asked.iter();
-        let replica = self.replica.as_ref();
-        replica.is_some_and(|replica| asked.all(|asked| is_note(asked, replica)))
+        self.replica
+            .is_some_and(|replica| self.effects.iter().all(|effect| is_note(effect, &replica)))
     }
 }
 
 /// Translates an effect for the model; `None` if the model ignores it.
-fn asked(from: NodeId, effect: Effect) -> Option<StepEffect> {
+fn translate(from: NodeId, effect: Effect) -> Option<StepEffect> {
     match effect {
         Effect::SetTimer(timer) if timer != Timer::Backoff => None,
         Effect::CancelTimer(_) => None,
@@ -235,8 +243,8 @@ fn asked(from: NodeId, effect: Effect) -> Option<StepEffect> {
 
 /// Whether an effect reaches other members only through a message, and otherwise only records
 /// knowledge.
-pub(crate) fn is_note(asked: &StepEffect, replica: &Replica) -> bool {
-    match asked {
+pub(crate) fn is_note(effect: &StepEffect, replica: &Replica) -> bool {
+    match effect {
         StepEffect::Send(_) => true,
         StepEffect::Synced => false,
         StepEffect::Other(effect) => match **effect {

@@ -85,7 +85,6 @@ impl MilestoneCounts {
 
     /// Number of times that a milestone was reached.
     pub fn count(&self, milestone: Milestone) -> u64 {
-        let counts = self.0.iter();
-        counts.map(|counts| counts.0[milestone as usize].load(Ordering::Relaxed)).sum()
+        self.0.iter().map(|counts| counts.0[milestone as usize].load(Ordering::Relaxed)).sum()
     }
 }

@@ -18,6 +18,7 @@
 
 use kv_core::{Body, Epoch, Message, NodeId, Offset, Replica, Version};
 
+use crate::bounds::Bounds;
 use crate::interned::{Interned, internable};
 
 /// A message in flight. The derived order is the canonical order of messages in a state.
@@ -65,11 +66,13 @@ pub enum Merging {
 
 impl Merging {
     /// The rule for the messages of a member.
-    pub fn of(sender: &Replica, merges: bool) -> Self {
-        match (sender.is_repairing(), merges) {
-            (_, true) => Self::All,
-            (false, false) => Self::Covered,
-            (true, false) => Self::Never,
+    pub fn of(sender: &Replica, bounds: &Bounds) -> Self {
+        if bounds.prunes() {
+            Self::All
+        } else if sender.is_repairing() {
+            Self::Never
+        } else {
+            Self::Covered
         }
     }
 }
@@ -150,9 +153,11 @@ impl Network {
             self.envelopes.remove(place);
             envelope = Interned::new(union);
         }
+
         if merging != Merging::Never {
             self.envelopes.retain(|known| !covers(&envelope, known));
         }
+
         let place = self.envelopes.partition_point(|known| **known < *envelope);
         self.envelopes.insert(place, envelope);
     }
@@ -173,6 +178,7 @@ impl Network {
                 *known = Interned::new(envelope);
             }
         }
+
         self.envelopes.sort_by(|one, other| (**one).cmp(other));
     }
 
@@ -237,17 +243,19 @@ fn union_of_prepares(one: &Envelope, other: &Envelope) -> Option<Envelope> {
     if first.offset > second.offset {
         return union_of_prepares(other, one);
     }
+
     let skip = usize::try_from(second.offset.0 - first.offset.0).expect("logs are short");
-    let name_before = match skip {
+    let version_before = match skip {
         0 => *first,
         _ => early.get(skip - 1)?.version,
     };
     let overlap = &early[skip..];
     let agrees =
-        name_before == *second && overlap.iter().zip(late).all(|(one, other)| one == other);
+        version_before == *second && overlap.iter().zip(late).all(|(one, other)| one == other);
     if !agrees {
         return None;
     }
+
     let mut entries = early.clone();
     entries.extend(late.iter().skip(overlap.len()).cloned());
     let mut union = one.clone();

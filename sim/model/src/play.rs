@@ -99,6 +99,7 @@ impl Play {
             reads: BOUND_MAX,
             conditions: bounds.budget.conditions,
         };
+
         let bounds = Bounds { epochs: BOUND_MAX, symmetric: false, ..bounds.with(budget) };
         bounds.check()?;
         Ok(Self { system: System::new(bounds)?, results: Vec::new(), position: 0, revision: 0 })
@@ -112,8 +113,9 @@ impl Play {
         let mut play = Self::new(file.bounds)?;
         for (number, step) in (1..).zip(&file.steps) {
             let moves = play.moves();
-            let chosen = moves.iter().find(|known| known.to_string() == step.action);
-            let chosen = chosen
+            let chosen = moves
+                .iter()
+                .find(|known| known.to_string() == step.action)
                 .ok_or_else(|| Error::OtherTrace { step: number, action: step.action.clone() })?;
             play.play(*chosen)?;
         }
@@ -145,18 +147,22 @@ impl Play {
         let mut actions = Vec::new();
         self.system.actions(state, &mut actions);
         actions.retain(|action| self.system.next_state(state, action).is_some());
+
         let matters = |envelope: &Interned<Envelope>| {
-            let mut events = actions.iter().map(|action| &action.event);
-            events.any(|event| matches!(event, Event::Deliver(arriving, _) if arriving == envelope))
+            actions.iter().any(|action| match &action.event {
+                Event::Deliver(arriving, _) => arriving == envelope,
+                _ => false,
+            })
         };
         let losses = state
             .network
             .envelopes()
             .iter()
-            .filter(|it| matters(it) && self.fate(it) == Fate::InFlight);
-        let losses: Vec<_> = losses.copied().map(Move::Loss).collect();
-        let actions = actions.into_iter().map(Move::Action);
-        actions.chain(losses).collect()
+            .filter(|envelope| matters(envelope) && self.fate(envelope) == Fate::InFlight)
+            .copied()
+            .map(Move::Loss);
+
+        actions.iter().copied().map(Move::Action).chain(losses).collect()
     }
 
     /// Makes a move. Moves that were undone are removed.
@@ -164,6 +170,7 @@ impl Play {
         if self.position >= MOVES_MAX {
             return Err(Error::PlayTooLong { most: MOVES_MAX });
         }
+
         let result = match chosen {
             Move::Action(action) => {
                 let step = Step::new(&self.system, self.state(), &action);
@@ -171,6 +178,7 @@ impl Play {
             }
             Move::Loss(envelope) => MoveResult::Loss(envelope),
         };
+
         self.results.truncate(self.position);
         self.results.push(result);
         self.go_to(self.position + 1);
@@ -190,16 +198,16 @@ impl Play {
     /// The violation that a saved scenario should reproduce, preferably one that clients can
     /// observe.
     fn violation(&self) -> Option<Property> {
-        let broken = self.steps().flat_map(|step| &step.broken);
-        let broken: Vec<_> = broken.map(|(property, _)| *property).collect();
+        let broken: Vec<_> =
+            self.steps().flat_map(|step| &step.broken).map(|(property, _)| *property).collect();
+
         let is_visible = |property: &&Property| scenario_export::guarantee(**property).is_some();
-        let lost = broken.iter().find(|it| **it == Property::NoLostWrite);
+        let lost = broken.iter().find(|property| **property == Property::NoLostWrite);
         lost.or_else(|| broken.iter().find(is_visible)).or(broken.first()).copied()
     }
 
     fn fate(&self, envelope: &Interned<Envelope>) -> Fate {
-        let fates = self.in_effect().iter().rev();
-        let mut fates = fates.filter_map(|result| match result {
+        let fate_in = |result: &MoveResult| match result {
             MoveResult::Loss(lost) => (lost == envelope).then_some(Fate::Lost),
             MoveResult::Step(step) => {
                 let mut events =
@@ -210,8 +218,8 @@ impl Play {
                 });
                 arrives.then_some(Fate::Arrived)
             }
-        });
-        fates.next().unwrap_or(Fate::InFlight)
+        };
+        self.in_effect().iter().rev().find_map(fate_in).unwrap_or(Fate::InFlight)
     }
 
     fn as_file(&self) -> String {

@@ -20,7 +20,7 @@ use arrayvec::ArrayVec;
 use kv_core::{Body, NodeId, SessionId, Version};
 
 use crate::bounds::VOTERS_MAX;
-use crate::draft::{Draft, Drafted};
+use crate::draft::{Draft, DraftMembers};
 use crate::interned::{Interned, Part};
 use crate::memo;
 use crate::milestones::Milestone;
@@ -30,7 +30,7 @@ use crate::state::ModelMember;
 use crate::system::System;
 
 /// A list with at most one element per member.
-type Few<T> = ArrayVec<T, VOTERS_MAX>;
+type PerMember<T> = ArrayVec<T, VOTERS_MAX>;
 
 impl System {
     /// Removes all information that can no longer affect a run.
@@ -39,13 +39,13 @@ impl System {
             self.milestones.hit(Milestone::RefusedStale);
         }
         forget_received(&mut state.network, &state.members);
-        forget_notes(&mut state.members, &state.network, &state.service);
+        forget_knowledge(&mut state.members, &state.network, &state.service);
     }
 }
 
 /// Removes the messages that their receivers will ignore. Returns whether one of them came from a
 /// writer that would have been refused.
-fn forget_dead(network: &mut Part<'_, Network>, members: &Drafted<'_>) -> bool {
+fn forget_dead(network: &mut Part<'_, Network>, members: &DraftMembers<'_>) -> bool {
     let matters = |envelope: &Envelope| {
         let member = &members[place(envelope.to)];
         let epoch = envelope.message.epoch;
@@ -71,9 +71,10 @@ fn forget_dead(network: &mut Part<'_, Network>, members: &Drafted<'_>) -> bool {
             _ => member.replica.role_of() == Some(epoch),
         }
     };
+
     let mut forgets_stale = false;
     let mut forgets_any = false;
-    for envelope in network.envelopes().iter().filter(|it| !matters(it)) {
+    for envelope in network.envelopes().iter().filter(|envelope| !matters(envelope)) {
         forgets_any = true;
         forgets_stale |= matches!(envelope.message.body, Body::Prepare { .. });
     }
@@ -84,9 +85,9 @@ fn forget_dead(network: &mut Part<'_, Network>, members: &Drafted<'_>) -> bool {
 }
 
 /// Removes from the `Prepare`s the entries that their receivers have.
-fn forget_received(network: &mut Part<'_, Network>, members: &Drafted<'_>) {
+fn forget_received(network: &mut Part<'_, Network>, members: &DraftMembers<'_>) {
     let received = |envelope: &Envelope| received_upto(envelope, &members[place(envelope.to)]);
-    if network.envelopes().iter().any(|it| received(it).is_some()) {
+    if network.envelopes().iter().any(|envelope| received(envelope).is_some()) {
         network.trim(received);
     }
 }
@@ -96,31 +97,40 @@ fn received_upto(envelope: &Envelope, receiver: &ModelMember) -> Option<Version>
     let Body::Prepare { prev, entries, .. } = &envelope.message.body else {
         return None;
     };
+
     let disk = &receiver.disk;
     if disk.promised != envelope.message.epoch || !disk.holds(*prev) {
         return None;
     }
-    let names = entries.iter().map(|entry| entry.version);
-    names.take_while(|name| disk.holds(*name)).last()
+
+    entries.iter().map(|entry| entry.version).take_while(|version| disk.holds(*version)).last()
 }
 
 /// Removes the knowledge that can no longer affect the members' behaviour.
-fn forget_notes(members: &mut Drafted<'_>, network: &Network, service: &Service) {
+fn forget_knowledge(members: &mut DraftMembers<'_>, network: &Network, service: &Service) {
     let forgotten = |member: &ModelMember| {
-        let ended = member.replica.ended();
-        let over = ended.filter(|(node, session)| {
-            !can_be_met(members, network, service, (*node, *session))
-                && !member.replica.has_heard_in(*session)
-        });
-        let sessions: Few<SessionId> = over.map(|(_, session)| session).collect();
+        let sessions: PerMember<SessionId> = member
+            .replica
+            .ended()
+            .filter(|(node, session)| {
+                !can_be_named(members, network, service, *node, *session)
+                    && !member.replica.has_heard_in(*session)
+            })
+            .map(|(_, session)| session)
+            .collect();
+
         let epoch = member.replica.role_of();
-        let unsent = member.replica.unsent();
-        let promised = unsent.filter(|node| Some(members[place(*node)].disk.promised) == epoch);
-        let followers: Few<NodeId> = promised.collect();
+        let followers: PerMember<NodeId> = member
+            .replica
+            .unsent()
+            .filter(|node| Some(members[place(*node)].disk.promised) == epoch)
+            .collect();
+
         let is_any = !sessions.is_empty() || !followers.is_empty();
         is_any.then(|| memo::forgetting(&member.replica, &sessions, &followers))
     };
-    let forgotten: Few<_> = members.iter().map(|member| forgotten(member)).collect();
+
+    let forgotten: PerMember<_> = members.iter().map(|member| forgotten(member)).collect();
     for (member, replica) in members.iter_mut().zip(forgotten) {
         if let Some(replica) = replica {
             member.replica = replica;
@@ -129,15 +139,20 @@ fn forget_notes(members: &mut Drafted<'_>, network: &Network, service: &Service)
 }
 
 /// Whether a session of a member can still be named in a record or a message.
-fn can_be_met(
-    members: &Drafted<'_>,
+fn can_be_named(
+    members: &DraftMembers<'_>,
     network: &Network,
     service: &Service,
-    (node, session): (NodeId, SessionId),
+    node: NodeId,
+    session: SessionId,
 ) -> bool {
     let named = service.record.writer.map(|writer| writer.session);
     let registered = service.sessions[place(node)];
     let own = members[place(node)].replica.session();
-    let is_said = |envelope: &Interned<Envelope>| matches!(envelope.message.body, Body::Sealed { session: said, .. } if said == session);
-    [named, registered, own].contains(&Some(session)) || network.envelopes().iter().any(is_said)
+    let names_session = |envelope: &Interned<Envelope>| match envelope.message.body {
+        Body::Sealed { session: sender, .. } => sender == session,
+        _ => false,
+    };
+    [named, registered, own].contains(&Some(session))
+        || network.envelopes().iter().any(names_session)
 }

@@ -29,6 +29,7 @@ impl Outcome {
             .reached
             .iter()
             .all(|(milestone, count)| *count > 0 || !milestone.is_within(&findings.bounds));
+
         if findings.violated().next().is_some() {
             Self::Violated
         } else if !is_complete {
@@ -63,6 +64,7 @@ impl Outcome {
 /// Renders a table of the properties, with the bounds above it and the counts below.
 pub fn text(findings: &Findings) -> String {
     let mut lines = vec![headline(&findings.bounds), String::new()];
+
     lines.push("always".to_owned());
     for (property, trace) in &findings.properties {
         let verdict = match trace {
@@ -72,6 +74,7 @@ pub fn text(findings: &Findings) -> String {
         };
         lines.push(format!("  {:<WIDTH$} {verdict}", property.name()));
     }
+
     lines.push("sometimes".to_owned());
     for (milestone, count) in &findings.reached {
         let reached = match count {
@@ -81,6 +84,7 @@ pub fn text(findings: &Findings) -> String {
         };
         lines.push(format!("  {:<WIDTH$} {reached}", milestone.name()));
     }
+
     lines.push(String::new());
     lines.push(format!("{}: {}", ending(findings.ending), counts(&findings.counts)));
     lines.push(String::new());
@@ -99,6 +103,7 @@ pub fn headline(bounds: &Bounds) -> String {
         (false, true) => ", no reductions",
         (false, false) => ", no reductions, no symmetry",
     };
+
     format!(
         "{} voters, Q = {}, E = {election_quorum}, fencing = {}\nbounds: epochs = {}, {}, {clocks}{reductions}",
         bounds.voters,
@@ -158,13 +163,17 @@ pub fn as_json(findings: &Findings, outcome: Outcome) -> Value {
             }),
         }
     });
+
     let sometimes = findings
         .reached
         .iter()
         .map(|(milestone, count)| json!({ "property": milestone.name(), "reached": count }));
-    let (bounds, counts) = (&findings.bounds, &findings.counts);
+
+    let bounds = &findings.bounds;
+    let counts = &findings.counts;
     let mut bounds_json = json!(bounds);
     bounds_json["election_quorum"] = bounds.election_quorum().unwrap_or_default().into();
+
     json!({
         "outcome": outcome.name(),
         "complete": is_complete,
@@ -187,10 +196,7 @@ pub fn main_violation<'a>(
     wanted: &[Property],
 ) -> Option<(Property, &'a Trace)> {
     let of_wanted = |property: &Property| Some((*property, findings.counterexample(*property)?));
-    let shortest = || {
-        let violated = findings.violated();
-        violated.min_by_key(|(_, trace)| trace.steps.len())
-    };
+    let shortest = || findings.violated().min_by_key(|(_, trace)| trace.steps.len());
     wanted.iter().find_map(of_wanted).or_else(shortest)
 }
 

@@ -94,9 +94,13 @@ impl Model for Resharding {
 pub fn explore(limits: Limits, threads: usize) -> Findings {
     let start = Instant::now();
     let model = Resharding { limits, first: Arc::default() };
-    let search = model.checker().threads(threads);
-    let search = search.finish_when(HasDiscoveries::AnyFailures);
-    let search = search.spawn_bfs().join();
+    let search = model
+        .checker()
+        .threads(threads)
+        .finish_when(HasDiscoveries::AnyFailures)
+        .spawn_bfs()
+        .join();
+
     let Some(path) = search.discovery(CORRECT) else {
         return Findings {
             states: search.unique_state_count(),
@@ -107,12 +111,14 @@ pub fn explore(limits: Limits, threads: usize) -> Findings {
     if threads > 1 {
         return explore(limits, 1); // Only one thread finds a shortest path.
     }
+
     let path = path.into_vec();
     let states = path.iter().skip(1).map(|(state, _)| state.clone());
     let actions = path.iter().filter_map(|(_, action)| *action);
     let steps: Vec<_> = actions.zip(states).collect();
     let last = steps.last().map(|(_, state)| state);
     let violation = last.and_then(|state| state.violation(&limits));
+
     Findings {
         states: search.unique_state_count(),
         elapsed: start.elapsed(),
@@ -128,6 +134,7 @@ impl Findings {
         let Some((violation, steps)) = &self.violation else {
             return text + "Every property holds within these limits.\n";
         };
+
         let count = crate::show::steps(steps.len());
         let _ = writeln!(text, "VIOLATED: {violation}. The shortest path has {count}:\n");
         for (number, (action, state)) in (1..).zip(steps) {

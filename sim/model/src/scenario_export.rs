@@ -13,7 +13,7 @@ use kv_core::{Body, Fencing, NodeId};
 use crate::action::{Action, Event, Sync};
 use crate::bounds::Bounds;
 use crate::error::Error;
-use crate::ghost::Property;
+use crate::ghost::{LoggedWrite, Property};
 use crate::network::Envelope;
 use crate::state::State;
 use crate::trace::{Step, Trace};
@@ -39,15 +39,18 @@ pub fn scenario(bounds: &Bounds, trace: &Trace, property: Option<Property>) -> S
     for step in &trace.steps {
         let _ = write!(text, "\n# {}\n", step.action);
         directed_step(&mut text, &step.action, bounds.bad_clocks);
-        let mut broken = step.broken.iter().map(|(broken, _)| Some(*broken));
-        if property == Some(Property::Linearizable) && broken.any(|broken| broken == property) {
+
+        let violates = |wanted| step.broken.iter().any(|(broken, _)| *broken == wanted);
+        if property == Some(Property::Linearizable) && violates(Property::Linearizable) {
             read(&mut text, step);
         }
+
         for followed in &step.followed {
             let _ = write!(text, "\n# and at once: {followed}\n");
             directed_step(&mut text, followed, bounds.bad_clocks);
         }
     }
+
     text.push_str(&expectations(bounds, property));
     text
 }
@@ -128,10 +131,12 @@ fn directed_step(text: &mut String, action: &Action, bad_clocks: bool) {
         Event::Retry => "retry",
         Event::StopWaiting => "stop_waiting",
     };
+
     match action.event.arriving() {
         Some(envelope) => deliver(text, &envelope),
         None => drop(writeln!(text, "{name} = \"{node}\"")),
     }
+
     if let Event::LoseSession { writer } = action.event {
         let _ = writeln!(text, "lose_session = \"{writer}\"");
         if bad_clocks {
@@ -145,7 +150,7 @@ fn directed_step(text: &mut String, action: &Action, bad_clocks: bool) {
         text.push_str("hold_syncs = true\n");
     }
     if action.sync == Sync::Never {
-        let _ = write!(text, "\n[[step]]\ncrash = \"{}\"\n", node);
+        let _ = write!(text, "\n[[step]]\ncrash = \"{node}\"\n");
     }
 }
 
@@ -173,10 +178,12 @@ fn deliver(text: &mut String, envelope: &Envelope) {
         Body::Confirm { round } => ("confirm", vec![("round", *round)]),
         Body::Confirmed { round } => ("confirmed", vec![("round", *round)]),
         Body::Rollback { after } => ("rollback", vec![("after", after.0)]),
+        // The model's disks lose nothing, and its logs keep everything.
         Body::RepairRequest { .. } | Body::RepairTarget { .. } | Body::SnapshotOffer { .. } => {
             return;
-        } // The model's disks lose nothing, and its logs keep everything.
+        }
     };
+
     let epoch = message.epoch.0;
     let _ =
         write!(text, "deliver = \"{kind}\"\nfrom = \"{from}\"\nto = \"{to}\"\nepoch = {epoch}\n");
@@ -198,7 +205,7 @@ fn read(text: &mut String, step: &Step) {
 fn stale_reader(state: &State) -> Option<NodeId> {
     state.nodes().find(|node| {
         let member = state.member(*node);
-        let is_missing = |placed: &crate::ghost::Placed| !placed.is_in(&member.log, member.applied);
+        let is_missing = |write: &LoggedWrite| !write.is_in(&member.log, member.applied);
         member.replica.writer_of().is_some() && state.ghost.acknowledged.iter().any(is_missing)
     })
 }

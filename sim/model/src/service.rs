@@ -35,6 +35,7 @@ impl Service {
         if revision != self.revision {
             return None;
         }
+
         self.revision += 1;
         self.record = Interned::new(record);
         Some(self.revision)
@@ -72,7 +73,8 @@ pub fn session(node: NodeId, number: u8) -> SessionId {
 
 /// Identifier of a session after its member was renamed.
 pub fn renamed_session(session: SessionId, rename: impl Fn(NodeId) -> NodeId) -> SessionId {
-    let (node, number) = (NodeId(session.0 / 100), session.0 % 100);
+    let node = NodeId(session.0 / 100);
+    let number = session.0 % 100;
     SessionId(rename(node).0 * 100 + number)
 }
 

@@ -4,10 +4,10 @@ use std::fmt;
 
 use kv_core::{Body, Entry, NodeId, Offset, SessionId};
 
-use crate::ghost::{Placed, Property, WaitingRead};
+use crate::ghost::{LoggedWrite, Property, WaitingRead};
 use crate::network::Envelope;
 use crate::service::place;
-use crate::state::{ModelMember, State};
+use crate::state::{ModelMember, Proposal, State};
 use crate::wal::{Item, offset_of};
 
 /// Abbreviates a message for the label of an arrow. Its `Display` form has all fields.
@@ -43,12 +43,13 @@ pub fn log(member: &ModelMember) -> String {
         let disk: Vec<_> = member.disk.log.iter().enumerate().map(entry).collect();
         return format!("[{}] (on disk: [{}])", written.join(" "), disk.join(" "));
     }
+
     let mut words = Vec::new();
-    for place in member.log.iter().enumerate() {
-        if place.0 == on_disk {
+    for (index, item) in member.log.iter().enumerate() {
+        if index == on_disk {
             words.push("|".to_owned());
         }
-        words.push(entry(place));
+        words.push(entry((index, item)));
     }
     format!("[{}]", words.join(" "))
 }
@@ -62,8 +63,8 @@ pub fn item(offset: Offset, item: Item) -> String {
 }
 
 /// Renders a write by its version.
-pub fn placed(placed: &Placed) -> String {
-    item(placed.offset, placed.item)
+pub fn logged_write(write: &LoggedWrite) -> String {
+    item(write.offset, write.item)
 }
 
 /// Renders a member's role, and the election that it runs, if any.
@@ -85,6 +86,7 @@ pub fn member(node: NodeId, member: &ModelMember) -> String {
     let replica = &member.replica;
     let mut line =
         format!("{node}  {:<16} {}, committed {}", role(member), log(member), replica.committed());
+
     if !replica.is_unfenced() {
         line.push_str(&format!(", promised {}", replica.promised()));
         if member.disk.promised != replica.promised() {
@@ -94,7 +96,7 @@ pub fn member(node: NodeId, member: &ModelMember) -> String {
     if replica.role_of().is_some() && !member.lease {
         line.push_str(", lease ended");
     }
-    if let Some((_, record)) = &member.proposal {
+    if let Some(Proposal { record, .. }) = &member.proposal {
         line.push_str(&format!(", has requested {}", record.epoch));
     }
     if member.incarnation > 0 {
@@ -113,6 +115,7 @@ pub fn record(state: &State) -> String {
         Some(writer) => format!("writer {}, whose session has ended", writer.node),
         None => "no writer".to_owned(),
     };
+
     let lock =
         service.lock.map_or_else(String::new, |holder| format!(", election lock at {holder}"));
     format!("{}, {writer}{lock}", service.record.epoch)
@@ -139,12 +142,14 @@ impl fmt::Display for State {
                 writeln!(f, "      assumes session {believed}, but has {}", name(registered))?;
             }
         }
+
         writeln!(f, "messages that may arrive:")?;
         for known in self.network.envelopes() {
             writeln!(f, "  {}", envelope(known))?;
         }
+
         let ghost = &self.ghost;
-        let acknowledged: Vec<_> = ghost.acknowledged.iter().map(placed).collect();
+        let acknowledged: Vec<_> = ghost.acknowledged.iter().map(logged_write).collect();
         writeln!(f, "acknowledged: [{}]", acknowledged.join(" "))?;
         if !ghost.failed.is_empty() {
             writeln!(f, "failed: {:?}", ghost.failed)?;
@@ -152,6 +157,7 @@ impl fmt::Display for State {
         for WaitingRead { node, request, .. } in &ghost.reads {
             writeln!(f, "read {request} is waiting at {node}")?;
         }
+
         write!(f, "remaining: {}", self.left)?;
         for &property in Property::ALL {
             if self.broken.has(property) {

@@ -10,7 +10,7 @@ use crate::ghost::{GhostState, ViolatedProperties};
 use crate::interned::{Interned, internable};
 use crate::network::Network;
 use crate::service::{Service, place};
-use crate::wal::{Disk, Durable, Items};
+use crate::wal::{Disk, DiskWrite, Items};
 
 /// A member: the real replica, and the state that its driver keeps for it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -25,20 +25,27 @@ pub struct ModelMember {
     /// What survives a crash.
     pub disk: Disk,
     /// Requested writes to the disk that are not durable yet, oldest first.
-    pub unsynced: Vec<Durable>,
+    pub unsynced: Vec<DiskWrite>,
     /// Offset up to which the engine has applied the log.
     pub applied: Offset,
     /// Whether the lease is valid by the member's own clock (R16).
     pub lease: bool,
-    /// A conditional set in flight, with the expected revision. Only sets whose duration matters
-    /// are stored here.
-    pub proposal: Option<(u64, ShardRecord)>,
+    /// A conditional set in flight. Only sets whose duration matters are stored here.
+    pub proposal: Option<Proposal>,
     /// Whether the member will attempt another election after a backoff. Only used if the bounds
     /// allow retries.
     pub backs_off: bool,
 }
 
 internable!(ModelMember);
+
+/// A conditional set of the shard record.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Proposal {
+    /// The revision that the record must still have.
+    pub revision: u64,
+    pub record: ShardRecord,
+}
 
 impl ModelMember {
     /// Starts a process with the data on its disk.

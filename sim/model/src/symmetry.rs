@@ -22,7 +22,7 @@ use crate::ghost::GhostState;
 use crate::interned::{Internable, Interned, hash_of};
 use crate::network::{Envelope, Network};
 use crate::service::{Service, place, renamed_session};
-use crate::state::{ModelMember, State};
+use crate::state::{ModelMember, Proposal, State};
 
 /// A permutation of the members: the member at index `i` moves to index `0[i]`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -63,10 +63,13 @@ pub fn representative(state: &State) -> State {
     let mut order: ArrayVec<usize, VOTERS_MAX> = (0..state.members.len()).collect();
     let signatures: ArrayVec<u64, VOTERS_MAX> = state.members.iter().map(signature).collect();
     order.sort_by_key(|place| signatures[*place]);
+
+    // `order` gives the old index for each new one, and a permutation is the inverse of that.
     let mut places = order.clone();
     for (to, from) in order.iter().enumerate() {
         places[*from] = to;
     }
+
     let permutation = Permutation(places);
     if permutation.is_identity() { state.clone() } else { renamed(state, &permutation, &order) }
 }
@@ -74,15 +77,15 @@ pub fn representative(state: &State) -> State {
 fn renamed(state: &State, names: &Permutation, order: &[usize]) -> State {
     let member = |place: &usize| {
         MEMBERS
-            .with_borrow_mut(|known| remember(known, &state.members[*place], names, renamed_member))
+            .with_borrow_mut(|cache| cached(cache, &state.members[*place], names, renamed_member))
     };
     State {
         members: order.iter().map(member).collect(),
         network: NETWORKS
-            .with_borrow_mut(|known| remember(known, &state.network, names, renamed_network)),
+            .with_borrow_mut(|cache| cached(cache, &state.network, names, renamed_network)),
         service: SERVICES
-            .with_borrow_mut(|known| remember(known, &state.service, names, renamed_service)),
-        ghost: GHOSTS.with_borrow_mut(|known| remember(known, &state.ghost, names, renamed_ghost)),
+            .with_borrow_mut(|cache| cached(cache, &state.service, names, renamed_service)),
+        ghost: GHOSTS.with_borrow_mut(|cache| cached(cache, &state.ghost, names, renamed_ghost)),
         left: state.left,
         broken: state.broken,
     }
@@ -90,11 +93,12 @@ fn renamed(state: &State, names: &Permutation, order: &[usize]) -> State {
 
 /// Hash of a member without its name and the names that it knows.
 fn signature(member: &Interned<ModelMember>) -> u64 {
-    SIGNATURES.with_borrow_mut(|known| {
-        if known.len() > KNOWN_MAX {
-            known.clear();
+    SIGNATURES.with_borrow_mut(|cache| {
+        if cache.len() > CACHE_MAX {
+            cache.clear();
         }
-        *known.entry(member.hash_value()).or_insert_with(|| {
+
+        *cache.entry(member.hash_value()).or_insert_with(|| {
             let replica = &member.replica;
             let roles =
                 (replica.role_of(), replica.writer_of(), replica.sealing(), replica.promised());
@@ -114,38 +118,41 @@ fn signature(member: &Interned<ModelMember>) -> u64 {
     })
 }
 
-type Known<T> = IntMap<u64, Interned<T>>;
+type Cache<T> = IntMap<u64, Interned<T>>;
 
 /// Maximum number of cached renamed parts per thread. A full cache is cleared.
-const KNOWN_MAX: usize = 200_000;
+const CACHE_MAX: usize = 200_000;
 
 thread_local! {
     static SIGNATURES: RefCell<IntMap<u64, u64>> = RefCell::default();
-    static MEMBERS: RefCell<Known<ModelMember>> = RefCell::default();
-    static NETWORKS: RefCell<Known<Network>> = RefCell::default();
-    static SERVICES: RefCell<Known<Service>> = RefCell::default();
-    static GHOSTS: RefCell<Known<GhostState>> = RefCell::default();
+    static MEMBERS: RefCell<Cache<ModelMember>> = RefCell::default();
+    static NETWORKS: RefCell<Cache<Network>> = RefCell::default();
+    static SERVICES: RefCell<Cache<Service>> = RefCell::default();
+    static GHOSTS: RefCell<Cache<GhostState>> = RefCell::default();
 }
 
-fn remember<T: Internable>(
-    known: &mut Known<T>,
+fn cached<T: Internable>(
+    cache: &mut Cache<T>,
     part: &Interned<T>,
     names: &Permutation,
     rename: fn(&T, &Permutation) -> T,
 ) -> Interned<T> {
-    if known.len() > KNOWN_MAX {
-        known.clear();
+    if cache.len() > CACHE_MAX {
+        cache.clear();
     }
+
     let key = part.hash_value() ^ names.code();
-    *known.entry(key).or_insert_with(|| Interned::new(rename(part, names)))
+    *cache.entry(key).or_insert_with(|| Interned::new(rename(part, names)))
 }
 
 fn renamed_member(member: &ModelMember, names: &Permutation) -> ModelMember {
     let mut renamed = member.clone();
     names.with(|names| {
         renamed.replica = Interned::new(member.replica.renamed(names));
-        let proposal = member.proposal.as_ref();
-        renamed.proposal = proposal.map(|(revision, record)| (*revision, names.record(record)));
+        renamed.proposal = member.proposal.as_ref().map(|proposal| Proposal {
+            revision: proposal.revision,
+            record: names.record(&proposal.record),
+        });
     });
     renamed
 }

@@ -21,7 +21,7 @@ use crate::memo::{self, Step};
 use crate::milestones::MilestoneCounts;
 use crate::network::Network;
 use crate::service::{Service, place, session};
-use crate::state::{ModelMember, State};
+use crate::state::{ModelMember, Proposal, State};
 use crate::transition::{SHARD, Transition};
 use crate::wal::{self, set};
 
@@ -70,13 +70,8 @@ impl System {
         action: &Action,
         arrival: Option<&Step>,
     ) -> Option<Transition<'a>> {
-        let mut transition = Transition::new(
-            &self.bounds,
-            &self.milestones,
-            state,
-            action.node,
-            action.sync != Sync::AtOnce,
-        );
+        let mut transition =
+            Transition::new(&self.bounds, &self.milestones, state, action.node, action.sync);
         match action.sync {
             Sync::AtOnce => {}
             Sync::Later => spend(&mut transition.left.slow_syncs)?,
@@ -170,7 +165,7 @@ impl System {
                 transition.member.proposal.as_ref()?;
             }
             Event::Set => {
-                let (revision, record) = transition.member.proposal.take()?;
+                let Proposal { revision, record } = transition.member.proposal.take()?;
                 transition.set(revision, record);
                 transition.run_pending();
             }
@@ -435,7 +430,7 @@ fn first_state(bounds: &Bounds, milestones: &MilestoneCounts) -> Result<State, E
     // The replicas reach their first state by real steps, like any later one.
     for &node in voters.iter().rev() {
         let mut draft = Draft::of(&state);
-        let mut transition = Transition::new(bounds, milestones, &draft, node, false);
+        let mut transition = Transition::new(bounds, milestones, &draft, node, Sync::AtOnce);
         transition.input(Input::Session(Some(session_of(node))));
         transition.input(Input::Lease(true));
         let seen = transition.service.observe();

@@ -34,18 +34,23 @@ impl Step {
     pub fn new(system: &System, before: &State, action: &Action) -> Option<Self> {
         let mut draft = Draft::of(before);
         let changes = system.transition(&draft, action)?.finish()?;
-        let (notes, mut broken) = (changes.notes.clone(), changes.violations.clone());
+        let notes = changes.notes.clone();
+        let mut broken = changes.violations.clone();
         draft.take(changes);
         let after_action = draft.finish();
+
         let mut followed = Vec::new();
         let after =
             system.settle(before, Draft::of(&after_action), action.node, |event, changes| {
                 followed.push(event);
                 broken.extend(changes.violations.iter().cloned());
             })?;
+
+        // Report each property once, in the step that first violates it.
         broken.retain(|(property, _)| !before.broken.has(*property));
         broken.sort_by_key(|(property, _)| *property);
         broken.dedup_by_key(|(property, _)| *property);
+
         let known = before.network.envelopes();
         let sent =
             after_action.network.envelopes().iter().filter(|envelope| !known.contains(envelope));
@@ -82,7 +87,7 @@ impl Step {
         for note in &self.notes {
             lines.push(format!("       * {note}"));
         }
-        for envelope in self.sent.iter().filter(|envelope| !is_idle(envelope)) {
+        for envelope in self.sent.iter().filter(|envelope| !is_heartbeat(envelope)) {
             lines.push(format!("       {}", show::envelope(envelope)));
         }
         for event in &self.followed {
@@ -94,6 +99,7 @@ impl Step {
         for (property, how) in &self.broken {
             lines.push(format!("  >>   VIOLATED: {} ({how})", property.name()));
         }
+
         lines.push(String::new());
         lines.join("\n")
     }
@@ -114,6 +120,7 @@ impl Step {
             .broken
             .iter()
             .map(|(property, how)| json!({ "property": property.name(), "how": how }));
+
         json!({
             "step": number,
             "action": self.action.to_string(),
@@ -152,6 +159,7 @@ impl Trace {
             lines.push(format!("       {member}"));
         }
         lines.push(String::new());
+
         for (number, step) in (1..).zip(&self.steps) {
             lines.push(format!("{number:>3}  {}", step.action));
             lines.push(step.text());
@@ -161,20 +169,17 @@ impl Trace {
 
     /// Renders the steps for `--json` and trace files.
     pub fn as_json(&self) -> Value {
-        let steps = (1..).zip(&self.steps);
-        json!(steps.map(|(number, step)| step.as_json(number)).collect::<Vec<_>>())
+        (1..).zip(&self.steps).map(|(number, step)| step.as_json(number)).collect()
     }
 
     /// The index of the step that sent the message that arrives in step `index`: the last step
     /// before which the message was not in the network. `None` if it was there in the initial
     /// state.
     pub fn sent_in(&self, index: usize, arriving: &Envelope) -> Option<usize> {
-        let is_there = |state: &State| {
-            let known = state.network.envelopes();
-            known.iter().any(|known| carries(known, arriving))
-        };
-        let steps = self.steps[..=index].iter().rev();
-        let waited = steps.take_while(|step| is_there(&step.before)).count();
+        let is_there =
+            |state: &State| state.network.envelopes().iter().any(|known| carries(known, arriving));
+        let waited =
+            self.steps[..=index].iter().rev().take_while(|step| is_there(&step.before)).count();
         index.checked_sub(waited)
     }
 }
@@ -192,6 +197,6 @@ fn carries(known: &Envelope, arriving: &Envelope) -> bool {
 }
 
 /// Whether the message is an empty `Prepare`: the heartbeat of an idle writer.
-pub(crate) fn is_idle(envelope: &Envelope) -> bool {
+pub(crate) fn is_heartbeat(envelope: &Envelope) -> bool {
     matches!(&envelope.message.body, Body::Prepare { entries, .. } if entries.is_empty())
 }

@@ -19,17 +19,17 @@ use kv_core::{
 
 use crate::action::Sync;
 use crate::bounds::{Bounds, Budget};
-use crate::draft::{Changes, Draft, Drafted};
-use crate::ghost::{GhostState, Placed, Property, ViolatedProperties};
+use crate::draft::{Changes, Draft, DraftMembers};
+use crate::ghost::{GhostState, LoggedWrite, Property, ViolatedProperties};
 use crate::interned::{Interned, Part};
 use crate::memo::{self, Step, StepEffect};
 use crate::milestones::{Milestone, MilestoneCounts};
 use crate::network::{Envelope, Merging, Network};
 use crate::service::{Service, place};
 use crate::show;
-use crate::state::ModelMember;
+use crate::state::{ModelMember, Proposal};
 use crate::symmetry::Permutation;
-use crate::wal::{Durable, Item, chain_upto, length, offset_of, range};
+use crate::wal::{DiskWrite, Item, chain_upto, length, offset_of, range};
 
 /// The only shard of the model.
 pub const SHARD: ShardId = ShardId(1);
@@ -41,7 +41,7 @@ pub struct Transition<'a> {
     before: &'a Draft,
     node: NodeId,
     /// Whether new writes to the disk wait for a separate sync.
-    slow: bool,
+    is_sync_delayed: bool,
     /// Inputs that result from effects, oldest first.
     inputs: VecDeque<Input>,
     /// Whether this transition wrote to the disk.
@@ -54,7 +54,7 @@ pub struct Transition<'a> {
     pub member: Part<'a, ModelMember>,
     pub network: Part<'a, Network>,
     /// All members as they were before, this one included.
-    members: Drafted<'a>,
+    members: DraftMembers<'a>,
     pub service: Part<'a, Service>,
     pub ghost: Part<'a, GhostState>,
     /// The remaining budget.
@@ -65,13 +65,13 @@ pub struct Transition<'a> {
 }
 
 impl<'a> Transition<'a> {
-    /// Starts a transition of a member.
+    /// Starts a transition of a member. `sync` says when its writes reach the disk.
     pub fn new(
         bounds: &'a Bounds,
         milestones: &'a MilestoneCounts,
         before: &'a Draft,
         node: NodeId,
-        slow: bool,
+        sync: Sync,
     ) -> Self {
         let member = before.members[place(node)].lend();
         Self {
@@ -79,7 +79,7 @@ impl<'a> Transition<'a> {
             milestones,
             before,
             node,
-            slow: slow || !member.unsynced.is_empty(),
+            is_sync_delayed: sync != Sync::AtOnce || !member.unsynced.is_empty(),
             inputs: VecDeque::new(),
             wrote_disk: false,
             is_visible: false,
@@ -108,7 +108,7 @@ impl<'a> Transition<'a> {
 
     /// Syncs the slow disk.
     pub fn sync_now(&mut self) {
-        self.slow = false;
+        self.is_sync_delayed = false;
         self.run_pending();
     }
 
@@ -135,7 +135,7 @@ impl<'a> Transition<'a> {
             self.member.incarnation + 1,
             self.member.sessions,
         );
-        self.slow = false;
+        self.is_sync_delayed = false;
         self.ghost.reads.retain(|read| read.node != node);
     }
 
@@ -163,7 +163,7 @@ impl<'a> Transition<'a> {
         while !self.out_of_bounds {
             match self.inputs.pop_front() {
                 Some(input) => self.step(input),
-                None if !self.slow && !self.member.unsynced.is_empty() => {
+                None if !self.is_sync_delayed && !self.member.unsynced.is_empty() => {
                     let synced = self.sync_disk();
                     self.inputs.push_back(Input::Synced(synced));
                 }
@@ -175,8 +175,8 @@ impl<'a> Transition<'a> {
     /// Syncs everything that was written, and returns the number of writes.
     fn sync_disk(&mut self) -> usize {
         let unsynced = std::mem::take(&mut self.member.unsynced);
-        for durable in &unsynced {
-            self.member.disk.apply(durable);
+        for write in &unsynced {
+            self.member.disk.apply(write);
         }
         unsynced.len()
     }
@@ -184,7 +184,7 @@ impl<'a> Transition<'a> {
     fn step(&mut self, input: Input) {
         // The sync can be part of the step only if no other input or write comes before it.
         let is_next = self.inputs.is_empty() && self.member.unsynced.is_empty();
-        let sync = if self.slow || !is_next { Sync::Later } else { Sync::AtOnce };
+        let sync = if self.is_sync_delayed || !is_next { Sync::Later } else { Sync::AtOnce };
         let step = memo::step(&self.member.replica, input, sync);
         self.perform_all(&step);
     }
@@ -215,7 +215,7 @@ impl<'a> Transition<'a> {
         if replica.hash_value() != self.member.replica.hash_value() {
             self.member.replica = *replica;
         }
-        for effect in &step.asked {
+        for effect in &step.effects {
             self.perform(effect);
         }
     }
@@ -238,14 +238,14 @@ impl<'a> Transition<'a> {
             Effect::Append(ref entries) => {
                 let items: Vec<_> = entries.iter().map(Item::of).collect();
                 self.member.log.extend(items.iter().copied());
-                self.write_disk(Durable::Append(items));
+                self.write_disk(DiskWrite::Append(items));
             }
             Effect::Truncate { after } => {
                 self.member.log.truncate(length(after));
-                self.write_disk(Durable::Truncate(after));
+                self.write_disk(DiskWrite::Truncate(after));
                 self.milestones.hit(Milestone::Truncated);
             }
-            Effect::Promise(epoch) => self.write_disk(Durable::Promise(epoch)),
+            Effect::Promise(epoch) => self.write_disk(DiskWrite::Promise(epoch)),
             Effect::SendEntries { to, epoch, prev, last, committed, .. } => {
                 self.send_entries(to, epoch, prev, last, committed);
             }
@@ -268,6 +268,7 @@ impl<'a> Transition<'a> {
                 }
             }
             Effect::Send { .. } | Effect::SetTimer(_) | Effect::CancelTimer(_) => {
+                // `memo::translate` has converted or removed these.
                 unreachable!("a step tells them apart")
             }
 
@@ -291,7 +292,7 @@ impl<'a> Transition<'a> {
                 let record = ShardRecord::clone(record);
                 // Only the set of a rollback is a separate action; see the top of this file.
                 if self.member.replica.role_of().is_some() && record.writer.is_some() {
-                    self.member.proposal = Some((revision, record));
+                    self.member.proposal = Some(Proposal { revision, record });
                 } else {
                     self.set(revision, record);
                 }
@@ -320,9 +321,9 @@ impl<'a> Transition<'a> {
         self.send(&Interned::new(Envelope { from, to, message }));
     }
 
-    fn write_disk(&mut self, durable: Durable) {
+    fn write_disk(&mut self, write: DiskWrite) {
         self.wrote_disk = true;
-        self.member.unsynced.push(durable);
+        self.member.unsynced.push(write);
     }
 
     /// Puts a message into the network. A reply is first checked against the sender's disk.
@@ -353,7 +354,7 @@ impl<'a> Transition<'a> {
             }
         }
 
-        let merging = Merging::of(&self.member.replica, self.bounds.prunes());
+        let merging = Merging::of(&self.member.replica, self.bounds);
         if !self.network.has_sent(envelope, merging) {
             self.network.post(*envelope, merging);
         }
@@ -439,7 +440,7 @@ impl<'a> Transition<'a> {
 
         self.check_seen_is_committed(request.0);
         let floor = self.end_read(request.0);
-        let is_missing = |floor: &Placed| !floor.is_in(&self.member.log, self.member.applied);
+        let is_missing = |floor: &LoggedWrite| !floor.is_in(&self.member.log, self.member.applied);
         if let Some(floor) = floor.filter(is_missing) {
             let level = if level == Level::Quorum { "quorum" } else { "lease" };
             self.break_linearizable(level, self.node, floor);
@@ -447,7 +448,7 @@ impl<'a> Transition<'a> {
     }
 
     /// Removes a waiting read, and returns the oldest write that it may return.
-    fn end_read(&mut self, request: u64) -> Option<Placed> {
+    fn end_read(&mut self, request: u64) -> Option<LoggedWrite> {
         let index = self
             .ghost
             .reads
@@ -457,9 +458,9 @@ impl<'a> Transition<'a> {
         self.ghost.reads.remove(index).floor
     }
 
-    fn break_linearizable(&mut self, level: &str, node: NodeId, missing: Placed) {
+    fn break_linearizable(&mut self, level: &str, node: NodeId, missing: LoggedWrite) {
         self.break_property(Property::Linearizable, || {
-            let missing = show::placed(&missing);
+            let missing = show::logged_write(&missing);
             format!("a {level} read at {node} does not show {missing}, which was acknowledged")
         });
     }
@@ -492,7 +493,7 @@ impl<'a> Transition<'a> {
         let Some(&item) = self.member.log.get(length(offset.previous())) else {
             return;
         };
-        let placed = Placed { offset, item };
+        let write = LoggedWrite { offset, item };
         let chain = chain_upto(&self.member.log, offset);
         let holds = |log: &[Item]| length(offset) <= log.len() && chain_upto(log, offset) == chain;
 
@@ -518,7 +519,7 @@ impl<'a> Transition<'a> {
         if version.epoch > Epoch(1) {
             self.milestones.hit(Milestone::AcknowledgedLater);
         }
-        self.ghost.acknowledged.push(placed);
+        self.ghost.acknowledged.push(write);
         self.ghost.acknowledged.sort_unstable();
     }
 
@@ -608,13 +609,13 @@ impl<'a> Transition<'a> {
         }
 
         let is_lost =
-            |placed: &&Placed| !placed.is_in(&self.member.log, replica.log().end().offset);
+            |write: &&LoggedWrite| !write.is_in(&self.member.log, replica.log().end().offset);
         if let Some(&lost) = self.ghost.acknowledged.iter().find(is_lost) {
             let node = self.node;
             self.break_property(Property::NoLostWrite, || {
                 format!(
                     "{} was acknowledged, and the writer {node} does not have it",
-                    show::placed(&lost)
+                    show::logged_write(&lost)
                 )
             });
         }

@@ -45,7 +45,7 @@ impl Item {
 
 /// A disk write that is waiting for a sync.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Durable {
+pub enum DiskWrite {
     /// Entries at the end of the log.
     Append(Vec<Item>),
     /// Remove all entries above this offset.
@@ -72,11 +72,11 @@ pub struct Disk {
 
 impl Disk {
     /// Makes a pending write durable.
-    pub fn apply(&mut self, durable: &Durable) {
-        match durable {
-            Durable::Append(items) => self.log.extend(items.iter().copied()),
-            Durable::Truncate(after) => self.log.truncate(length(*after)),
-            Durable::Promise(epoch) => self.promised = *epoch,
+    pub fn apply(&mut self, write: &DiskWrite) {
+        match write {
+            DiskWrite::Append(items) => self.log.extend(items.iter().copied()),
+            DiskWrite::Truncate(after) => self.log.truncate(length(*after)),
+            DiskWrite::Promise(epoch) => self.promised = *epoch,
         }
     }
 
@@ -93,9 +93,10 @@ impl Disk {
 
     /// Whether the log contains the entry with that version. Offset 0, the beginning, is always
     /// contained.
-    pub fn holds(&self, name: Version) -> bool {
-        let item = self.log.get(length(name.offset.previous()));
-        name.offset == Offset::ZERO || item.is_some_and(|it| u64::from(it.epoch) == name.epoch.0)
+    pub fn holds(&self, version: Version) -> bool {
+        let item = self.log.get(length(version.offset.previous()));
+        version.offset == Offset::ZERO
+            || item.is_some_and(|item| u64::from(item.epoch) == version.epoch.0)
     }
 
     /// The log in the form that the core recovers.
@@ -115,8 +116,12 @@ pub fn length(offset: Offset) -> usize {
 
 /// The entries of a log after `prev` up to `last`.
 pub fn range(log: &[Item], prev: Offset, last: Offset) -> Vec<Entry> {
-    let items = log.iter().enumerate().skip(length(prev)).take(length(last) - length(prev));
-    items.map(|(index, item)| item.at(offset_of(index))).collect()
+    log.iter()
+        .enumerate()
+        .skip(length(prev))
+        .take(length(last) - length(prev))
+        .map(|(index, item)| item.at(offset_of(index)))
+        .collect()
 }
 
 /// The offset of the entry at an index.
@@ -126,6 +131,8 @@ pub fn offset_of(index: usize) -> Offset {
 
 /// Hash of a log up to and including an offset.
 pub fn chain_upto(log: &[Item], upto: Offset) -> u64 {
-    let items = log.iter().enumerate().take(length(upto));
-    items.fold(0, |hash, (index, item)| chain(hash, &item.at(offset_of(index))))
+    log.iter()
+        .enumerate()
+        .take(length(upto))
+        .fold(0, |hash, (index, item)| chain(hash, &item.at(offset_of(index))))
 }

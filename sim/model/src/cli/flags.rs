@@ -116,6 +116,7 @@ pub fn limits(flags: &str) -> Result<Limits, clap::Error> {
         #[command(flatten)]
         flags: ReshardFlags,
     }
+
     let words = ["reshard"].into_iter().chain(flags.split_whitespace());
     Ok(Command::try_parse_from(words)?.flags.limits())
 }
@@ -184,9 +185,10 @@ pub fn bounds(flags: &str) -> Result<Bounds, clap::Error> {
         #[command(flatten)]
         flags: Flags,
     }
+
     let words = ["check"].into_iter().chain(flags.split_whitespace());
     let command = Command::try_parse_from(words)?;
-    Ok(command.flags.over(Bounds::QUICK))
+    Ok(command.flags.applied_to(Bounds::QUICK))
 }
 
 impl Flags {
@@ -196,10 +198,12 @@ impl Flags {
             Preset::Quick => vec![Bounds::QUICK],
             Preset::Deep => Bounds::DEEP.to_vec(),
         };
+
         let mut plans: Vec<Plan> = Vec::new();
         for preset in presets {
-            let bounds = self.over(preset);
+            let bounds = self.applied_to(preset);
             bounds.check()?;
+            // The flags may make two presets equal.
             if plans.iter().all(|known| known.bounds != bounds) {
                 plans.push(self.plan(bounds));
             }
@@ -210,11 +214,11 @@ impl Flags {
     /// Whether every milestone must be reached: only for an unchanged preset of the fenced
     /// protocol.
     pub(super) fn demands_all(&self) -> bool {
-        let is_preset = self.over(Bounds::QUICK) == Bounds::QUICK;
+        let is_preset = self.applied_to(Bounds::QUICK) == Bounds::QUICK;
         is_preset && self.fencing == Fencing::Epoch
     }
 
-    fn over(&self, preset: Bounds) -> Bounds {
+    fn applied_to(&self, preset: Bounds) -> Bounds {
         let budget = preset.budget;
         Bounds {
             voters: self.voters.unwrap_or(preset.voters),
@@ -249,11 +253,13 @@ impl Flags {
                 (goal, Order::BreadthFirst, 1)
             }
         };
+
         let (properties, goal) = if self.properties.is_empty() {
             (all(), goal)
         } else {
             (self.properties.clone(), Goal::Each(self.properties.clone()))
         };
+
         Plan {
             bounds,
             properties,
@@ -274,6 +280,7 @@ fn time(text: &str) -> Result<Duration, &'static str> {
         "h" => Some(3600),
         _ => None,
     };
+
     let count = digits.parse::<u64>().ok().filter(|count| *count > 0);
     let seconds = count.zip(unit).and_then(|(count, unit)| count.checked_mul(unit));
     seconds.map(Duration::from_secs).ok_or("expected a duration such as 90s, 10m or 2h")

@@ -52,7 +52,7 @@ pub(super) const CHALLENGES: [Challenge; 6] = [
         is_solved: |play| {
             let state = play.state();
             let first = state.ghost.acknowledged.first();
-            let serving = state.members.iter().filter_map(|it| it.replica.writer_of());
+            let serving = state.members.iter().filter_map(|member| member.replica.writer_of());
             let newest = serving.max().map_or(0, |epoch| epoch.0);
             let is_older = first.is_some_and(|first| u64::from(first.item.epoch) < newest);
             is_older && state.broken == ViolatedProperties::default()

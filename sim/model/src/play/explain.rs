@@ -4,7 +4,7 @@
 //! Under the unfenced protocol some rules are left out (`kv/core/src/replica/fencing.rs`). Then the
 //! fact names the rule that is missing.
 
-use kv_core::{Body, NodeId, Offset, Replica};
+use kv_core::{Body, NodeId, Offset};
 use serde::Serialize;
 
 use super::rules;
@@ -40,10 +40,13 @@ pub(super) fn facts(bounds: &Bounds, step: &Step) -> Vec<Fact> {
         after: step.after_action.member(node),
         facts: Vec::new(),
     };
+
     changes.replies();
     changes.role();
+    changes.election();
     changes.log();
     changes.knowledge();
+
     if changes.facts.is_empty() {
         let (text, rule) = changes.event();
         changes.add(rule, text);
@@ -79,8 +82,10 @@ impl Changes<'_> {
 
     /// Outcomes that clients receive.
     fn replies(&mut self) {
-        let (before, after) = (&self.step.before.ghost, &self.step.after_action.ghost);
+        let before = &self.step.before.ghost;
+        let after = &self.step.after_action.ghost;
         let quorum = self.bounds.quorum;
+
         for placed in &after.acknowledged {
             if !before.acknowledged.contains(placed) {
                 let value = placed.item.value;
@@ -90,6 +95,7 @@ impl Changes<'_> {
                 self.add(8, text);
             }
         }
+
         for value in &after.failed {
             if !before.failed.contains(value) {
                 let text = format!("the client receives fail for {value}: it was rolled back");
@@ -98,15 +104,16 @@ impl Changes<'_> {
         }
     }
 
-    /// Elections, and the writer role.
+    /// Changes of the writer role.
     fn role(&mut self) {
         let node = self.node;
         let is_unfenced = self.after.replica.is_unfenced();
-        let of = |replica: &Replica| (replica.role_of(), replica.writer_of(), replica.sealing());
-        let (role, serving, sealing) = of(&self.before.replica);
-        let (new_role, new_serving, new_sealing) = of(&self.after.replica);
+        let role = self.before.replica.role_of();
+        let new_role = self.after.replica.role_of();
+        let starts_serving =
+            self.before.replica.writer_of().is_none() && self.after.replica.writer_of().is_some();
         let has_restarted = self.before.incarnation != self.after.incarnation;
-        let record = &self.step.after_action.service.record;
+
         match new_role {
             Some(epoch) if has_restarted => {
                 let text = format!("{node} restarts and continues as the writer of {epoch}");
@@ -123,7 +130,7 @@ impl Changes<'_> {
                 );
                 self.add(15, text);
             }
-            Some(epoch) if serving.is_none() && new_serving.is_some() => {
+            Some(epoch) if starts_serving => {
                 self.add(15, format!("{node} serves as the writer of {epoch}"));
             }
             None if role.is_some() => {
@@ -135,6 +142,16 @@ impl Changes<'_> {
             }
             _ => {}
         }
+    }
+
+    /// The start and the result of an election that the member runs.
+    fn election(&mut self) {
+        let node = self.node;
+        let is_unfenced = self.after.replica.is_unfenced();
+        let sealing = self.before.replica.sealing();
+        let new_sealing = self.after.replica.sealing();
+        let record = &self.step.after_action.service.record;
+
         let chosen = record.writer.filter(|_| sealing.is_some());
         if let Some(writer) = chosen.filter(|writer| writer.node != node)
             && self.step.before.service.record.writer != record.writer
@@ -145,6 +162,7 @@ impl Changes<'_> {
             );
             self.push(14, text, is_unfenced);
         }
+
         if let Some(epoch) = new_sealing.filter(|_| sealing != new_sealing) {
             if is_unfenced {
                 let text =
@@ -161,8 +179,11 @@ impl Changes<'_> {
 
     /// Changes of the log.
     fn log(&mut self) {
-        let (node, is_writer) = (self.node, self.after.replica.role_of().is_some());
-        let (before, after) = (&self.before.log, &self.after.log);
+        let node = self.node;
+        let is_writer = self.after.replica.role_of().is_some();
+        let before = &self.before.log;
+        let after = &self.after.log;
+
         if self.before.incarnation != self.after.incarnation {
             let lost = before.len().saturating_sub(after.len());
             let text = match lost {
@@ -178,13 +199,14 @@ impl Changes<'_> {
             }
             return;
         }
-        let kept = before.iter().zip(after).take_while(|(old, new)| old == new);
-        let kept = kept.count();
+
+        let kept = before.iter().zip(after).take_while(|(old, new)| old == new).count();
         if kept < before.len() {
             let removed = names(&before[kept..], kept);
             let rule = if is_writer { 9 } else { 4 };
             self.add(rule, format!("{node} removes {removed} from its log"));
         }
+
         if kept < after.len() {
             let added = names(&after[kept..], kept);
             if is_writer {
@@ -198,8 +220,10 @@ impl Changes<'_> {
     /// The commit offset and the promise.
     fn knowledge(&mut self) {
         let node = self.node;
-        let (before, after) = (&self.before.replica, &self.after.replica);
+        let before = &self.before.replica;
+        let after = &self.after.replica;
         let committed = after.committed();
+
         if committed > before.committed() {
             match after.role_of() {
                 Some(_) => {
@@ -212,6 +236,7 @@ impl Changes<'_> {
                 None => self.add(7, format!("{node} commits up to {committed}")),
             }
         }
+
         if !after.is_unfenced() && after.promised() > before.promised() {
             let epoch = after.promised();
             self.add(3, format!("{node} promises {epoch}, and refuses lower epochs"));
@@ -230,6 +255,7 @@ impl Changes<'_> {
             }
             return arrival(node, from, &message.body);
         }
+
         match self.step.action.event {
             Event::Deliver(..) | Event::Mirrored(_) => unreachable!("messages arrive"),
             Event::Write => (format!("{node} accepts the write"), 8),
@@ -296,6 +322,5 @@ fn arrival(node: NodeId, from: NodeId, body: &Body) -> (String, u8) {
 /// Lists entries by their versions and values. The first one has this index in the log.
 fn names(items: &[Item], first: usize) -> String {
     let name = |(index, item): (usize, &Item)| show::item(offset_of(index), *item);
-    let names = (first..).zip(items).map(name);
-    names.collect::<Vec<_>>().join(", ")
+    (first..).zip(items).map(name).collect::<Vec<_>>().join(", ")
 }

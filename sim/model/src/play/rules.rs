@@ -18,6 +18,7 @@ pub(super) fn page() -> String {
             None => text.push_str(&format!("{line}\n")),
         }
     }
+
     let mut body = String::new();
     html::push_html(&mut body, Parser::new_ext(&text, Options::ENABLE_TABLES));
     include_str!("page/protocol.html").replace("{body}", &body)

@@ -82,6 +82,7 @@ impl Server {
             io::ErrorKind::AddrInUse => Error::PortTaken { port },
             _ => Error::Listen { address, source },
         };
+
         let (listener, address) = listen().map_err(refused)?;
         Ok(Self { listener, address, first })
     }
@@ -145,9 +146,11 @@ impl Plays {
     }
 
     fn find(&mut self, id: u64) -> Result<&mut Play, Error> {
+        // Move the play to the end, as the most recently used one.
         let index = self.known.iter().position(|(known, _)| *known == id);
         let used = index.and_then(|index| self.known.remove(index));
         self.known.extend(used);
+
         let last = self.known.back_mut().filter(|(known, _)| *known == id);
         let (_, play) = last.ok_or(Error::PlayEnded { most: PLAYS_MAX })?;
         Ok(play)
@@ -196,6 +199,7 @@ async fn check_origin(request: Request, next: Next) -> Response {
         let message = "cross-site request refused; enter the playground's loopback address in the address bar";
         return (StatusCode::FORBIDDEN, Json(json!({ "error": message }))).into_response();
     }
+
     let mut response = next.run(request).await;
     let policy = HeaderValue::from_static(POLICY);
     response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
@@ -210,6 +214,7 @@ fn is_own(headers: &HeaderMap) -> bool {
         let address = name.parse::<IpAddr>();
         name == "localhost" || address.is_ok_and(|address| address.is_loopback())
     });
+
     let own = format!("http://{host}");
     is_loopback
         && text(ORIGIN).is_none_or(|origin| origin == own)
@@ -235,7 +240,7 @@ async fn state(State(shared): State<Arc<Shared>>, Path(id): Path<u64>) -> Reply 
 
 /// A move by its index among the possible ones in a revision of the play.
 #[derive(Deserialize)]
-struct Chosen {
+struct ChosenMove {
     revision: u64,
     index: usize,
 }
@@ -243,7 +248,7 @@ struct Chosen {
 async fn make_move(
     State(shared): State<Arc<Shared>>,
     Path(id): Path<u64>,
-    Json(chosen): Json<Chosen>,
+    Json(chosen): Json<ChosenMove>,
 ) -> Reply {
     shared.change(id, |play| {
         play.check_revision(chosen.revision)?;
@@ -274,17 +279,20 @@ async fn run(
 /// Picks a random move: a message delivery with probability 3/4. Otherwise nearly all moves would
 /// be crashes and timeouts.
 fn random_move(play: &Play, seed: u64) -> Option<Move> {
-    let mut random = StdRng::seed_from_u64(seed ^ (play.position as u64) << 32);
+    let mut rng = StdRng::seed_from_u64(seed ^ (play.position as u64) << 32);
     let usual = play
         .moves()
         .into_iter()
-        .filter(|it| matches!(it, Move::Action(action) if !is_variant(action)));
-    let arrives =
-        |it: &Move| matches!(it, Move::Action(action) if action.event.arriving().is_some());
+        .filter(|candidate| matches!(candidate, Move::Action(action) if !is_variant(action)));
+    let arrives = |candidate: &Move| match candidate {
+        Move::Action(action) => action.event.arriving().is_some(),
+        Move::Loss(_) => false,
+    };
     let (messages, others): (Vec<_>, Vec<_>) = usual.partition(arrives);
-    let is_message = others.is_empty() || !messages.is_empty() && random.random_bool(0.75);
+
+    let is_message = others.is_empty() || !messages.is_empty() && rng.random_bool(0.75);
     let among = if is_message { messages } else { others };
-    among.choose(&mut random).copied()
+    among.choose(&mut rng).copied()
 }
 
 #[derive(Deserialize)]
@@ -317,15 +325,16 @@ async fn start_again(
     Json(wanted): Json<Start>,
 ) -> Reply {
     shared.change(id, |play| {
-        let now = &play.system.bounds;
+        let current = &play.system.bounds;
         let (bounds, name) = match wanted {
             Start::Challenge(name) => (Challenge::named(&name).map(Challenge::bounds), name),
             Start::Fencing(name) => {
                 let fencing = fencing_named(&name);
-                let bounds = fencing.map(|fencing| bounds(fencing, now.voters, now.quorum));
+                let bounds = fencing.map(|fencing| bounds(fencing, current.voters, current.quorum));
                 (bounds, name)
             }
         };
+
         let revision = play.revision + 1;
         *play = Play::new(bounds.ok_or(Error::UnknownStart { name })?)?;
         play.revision = revision;
@@ -339,6 +348,7 @@ async fn suggestion(State(shared): State<Arc<Shared>>, Path(id): Path<u64>) -> R
         let play = plays.find(id)?;
         (play.system.clone(), play.state().clone())
     };
+
     let _searching = shared.searching.lock().await;
     let search = tokio::task::spawn_blocking(move || suggest::suggest(&system, &state));
     let found = search.await.map_err(|_| Error::SearchFailed)?;
@@ -412,6 +422,7 @@ mod tests {
             }
             is_own(&headers)
         };
+
         assert!(own("127.0.0.1:3000", None));
         assert!(own("localhost:3000", Some("http://localhost:3000")));
         assert!(own("[::1]:3000", None));

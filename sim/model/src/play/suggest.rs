@@ -30,23 +30,30 @@ const SEARCH_TIME: Duration = Duration::from_secs(5);
 /// Violations that a client can observe.
 const VISIBLE: [Property; 3] = [Property::NoLostWrite, Property::NoPhantom, Property::Linearizable];
 
-/// Further epochs and events that the searches allow, one after the other, with their description.
-const ALLOWED: [(u8, Budget, &str); 3] = [
-    (
-        1,
-        Budget { writes: 1, lost_sessions: 1, ..NOTHING },
-        "one more write and one more lost session",
-    ),
-    (
-        1,
-        Budget { writes: 1, lost_sessions: 1, crashes: 1, ..NOTHING },
-        "one more write, one more lost session and one more crash",
-    ),
-    (
-        2,
-        Budget { writes: 2, lost_sessions: 2, crashes: 1, rollbacks: 1, ..NOTHING },
-        "two more writes, two lost sessions, a crash and a rollback",
-    ),
+/// Limits of one search, counted from the state of the play.
+struct Allowance {
+    epochs: u8,
+    events: Budget,
+    description: &'static str,
+}
+
+/// The limits of the searches, which run one after the other.
+const ALLOWANCES: [Allowance; 3] = [
+    Allowance {
+        epochs: 1,
+        events: Budget { writes: 1, lost_sessions: 1, ..NOTHING },
+        description: "one more write and one more lost session",
+    },
+    Allowance {
+        epochs: 1,
+        events: Budget { writes: 1, lost_sessions: 1, crashes: 1, ..NOTHING },
+        description: "one more write, one more lost session and one more crash",
+    },
+    Allowance {
+        epochs: 2,
+        events: Budget { writes: 2, lost_sessions: 2, crashes: 1, rollbacks: 1, ..NOTHING },
+        description: "two more writes, two lost sessions, a crash and a rollback",
+    },
 ];
 
 const NOTHING: Budget = Budget {
@@ -72,19 +79,20 @@ pub(super) struct Suggestion {
 
 /// Searches for a violation that has not happened yet.
 pub(super) fn suggest(system: &System, state: &State) -> Result<Suggestion, Error> {
-    let properties = VISIBLE.into_iter().filter(|it| !state.broken.has(*it));
-    let properties: Vec<_> = properties.collect();
+    let properties: Vec<_> =
+        VISIBLE.into_iter().filter(|property| !state.broken.has(*property)).collect();
     if properties.is_empty() {
         return Ok(Suggestion {
             steps: Vec::new(),
             message: "Every violation that a client can observe has already happened.".to_owned(),
         });
     }
+
     let start = Instant::now();
     let mut searched = "The search timed out before it covered all states.".to_owned();
-    for (epochs, allowed, description) in ALLOWED {
+    for allowance in &ALLOWANCES {
         let timeout = SEARCH_TIME.saturating_sub(start.elapsed());
-        let findings = search(system, state, &properties, (epochs, allowed), timeout)?;
+        let findings = search(system, state, &properties, allowance, timeout)?;
         if let Some((property, trace)) = findings.violated().next() {
             let steps = match system.bounds.fencing {
                 Fencing::None => trace.steps.iter().map(|step| step.action).collect(),
@@ -98,10 +106,11 @@ pub(super) fn suggest(system: &System, state: &State) -> Result<Suggestion, Erro
                 ),
             });
         }
+
         if findings.ending != Ending::Complete {
             break;
         }
-        searched = format!("All states with {description} were searched.");
+        searched = format!("All states with {} were searched.", allowance.description);
     }
     Ok(Suggestion { steps: Vec::new(), message: format!("No violation was found. {searched}") })
 }
@@ -110,9 +119,10 @@ fn search(
     system: &System,
     state: &State,
     properties: &[Property],
-    (epochs, allowed): (u8, Budget),
+    allowance: &Allowance,
     timeout: Duration,
 ) -> Result<Findings, Error> {
+    let allowed = allowance.events;
     let left = Budget {
         writes: allowed.writes.min(state.left.writes),
         lost_sessions: allowed.lost_sessions.min(state.left.lost_sessions),
@@ -120,8 +130,9 @@ fn search(
         rollbacks: allowed.rollbacks.min(state.left.rollbacks),
         ..NOTHING
     };
-    let epochs = state.service.record.epoch.0 + u64::from(epochs);
+    let epochs = state.service.record.epoch.0 + u64::from(allowance.epochs);
     let (bounds, first) = limited(system, state, left, epochs);
+
     let plan = Plan {
         bounds: Bounds { reduces: true, ..bounds },
         properties: properties.to_vec(),
@@ -158,7 +169,8 @@ fn with_all_events(
     property: Property,
 ) -> Result<Vec<Action>, Error> {
     let last = trace.steps.last().map_or(&trace.first, |step| &step.after);
-    let (before, after) = (&trace.first.left, &last.left);
+    let before = &trace.first.left;
+    let after = &last.left;
     let used = Budget {
         writes: before.writes - after.writes,
         lost_sessions: before.lost_sessions - after.lost_sessions,
@@ -168,44 +180,66 @@ fn with_all_events(
     };
     let (bounds, first) = limited(system, state, used, last.service.record.epoch.0);
     let system = System::new(bounds)?;
+
     let kind = |action: &Action| {
         let link = action.event.arriving().map(|envelope| envelope.link());
         (action.node, discriminant(&action.event), link, action.sync)
     };
     let events = trace.steps.iter().flat_map(|step| step.followed.iter().chain([&step.action]));
     let allowed: Vec<_> = events.map(kind).collect();
+    let is_allowed =
+        |action: &Action| allowed.contains(&kind(action)) && !action.event.is_partial();
+    Ok(shortest_path(&system, first, property, is_allowed))
+}
+
+/// A state of a breadth-first search.
+struct SearchNode {
+    state: State,
+    /// The index of the state before, and the action between them. `None` for the first state.
+    parent: Option<(usize, Action)>,
+}
+
+/// Searches breadth-first for a violation of `property`. Empty if none is found in time.
+fn shortest_path(
+    system: &System,
+    first: State,
+    property: Property,
+    is_allowed: impl Fn(&Action) -> bool,
+) -> Vec<Action> {
     let start = Instant::now();
     let mut known = BTreeSet::from([hash_of(&first)]);
-    // Each state, with the index of the one before and the action between them.
-    let mut found: Vec<(State, Option<(usize, Action)>)> = vec![(first, None)];
+    let mut found = vec![SearchNode { state: first, parent: None }];
     let mut next = 0;
+
     while next < found.len() && start.elapsed() < SEARCH_TIME {
-        let before = found[next].0.clone();
+        let before = found[next].state.clone();
         let mut actions = Vec::new();
         system.actions(&before, &mut actions);
-        actions.retain(|action| allowed.contains(&kind(action)) && !action.event.is_partial());
+        actions.retain(&is_allowed);
+
         for action in actions {
             let Some(after) = system.next_state(&before, &action) else {
                 continue;
             };
             if known.insert(hash_of(&after)) {
                 let is_last = after.broken.has(property);
-                found.push((after, Some((next, action))));
+                found.push(SearchNode { state: after, parent: Some((next, action)) });
                 if is_last {
-                    return Ok(path_to_last(&found));
+                    return path_to_last(&found);
                 }
             }
         }
         next += 1;
     }
-    Ok(Vec::new())
+    Vec::new()
 }
 
 /// The actions that lead from the first state to the last one.
-fn path_to_last(found: &[(State, Option<(usize, Action)>)]) -> Vec<Action> {
-    let last = found.last().and_then(|(_, before)| *before);
-    let way = std::iter::successors(last, |(before, _)| found[*before].1);
-    let mut actions: Vec<_> = way.map(|(_, action)| action).collect();
+fn path_to_last(found: &[SearchNode]) -> Vec<Action> {
+    let last = found.last().and_then(|node| node.parent);
+    let mut actions: Vec<_> = std::iter::successors(last, |(parent, _)| found[*parent].parent)
+        .map(|(_, action)| action)
+        .collect();
     actions.reverse();
     actions
 }

@@ -3,7 +3,7 @@
 use kv_core::NodeId;
 use serde_json::{Value, json};
 
-use super::challenges::CHALLENGES;
+use super::challenges::{CHALLENGES, Challenge};
 use super::{Fate, Move, MoveResult, Play, explain};
 use crate::action::{Action, Event, Sync};
 use crate::diagram;
@@ -20,6 +20,12 @@ pub(super) fn view(play: &Play) -> Value {
     let bounds = &play.system.bounds;
     let moves = play.moves();
     let messages = state.network.envelopes();
+    let solved: Vec<_> = CHALLENGES
+        .iter()
+        .filter(|challenge| challenge.is_solved(play))
+        .map(|challenge| challenge.id)
+        .collect();
+
     json!({
         "revision": play.revision,
         "position": play.position,
@@ -34,16 +40,19 @@ pub(super) fn view(play: &Play) -> Value {
         "last": last(play),
         "record": record(state),
         "nodes": state.nodes().map(|node| member(state, node)).collect::<Vec<_>>(),
-        "messages": messages.iter().map(|it| message(play, it)).collect::<Vec<_>>(),
+        "messages": messages.iter().map(|envelope| message(play, envelope)).collect::<Vec<_>>(),
         "moves": moves.iter().map(|chosen| as_json(messages, chosen)).collect::<Vec<_>>(),
         "clients": clients(state),
-        "solved": CHALLENGES.iter().filter(|it| it.is_solved(play)).map(|it| it.id).collect::<Vec<_>>(),
+    "solved": solved,
     })
 }
 
 /// The challenges with their texts.
 pub(super) fn challenges() -> Value {
-    CHALLENGES.iter().map(|it| json!({ "id": it.id, "title": it.title, "hint": it.hint })).collect()
+    CHALLENGES
+        .iter()
+        .map(|Challenge { id, title, hint, .. }| json!({ "id": id, "title": title, "hint": hint }))
+        .collect()
 }
 
 /// All moves, including the ones that were undone. Only steps have numbers, which are those of the
@@ -73,6 +82,7 @@ fn last(play: &Play) -> Option<Value> {
             let broken = broken.into_iter().map(|(property, how)| {
                 json!({ "name": property.name(), "meaning": property.meaning(), "how": how })
             });
+
             json!({
                 "number": play.steps().count(),
                 "title": diagram::caption(step),
@@ -104,10 +114,12 @@ fn record(state: &State) -> Value {
             "is_known": registered == known,
         })
     });
+
     let writer = service.record.writer.map(|writer| {
         let lives = service.sessions[place(writer.node)] == Some(writer.session);
         json!({ "node": writer.node.to_string(), "session": writer.session.to_string(), "lives": lives })
     });
+
     json!({
         "epoch": service.record.epoch.0,
         "writer": writer,
@@ -120,6 +132,7 @@ fn member(state: &State, node: NodeId) -> Value {
     let member: &ModelMember = state.member(node);
     let replica = &member.replica;
     let disk = &member.disk;
+
     let log = member.log.iter().enumerate().map(|(index, item)| {
         let offset = offset_of(index);
         json!({
@@ -131,6 +144,7 @@ fn member(state: &State, node: NodeId) -> Value {
         })
     });
     let replaced = !member.log.starts_with(&disk.log);
+
     json!({
         "name": node.to_string(),
         "role": show::role(member),
@@ -149,7 +163,7 @@ fn clients(state: &State) -> Value {
     let ghost = &state.ghost;
     let reads = ghost.reads.iter().map(|read| read.node.to_string());
     json!({
-        "ok": ghost.acknowledged.iter().map(|it| it.item.value).collect::<Vec<_>>(),
+        "ok": ghost.acknowledged.iter().map(|write| write.item.value).collect::<Vec<_>>(),
         "fail": ghost.failed,
         "reads": reads.collect::<Vec<_>>(),
     })
@@ -173,8 +187,10 @@ fn message(play: &Play, envelope: &Interned<Envelope>) -> Value {
 
 /// A move, with the element of the page that it belongs to: a message or a node.
 fn as_json(messages: &[Interned<Envelope>], chosen: &Move) -> Value {
-    let place = |envelope: &Interned<Envelope>| messages.iter().position(|it| it == envelope);
+    let place =
+        |envelope: &Interned<Envelope>| messages.iter().position(|message| message == envelope);
     let text = chosen.to_string();
+
     match chosen {
         Move::Loss(envelope) => json!({
             "text": text,
@@ -231,6 +247,7 @@ fn label(action: &Action) -> (&'static str, String) {
         Event::Retry => ("timer", "try an election again".to_owned()),
         Event::StopWaiting => ("timer", "end the wait for voters".to_owned()),
     };
+
     let sync = match action.sync {
         Sync::AtOnce => "",
         Sync::Later => "; sync later",

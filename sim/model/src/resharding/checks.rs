@@ -4,13 +4,21 @@ use kv_core::migration::SlotState;
 use kv_core::{Epoch, Offset, Version};
 
 use super::Limits;
-use super::state::{Operation, Rows, SHARDS, State};
+use super::state::{Content, Operation, Rows, SHARDS, State};
 use super::steps::actions;
 use super::violation::Violation;
 
 /// The rows as a read sees them: a deleted key equals one that was never written.
 fn visible(rows: Rows) -> Rows {
     rows.map(|number| if number % 2 == 0 { 0 } else { number })
+}
+
+/// The reply of a member to a `replica` read.
+struct ReplicaRead {
+    shard: usize,
+    /// Number of entries that the member has applied. The session keeps it as its token.
+    applied: usize,
+    content: Content,
 }
 
 impl State {
@@ -22,18 +30,21 @@ impl State {
         let Operation::Write { key, number } = entry.operation else {
             return;
         };
+
         let version = Version::new(entry.epoch, Offset(place as u64 + 1));
         if number < self.latest[key] {
             self.violated(Violation::WriteOrder);
         }
+
         // R30: versions from one log are compared in full, those from different logs by epoch.
-        let rises = self.latest_version.is_none_or(|(of, latest)| {
-            let is_same_log = of == shard;
+        let rises = self.latest_version.is_none_or(|(latest_shard, latest)| {
+            let is_same_log = latest_shard == shard;
             (is_same_log && version > latest) || version.epoch > latest.epoch
         });
         if !rises {
             self.violated(Violation::VersionOrder);
         }
+
         self.latest[key] = number;
         self.latest_version = Some((shard, version));
     }
@@ -48,16 +59,18 @@ impl State {
         if writers.count() > 1 {
             self.violated(Violation::TwoOwners);
         }
-        let owners = self.shards.iter();
-        if owners.filter(|shard| shard.record.since.is_some()).count() != 1 {
+
+        if self.shards.iter().filter(|shard| shard.record.since.is_some()).count() != 1 {
             self.violated(Violation::RecordedOwners);
         }
+
         for shard in 0..SHARDS {
             let content = self.committed(shard);
             if content.state.admits_read() && visible(content.rows) != visible(self.latest) {
                 self.violated(Violation::StaleRead);
             }
         }
+
         let committed = |state: &Self| state.shards.each_ref().map(|shard| shard.committed);
         if committed(self) != committed(before) && self.breaks_a_session() {
             self.violated(Violation::SessionOrder);
@@ -68,25 +81,28 @@ impl State {
     /// member. A member may have applied any prefix of the committed log. The session has a token
     /// for each shard, and the latest ownership epoch of the slot.
     fn breaks_a_session(&self) -> bool {
-        let mut answers: Vec<(usize, usize, SlotState, Rows)> = Vec::new();
+        let mut reads = Vec::new();
         for shard in 0..SHARDS {
             for applied in 0..=self.shards[shard].committed {
                 let content = self.content(shard, applied);
                 if content.state.admits_replica_read(Epoch(0)) {
-                    answers.push((shard, applied, content.state, content.rows));
+                    reads.push(ReplicaRead { shard, applied, content });
                 }
             }
         }
+
         let is_older =
             |one: Rows, other: Rows| one.iter().zip(other).any(|(one, other)| *one < other);
-        answers.iter().any(|(shard, token, state, seen)| {
-            let since = match state {
-                SlotState::Owned { since } | SlotState::Frozen { since, .. } => *since,
+        reads.iter().any(|first| {
+            let since = match first.content.state {
+                SlotState::Owned { since } | SlotState::Frozen { since, .. } => since,
                 _ => Epoch(0),
             };
-            answers.iter().any(|(other, applied, state, rows)| {
-                let has_token = other != shard || applied >= token;
-                has_token && state.admits_replica_read(since) && is_older(*rows, *seen)
+            reads.iter().any(|second| {
+                let has_token = second.shard != first.shard || second.applied >= first.applied;
+                has_token
+                    && second.content.state.admits_replica_read(since)
+                    && is_older(second.content.rows, first.content.rows)
             })
         })
     }

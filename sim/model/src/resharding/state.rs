@@ -108,9 +108,11 @@ impl State {
             0 => SlotState::Owned { since: Epoch(1) },
             _ => SlotState::Absent,
         };
-        let rows = [0; KEYS];
-        let entries = self.shards[shard].log.iter().take(count);
-        entries.fold(Content { state, rows }, Content::after)
+        self.shards[shard]
+            .log
+            .iter()
+            .take(count)
+            .fold(Content { state, rows: [0; KEYS] }, Content::after)
     }
 
     /// The slot's content according to the whole log of a shard.
@@ -182,6 +184,7 @@ impl fmt::Display for State {
             if (shard.view, shard.writer_epoch) != (record, shard.epoch) {
                 f.write_str("; the writer has an older record")?;
             }
+
             f.write_str("\n                log:")?;
             for (place, entry) in shard.log.iter().enumerate() {
                 if place == shard.committed {
@@ -198,7 +201,7 @@ impl fmt::Display for State {
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.operation {
-            Operation::Write { key, number } => write!(f, "{}", Written(key, number)),
+            Operation::Write { key, number } => write!(f, "{}", WriteText { key, number }),
             Operation::Change { change, copied, .. } => {
                 match change {
                     SlotChange::Begin { at } => write!(f, "Begin@{}", at.0)?,
@@ -207,8 +210,11 @@ impl fmt::Display for Entry {
                     SlotChange::Finish { .. } => f.write_str("Finish")?,
                     other => write!(f, "{other:?}")?,
                 }
+
                 match copied {
-                    Some((key, number)) if number > 0 => write!(f, "({})", Written(key, number)),
+                    Some((key, number)) if number > 0 => {
+                        write!(f, "({})", WriteText { key, number })
+                    }
                     _ => Ok(()),
                 }
             }
@@ -217,11 +223,14 @@ impl fmt::Display for Entry {
 }
 
 /// Text of a write: its key, and its value or nothing.
-struct Written(usize, u8);
+struct WriteText {
+    key: usize,
+    number: u8,
+}
 
-impl fmt::Display for Written {
+impl fmt::Display for WriteText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(key, number) = self;
+        let Self { key, number } = self;
         match number % 2 {
             0 => write!(f, "k{key}:deleted"),
             _ => write!(f, "k{key}={number}"),

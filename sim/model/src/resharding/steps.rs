@@ -66,42 +66,16 @@ impl Action {
 
 /// All actions that are possible in a state.
 pub(super) fn actions(state: &State, limits: &Limits, actions: &mut Vec<Action>) {
-    for (number, shard) in state.shards.iter().enumerate() {
-        let whole = state.whole(number).state;
-        if whole.admits_write() && state.writes < limits.writes {
-            let write = |key| Action::Write { shard: number, key };
-            actions.extend((0..KEYS).map(write));
-        }
-        if shard.committed < shard.log.len() {
-            actions.push(Action::Commit(number));
-        }
-        if (shard.view, shard.writer_epoch) != (shard.record, shard.epoch) {
-            actions.push(Action::Refresh(number));
-        }
-        if state.elections < limits.elections {
-            let elect = |kept| Action::Elect { shard: number, kept };
-            actions.extend((shard.committed..=shard.log.len()).map(elect));
-        }
-        let is_free = shard.record.since.is_some() && shard.record.leaving.is_none();
-        let target = state.shards[other(number)].record;
-        let may_begin = state.migrations.len() < usize::from(limits.migrations);
-        if is_free && target.arriving.is_none() && may_begin {
-            actions.push(Action::BeginMigration { source: number });
-        }
-        match whole.next_step(shard.view) {
-            NextStep::Append(_) | NextStep::FreezeOnRequest(_) => {
-                actions.push(Action::Append(number));
-            }
-            NextStep::Import(id) => imports(state, id, limits, actions),
-            NextStep::Flip(id) if may_flip(state, id) => actions.push(Action::RequestFlip(id)),
-            NextStep::Flip(_) | NextStep::AwaitFlip(_) | NextStep::Nothing => {}
-        }
+    for shard in 0..SHARDS {
+        shard_actions(state, shard, limits, actions);
     }
+
     if state.losses < limits.losses {
         let kept = |shard: usize| state.shards[shard].committed..=state.shards[shard].log.len();
         let kept = kept(0).flat_map(|first| kept(1).map(move |second| [first, second]));
         actions.extend(kept.map(|kept| Action::LoseRecords { kept }));
     }
+
     for id in ids(state) {
         if state.is_listed(id) {
             actions.push(Action::Abort(id));
@@ -109,6 +83,43 @@ pub(super) fn actions(state: &State, limits: &Limits, actions: &mut Vec<Action>)
         if state.migration(id).is_flipping {
             actions.push(Action::Flip(id));
         }
+    }
+}
+
+/// The actions that are possible in one shard.
+fn shard_actions(state: &State, number: usize, limits: &Limits, actions: &mut Vec<Action>) {
+    let shard = &state.shards[number];
+    let whole = state.whole(number).state;
+
+    if whole.admits_write() && state.writes < limits.writes {
+        let write = |key| Action::Write { shard: number, key };
+        actions.extend((0..KEYS).map(write));
+    }
+    if shard.committed < shard.log.len() {
+        actions.push(Action::Commit(number));
+    }
+    if (shard.view, shard.writer_epoch) != (shard.record, shard.epoch) {
+        actions.push(Action::Refresh(number));
+    }
+    if state.elections < limits.elections {
+        let elect = |kept| Action::Elect { shard: number, kept };
+        actions.extend((shard.committed..=shard.log.len()).map(elect));
+    }
+
+    let is_free = shard.record.since.is_some() && shard.record.leaving.is_none();
+    let target = state.shards[other(number)].record;
+    let may_begin = state.migrations.len() < usize::from(limits.migrations);
+    if is_free && target.arriving.is_none() && may_begin {
+        actions.push(Action::BeginMigration { source: number });
+    }
+
+    match whole.next_step(shard.view) {
+        NextStep::Append(_) | NextStep::FreezeOnRequest(_) => {
+            actions.push(Action::Append(number));
+        }
+        NextStep::Import(id) => imports(state, id, limits, actions),
+        NextStep::Flip(id) if may_flip(state, id) => actions.push(Action::RequestFlip(id)),
+        NextStep::Flip(_) | NextStep::AwaitFlip(_) | NextStep::Nothing => {}
     }
 }
 
@@ -135,14 +146,15 @@ fn imports(state: &State, id: MigrationId, limits: &Limits, actions: &mut Vec<Ac
     let Migration { source, target, since, .. } = *state.migration(id);
     let committed = state.shards[source].committed;
     let part = |at| Action::Import { target, at };
-    let places_from = |first: usize| {
+    let offsets_from = |first: usize| {
         let gives = move |at: &usize| state.content(source, *at).state.gives_copies(id, since);
         (first..=committed).filter(gives)
     };
+
     let content = state.whole(target).state;
     match content {
         SlotState::Importing { copied, is_complete: false, .. } => {
-            actions.extend(places_from(place(copied)).map(part))
+            actions.extend(offsets_from(place(copied)).map(part))
         }
         SlotState::Importing { copied, .. } => {
             let next = next_entry(state, id, place(copied));
@@ -150,9 +162,10 @@ fn imports(state: &State, id: MigrationId, limits: &Limits, actions: &mut Vec<Ac
         }
         _ => {}
     }
+
     if content == SlotState::Absent || state.restarts < limits.restarts {
         let begin = |at| Action::BeginImport { target, at };
-        actions.extend(places_from(0).map(begin));
+        actions.extend(offsets_from(0).map(begin));
     }
 }
 
@@ -174,6 +187,7 @@ fn next_entry(
     {
         return Some((SlotChange::Finish { frozen_in }, None));
     }
+
     let mut entries = shard.log[..shard.committed].iter().enumerate().skip(copied);
     entries.find_map(|(place, entry)| match entry.operation {
         Operation::Write { key, number } => {
@@ -230,6 +244,7 @@ impl State {
         if state.after(epoch, migration, change).is_none() {
             self.violation = Some(Violation::ImpossibleEntry);
         }
+
         let operation = Operation::Change { migration, change, copied };
         self.push(shard, operation);
     }
@@ -256,6 +271,7 @@ impl State {
         if state != SlotState::Absent {
             self.restarts += 1;
         }
+
         let rows = self.content(self.migration(id).source, at).rows;
         let begin = SlotChange::Begin { at: Offset(at as u64) };
         self.append(target, id, begin, Some((0, rows[0])));
@@ -267,6 +283,7 @@ impl State {
         let NextStep::Import(id) = state.next_step(self.shards[target].view) else {
             return;
         };
+
         let next = match state {
             SlotState::Importing { is_complete: true, .. } => next_entry(self, id, at),
             _ => {
@@ -294,6 +311,7 @@ impl State {
         while self.shards[shard].committed < kept {
             self.commit(shard);
         }
+
         let epoch = self.shards[shard].epoch.next();
         self.shards[shard].epoch = epoch;
         self.record_changed(shard);
@@ -308,15 +326,18 @@ impl State {
         let epoch = highest.unwrap_or_default().next();
         let states = (0..SHARDS).map(|shard| (shard, epoch, self.whole(shard).state));
         let owner = owner_by_logs(states);
+
         for (number, shard) in self.shards.iter_mut().enumerate() {
             let since = owner.filter(|(owner, _)| *owner == number);
             shard.epoch = epoch;
             shard.record =
                 SlotRecord { since: since.map(|(_, since)| since), ..SlotRecord::default() };
         }
+
         for (shard, kept) in kept.into_iter().enumerate() {
             self.elect(shard, kept);
         }
+        // These elections do not count against the limit.
         self.elections -= 2;
     }
 
@@ -326,6 +347,7 @@ impl State {
         let Some(since) = self.shards[source].record.since else {
             return;
         };
+
         self.migrations.push(Migration { source, target, since, is_flipping: false });
         let id = MigrationId(self.migrations.len() as u64);
         self.shards[source].record.leaving = Some(id);
@@ -349,6 +371,7 @@ impl State {
         let SlotState::Imported { frozen_in, .. } = self.whole(target).state else {
             return;
         };
+
         let since: Epoch = epoch_after_flip(self.shards[target].epoch, frozen_in);
         self.shards[target].epoch = since;
         self.shards[target].record.since = Some(since);

@@ -30,6 +30,7 @@ use crate::interned::Interned;
 use crate::network::Envelope;
 use crate::service::place;
 use crate::state::{ModelMember, State};
+use crate::transition::Transition;
 
 /// Whether the event delivers a message whose redelivery would change nothing.
 pub fn settles_by_arriving<M>(event: &Event, left: &Budget, members: &[M]) -> bool
@@ -70,6 +71,7 @@ impl System {
         (state != *before).then_some(state)
     }
 
+    /// Performs the events that only update knowledge, until none is left.
     fn note_at_once(
         &self,
         before: &State,
@@ -79,57 +81,84 @@ impl System {
     ) {
         if state.service != before.service {
             for reader in state.nodes().filter(|reader| *reader != node) {
-                self.adopt(state, reader, Event::RefreshRecord, &mut report);
+                self.perform_if_quiet(state, reader, Event::RefreshRecord, &mut report);
             }
         }
+
         for node in state.nodes() {
             let registered = state.service.sessions[place(node)];
             if registered != state.member(node).replica.session() {
-                self.adopt(state, node, Event::Expire, &mut report);
+                self.perform_if_quiet(state, node, Event::Expire, &mut report);
             }
         }
+
+        self.deliver_quiet_messages(before, state, node, &mut report);
+    }
+
+    /// Delivers the messages that only update knowledge after a transition of `node`, and then
+    /// those that these deliveries cause.
+    fn deliver_quiet_messages(
+        &self,
+        before: &State,
+        state: &mut Draft,
+        node: NodeId,
+        report: &mut impl FnMut(Action, &Changes),
+    ) {
+        // The last two members that the previous round has changed, the latest first.
         let mut changed = [Some(node), None];
         while changed[0].is_some() {
-            // Messages that were there before, for a receiver that has not changed, were tried
-            // before.
-            let is_new = |envelope: &Interned<Envelope>| {
-                let known = before.network.envelopes().iter();
-                changed.contains(&Some(envelope.from))
-                    && !known.map(Interned::hash_value).any(|hash| hash == envelope.hash_value())
-            };
-            let touches = |envelope: &&Interned<Envelope>| {
-                changed.contains(&Some(envelope.to)) || is_new(envelope)
-            };
-            let mut all: Vec<_> =
-                state.network.envelopes().iter().filter(touches).cloned().collect();
-            if self.bounds.budget.replaced_disks > 0 {
-                // A refusal counts only after the loss was reported, and before an old reply
-                // arrives again.
-                all.sort_by_key(|envelope| match envelope.message.body {
-                    Body::RepairRequest { .. } => 0,
-                    Body::PrepareRejected { .. } => 1,
-                    _ => 2,
-                });
-            }
+            let candidates = self.candidates(before, state, changed);
             changed = [None, None];
-            for envelope in all {
+
+            for envelope in candidates {
                 if !may_be_noted(&envelope, state.member(envelope.to)) {
                     continue;
                 }
+
+                // The longest prefix that adds no entry is tried first.
                 let count = held_count(&envelope, state.member(envelope.to));
-                let adopted = (0..=count).rev().any(|count| {
+                let has_arrived = (0..=count).rev().any(|count| {
                     let event = Event::Deliver(envelope, count);
-                    self.adopt(state, envelope.to, event, &mut report)
+                    self.perform_if_quiet(state, envelope.to, event, report)
                 });
-                if adopted && !changed.contains(&Some(envelope.to)) {
+                if has_arrived && !changed.contains(&Some(envelope.to)) {
                     changed = [Some(envelope.to), changed[0]];
                 }
             }
         }
     }
 
-    /// Performs an event if it only updates knowledge and sends messages.
-    fn adopt(
+    /// The messages to a changed member, and the new ones from it. The others were tried before.
+    fn candidates(
+        &self,
+        before: &State,
+        state: &Draft,
+        changed: [Option<NodeId>; 2],
+    ) -> Vec<Interned<Envelope>> {
+        let is_new = |envelope: &Interned<Envelope>| {
+            before.network.envelopes().iter().all(|old| old.hash_value() != envelope.hash_value())
+        };
+        let is_candidate = |envelope: &Interned<Envelope>| {
+            changed.contains(&Some(envelope.to))
+                || changed.contains(&Some(envelope.from)) && is_new(envelope)
+        };
+        let mut candidates: Vec<_> =
+            state.network.envelopes().iter().copied().filter(is_candidate).collect();
+
+        if self.bounds.budget.replaced_disks > 0 {
+            // A refusal counts only after the loss was reported, and before an old reply arrives
+            // again.
+            candidates.sort_by_key(|envelope| match envelope.message.body {
+                Body::RepairRequest { .. } => 0,
+                Body::PrepareRejected { .. } => 1,
+                _ => 2,
+            });
+        }
+        candidates
+    }
+
+    /// Performs an event if it only updates knowledge and sends messages. Returns whether it did.
+    fn perform_if_quiet(
         &self,
         state: &mut Draft,
         node: NodeId,
@@ -145,25 +174,24 @@ impl System {
                 return false;
             }
         }
+
         let is_report = reports_loss(&event);
-        let sync = Sync::AtOnce;
-        let action = Action { node, event, sync };
+        let action = Action { node, event, sync: Sync::AtOnce };
         let transition = self.transition_by(state, &action, arrival.as_deref());
         let quiet = transition.filter(|transition| {
             let keeps_role = transition.member.replica.role_of() == member.replica.role_of();
-            let notes = is_report
+            let has_effect = is_report
                 || *transition.member != *member
                 || transition.network.envelopes().len() < state.network.envelopes().len();
-            !transition.is_visible && keeps_role && notes
+            !transition.is_visible && keeps_role && has_effect
         });
-        match quiet.and_then(crate::transition::Transition::finish) {
-            Some(changes) => {
-                report(action, &changes);
-                state.take(changes);
-                true
-            }
-            None => false,
-        }
+
+        let Some(changes) = quiet.and_then(Transition::finish) else {
+            return false;
+        };
+        report(action, &changes);
+        state.take(changes);
+        true
     }
 }
 

@@ -5,25 +5,31 @@ use std::convert::Infallible;
 use kv_core::{Condition, Etag, Input, Offset, RequestId};
 
 use super::Transition;
-use crate::ghost::{Placed, Property};
+use crate::ghost::{LoggedWrite, Property};
 use crate::show;
 use crate::wal::{Item, length, offset_of, range, set};
 
 impl Transition<'_> {
     /// A client asks to change the key from one value to another. 0 stands for no value.
     pub fn compare_and_set(&mut self, expected: u8, value: u8) {
-        let (log, applied) = (self.member.log.clone(), self.member.applied);
-        let (request, end) = (RequestId(value.into()), offset_of(log.len()).previous());
+        let request = RequestId(value.into());
+        let log = self.member.log.clone();
+        let applied = self.member.applied;
+        let end = offset_of(log.len()).previous();
+
+        // The replica compares with the stored value and with the entries that are not applied yet.
         let stored = last_write(&log, applied).map(|write| {
             let version = write.item.at(write.offset).version;
             (Etag { cluster: 0, version }, text(write.item.value))
         });
         let condition =
             if expected == 0 { Condition::Absent } else { Condition::Value(text(expected)) };
-        let (writes, uncommitted) =
-            (vec![(request, set(value), Some(condition))], range(&log, applied, end));
+        let writes = vec![(request, set(value), Some(condition))];
+        let uncommitted = range(&log, applied, end);
         let stored = |_: &_| Ok::<_, Infallible>(stored.clone());
         let Ok(inputs) = self.member.replica.compare(0, writes, &uncommitted, stored);
+
+        // A compare-and-set whose condition fails becomes a read.
         let seen = last_write(&log, end);
         for input in inputs {
             if let Input::Read { .. } = input {
@@ -32,6 +38,7 @@ impl Transition<'_> {
             }
             self.input(input);
         }
+
         let found = seen.map_or(0, |seen| seen.item.value);
         if self.member.log.iter().any(|item| item.value == value) && found != expected {
             self.break_property(Property::Conditions, || {
@@ -47,16 +54,19 @@ impl Transition<'_> {
         };
         if seen.offset > self.member.applied && seen.is_in(&self.member.log, seen.offset) {
             self.break_property(Property::Conditions, || {
-                format!("a compare-and-set is answered before {} is committed", show::placed(&seen))
+                format!(
+                    "a compare-and-set is answered before {} is committed",
+                    show::logged_write(&seen)
+                )
             });
         }
     }
 }
 
 /// The last write of a log up to an offset.
-fn last_write(log: &[Item], upto: Offset) -> Option<Placed> {
+fn last_write(log: &[Item], upto: Offset) -> Option<LoggedWrite> {
     let index = log[..length(upto)].iter().rposition(|item| item.value != 0)?;
-    Some(Placed { offset: offset_of(index), item: log[index] })
+    Some(LoggedWrite { offset: offset_of(index), item: log[index] })
 }
 
 fn text(value: u8) -> bytes::Bytes {
