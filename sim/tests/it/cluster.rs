@@ -42,6 +42,7 @@ fn start(seed: u64, recorder: &Arc<Recorder>) -> (Cluster, Client) {
         tail_latency: true,
     };
     let cluster = Cluster::start(config, recorder.clone());
+
     let addresses = cluster.addresses().into_values().collect();
     let options = ClientConfig {
         timeout: Duration::from_secs(10),
@@ -55,11 +56,13 @@ fn start(seed: u64, recorder: &Arc<Recorder>) -> (Cluster, Client) {
 async fn failover(seed: u64) -> (Vec<RecordedEvent>, Duration) {
     let recorder = Recorder::new();
     let (mut cluster, mut client) = start(seed, &recorder);
+
     for number in 0..100_u32 {
         if number == 50 {
             let (_, writer) = recorder.writer(ShardId(0)).expect("shard 0 has a writer");
             cluster.power_loss(writer);
         }
+
         let work = async move {
             let key = Bytes::from(format!("key-{}", number % 10));
             let value = Bytes::from(number.to_string());
@@ -74,6 +77,7 @@ async fn failover(seed: u64) -> (Vec<RecordedEvent>, Duration) {
         };
         client = cluster.spawn_client(0, work).await.expect("the client does not panic");
     }
+
     let (_, time) = recorder.stamp();
     (recorder.drain(), time)
 }
@@ -109,6 +113,7 @@ fn stopped_clock_does_not_count_the_time_until_it_starts() {
         tokio::time::sleep(5 * second).await;
         clock.set_drift(100);
         assert_eq!(clock.now(), stopped);
+
         clock.start();
         tokio::time::sleep(second).await;
         let passed = clock.now() - stopped;
@@ -125,12 +130,14 @@ fn a_writer_whose_disk_fails_is_replaced_at_once() {
         let recorder = Recorder::new();
         let (cluster, mut client) = start(1, &recorder);
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let writers = || [0, 1].map(|shard| recorder.writer(ShardId(shard)).map(|it| it.1));
+
+        let writers = || [0, 1].map(|shard| recorder.writer(ShardId(shard)).map(|(_, node)| node));
         let before = writers();
         for writer in before.into_iter().flatten() {
             let disk = cluster.disk(writer).expect("the node exists");
             disk.fail_next_sync(DirtyPages::Dropped);
         }
+
         let write = async move { client.set(Bytes::from("key"), Bytes::new()).await };
         drop(cluster.spawn_client(0, write)); // It continues.
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -147,10 +154,12 @@ fn a_node_whose_disk_is_full_does_not_wait_for_its_successor() {
         let recorder = Recorder::new();
         let (mut cluster, _) = start(1, &recorder);
         tokio::time::sleep(Duration::from_secs(5)).await; // Some syncs take a second.
+
         let (_, writer) = recorder.writer(ShardId(0)).expect("shard 0 has a writer");
         let disk = cluster.disk(writer).expect("the node exists");
         disk.set_free_space(0);
         cluster.shut_down(writer);
+
         tokio::time::sleep(Duration::from_millis(500)).await;
         let failure = cluster.failure(writer);
         assert!(failure.is_some(), "the node still runs");

@@ -50,6 +50,7 @@ fn list_names_every_scenario_first_on_its_line() {
             "late-messages"
         ]
     );
+
     let listed: Vec<serde_json::Value> =
         serde_json::from_slice(&sim(&["list", "--json"]).stdout).unwrap();
     assert_eq!(listed[0]["name"], "calm");
@@ -80,6 +81,7 @@ fn a_bad_file_is_refused_with_file_and_line() {
         "error: {path}:4: unknown target \"chief(0)\"; allowed: writer(SHARD)"
     )));
     assert_eq!(message.lines().count(), 1, "{message}");
+
     let (_dir, path) = file("\u{0}\u{1} no toml");
     assert!(refusal(&["replay", &path, "--seed", "1"]).starts_with(&format!("error: {path}:1: ")));
 }
@@ -176,6 +178,7 @@ fn suite_prints_its_result_and_one_lost_write() {
     assert_eq!(output.status.code(), Some(0), "{shown}");
     let parts = ["With fencing, ", "Without fencing, ", "A lost write "];
     assert_shows(&(text(&output.stderr) + &shown), 30, &parts);
+
     let kept = |name: &str, fencing: &str| out.path().join(name).join(fencing).join("2").exists();
     let suite = crate::suite::all();
     assert!(!kept("writer-isolated", "epoch"));
@@ -249,19 +252,22 @@ fn example_of_the_docs_works_as_printed() {
     let blocks: Vec<&str> = page.split("```").collect();
     let (dir, path) = file(blocks[1].strip_prefix("toml").unwrap());
     let out = dir.path().join("out");
+
     for verb in ["run", "shrink"] {
         let line =
             blocks[3].lines().find(|line| line.starts_with(&format!("cargo sim {verb} "))).unwrap();
         let words = line.split('#').next().unwrap().split_whitespace().skip(2);
         let mut arguments: Vec<&str> =
-            words.map(|it| if it == "my-own.toml" { &path } else { it }).collect();
+            words.map(|word| if word == "my-own.toml" { &path } else { word }).collect();
         let out = out.join(verb);
         arguments.extend(["--out", out.to_str().unwrap()]);
+
         let output = sim(&arguments);
         let shown = text(&output.stdout);
         assert_eq!(output.status.code(), Some(0), "{line}: {shown}{}", text(&output.stderr));
-        let shows_it =
-            |it: &str| it.contains("no_lost_write") && it.contains("violate") && !it.contains('=');
+        let shows_it = |line: &str| {
+            line.contains("no_lost_write") && line.contains("violate") && !line.contains('=')
+        };
         assert!(shown.lines().any(shows_it), "{line}: {shown}");
     }
 }
@@ -279,7 +285,7 @@ fn file_runs_under_each_protocol_for_which_it_has_expectations() {
             sim(&["run", &path, "--seed", "1", "--json", "--out", dir.path().to_str().unwrap()]);
         let summary: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         let fencings: Vec<_> =
-            summary["batches"].as_array().unwrap().iter().map(|it| &it["variant"]).collect();
+            summary["batches"].as_array().unwrap().iter().map(|batch| &batch["variant"]).collect();
         assert_eq!(fencings, expected, "{tables}");
     }
 }
@@ -303,6 +309,7 @@ fn every_field_of_a_scenario_file_is_documented() {
         let (_, allowed) = message.split_once("allowed: ").unwrap();
         let names: Vec<&str> = allowed.split('`').skip(1).step_by(2).collect();
         assert!(names.len() > 3, "{message}");
+
         for name in names {
             let is_there = [format!("`{name}`"), format!("{name} = "), format!("[{name}]")]
                 .iter()

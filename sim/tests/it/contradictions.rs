@@ -116,6 +116,7 @@ fn faults_with_impossible_targets_are_refused() {
         ("slow_coordination = \"0s\"", "4: slow_coordination changes nothing; give a delay"),
     ];
     refuses(&table, |lines| with_fault(&format!("at = \"1s\"\n{lines}")));
+
     let alone = [
         (
             "1\n[[fault]]\nat = \"1s\"\nkill = \"replica(0, 0)\"",
@@ -172,6 +173,7 @@ fn impossible_disk_faults_are_refused() {
     refuses(&table, |disk| {
         with_fault(&format!("at = \"1s\"\ndisk = {{ node = \"writer(0)\", {disk} }}"))
     });
+
     let lines = "at = \"1s\"\ndisk = { node = \"coordination\", fault = \"full\" }";
     let expected = "4: coordination is not a node, and this fault hits nodes only";
     refuses(&[(lines, expected)], with_fault);
@@ -237,6 +239,7 @@ fn impossible_or_vacuous_expectations_are_refused() {
     refuses(&levels, |lines| {
         with_workload(&format!("levels = {{ local = 1, replica = 1 }}\n[expect]\n{lines}"))
     });
+
     let only_sets = [
         (
             "read_your_writes",
@@ -255,6 +258,7 @@ fn impossible_or_vacuous_expectations_are_refused() {
                    { at = \"3s\", client = 2, get = \"k0\" },";
         script(set, guarantee)
     });
+
     let about_writes = "is about writes, and the script has none; add a set or a delete";
     let about_writes = ["no_lost_write", "no_phantom", "no_quorum_no_ack", "linearizable"]
         .map(|guarantee| (guarantee, format!("7: {guarantee} {about_writes}")));
@@ -263,6 +267,7 @@ fn impossible_or_vacuous_expectations_are_refused() {
             script("{ at = \"1s\", client = 0, get = \"k0\" }", guarantee)
         });
     }
+
     let twice = [
         (
             "no_lost_write = \"any\"\nno-lost-write = \"holds\"",

@@ -62,6 +62,7 @@ impl Fixture {
                 }
             })
             .build();
+
         let nodes = (1..=node_count).map(|number| {
             let ip = [10, 0, 1, number].into();
             let name = format!("node-{number}");
@@ -169,6 +170,7 @@ fn a_session_is_kept_from_the_write_before_the_last_answered_one() {
         let session = fixture.connect(0).await;
         let registered = registry::register(session.as_ref(), NodeId(1), "a:1", &[], None).await;
         assert_eq!(registered, Ok(Registered::Yes));
+
         let (sender, mut kept_from) = mpsc::unbounded_channel();
         fixture.nodes[0].spawn(keep_lease(session, sender));
         let mut proven = None;
@@ -176,11 +178,13 @@ fn a_session_is_kept_from_the_write_before_the_last_answered_one() {
             proven = kept_from.recv().await;
         }
         let [before, last] = proven.expect("the node lives");
+
         fixture.cut_to_service(0);
         fixture.cut_from_service(0);
         while fixture.service.session_of(NodeId(1)).is_some() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         let gone_at = Instant::now();
         assert!(gone_at < last + TIMEOUT, "the last write kept the session");
         assert!(gone_at >= before + TIMEOUT, "the one before did not");
@@ -199,10 +203,12 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
             let registered =
                 registry::register(cut_off.as_ref(), NodeId(1), "a:1", &[], None).await;
             assert_eq!(registered, Ok(Registered::Yes));
+
             let mut events = record_events(&fixture.nodes[0], &cut_off);
             let (sender, mut kept_from) = mpsc::unbounded_channel();
             fixture.nodes[0].spawn(keep_lease(cut_off.clone(), sender));
             tokio::time::sleep(TIMEOUT * 2).await;
+
             let cut_at = Instant::now();
             if cut_to {
                 fixture.cut_to_service(0);
@@ -212,6 +218,7 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
             }
             gone(watcher.as_ref(), "nodes/1").await;
             let gone_at = Instant::now();
+
             let mut lease_end = cut_at;
             while let Ok([before, _]) = kept_from.try_recv() {
                 lease_end = before + lease_duration(TIMEOUT, DRIFT_PPM);
@@ -229,6 +236,7 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
             assert!(events.try_recv().is_err(), "no message can tell it that its session is over");
             let call = cut_off.read("nodes/1").await;
             assert_eq!(call, Err(CoordinationError::Unreachable));
+
             fixture.heal(0);
             let (_, event) = events.recv().await.unwrap();
             assert_eq!(event, SessionEvent::Expired);
@@ -246,12 +254,14 @@ fn session_survives_a_short_partition() {
         session.multi(create("nodes/1")).await.unwrap();
         session.read("marker").await.unwrap();
         let mut events = record_events(&fixture.nodes[0], &session);
+
         fixture.cut_to_service(0);
         fixture.cut_from_service(0);
         tokio::time::sleep(TIMEOUT * 5 / 8).await;
         fixture.heal(0);
         assert_eq!(events.recv().await.unwrap().1, SessionEvent::Disconnected);
         assert_eq!(events.recv().await.unwrap().1, SessionEvent::Connected);
+
         session.multi(create("marker")).await.unwrap();
         let (_, event) = events.recv().await.unwrap();
         let path = "marker".to_string();
@@ -270,6 +280,7 @@ fn change_without_a_reply_is_indeterminate() {
         let answer_lost = session.multi(create("a")).await;
         assert_eq!(answer_lost, Err(CoordinationError::Unknown));
         assert!(onlooker.read("a").await.unwrap().is_some(), "it happened");
+
         fixture.heal(0);
         let seen = session.read("a").await.unwrap().unwrap();
         assert_eq!(seen.owner, Some(session.id()), "and is found to be its own");
@@ -296,6 +307,7 @@ fn watches_fire_despite_message_loss() {
                 }
             });
         }
+
         NetSim::current().update_config(|config| config.packet_loss_rate = 0.1);
         let mut notified = 0;
         for round in 0..20 {
@@ -316,6 +328,7 @@ fn watches_fire_despite_message_loss() {
             }
             notified += 1;
         }
+
         assert!(notified > 2, "vacuous: {notified} rounds went through");
     });
 }
@@ -327,11 +340,13 @@ fn a_restart_of_the_service_forgets_nothing() {
         let session = fixture.connect(0).await;
         session.multi(create("nodes/1")).await.unwrap();
         session.read("nodes/2").await.unwrap();
+
         let handle = Handle::current();
         handle.kill(fixture.server.id());
         tokio::time::sleep(TIMEOUT * 3).await;
         let while_down = session.read("nodes/1").await;
         assert_eq!(while_down, Err(CoordinationError::Unreachable));
+
         handle.restart(fixture.server.id());
         loop {
             match session.event().await {
@@ -339,6 +354,7 @@ fn a_restart_of_the_service_forgets_nothing() {
                 event => assert_eq!(event, SessionEvent::Disconnected),
             }
         }
+
         let znode = session.read("nodes/1").await.unwrap().unwrap();
         assert_eq!(znode.owner, Some(session.id()));
         session.multi(create("nodes/2")).await.unwrap();
@@ -359,6 +375,7 @@ fn ignored_and_expired_sessions_end() {
             let found = fixture.service.session_of(NodeId(node));
             assert_eq!(found, Some(session.id()));
         }
+
         let ignored_at = Instant::now();
         fixture.service.ignore_session(sessions[0].id());
         gone(sessions[1].as_ref(), "nodes/1").await;

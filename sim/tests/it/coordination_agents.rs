@@ -128,6 +128,7 @@ impl Fixture {
                 }
             })
             .build();
+
         let mut agents = Vec::new();
         for id in 1..=node_count {
             let coordination = coordination.clone();
@@ -199,6 +200,7 @@ impl Agent {
             allow_kill: false,
             migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,
         };
+
         let clock = Drifting {
             started: Instant::now(),
             drift_ppm: if id.is_multiple_of(2) { DRIFT_PPM } else { -DRIFT_PPM },
@@ -211,6 +213,7 @@ impl Agent {
             events: Arc::new(NoEvents),
             seed: id,
         };
+
         let ip = [10, 0, 1, id as u8].into();
         let machine = Handle::current().create_node().ip(ip).build();
         let stored = StoredRecords::open(environment.file_system.clone()).unwrap();
@@ -285,6 +288,7 @@ fn six_nodes_are_placed_once_though_messages_are_lost() {
             records.insert((observed.record.shard, writer));
         }
         assert_eq!(records.len(), 2, "all members of a shard read the same");
+
         for agent in &fixture.agents {
             let mut map = agent.handle.cluster();
             map.wait_for(|map| map.nodes.len() == 6 && map.shards.len() == 2).await.unwrap();
@@ -301,11 +305,13 @@ fn a_registration_that_timed_out_is_repeated_at_once() {
         let mut state = fixture.agents[0].handle.state();
         let registers = state.wait_for(|state| *state == AgentState::Registering);
         registers.await.unwrap();
+
         let began = Instant::now();
         fixture.cut_off(0);
         tokio::time::sleep(TIMEOUT / 8).await;
         fixture.heal(0);
         fixture.agents[0].session().await.unwrap();
+
         let (time, call_timeout) = (began.elapsed(), TIMEOUT / 4);
         assert!((call_timeout..2 * call_timeout).contains(&time), "{time:?}");
     });
@@ -319,6 +325,7 @@ fn idle_cluster_sends_few_messages() {
             agent.shard().await;
         }
         tokio::time::sleep(TIMEOUT).await;
+
         let before = fixture.service.message_count();
         let seconds = 60;
         tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -337,6 +344,7 @@ fn a_lease_ends_before_anyone_sees_its_session_gone() {
             first = Some(agent.shard().await);
         }
         let first = first.unwrap();
+
         tokio::time::sleep(TIMEOUT * 2 + TIMEOUT / 7).await;
         let cut_at = Instant::now();
         fixture.cut_off(0);
@@ -345,6 +353,7 @@ fn a_lease_ends_before_anyone_sees_its_session_gone() {
             seen = fixture.agents[1].shard().await;
         }
         let gone_at = Instant::now();
+
         assert_eq!(seen.record, first.record, "the record is unchanged");
         assert!(gone_at < cut_at + TIMEOUT * 3 / 2);
 
@@ -393,6 +402,7 @@ async fn cut_off_when_renewed(coordination: Arc<dyn Coordination>) -> [Instant; 
         agent.shard().await;
     }
     tokio::time::sleep(TIMEOUT * 2).await;
+
     let cut_off = &mut fixture.agents[0];
     cut_off.heard();
     let until = cut_off.next(|event| match event {
@@ -401,6 +411,7 @@ async fn cut_off_when_renewed(coordination: Arc<dyn Coordination>) -> [Instant; 
     });
     let until = until.await;
     let lease_end = cut_off.clock.moment(until);
+
     fixture.cut_off(0);
     assert!(lease_end > Instant::now(), "vacuous: there was no lease");
     while fixture.service.session_of(NodeId(1)).is_some() {
@@ -417,6 +428,7 @@ fn a_lease_from_the_last_write_would_outlive_its_session() {
         let client = || SimCoordination::client(service_address(), LeaseProof::NextWrite);
         let [lease_end, gone_at] = simulate(seed, move || cut_off_when_renewed(client()));
         assert!(lease_end < gone_at, "seed {seed}: it outlives the session");
+
         let hasty = move || cut_off_when_renewed(Arc::new(Hasty(client())));
         let [lease_end, gone_at] = simulate(seed, hasty);
         assert!(lease_end > gone_at, "seed {seed}: the bug is not found");
@@ -430,10 +442,12 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
         for agent in &mut fixture.agents {
             agent.shard().await;
         }
+
         for agent in &fixture.agents {
             agent.handle.command(Command::Lock);
         }
         tokio::time::sleep(TIMEOUT * 3 / 2).await;
+
         let mut holders = Vec::new();
         for (index, agent) in fixture.agents.iter_mut().enumerate() {
             let heard = agent.heard();
@@ -477,6 +491,7 @@ fn every_command_completes_while_the_service_is_unreachable() {
         let mut fixture = Fixture::new(1, 1, 1).await;
         let observed = fixture.agents[0].shard().await;
         fixture.cut_off(0);
+
         let mut record = observed.record.clone();
         record.epoch = record.epoch.next();
         let set =
@@ -485,6 +500,7 @@ fn every_command_completes_while_the_service_is_unreachable() {
             fixture.agents[0].handle.command(set.clone());
             fixture.agents[0].handle.command(Command::Lock);
         }
+
         let asked_at = Instant::now();
         for _ in 0..3 {
             let answer = fixture.agents[0].next(|event| match event {
@@ -494,6 +510,7 @@ fn every_command_completes_while_the_service_is_unreachable() {
             assert_eq!(answer.await, kv_core::SetResult::Unknown);
         }
         assert!(asked_at.elapsed() <= TIMEOUT * 5 / 4);
+
         fixture.heal(0);
         let answer = fixture.agents[0].next(|event| match event {
             AgentEvent::Lock(_) => Some(()),
@@ -513,11 +530,13 @@ fn cluster_converges_after_random_faults() {
         for agent in &mut fixture.agents {
             agent.shard().await;
         }
+
         let started_at = Instant::now();
         for _ in 0..60 {
             fixture.break_something();
             tokio::time::sleep(TIMEOUT.mul_f64(madsim::rand::random::<f64>() / 2.0)).await;
         }
+
         for index in 0..6 {
             fixture.heal(index);
             fixture.agents[index].handle.command(Command::Unlock);
@@ -528,6 +547,7 @@ fn cluster_converges_after_random_faults() {
             registered.await.unwrap();
         }
         tokio::time::sleep(TIMEOUT * 3).await;
+
         for agent in &mut fixture.agents {
             let mut map = agent.handle.cluster();
             map.wait_for(|map| map.nodes.len() == 6).await.unwrap();
@@ -537,6 +557,7 @@ fn cluster_converges_after_random_faults() {
             assert!(asked_at.elapsed() < TIMEOUT, "the queue is empty");
             agent.handle.command(Command::Unlock);
         }
+
         let rate =
             fixture.service.message_count() as f64 / started_at.elapsed().as_secs_f64() / 6.0;
         assert!(rate < 10.0, "{rate} requests a node and second");
@@ -564,6 +585,7 @@ fn same_seed_gives_the_same_events() {
         events.push(fixture.service.message_count().to_string());
         events
     };
+
     for seed in SEEDS {
         assert_eq!(simulate(seed, run), simulate(seed, run), "seed {seed}");
     }

@@ -60,8 +60,10 @@ fn each_fault_hits_each_disk_that_it_names_and_nothing_breaks() {
                 for (guarantee, verdict) in &report.verdicts {
                     assert!(verdict.holds(), "{disk} {seed}: {guarantee} {verdict}");
                 }
+
                 let hits = noted(&result, "hit");
                 assert_eq!(hits.len(), count, "{disk} {seed}: {hits:?}");
+
                 // Regression test: a field of these records had the name of one that every event
                 // has.
                 let lines = result.events.iter().map(|event| json!(event).to_string() + "\n");
@@ -69,6 +71,7 @@ fn each_fault_hits_each_disk_that_it_names_and_nothing_breaks() {
                 let read = checker::node_events::parse(file.as_bytes(), "events.jsonl");
                 assert_eq!(read.unwrap().len(), result.events.len());
                 assert!(hits.iter().all(|(_, what)| what.contains(expected)), "{hits:?}");
+
                 // The affected nodes, and no others, start a second incarnation.
                 let starts = result.events.iter().filter(|event| {
                     let is_start = matches!(event.kind.node_event(), Some(Transition::Started));
@@ -89,11 +92,13 @@ fn a_node_does_not_start_on_a_log_that_was_damaged_in_an_old_file() {
     for seed in 1..=5 {
         let (report, result) = run(&scenario, seed);
         assert_eq!(report.failures, [], "{seed}");
+
         let (hits, refusals) = (noted(&result, "hit"), noted(&result, "refusal"));
         let ([(hit, flip)], [(refused, why)]) = (&hits[..], &refusals[..]) else {
             panic!("{hits:?} {refusals:?}");
         };
         assert_eq!(hit, refused);
+
         let file = flip.split(' ').find(|word| word.starts_with("wal")).unwrap();
         assert!(why.contains(file), "{flip}: {why}");
         assert!(why.contains("damaged at byte"), "{why}");
@@ -130,11 +135,13 @@ fn ignored_syncs_stop_a_fenced_shard_and_lose_writes_of_an_unfenced_one() {
         for seed in 1..=5 {
             let (report, result) = run(&scenario, seed);
             assert_eq!(noted(&result, "hit").len(), 3, "seed {seed}");
+
             let is_violated = |wanted: Guarantee| {
                 let verdict =
                     report.verdicts.iter().find(|(guarantee, _)| *guarantee == Check::from(wanted));
                 verdict.unwrap().1.is_violated()
             };
+
             let (lost, down) =
                 (is_violated(Guarantee::NoLostWrite), is_violated(Guarantee::Recovery));
             let is_fenced = fencing == "epoch";

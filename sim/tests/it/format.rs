@@ -455,6 +455,7 @@ linearizable = "violated"
 fn scenario_round_trips_through_toml() {
     let mut scenarios: Vec<_> = Suite::Kv.names().map(|name| store().find(name).unwrap()).collect();
     scenarios.push(store().parse("everything", "everything.toml", EVERYTHING).unwrap());
+
     for scenario in scenarios {
         let text = scenario.to_toml();
         let again = store().parse(&scenario.id, &scenario.source, &text).unwrap();
@@ -478,6 +479,7 @@ fn every_field_is_read() {
     assert!(Settings::of(&scenario).vary_addresses);
     assert_eq!(scenario.workload.value_bytes, 3072);
     assert_eq!(scenario.faults.len(), 29);
+
     let disks = scenario.faults[15..28].iter().map(|fault| match &fault.fault {
         Fault::Disk { fault, .. } => *fault,
         other => panic!("{other:?}"),
@@ -488,6 +490,7 @@ fn every_field_is_read() {
     for fault in DiskFault::all().chain(flips).chain([copy]) {
         assert!(disks.contains(&fault), "{fault:?}");
     }
+
     assert!(matches!(scenario.faults[28].fault, Fault::Machine(_, MachineFault::Suspend)));
     assert!(matches!(scenario.faults[0].start, Start::At(_)));
     assert!(matches!(scenario.faults[1].end, End::WithTheWorkload));
@@ -508,6 +511,7 @@ fn random_section_is_validated() {
         random("faults = 3, quiet_period = \"26s\""),
         "bad.toml:2: quiet_period is 26s; allowed: at most 25s, so that there is time for faults"
     );
+
     let with_fault = "name = \"x\"\nrandom = { faults = 3, quiet_period = \"5s\" }\n[[fault]]\nat = \"1s\"\nkill = \"any\"\n";
     assert!(refusal(with_fault).starts_with("bad.toml:2: random generates the faults"));
 }
@@ -544,6 +548,7 @@ fn step_needs_one_event_and_an_existing_node() {
         let message = refusal(&with_step(step));
         assert!(message.contains(why), "{message}");
     }
+
     let with_fault = "[[step]]\nrefresh_record = \"n1\"\n[[fault]]\nat = \"1s\"\nkill = \"any\"\n";
     let message = refusal(&format!("name = \"x\"\n[cluster]\nshards = 1\n{with_fault}"));
     assert!(message.contains("remove the faults"), "{message}");

@@ -46,6 +46,7 @@ proptest! {
         body::scenario(&bytes);
         let suite = suite();
         let mut lines: Vec<_> = file.get(&suite).lines().map(str::to_owned).collect();
+
         for (at, other, kind) in changes {
             let (at, other) = (at.index(lines.len()), other.index(lines.len()));
             match kind % 4 {

@@ -35,6 +35,7 @@ fn every_guarantee_holds(name: &str, changes: usize) {
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
         }
+
         let voters = result.events.iter().filter_map(|event| match &event.kind {
             NodeEventKind::Node(ShardEvent { event: Transition::ShardRecord(record), .. }) => {
                 Some(&record.voters)

@@ -46,6 +46,7 @@ async fn replace_disk(operations: u64) -> bool {
         tail_latency: true,
     };
     let mut cluster = Cluster::start(config, recorder.clone());
+
     let options = ClientConfig {
         timeout: Duration::from_secs(10),
         connect_each_time: true,
@@ -53,6 +54,7 @@ async fn replace_disk(operations: u64) -> bool {
     };
     let addresses = cluster.addresses().into_values().collect();
     let mut client = Client::new(addresses, options);
+
     let (key, gold) = (Bytes::from("precious"), Bytes::from("gold"));
     let set = |mut client: Client, value: &'static str| {
         let key = key.clone();
@@ -70,8 +72,10 @@ async fn replace_disk(operations: u64) -> bool {
         let key = key.clone();
         async move { (client.get(key, Level::Lease).await, client) }
     };
+
     let no_panic = "the client does not panic";
     client = cluster.spawn_client(0, set(client, "iron")).await.expect(no_panic);
+
     let (_, writer) = recorder.writer(ShardId(0)).expect("the shard has a writer");
     let replicas: Vec<NodeId> =
         cluster.nodes().into_iter().filter(|node| *node != writer).collect();
@@ -87,16 +91,19 @@ async fn replace_disk(operations: u64) -> bool {
     let mut counters = disk.watch();
     let is_off = counters.wait_for(|counters| counters.power_cuts > 0);
     let is_off = tokio::time::timeout(Duration::from_secs(6), is_off).await.is_ok();
+
     cluster.power_loss(replaced);
     cluster.kill(writer);
     cluster.restart(replaced);
     cluster.restart(behind);
+
     let (reply, again) = cluster.spawn_client(0, read(client)).await.expect(no_panic);
     let waits = reply.ok().is_none_or(|read| {
         // The writer had repaired the replica before it was stopped.
         assert_eq!(read.value, Some(gold.clone()));
         false
     });
+
     cluster.restart(writer);
     tokio::time::sleep(Duration::from_secs(10)).await;
     let (reply, _) = cluster.spawn_client(0, read(again)).await.expect(no_panic);

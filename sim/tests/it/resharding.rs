@@ -35,6 +35,7 @@ fn every_guarantee_holds(name: &str, moves: usize) {
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
         }
+
         let adopted = result.events.iter().filter(|event| {
             matches!(
                 &event.kind,
@@ -44,6 +45,7 @@ fn every_guarantee_holds(name: &str, moves: usize) {
         });
         move_count += adopted.count();
     }
+
     let needed = moves * SEEDS as usize;
     assert!(move_count >= needed, "vacuous: {move_count} moves");
 }

@@ -41,6 +41,7 @@ fn soaked_at(commit: &str, dir: &Path, found: &[(u64, &str)]) {
             why: "because".to_owned(),
             form: (!form.is_empty()).then(|| (*form).to_owned()),
         };
+
         let of_seed = dir.join("found").join(finding.dir_name());
         fs::create_dir_all(&of_seed).unwrap();
         let finding = serde_json::to_string(&finding).unwrap();
@@ -55,6 +56,7 @@ fn merging_joins_failures_of_one_form() {
     soaked(&one, &[(1, "c0 set k0"), (2, "c0 get k0")]);
     soaked(&two, &[(9, "c0 set k0")]);
     let dirs = [one.to_str().unwrap(), two.to_str().unwrap()];
+
     let merged = sim(&["merge", dirs[0], dirs[1], "--json"]);
     assert_eq!(merged.status.code(), Some(1), "{}", text(&merged.stderr));
     let kinds: serde_json::Value = serde_json::from_slice(&merged.stdout).unwrap();
@@ -62,6 +64,7 @@ fn merging_joins_failures_of_one_form() {
         kinds.as_array().unwrap().iter().map(|kind| kind["count"].as_u64().unwrap()).collect();
     assert_eq!(counts, [2, 1]);
     assert_eq!(kinds[0]["example"]["form"], "c0 set k0");
+
     let table = sim(&["merge", dirs[0], dirs[1]]);
     assert_eq!(text(&table.stdout).lines().count(), 6, "the table, and the path of the page");
 }
@@ -74,6 +77,7 @@ fn counts(dirs: &[&Path], out: Option<&Path>) -> Vec<u64> {
     if let Some(out) = out {
         arguments.extend(["--out", out.to_str().unwrap()]);
     }
+
     let merged = sim(&arguments);
     let stderr = text(&merged.stderr);
     let kinds: Vec<serde_json::Value> = serde_json::from_slice(&merged.stdout).expect(&stderr);
@@ -90,6 +94,7 @@ fn a_joined_dir_counts_each_run_once_and_can_be_joined_again() {
     let (one, two, later) = (at("one"), at("two"), at("later"));
     soaked(&one, &[(1, "set"), (2, "set"), (3, "get"), (4, "")]);
     soaked(&two, &[(2, "set"), (4, "get"), (5, "set")]);
+
     // The same seed of another program version is another run.
     soaked_at("def", &later, &[(1, "set")]);
     let (joined, again) = (at("joined"), at("again"));
@@ -99,6 +104,7 @@ fn a_joined_dir_counts_each_run_once_and_can_be_joined_again() {
     assert_eq!(counts(&[&joined], None), [3, 2]);
     assert_eq!(counts(&[&joined, &later, &one], Some(&again)), [4, 2]);
     assert_eq!(counts(&[&again, &joined, &two, &again], None), [4, 2]);
+
     let names = fs::read_dir(again.join("found")).unwrap();
     assert_eq!(names.count(), 6);
 }
@@ -110,6 +116,7 @@ fn merging_writes_only_to_a_new_dir() {
     soaked(&one, &[]);
     assert_eq!(counts(&[&one], Some(&joined)), [0; 0]);
     assert!(joined.join("version.json").exists(), "nothing was found");
+
     let [from, into] = [&one, &joined].map(|path| path.to_str().unwrap());
     let taken = sim(&["merge", from, "--out", into]);
     assert_eq!(taken.status.code(), Some(2));
@@ -119,6 +126,7 @@ fn merging_writes_only_to_a_new_dir() {
             "error: {into} already exists, and the merged findings would mix with its contents; name a new directory with --out\n"
         )
     );
+
     // A damaged directory is refused as a whole, and no output directory is created.
     let nowhere = out.path().join("nowhere");
     let damaged = one.join("found/x/finding.json");
@@ -134,6 +142,7 @@ fn merging_refuses_dirs_of_other_versions() {
     let out = tempfile::tempdir().unwrap();
     let dir = out.path().join("old");
     soaked(&dir, &[(1, "c0 set k0")]);
+
     let refusal = |why: &str| {
         let refused = sim(&["merge", dir.to_str().unwrap()]);
         let message = text(&refused.stderr);
@@ -141,9 +150,11 @@ fn merging_refuses_dirs_of_other_versions() {
         assert_eq!(message.lines().count(), 1, "{message}");
         assert!(message.contains(why), "{message}");
     };
+
     let damaged = dir.join("found/calm-epoch-1-abc/finding.json");
     fs::write(damaged, "{").unwrap();
     refusal("finding.json: EOF while parsing");
+
     let version = dir.join("version.json");
     fs::write(&version, "{\"format\": 7, \"program\": \"9.9.9\"}").unwrap();
     refusal("was written by version 9.9.9 (format 7), and this is ");
@@ -158,11 +169,13 @@ fn script_round_trips_and_its_errors_are_one_line() {
     let good = file(
         "[{ at = \"2s\", client = 1, get = \"k0\", level = \"quorum\" }, { at = \"1s\", client = 0, set = \"k15\" }]",
     );
+
     let scenario = store().parse("x", "x.toml", &good).unwrap();
     assert_eq!(scenario.workload.script[0].operation(), "set k15");
     assert_eq!(scenario.workload.min_ok(), 0);
     let again = store().parse("x", "x.toml", &scenario.to_toml()).unwrap();
     assert_eq!(scenario, again);
+
     for (script, why) in [
         ("[]", "script is 0 operations long; allowed: 1 to"),
         (
@@ -205,19 +218,23 @@ fn a_shrunk_file_fails_by_itself() {
     let name = file.to_str().unwrap();
     let shrunk = sim(&["shrink", "pause-past-lease", "--out", name]);
     assert_eq!(shrunk.status.code(), Some(0), "{}", text(&shrunk.stderr));
+
     let small = store().load(&file).unwrap();
     let operations = small.workload.script.len();
     assert!((1..10).contains(&operations) && small.faults.len() <= 2, "{}", text(&shrunk.stdout));
     let seed = small.seed.unwrap().to_string();
+
     // The file expects the violation, so exit code 0 means that it occurred.
     let runs = out.path().join("runs");
     let runs = runs.to_str().unwrap();
     let again = sim(&["run", name, "--seed", &seed, "--fencing", "none", "--out", runs]);
     assert_eq!(again.status.code(), Some(0), "{}", text(&again.stderr));
+
     let timeline = sim(&["replay", name, "--around", "verdict"]);
     assert_eq!(timeline.status.code(), Some(1));
     let timeline = text(&timeline.stdout);
     assert!(timeline.contains("\n>>") && !timeline.contains('\u{1b}'), "{timeline}");
+
     for nothing in [
         &["shrink", "calm", "--seed", "1"][..],
         &["replay", "calm", "--seed", "1", "--around", "verdict"],
@@ -235,6 +252,7 @@ fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
     let broken = "name = \"x\"\n[workload]\nduration = \"20s\"\nmin_ok = 0\n[[fault]]\nat = \"4s\"\npause = \"writer(0)\"\n\
                   for = \"4700ms\"\n[expect.none]\nlinearizable = \"holds\"\n";
     fs::write(&file, broken).unwrap();
+
     let dir = out.path().join("soak");
     let seed =
         &crate::suite::violating_seed(file.to_str().unwrap(), checker::Guarantee::Linearizable);
@@ -243,6 +261,7 @@ fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
             ["--fencing", "none", "--start", seed, "--runs", "1", "--out", dir.to_str().unwrap()];
         sim(&[&["soak", scenario], &flags[..]].concat())
     };
+
     let soaked = soak(file.to_str().unwrap());
     assert_eq!(soaked.status.code(), Some(1), "{}", text(&soaked.stderr));
     let stdout = text(&soaked.stdout);
@@ -250,13 +269,16 @@ fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
     assert!(stdout.contains("\n1 run in 00:0"), "{stdout}");
     assert!(stdout.contains(&format!(" 1 found, seed {seed}\n")), "{stdout}");
     assert!(stdout.contains(&format!("\nkept in {}/found\n", dir.display())));
+
     let first = fs::read_dir(dir.join("found")).unwrap().next().unwrap();
     let first = first.unwrap().path();
     for file in ["scenario.toml", "shrunk.toml"] {
         assert!(store().load(&first.join(file)).unwrap().seed.is_some());
     }
+
     let merged = sim(&["merge", dir.to_str().unwrap()]);
     assert_eq!(merged.status.code(), Some(1));
+
     fs::write(dir.join("version.json"), "{\"format\": 0, \"program\": \"0\"}").unwrap();
     let refused = soak("calm");
     assert_eq!(refused.status.code(), Some(2));
@@ -281,18 +303,22 @@ fn interrupted_soak_prints_its_summary() {
         command.arg(out.path()).stdout(Stdio::piped());
         let mut soak = command.spawn().unwrap();
         let mut printed = BufReader::new(soak.stdout.take().unwrap());
+
         let mut first = String::new();
         printed.read_line(&mut first).unwrap();
         assert!(first.starts_with("soak: seeds from 1"), "{first}");
+
         // Besides its version, the directory gets the first finding, or else the tally.
         while fs::read_dir(out.path()).unwrap().count() < 2
             || (code == 1 && !out.path().join("found").exists())
         {
             std::thread::yield_now();
         }
+
         let kill = format!("kill {signal} {}", soak.id());
         let sent = Command::new("sh").args(["-c", &kill]).status();
         assert!(sent.unwrap().success());
+
         let mut rest = String::new();
         printed.read_to_string(&mut rest).unwrap();
         assert_eq!(soak.wait().unwrap().code(), Some(code), "{rest}");

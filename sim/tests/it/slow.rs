@@ -19,11 +19,13 @@ fn writers_by_delay(name: &str) -> Vec<usize> {
             panic!()
         };
         *delay = Duration::from_millis(step * 100);
+
         let (report, result) = run_seed(&SimBackend, &Arc::new(scenario), step);
         assert_eq!(report.failures, [], "{step}00 ms");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "{step}00 ms: {guarantee} {verdict}");
         }
+
         let is_promotion = |kind: &NodeEventKind| {
             matches!(
                 kind,

@@ -66,8 +66,9 @@ fn suite_is_as_expected(flags: &[&str]) -> Vec<serde_json::Value> {
     let out = tempfile::tempdir().unwrap();
     let output = sim(&[flags, &["--json"]].concat(), out.path());
     let summary: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+
     let batches = summary["batches"].as_array().unwrap();
-    let wrong: Vec<_> = batches.iter().filter(|it| it["outcome"] != "as_expected").collect();
+    let wrong: Vec<_> = batches.iter().filter(|batch| batch["outcome"] != "as_expected").collect();
     assert!(wrong.is_empty() && !batches.is_empty(), "{wrong:#?}");
     batches.clone()
 }
@@ -122,6 +123,7 @@ fn shows_expected_violations(scenario: Scenario) {
     let expected = |check: &Check| scenario.expected(*check);
     let mut missing = scenario.checks();
     missing.retain(|guarantee| expected(guarantee) == Expectation::Violated);
+
     for seed in 1..=SEEDS_TO_SHOW_VIOLATION as u64 {
         if missing.is_empty() {
             return;
@@ -135,7 +137,7 @@ fn shows_expected_violations(scenario: Scenario) {
                 verdict.holds() || expected(guarantee) != Expectation::Holds,
                 "{run}: {guarantee}"
             );
-            missing.retain(|it| it != guarantee || !verdict.is_violated());
+            missing.retain(|check| check != guarantee || !verdict.is_violated());
         }
     }
     assert!(missing.is_empty(), "{} never violates {missing:?}", scenario.source);
@@ -170,7 +172,7 @@ pub(crate) fn violating_seed(name_or_file: &str, guarantee: Guarantee) -> String
         report
             .verdicts
             .iter()
-            .any(|(it, verdict)| *it == Check::from(guarantee) && verdict.is_violated())
+            .any(|(check, verdict)| *check == Check::from(guarantee) && verdict.is_violated())
     };
     (1..=SEEDS_TO_SHOW_VIOLATION as u64).find(violates).expect("no seed violates it").to_string()
 }
@@ -197,8 +199,10 @@ fn assert_same_bytes(scenarios: &[Scenario]) {
         let output = sim.output().unwrap();
         (text(&output), files(&directory.path().join("runs")))
     };
+
     let ((text, files), (text_again, files_again)) = (run("1"), run("3"));
     assert_eq!(text, text_again);
+
     let batches: usize = scenarios.iter().map(|scenario| scenario.variants().len()).sum();
     let runs = files.keys().filter(|name| name.ends_with("verdict.json"));
     assert_eq!(runs.count(), batches, "each run is kept");
@@ -214,20 +218,24 @@ fn replay_matches_the_saved_run() {
     let scenario = "writer-isolated";
     let seed = &violating_seed(scenario, Guarantee::NoLostWrite);
     sim(&["run", scenario, "--fencing", "none", "--seed", seed], out.path());
+
     let dir = out.path().join(scenario).join("none").join(seed);
     let kept = dir.join("scenario.toml").display().to_string();
+
     let by_name = Command::new(env!("CARGO_BIN_EXE_sim"))
         .args(["replay", scenario, "--seed", seed, "--fencing", "none"])
         .output()
         .unwrap();
     let by_file = Command::new(env!("CARGO_BIN_EXE_sim")).args(["replay", &kept]).output().unwrap();
     assert_eq!(by_name.status.code(), Some(1), "{}", text(&by_name));
+
     let timeline = |output: &Output| {
         let text = text(output);
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
         lines[1..lines.len() - 1].to_vec() // The first and the last line name the scenario.
     };
     assert_eq!(timeline(&by_name), timeline(&by_file));
+
     let text = text(&by_name);
     for word in ["#### FAULT 1", "BECOMES THE WRITER", "VIOLATED", ">>"] {
         assert!(text.contains(word), "{word}");
@@ -244,6 +252,7 @@ fn every_kind_of_fault_fires_and_nothing_breaks_under_epoch() {
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
         }
+
         let events = result.events.iter().map(|event| event.kind.to_string());
         let fired: Vec<String> = events.filter(|event| event.starts_with("fault")).collect();
         let actions = scenario.variant().actions.names();
@@ -285,6 +294,7 @@ fn a_panic_inside_the_simulator_fails_its_run_and_no_other() {
         panic!("{:?}", report.failures);
     };
     assert!(message.contains("a broken invariant (") && message.contains("suite.rs"), "{message}");
+
     let (report, _) = run_seed(&SimBackend, &scenario, 1);
     assert_eq!(report.failures, []);
 }

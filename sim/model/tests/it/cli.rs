@@ -26,6 +26,7 @@ fn text(bytes: &[u8]) -> String {
 fn passing_check_exits_with_0_and_lists_unreached_milestones() {
     let output = check(&[]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
+
     let out = text(&output.stdout);
     assert!(out.contains("3 voters, Q = 2, E = 2, fencing = epoch"), "{out}");
     assert!(out.contains("no lost write                               holds"), "{out}");
@@ -41,6 +42,7 @@ fn passing_check_exits_with_0_and_lists_unreached_milestones() {
 fn unfenced_protocol_loses_a_write_and_prints_the_shortest_trace() {
     let output = check(&["--fencing", "none"]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
+
     let out = text(&output.stdout);
     assert!(
         out.contains("no lost write                               VIOLATED at step 9"),
@@ -61,6 +63,7 @@ fn json_trace_and_svg_are_written() {
     let (trace, svg) = (dir.path().join("trace.json"), dir.path().join("trace.svg"));
     let files = ["--trace", trace.to_str().unwrap(), "--svg", svg.to_str().unwrap()];
     let output = check(&[&["--fencing", "none", "--json"], &files[..]].concat());
+
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let all: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(all["outcome"], "violated");
@@ -68,9 +71,11 @@ fn json_trace_and_svg_are_written() {
     assert_eq!(one["complete"], false);
     assert_eq!(one["bounds"]["fencing"], "none");
     assert!(one["states"].as_u64() > one["unique"].as_u64());
+
     let always = one["always"].as_array().unwrap();
     let lost = always.iter().find(|one| one["property"] == "no lost write").unwrap();
     assert_eq!((&lost["verdict"], &lost["steps"]), (&"violated".into(), &9.into()));
+
     let written: Value = serde_json::from_slice(&fs::read(trace).unwrap()).unwrap();
     assert_eq!(written["steps"], lost["trace"]);
     assert_eq!(written["bounds"]["fencing"], "none");
@@ -80,6 +85,7 @@ fn json_trace_and_svg_are_written() {
     assert!(
         last["broken"].as_array().unwrap().iter().any(|one| one["property"] == "no lost write")
     );
+
     assert_eq!(one["sometimes"][0]["property"], "an election rolls a prepared entry forward");
     assert!(fs::read_to_string(svg).unwrap().starts_with("<svg "));
 }
@@ -120,6 +126,7 @@ fn bad_bounds_get_one_clear_line() {
         assert_eq!(err.lines().count(), 1, "{err}");
         err.trim_end().to_owned()
     };
+
     let bad = |arguments: &[&str]| line(&[&["check"], arguments].concat());
     assert_eq!(bad(&["--quorum", "4"]), "error: --quorum is 4; allowed: 1 to 3");
     assert_eq!(bad(&["--quorum", "0"]), "error: --quorum is 0; allowed: 1 to 3");
@@ -133,16 +140,19 @@ fn bad_bounds_get_one_clear_line() {
         bad(&["--bad-clocks", "--lost-sessions", "0"]),
         "error: --bad-clocks has no effect without a lost session (--lost-sessions 1)"
     );
+
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let refused = line(&["play", "--port", &port]);
     assert!(refused.starts_with(&format!("error: port {port} is in use: ")), "{refused}");
+
     assert_eq!(
         line(&["play", "--trace", "/no/such/file"]),
         "error: cannot read /no/such/file: No such file or directory (os error 2)"
     );
     let no_trace = line(&["play", "--trace", env!("CARGO_MANIFEST_PATH")]);
     assert!(no_trace.starts_with("error: invalid trace file: "), "{no_trace}");
+
     let nowhere =
         bad(&[&TINY[..], &["--fencing", "none", "--svg", "/no/such/directory/a.svg"]].concat());
     assert!(nowhere.starts_with("error: cannot write /no/such/directory/a.svg: "), "{nowhere}");

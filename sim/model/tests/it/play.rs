@@ -11,7 +11,7 @@ use playground::{NINE_STEPS, Playground, Tab};
 use serde_json::{Value, json};
 
 fn names(list: &Value) -> Vec<&str> {
-    list.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()).collect()
+    list.as_array().into_iter().flatten().filter_map(|item| item["name"].as_str()).collect()
 }
 
 fn document(name: &str) -> String {
@@ -28,6 +28,7 @@ fn nine_steps_lose_write_and_can_be_undone() {
         assert_eq!(state["last"]["broken"].as_array().map_or(0, Vec::len), 0);
         state = tab.play(step);
     }
+
     let broken = names(&state["last"]["broken"]);
     assert_eq!(broken, ["no lost write", "linearizable", "committed stays"]);
     assert_eq!(state["solved"], json!(["lost-write"]));
@@ -43,6 +44,7 @@ fn nine_steps_lose_write_and_can_be_undone() {
     assert_eq!(shortest["steps"], json!(NINE_STEPS[7..]));
     let again = tab.post("go", &json!({ "position": 9 })).unwrap();
     assert_eq!(again["last"], state["last"]);
+
     tab.post("go", &json!({ "position": 0 })).unwrap();
     let other = tab.play("a client writes at n1");
     assert_eq!(other["history"].as_array().map(Vec::len), Some(1), "the undone moves are gone");
@@ -56,17 +58,21 @@ fn moves_of_the_tour_lose_write() {
     let mut state = tab.state();
     let tour = document("../tour.md");
     let clicks = tour.lines().filter_map(|row| row.split(" | ").nth(1));
+
     for click in clicks.filter(|click| click.contains('`')) {
-        let is_meant = |it: &&Value| {
+        let is_meant = |candidate: &&Value| {
             let text = |value: &Value| value.as_str().unwrap().to_owned();
-            let (node, label) = (it["node"].as_str().unwrap_or_default(), text(&it["label"]));
-            let place = it["message"].as_u64().map(|index| &state["messages"][index as usize]);
+            let (node, label) =
+                (candidate["node"].as_str().unwrap_or_default(), text(&candidate["label"]));
+            let place =
+                candidate["message"].as_u64().map(|index| &state["messages"][index as usize]);
             click
                 == match place {
                     Some(message) => format!("{label} `{}` to {node}", text(&message["title"])),
                     None => format!("at {node}: `{}`", label.replace("n1", "the writer")),
                 }
         };
+
         let meant = state["moves"].as_array().unwrap().iter().find(is_meant).expect(click);
         state = tab.play(meant["text"].as_str().unwrap());
     }
@@ -81,6 +87,7 @@ fn saved_play_can_be_opened_and_simulated() {
     for step in NINE_STEPS {
         tab.play(step);
     }
+
     let trace = tab.get("trace.json");
     let opened = playground.post("/open", &trace).unwrap();
     let opened = Tab::new(&playground, &opened["id"]);
@@ -89,12 +96,14 @@ fn saved_play_can_be_opened_and_simulated() {
     for part in ["history", "nodes", "messages", "moves", "last"] {
         assert_eq!(old[part], new[part], "{part}");
     }
+
     let steps = |file: &str| {
         let is_step = |line: &&str| !line.starts_with('#') && !line.is_empty();
         let steps = file.split_once("[[step]]").map_or("", |(_, steps)| steps);
         let steps = steps.split_once("[expect").map_or(steps, |(steps, _)| steps);
         steps.lines().filter(is_step).map(str::to_owned).collect::<Vec<_>>()
     };
+
     let scenario = tab.get("scenario.toml");
     assert!(scenario.contains("no_lost_write = \"violated\""), "{scenario}");
     assert_eq!(steps(&scenario), steps(&document("lost-write.toml")));
@@ -126,6 +135,7 @@ fn reduced_trace_is_opened() {
     let flags = "check --bad-clocks --writes 1 --epochs 2 --crashes 0 --rollbacks 0 --trace";
     let check = Command::new(env!("CARGO_BIN_EXE_model")).args(flags.split(' ')).arg(file).output();
     assert_eq!(check.unwrap().status.code(), Some(1));
+
     let opened = Playground::start(&["play", "--port", "0", "--no-browser", "--trace", file]);
     let state = opened.tab().state();
     assert_eq!(names(&state["last"]["broken"]), ["linearizable"]);
@@ -151,9 +161,11 @@ fn suggestion_under_fenced_protocol_can_be_played() {
     ] {
         tab.play(step);
     }
+
     let suggestion = tab.post("suggest", &json!({})).unwrap();
     let steps = suggestion["steps"].as_array().unwrap();
     assert!(!steps.is_empty(), "{suggestion}");
+
     let mut state = Value::Null;
     for step in steps {
         state = tab.play(step.as_str().unwrap());
@@ -167,6 +179,7 @@ fn invalid_requests_change_nothing() {
     let playground = Playground::start(&["play", "--port", "0", "--no-browser"]);
     let tab = playground.tab();
     let before = tab.state();
+
     let late = json!({ "revision": 7, "index": 0 });
     let outside = json!({ "revision": before["revision"], "index": 1000 });
     for chosen in [late, outside] {
@@ -175,9 +188,11 @@ fn invalid_requests_change_nothing() {
         assert!(message.contains("no longer possible"), "{message}");
     }
     assert_eq!(tab.post("move", &json!("<script>")).unwrap_err().0, 422);
+
     let (status, message) = tab.post("start", &json!({ "challenge": "x" })).unwrap_err();
     assert_eq!(status, 400);
     assert!(message.contains("`x` is neither a challenge nor a fencing mode"), "{message}");
+
     let refused = |trace: &str| playground.post("/open", trace).unwrap_err();
     assert!(refused("<script>").1.contains("invalid trace file"));
     let other =
@@ -187,16 +202,19 @@ fn invalid_requests_change_nothing() {
     assert!(message.contains("step 1 of the trace is not possible: `n1 flies`"), "{message}");
     let many = tab.get("trace.json").replace("\"voters\": 3", "\"voters\": 200");
     assert!(refused(&many).1.contains("--voters is 200"));
+
     let (status, message) =
         Tab::new(&playground, &json!(99)).post("go", &json!({ "position": 1 })).unwrap_err();
     assert_eq!(status, 404);
     assert!(message.contains("this run has expired"), "{message}");
+
     for (host, header) in
         [("evil.example", None), (playground.address.as_str(), Some("Origin: http://evil.example"))]
     {
         let path = format!("{}/state", tab.path);
         assert_eq!(playground.request("GET", &path, host, header, "").0, 403);
     }
+
     assert_eq!(tab.state(), before);
 }
 
@@ -211,6 +229,7 @@ fn other_sites_cannot_start_plays() {
     assert_eq!(status("Referer: http://evil.example/"), 403);
     assert_eq!(status(&format!("Referer: http://{address}0/")), 403);
     assert_eq!(playground.tab().path, "/play/1", "no play was started");
+
     assert_eq!(status("Sec-Fetch-Site: none"), 303);
     assert_eq!(status("Sec-Fetch-Site: same-origin"), 303);
     assert_eq!(status(&format!("Referer: http://{address}/play/1")), 303);
@@ -229,6 +248,7 @@ fn same_seed_makes_same_moves() {
         }
         state["history"].clone()
     };
+
     assert_eq!(moves(1), moves(1));
     assert_ne!(moves(1), moves(2));
 }

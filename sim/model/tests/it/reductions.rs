@@ -17,11 +17,13 @@ fn situation(state: &State) -> Situation {
     let committed = state.ghost.logs.committed_log().max();
     let committed = committed.unwrap_or_default();
     let replicas = || state.members.iter().map(|member| &member.replica);
+
     let ends = replicas().map(|replica| replica.synced());
     let ends: BTreeSet<_> = ends.chain([committed]).collect();
     let promises = replicas().map(|replica| replica.promised());
     let epochs = replicas().map(|replica| replica.synced().epoch);
     let epochs: BTreeSet<_> = promises.chain(epochs).collect();
+
     let members = replicas().map(|replica| {
         let promise = epochs.range(..replica.promised()).count();
         let end = ends.range(..replica.synced()).count();
@@ -38,6 +40,7 @@ fn situations(bounds: Bounds) -> BTreeSet<Situation> {
     let mut visited: BTreeSet<u64> =
         left.iter().map(|state| hash_of(&representative(state))).collect();
     let mut situations: BTreeSet<Situation> = left.iter().map(situation).collect();
+
     let mut actions = Vec::new();
     while let Some(state) = left.pop() {
         system.actions(&state, &mut actions);
@@ -69,6 +72,7 @@ fn replaced_disk_with_and_without_reductions_reaches_the_same_situations() {
         },
         ..Bounds::QUICK
     };
+
     let everything = Bounds { reduces: false, ..bounds };
     let reduced = situations(bounds);
     assert!(reduced.len() > 3, "{reduced:?}");

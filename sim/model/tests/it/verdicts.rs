@@ -99,6 +99,7 @@ fn the_quick_preset_loses_an_acknowledged_write_under_the_plain_protocol() {
 fn only_a_goal_that_is_reached_ends_a_search() {
     let findings = lost_write(TINY);
     let trace = findings.counterexample(Property::NoLostWrite).expect("a split brain");
+
     let halts = |goal: Goal| {
         let system = System::new(TINY).expect("the bounds are right");
         let checked = CheckedSystem::new(system, Property::ALL.to_vec(), goal);
@@ -107,6 +108,7 @@ fn only_a_goal_that_is_reached_ends_a_search() {
         }
         checked.is_halted()
     };
+
     assert!(halts(Goal::Any(Property::ALL.to_vec())));
     assert!(halts(Goal::Each(vec![Property::NoLostWrite])));
     assert!(!halts(Goal::Each(vec![Property::NoLostWrite, Property::NoPhantom])));
@@ -117,6 +119,7 @@ fn diagram_in_the_book_is_up_to_date() {
     let findings = lost_write(TINY);
     let trace = findings.counterexample(Property::NoLostWrite).expect("a split brain");
     let drawn = diagram::draw(trace);
+
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/model/lost-write.svg");
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(path, &drawn).unwrap();

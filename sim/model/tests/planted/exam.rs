@@ -32,10 +32,12 @@ fn planted_bug_has_a_first_wrong_step() {
     let findings = bug.search();
     let trace = findings.counterexample(bug.breaks).expect("the bug is found");
     let step = first_wrong_step(&bug, trace).expect("the bug changes a step");
+
     assert!(step <= trace.steps.len());
     if name == DEFAULT {
         assert_eq!((step, trace.steps.len()), (3, 3));
     }
+
     let counterexample =
         json!({ "rule": bug.rule, "first_wrong_step": step, "text": trace.text() });
     println!("\n{counterexample}");

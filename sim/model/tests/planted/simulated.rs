@@ -39,10 +39,12 @@ fn replay(file: &str) -> SeedReport {
 fn broken(report: &SeedReport) -> Vec<String> {
     // A directed run may leave anything unfinished.
     let aside = [Guarantee::Convergence, Guarantee::Recovery].map(Into::into);
-    let verdicts = report.verdicts.iter();
-    let violated =
-        verdicts.filter(|(guarantee, verdict)| !aside.contains(guarantee) && verdict.is_violated());
-    let violated = violated.map(|(guarantee, _)| guarantee.name().to_owned());
+    let violated = report
+        .verdicts
+        .iter()
+        .filter(|(guarantee, verdict)| !aside.contains(guarantee) && verdict.is_violated())
+        .map(|(guarantee, _)| guarantee.name().to_owned());
+
     let failures = report.failures.iter().filter(|failure| !failure.is_vacuous());
     violated.chain(failures.map(ToString::to_string)).collect()
 }
@@ -61,6 +63,7 @@ fn shows(report: &SeedReport, property: Property) -> bool {
         Failure::Panicked { .. } => true,
         _ => false,
     };
+
     match guarantee {
         Some(name) => is_violated(name),
         None => report.failures.iter().any(is_of_core),
@@ -83,16 +86,19 @@ fn counterexamples_of_planted_bugs_reproduce_in_the_simulator() {
         if scenario_export::check(&bug.bounds).is_err() {
             continue; // It takes a replaced disk, for which directed runs have no step.
         }
+
         let file = counterexample(&bug);
         let planted = with(Some(&bug.name), || replay(&file));
         let sound = with(None, || replay(&file));
         let (name, breaks) = (&bug.name, bug.breaks.name());
+
         let without = match missed(&sound) {
             Some(_) => "goes another way",
             None => "nothing breaks",
         };
         let said = broken(&planted).join("; ");
         let _ = writeln!(table, "| {name} | {breaks} | {said} | {without} |");
+
         if let Some(missed) = missed(&planted) {
             wrong.push(format!("{name}: {missed}"));
         } else if !shows(&planted, bug.breaks) {
@@ -103,6 +109,7 @@ fn counterexamples_of_planted_bugs_reproduce_in_the_simulator() {
             wrong.push(format!("{name}: without it, {said}"));
         }
     }
+
     println!("{table}");
     assert!(wrong.is_empty(), "{wrong:#?}");
 }

@@ -14,12 +14,14 @@ fn a_claim_that_returned_survives_and_one_that_did_not_can_be_repeated() {
         let claimed = poll_at_most(steps, lock_dir(disk.mount().as_ref(), NodeId(7)));
         let is_claimed = claimed.is_some_and(|result| result.is_ok());
         disk.power_loss();
+
         if is_claimed {
             finished += 1;
             let result = finish(lock_dir(disk.mount().as_ref(), NodeId(8)));
             let is_refused = matches!(result, Err(DataDirError::OtherNode { .. }));
             assert!(is_refused, "seed {seed}: the claim was forgotten");
         }
+
         disk.kill();
         let result = finish(lock_dir(disk.mount().as_ref(), NodeId(7)));
         assert!(result.is_ok(), "seed {seed}: {:?}", result.err());

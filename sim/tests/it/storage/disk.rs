@@ -40,10 +40,12 @@ fn a_power_loss_in_order_keeps_what_was_synced_and_a_torn_prefix_of_the_rest() {
         let file = durable_file(&disk.mount(), "a", b"safe");
         file.write_at(4, b"123").unwrap();
         file.write_at(7, b"456").unwrap();
+
         disk.power_loss();
         let dir = disk.mount();
         let left = content(dir.open("a").unwrap().as_ref());
         assert!(left.starts_with(b"safe") && b"safe123456".starts_with(&left[..]), "{left:?}");
+
         let counters = disk.counters();
         assert_eq!(counters.operations_lost > 0, left.len() < 10);
         assert_eq!(counters.writes_torn > 0, ![4, 7, 10].contains(&left.len()));
@@ -59,10 +61,12 @@ fn a_kill_loses_nothing_and_makes_nothing_durable() {
         let disk = disk(seed);
         let file = durable_file(&disk.mount(), "a", b"safe");
         file.write_at(4, b"more").unwrap();
+
         disk.kill();
         let dir = disk.mount();
         let file = dir.open("a").unwrap();
         assert_eq!(content(file.as_ref()), b"safemore");
+
         disk.power_loss();
         let dir = disk.mount();
         lost += usize::from(content(dir.open("a").unwrap().as_ref()) == b"safe");
@@ -77,13 +81,16 @@ fn replaced_disk_holds_exactly_the_copy_and_has_no_more_space_than_before() {
     let file = durable_file(&dir, "a", b"safe");
     file.write_at(4, b"more").unwrap();
     let (copy, instance) = (disk.copy(), dir.instance());
+
     file.write_at(0, b"later").unwrap();
     durable_file(&dir, "b", b"new");
     disk.set_free_space(0);
     disk.kill();
+
     disk.replace(&copy);
     assert!(dir.open("a").is_err(), "the previous incarnation is over");
     disk.strict_power_loss();
+
     let dir = disk.mount();
     assert_ne!(dir.instance(), instance);
     assert_eq!(dir.list("").unwrap(), ["a"]);
@@ -91,6 +98,7 @@ fn replaced_disk_holds_exactly_the_copy_and_has_no_more_space_than_before() {
     assert_eq!(content(file.as_ref()), b"safemore");
     let refused = file.write_at(8, b"x").unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::StorageFull);
+
     disk.replace(&DiskCopy::default());
     assert_eq!(disk.mount().list("").unwrap(), [""; 0]);
 }
@@ -114,6 +122,7 @@ fn pages_survive_independently_of_each_other() {
     let (mut seen, mut out_of_order) = (BTreeSet::new(), 0);
     let pages = [1_u8, 2, 3].map(|page| vec![page; PAGE_BYTES]);
     let whole = vec![(0, pages.concat())];
+
     left_by(&whole, |left, disk| {
         let mut left = left.to_vec();
         left.resize(3 * PAGE_BYTES, 0);
@@ -168,6 +177,7 @@ fn truncation_takes_effect_with_its_length() {
         let file = durable_file(&disk.mount(), "a", b"secret");
         file.set_len(2).unwrap();
         file.set_len(6).unwrap();
+
         disk.power_loss();
         let dir = disk.mount();
         match content(dir.open("a").unwrap().as_ref()).as_slice() {
@@ -188,6 +198,7 @@ fn strict_power_loss_drops_all_unsynced_data() {
         let file = durable_file(&dir, "a", b"safe");
         file.write_at(4, &[1; 3 * PAGE_BYTES]).unwrap();
         dir.open("b").unwrap();
+
         disk.strict_power_loss();
         let dir = disk.mount();
         assert_eq!(dir.list("").unwrap(), ["a"]);
@@ -204,10 +215,12 @@ fn blocking_sync_is_durable_and_takes_no_time() {
     // Waiting is impossible here, because there is no clock.
     let day = std::time::Duration::from_secs(86_400);
     disk.set_sync_latency(day..=day);
+
     let file = dir.open("a").unwrap();
     file.write_at(0, b"safe").unwrap();
     file.sync_now().unwrap();
     file.write_at(4, b"lost").unwrap();
+
     disk.strict_power_loss();
     let dir = disk.mount();
     assert_eq!(content(dir.open("a").unwrap().as_ref()), b"safe");
@@ -235,6 +248,7 @@ fn power_fails_after_the_scheduled_operation() {
         }
         done
     };
+
     for (counted, dones) in [
         (OperationFilter::Everything, &[1, 2, 3, 4, 5, 6][..]),
         // A rename counts for its new name, and a removal for every filter that matches the removed
@@ -247,10 +261,12 @@ fn power_fails_after_the_scheduled_operation() {
             let disk = disk(after);
             durable_file(&disk.mount(), "y", b"y");
             let watch = disk.watch();
+
             disk.power_off_after(after, counted.clone());
             assert_eq!(work(&disk), *done, "{counted:?} {after}");
             assert!(disk.is_off() && watch.has_changed().unwrap());
             assert_eq!(disk.counters().power_cuts, 1);
+
             // Killing a machine without power loses everything that was not synced.
             disk.kill();
             assert_eq!(disk.counters().power_losses, 1);
@@ -258,6 +274,7 @@ fn power_fails_after_the_scheduled_operation() {
             let names = disk.mount().list("").unwrap();
             assert!(*done < 5 || names.contains(&"x".to_owned()));
         }
+
         let disk = disk(9);
         durable_file(&disk.mount(), "y", b"y");
         disk.power_off_after(dones.len() as u64 + 1, counted);
@@ -275,11 +292,13 @@ fn power_fails_in_the_middle_of_a_write() {
         let disk = disk(seed);
         let dir = disk.mount();
         let (other, file) = (dir.open("b").unwrap(), durable_file(&dir, "a", b"safe"));
+
         disk.power_off_in_write("a");
         other.write_at(0, b"another file").unwrap();
         file.write_at(4, b"1").expect("one byte cannot be torn");
         file.write_at(5, b"23456").unwrap();
         assert!(file.write_at(10, b"7").is_err() && finish(file.sync()).is_err());
+
         disk.power_loss();
         let dir = disk.mount();
         let left = content(dir.open("a").unwrap().as_ref());
@@ -298,13 +317,16 @@ fn a_write_is_torn_before_the_zeros_at_its_end() {
     for seed in 0..200 {
         let disk = disk(seed);
         let file = durable_file(&disk.mount(), "a", b"safe");
+
         disk.power_off_in_write("a");
         file.write_at(4, &[0; 100]).unwrap();
         assert!(!disk.is_off(), "zeros cannot be torn");
+
         let mut batch = b"123".to_vec();
         batch.resize(100, 0);
         file.write_at(4, &batch).unwrap();
         assert!(disk.is_off());
+
         disk.power_loss();
         let dir = disk.mount();
         let left = content(dir.open("a").unwrap().as_ref());
@@ -352,17 +374,20 @@ fn names_survive_only_once_they_are_synced() {
         let dir = disk.mount();
         durable_file(&dir, "a", b"1");
         durable_file(&dir, "b", b"2");
+
         let new = dir.open("new").unwrap();
         new.write_at(0, b"3").unwrap();
         finish(new.sync()).unwrap();
         dir.rename("new", "a").unwrap();
         dir.remove("b").unwrap();
+
         disk.power_loss();
         let dir = disk.mount();
         let names = dir.list("").unwrap();
         let a = content(dir.open("a").unwrap().as_ref());
         seen.insert((names.join(" "), a));
     }
+
     let expected = [("a", "3"), ("a b", "1"), ("a b", "3"), ("a b new", "1")];
     let expected = expected.map(|(names, a)| (names.to_owned(), a.as_bytes().to_vec()));
     assert_eq!(seen, expected.into_iter().collect());
@@ -375,9 +400,11 @@ fn handles_are_invalid_after_restart() {
     let file = durable_file(&dir, "a", b"1");
     let lock = dir.lock().unwrap();
     let sync = file.sync();
+
     disk.kill();
     let mount = disk.mount();
     let new_lock = mount.lock().unwrap();
+
     assert!(file.write_at(0, b"2").is_err());
     assert!(file.set_len(0).is_err());
     assert!(file.len().is_err());
@@ -386,6 +413,7 @@ fn handles_are_invalid_after_restart() {
     assert!(dir.rename("a", "b").is_err());
     assert!(dir.remove("a").is_err());
     assert!(dir.lock().is_err());
+
     drop(lock);
     assert!(mount.lock().is_err(), "an old guard does not free a new lock");
     drop(new_lock);
@@ -399,10 +427,12 @@ fn a_failed_sync_may_drop_the_pages() {
     let disk = disk(1);
     let file = durable_file(&disk.mount(), "a", b"safe");
     file.write_at(4, b"gone").unwrap();
+
     disk.fail_next_sync(DirtyPages::Dropped);
     assert!(finish(file.sync()).is_err());
     assert_eq!(content(file.as_ref()), b"safegone", "it still reads well");
     finish(file.sync()).expect("only one sync fails");
+
     disk.power_loss();
     let dir = disk.mount();
     assert_eq!(content(dir.open("a").unwrap().as_ref()), b"safe");
@@ -422,6 +452,7 @@ fn a_failed_sync_may_drop_the_pages() {
 fn a_full_disk_cuts_a_growing_write_short() {
     let disk = disk(1);
     let file = durable_file(&disk.mount(), "a", b"1234");
+
     disk.set_free_space(2);
     let error = file.write_at(3, b"xyzuvw").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::StorageFull);
@@ -429,6 +460,7 @@ fn a_full_disk_cuts_a_growing_write_short() {
     assert_eq!(content(file.as_ref()), b"123xyz");
     file.write_at(0, b"abc").expect("there is space already");
     assert_eq!(disk.counters().writes_refused, 1);
+
     disk.clear_space_limit();
     file.write_at(6, b"uvw").unwrap();
     assert_eq!(content(file.as_ref()), b"abcxyzuvw");
@@ -441,10 +473,12 @@ fn ignored_sync_reports_success() {
     for seed in 0..50 {
         let disk = disk(seed);
         let file = durable_file(&disk.mount(), "a", b"");
+
         disk.ignore_syncs(true);
         file.write_at(0, b"x").unwrap();
         finish(file.sync()).unwrap();
         assert_eq!(disk.counters().syncs_ignored, 1);
+
         disk.power_loss();
         let dir = disk.mount();
         let is_lost = content(dir.open("a").unwrap().as_ref()) != b"x";
@@ -462,6 +496,7 @@ fn bit_flip_changes_one_durable_bit() {
     durable_file(&dir, "a-1", &[0; 10]);
     let file = durable_file(&dir, "a-2", &[0; 10]);
     durable_file(&dir, "b", &[0; 10]);
+
     let flip = disk.flip_bit("a").unwrap();
     assert_eq!(flip.file, "a-2");
     let bytes = content(file.as_ref());

@@ -100,6 +100,7 @@ impl Fixture {
                     None => next.remove(&key),
                 };
             }
+
             if engine.write(changes).is_err() {
                 let again = engine.write(Vec::new());
                 assert!(matches!(again, Err(EngineError::Poisoned { .. })));
@@ -117,6 +118,7 @@ impl Fixture {
         let found: Map = contents(engine).into_iter().collect();
         let other = self.other.take();
         let took_effect = found != self.map && Some(&found) == other.as_ref();
+
         assert!(
             found == self.map || took_effect,
             "{}: {context}: {} pairs were found, where there should be {}",
@@ -162,6 +164,7 @@ fn survive_power_losses(kind: EngineKind, seed: u64, incarnations: usize) -> (Fi
             fixture.disk.power_loss();
         }
     }
+
     let engine = fixture.open(&fixture.disk.mount()).unwrap();
     fixture.settle(engine.as_ref(), &format!("seed {seed}, the last incarnation"));
     drop(engine);
@@ -206,6 +209,7 @@ fn data_read_after_a_failed_sync_is_durable() {
             let mut fixture = Fixture::new(kind, seed);
             let engine = fixture.open(&fixture.disk.mount()).unwrap();
             assert!(fixture.write(engine.as_ref(), 3));
+
             // Any sync of a write may fail, not only the first.
             let disk = fixture.disk.clone();
             let syncs = AtomicU64::new(fixture.rng.random_range(1..=6));
@@ -214,6 +218,7 @@ fn data_read_after_a_failed_sync_is_durable() {
                 0 => DirtyPages::Dropped,
                 _ => DirtyPages::Kept,
             };
+
             let hook = Arc::new(move |step: Step| {
                 let is_sync = step == Step::Sync;
                 if is_sync && syncs.fetch_sub(1, Ordering::Relaxed) == 1 {
@@ -226,10 +231,12 @@ fn data_read_after_a_failed_sync_is_durable() {
             if let Ok(engine) = fixture.open(&dir) {
                 failed += u64::from(!fixture.write(engine.as_ref(), 10));
             }
+
             fixture.disk.kill();
             let engine = fixture.open(&fixture.disk.mount()).unwrap();
             took_effect +=
                 u64::from(fixture.settle(engine.as_ref(), &format!("seed {seed}, after the kill")));
+
             fixture.disk.power_loss();
             drop(engine);
             let engine = fixture.open(&fixture.disk.mount()).unwrap();
@@ -248,12 +255,14 @@ fn a_full_disk_loses_nothing_that_was_acknowledged() {
             let mut fixture = Fixture::new(kind, seed);
             let engine = fixture.open(&fixture.disk.mount()).unwrap();
             assert!(fixture.write(engine.as_ref(), 3));
+
             fixture.disk.set_free_space(fixture.rng.random_range(0..300_000));
             failed += u64::from(!fixture.write(engine.as_ref(), 30));
             match seed % 2 {
                 0 => fixture.disk.kill(),
                 _ => fixture.disk.power_loss(),
             }
+
             drop(engine);
             fixture.disk.clear_space_limit();
             let engine = fixture.open(&fixture.disk.mount()).unwrap();
@@ -274,6 +283,7 @@ fn flipped_bit_is_detected_or_harmless() {
             let engine = fixture.open(&fixture.disk.mount()).unwrap();
             assert!(fixture.write(engine.as_ref(), 4));
             drop(engine);
+
             let flip = fixture.disk.flip_bit(NAME).unwrap();
             let opened = fixture.open(&fixture.disk.mount());
             let pairs = opened.and_then(|engine| engine.scan(b""..b"\xFF\xFF", usize::MAX));
@@ -304,6 +314,7 @@ fn a_removed_engine_does_not_come_back() {
             let engine = fixture.open(&dir).unwrap();
             assert!(fixture.write(engine.as_ref(), 3));
             drop(engine);
+
             remove(kind, dir.as_ref(), NAME).unwrap();
             fixture.disk.power_loss();
             let engine = fixture.open(&fixture.disk.mount()).unwrap();

@@ -56,6 +56,7 @@ impl Incarnation {
         let end = entries.last().map_or(Version::ZERO, |last| last.version);
         assert_eq!(recovered.log.end(), end);
         assert_eq!(log.end(), end);
+
         let (sender, reports) = mpsc::unbounded_channel();
         let promised = recovered.promised;
         Ok(Self {
@@ -101,6 +102,7 @@ impl Incarnation {
         if self.error.is_none() {
             let _ = self.writer.as_mut().poll(&mut context);
         }
+
         while let Ok(report) = self.reports.try_recv() {
             match report {
                 Ok(Synced(commands)) => self.commands_synced += commands,
@@ -206,9 +208,11 @@ fn synced_entries_survive_any_crash() {
             for _ in 0..rng.random_range(0..40) {
                 incarnation.step(&mut rng);
             }
+
             crash(&disk, &mut rng);
             syncs += incarnation.commands_synced;
             cuts += usize::from(interrupted_recovery(&disk, &mut rng));
+
             let next = match Incarnation::begin(&disk) {
                 Ok(next) => next,
                 // The injected sync failure happened here. The node is started once more.
@@ -224,9 +228,11 @@ fn synced_entries_survive_any_crash() {
             assert!(next.now().promised >= incarnation.synced().promised);
             incarnation = next;
         }
+
         losses += disk.counters().operations_lost;
         files += disk.mount().list("wal").unwrap().len();
     }
+
     assert!(files > 2_000, "vacuous: {files} files were written");
     assert!(cuts > 30, "vacuous: a torn tail was cut {cuts} times");
     assert!(losses > 500, "vacuous: {losses} operations were lost");
@@ -268,6 +274,7 @@ fn recovered_entries_are_durable() {
         incarnation.append(&mut rng, 3);
         incarnation.promise(&mut rng);
         incarnation.settle();
+
         incarnation.append(&mut rng, 3);
         if seed % 2 == 0 {
             disk.fail_next_sync(DirtyPages::Dropped);
@@ -277,9 +284,11 @@ fn recovered_entries_are_durable() {
             incarnation.poll_writer();
             assert!(incarnation.error.is_some(), "the sync failed");
         }
+
         disk.kill();
         let recovered = Incarnation::begin_in_one_file(&disk).unwrap();
         assert_eq!(recovered.now(), incarnation.now(), "a kill loses nothing");
+
         disk.power_loss();
         let again = Incarnation::begin_in_one_file(&disk).unwrap();
         assert_eq!(again.now(), recovered.now(), "seed {seed}");
@@ -299,6 +308,7 @@ fn log_creation_is_atomic() {
             ));
             crash(&disk, &mut rng);
         }
+
         let mut incarnation = Incarnation::begin(&disk).unwrap();
         incarnation.append(&mut rng, 1);
         incarnation.settle();
@@ -313,11 +323,13 @@ fn one_sync_covers_all_queued_commands() {
     let mut rng = StdRng::seed_from_u64(1);
     let mut incarnation = Incarnation::begin(&disk).unwrap();
     let before = disk.counters().syncs;
+
     for _ in 0..50 {
         incarnation.append(&mut rng, 1);
     }
     incarnation.promise(&mut rng);
     incarnation.settle();
+
     assert_eq!(incarnation.commands_synced, 51);
     assert_eq!(disk.counters().syncs - before, 1);
 }

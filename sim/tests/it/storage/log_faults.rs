@@ -30,11 +30,13 @@ fn failed_sync_poisons_the_writer() {
     let mut incarnation = with_entries(Incarnation::begin_in_one_file(&disk).unwrap(), &mut rng);
     let synced = incarnation.synced().clone();
     let syncs = disk.counters().syncs;
+
     disk.fail_next_sync(DirtyPages::Kept);
     incarnation.append(&mut rng, 1);
     incarnation.settle();
     let error = incarnation.error.as_ref().unwrap();
     assert!(matches!(error, WalError::Io(FsError { doing: "sync the log", .. })), "{error}");
+
     incarnation.append(&mut rng, 1);
     incarnation.settle();
     assert_eq!(incarnation.synced(), &synced, "nothing is reported any more");
@@ -48,15 +50,18 @@ fn a_full_disk_stops_the_writer_and_loses_nothing_that_was_synced() {
         let disk = disk(seed);
         let mut rng = StdRng::seed_from_u64(seed);
         let mut incarnation = incarnation_with_entries(&disk, &mut rng);
+
         disk.set_free_space(seed);
         incarnation.append(&mut rng, 4);
         incarnation.settle();
         let error = incarnation.error.as_ref().unwrap().to_string();
         assert!(error.contains("no space left"), "{error}");
+
         disk.kill();
         let mut next = Incarnation::begin(&disk).unwrap();
         assert!(incarnation.may_become(next.now()), "seed {seed}");
         cut += usize::from(next.now() == incarnation.synced());
+
         disk.clear_space_limit();
         next.append(&mut rng, 4);
         next.settle();
@@ -76,6 +81,7 @@ fn flipped_bit_in_synced_data_is_always_detected() {
         let disk = disk(seed);
         let mut rng = StdRng::seed_from_u64(seed);
         let incarnation = incarnation_with_entries(&disk, &mut rng);
+
         disk.power_loss();
         let flip = disk.flip_bit("wal/").unwrap();
         match Incarnation::begin(&disk) {
@@ -111,6 +117,7 @@ fn check_repair_mark_stays(disk: &SimDisk, mut incarnation: Incarnation, rng: &m
         incarnation = Incarnation::begin(disk).unwrap();
         assert_eq!((&incarnation.suspect, incarnation.now()), (&suspect, &now));
     }
+
     incarnation.finish_repair();
     incarnation.settle();
     disk.power_loss();
@@ -129,11 +136,13 @@ fn damage_in_a_sealed_segment_is_reported_as_corruption() {
             incarnation.settle();
         }
         drop(incarnation);
+
         disk.power_loss();
         let files = disk.mount().list("wal").unwrap();
         assert!(files.len() > 2, "vacuous: {files:?}");
         let file = &files[seed as usize % (files.len() - 1)];
         let flip = disk.flip_bit(&format!("wal/{file}")).unwrap();
+
         match Incarnation::begin(&disk).err() {
             Some(WalError::Damaged { file, byte, .. }) => {
                 assert_eq!(file, flip.file);
@@ -157,9 +166,11 @@ fn truncated_segment_is_detected_from_the_next_one() {
         incarnation.settle();
     }
     drop(incarnation);
+
     let dir = disk.mount();
     let first = format!("wal/{}", dir.list("wal").unwrap()[0]);
     dir.open(&first).unwrap().set_len(80).unwrap();
+
     let error = Incarnation::begin(&disk).err();
     let is_named = |file: &String, byte: &u64| *file == first && *byte == 80;
     assert!(
@@ -179,10 +190,12 @@ fn ignored_syncs_lose_entries_reported_as_synced() {
         let mut incarnation = Incarnation::begin_in_one_file(&disk).unwrap();
         incarnation.append(&mut rng, 4);
         incarnation.settle();
+
         disk.ignore_syncs(true);
         incarnation.append(&mut rng, 4);
         incarnation.settle();
         assert_eq!(incarnation.synced(), incarnation.now());
+
         disk.power_loss();
         lost +=
             usize::from(Incarnation::begin_in_one_file(&disk).unwrap().now() != incarnation.now());

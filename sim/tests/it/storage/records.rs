@@ -23,6 +23,7 @@ fn accepted_count(records: &[Record<'_>]) -> usize {
     let config = WalConfig { preallocate_bytes: 0, ..WalConfig::default() };
     let recover = || finish(open(&files, config, &LogEpochs::default())).unwrap().2;
     recover(); // Creates the file with its header.
+
     let file = files.open(NAME).unwrap();
     let header_bytes = file.len().unwrap() as usize;
     let mut bytes = vec![0; header_bytes];
@@ -31,6 +32,7 @@ fn accepted_count(records: &[Record<'_>]) -> usize {
         starts.push(bytes.len() as u64);
         record.encode(bytes.len() as u64, &mut bytes);
     }
+
     let written = &mut bytes[header_bytes..];
     whitening::apply(header_bytes as u64, written);
     file.write_at(header_bytes as u64, written).unwrap();
@@ -82,6 +84,7 @@ fn truncation_names_an_entry_of_the_log() {
     assert_eq!(accepted_count(&records(Version::ZERO)), 3);
     assert_eq!(accepted_count(&records(version(3, 1))), 2, "the entry at offset 1 is 1.1");
     assert_eq!(accepted_count(&records(version(3, 3))), 2, "the log ends at 3.2");
+
     let mut records = records(version(1, 1));
     records.push(Record::EpochStart(version(2, 2)));
     assert_eq!(accepted_count(&records), 4, "after the truncation, entry 2.2 follows 1.1");

@@ -40,15 +40,18 @@ fn nine_clicks_lose_write_in_browser() {
         "Emulation.setDeviceMetricsOverride",
         json!({ "width": 1440, "height": 900, "deviceScaleFactor": 1, "mobile": false }),
     );
+
     let mut wait_for = |expression: &str| wait_for(&mut browser, expression);
     wait_for("document.querySelector('#nodes button') !== null");
     let places = wait_for(PLACES);
+
     for (number, step) in (1..).zip(NINE_STEPS) {
         let button = format!("document.querySelector('#cluster button[title=\"{step}\"]:enabled')");
         wait_for(&format!("{button} && ({button}.click(), true)"));
         wait_for(&format!("document.querySelector('#last')?.innerText.startsWith('{number}. ')"));
         assert_eq!(wait_for(PLACES), places, "a button has moved after `{step}`");
     }
+
     let shown = wait_for("document.querySelector('.violation')?.innerText");
     let shown = shown.as_str().unwrap();
     assert!(
@@ -64,6 +67,7 @@ fn nine_clicks_lose_write_in_browser() {
     wait_for(
         "document.querySelector('#challenges .solved')?.innerText.startsWith('Lose an acknowledged write')",
     );
+
     let resources = wait_for("performance.getEntriesByType('resource').map(({ name }) => name)");
     let resources = resources.as_array().unwrap();
     assert!(resources.len() > 3, "{resources:?}");

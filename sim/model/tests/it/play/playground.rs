@@ -34,6 +34,7 @@ impl Playground {
             .stdout(Stdio::piped())
             .spawn()
             .expect("the program starts");
+
         let output = BufReader::new(process.stdout.take().expect("it is piped"));
         let mut lines = output.lines().map_while(Result::ok);
         let address = lines.find_map(|line| {
@@ -91,6 +92,7 @@ impl Playground {
             "{method} {path} HTTP/1.0\r\nHost: {host}\r\n{header}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
         )
         .expect("it reads");
+
         let mut reply = String::new();
         stream.read_to_string(&mut reply).expect("it replies");
         let (head, body) = reply.split_once("\r\n\r\n").expect("a reply has a head");
@@ -138,8 +140,9 @@ impl<'a> Tab<'a> {
     pub(crate) fn play(&self, text: &str) -> Value {
         let state = self.state();
         let moves = state["moves"].as_array().expect("a list");
-        let index = moves.iter().position(|it| it["text"] == text);
+        let index = moves.iter().position(|candidate| candidate["text"] == text);
         let index = index.unwrap_or_else(|| panic!("`{text}` is not possible in {state:#}"));
+
         let chosen = json!({ "revision": state["revision"], "index": index });
         self.post("move", &chosen).expect("a possible move is made")
     }
