@@ -1,15 +1,19 @@
 //! The project of the course: a student builds a store in stages, as a node over stdin and stdout.
 //!
 //! A stage is data. `docs/project/N/` has its chapter, its scenario files, and `stage.toml` with
-//! their points. These files and the starters are part of the program. A student gets copies, but
-//! the score comes from the originals (`project/score.rs`).
+//! its milestones, points and hints. These files and the starters are part of the program. A
+//! student gets copies (`project/pages.rs`), but the score comes from the originals
+//! (`project/score.rs`).
 
+mod pages;
 mod score;
+mod text;
 
 use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
+use checker::text::quoted;
 use clap::ValueEnum;
 use include_dir::{Dir, include_dir};
 use serde::Deserialize;
@@ -17,6 +21,7 @@ use testbed::error::Error;
 use testbed::spec::system::{NodeCommand, System};
 
 pub(crate) use self::score::{FailedRun, Scorer};
+pub(crate) use self::text::{Table, next_step};
 
 static STAGES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../docs/project");
 static STARTERS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/starters");
@@ -31,10 +36,24 @@ const MANIFEST: &str = "project.toml";
 pub(crate) enum Language {
     /// Python 3.8 or later, without packages
     Python,
+    /// Go 1.19 or later, with only its standard library
+    Go,
     /// Rust, with serde_json
     Rust,
     /// Any other: only the chapters, and a project.toml to fill in
     Other,
+}
+
+impl Language {
+    /// The content of `.gitignore`: the runs, and what a build leaves behind.
+    fn ignored(self) -> &'static str {
+        match self {
+            Self::Python => "runs/\n__pycache__/\n",
+            Self::Go => "runs/\n/store\n",
+            Self::Rust => "runs/\ntarget/\n",
+            Self::Other => "runs/\n",
+        }
+    }
 }
 
 /// Writes a starter and the stages into a directory that is new or has only hidden files.
@@ -48,28 +67,29 @@ pub(crate) fn start(dir: &Path, language: Language) -> Result<(), Error> {
     }
 
     let name = language.to_possible_value().expect("no language is hidden");
-    let starter = STARTERS.get_dir(name.get_name()).expect("each language has a starter");
-    let write = || {
-        extract(&STAGES, &dir.join(STAGES_DIR))?;
-        extract(starter, dir)?;
-        let ignore = dir.join(".gitignore");
-        if ignore.exists() { Ok(()) } else { fs::write(ignore, "runs/\ntarget/\n__pycache__/\n") }
+    let starter = Path::new(name.get_name());
+    let manifest = STARTERS.get_file(starter.join(MANIFEST)).expect("each language has a starter");
+    let manifest: Manifest = toml::from_slice(manifest.contents()).expect("the file is valid");
+
+    let mut files = pages::files(&manifest.node_flags());
+    for file in pages::files_below(&STARTERS) {
+        if let Ok(path) = file.path().strip_prefix(starter) {
+            files.push(pages::File { path: path.to_owned(), content: file.contents().to_vec() });
+        }
+    }
+    if !dir.join(".gitignore").exists() {
+        files.push(pages::File { path: ".gitignore".into(), content: language.ignored().into() });
+    }
+
+    let write = |file: &pages::File| {
+        let path = dir.join(&file.path);
+        fs::create_dir_all(path.parent().unwrap_or(dir))?;
+        fs::write(path, &file.content)
     };
-    write().map_err(|error| Error::Usage(format!("cannot write {}: {error}", dir.display())))
-}
-
-/// Writes the content of an embedded directory, without the path to it.
-fn extract(from: &Dir<'_>, to: &Path) -> io::Result<()> {
-    let target = |path: &Path| to.join(path.file_name().unwrap_or_default());
-    fs::create_dir_all(to)?;
-
-    for file in from.files() {
-        fs::write(target(file.path()), file.contents())?;
-    }
-    for dir in from.dirs() {
-        extract(dir, &target(dir.path()))?;
-    }
-    Ok(())
+    files
+        .iter()
+        .try_for_each(write)
+        .map_err(|error| Error::Usage(format!("cannot write {}: {error}", dir.display())))
 }
 
 /// `project.toml`. In both commands, `{stage}` stands for the number of the stage.
@@ -95,6 +115,21 @@ impl Manifest {
 
         toml::from_str(&text.replace("{stage}", &stage.number.to_string()))
             .map_err(|error| Error::Usage(format!("{MANIFEST}: {}", error.to_string().trim_end())))
+    }
+
+    /// The flags that name the node in a command such as `splitbrain run`.
+    fn node_flags(&self) -> String {
+        let words: Vec<String> = self.run.iter().map(|word| quoted(word)).collect();
+        match &words[..] {
+            [] => "--bin PROGRAM".to_owned(),
+            [program] => format!("--bin {program}"),
+            [program, arguments @ ..] => format!("--bin {program} -- {}", arguments.join(" ")),
+        }
+    }
+
+    /// Whether a change of the code takes effect only after a build.
+    pub(crate) fn needs_build(&self) -> bool {
+        !self.build.is_empty()
     }
 
     /// Runs the build command. Its output goes to stderr.
@@ -134,7 +169,21 @@ pub(crate) struct Stage {
     #[serde(skip)]
     pub(crate) number: u8,
     pub(crate) title: String,
-    /// The parts of the score. They have 100 points together.
+    /// The steps in which a student builds it. Their parts have 100 points together.
+    #[serde(rename = "milestone")]
+    pub(crate) milestones: Vec<Milestone>,
+}
+
+/// A step of a stage that can be built and scored before the later ones.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Milestone {
+    /// Its position in the stage, from 1.
+    #[serde(skip)]
+    pub(crate) number: usize,
+    pub(crate) name: String,
+    /// What to build, in one sentence.
+    goal: String,
     #[serde(rename = "part")]
     pub(crate) parts: Vec<Part>,
 }
@@ -154,6 +203,8 @@ pub(crate) struct Part {
     /// one of its runs.
     #[serde(default)]
     breaks: bool,
+    /// The mistake that it aims at, and what to look for. It is shown if the part fails.
+    hint: Option<String>,
 }
 
 impl Stage {
@@ -166,7 +217,25 @@ impl Stage {
                 "there is no stage {number}; the stages are 1 to {count}"
             )));
         };
-        Ok(Self { number, ..toml::from_str(text).expect("the file is valid") })
+        Ok(Self::parse(number, text))
+    }
+
+    fn parse(number: u8, text: &str) -> Self {
+        let mut stage = Self { number, ..toml::from_str(text).expect("the file is valid") };
+        for (number, milestone) in (1..).zip(&mut stage.milestones) {
+            milestone.number = number;
+        }
+        stage
+    }
+
+    /// The parts of all milestones.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &Part> {
+        self.milestones.iter().flat_map(|milestone| &milestone.parts)
+    }
+
+    /// The path of its chapter in a project.
+    fn chapter(&self) -> String {
+        format!("{STAGES_DIR}/{}/README.md", self.number)
     }
 
     fn file(number: u8, name: &str) -> Option<&'static str> {
@@ -176,23 +245,34 @@ impl Stage {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
     fn each_stage_has_a_chapter_and_100_points_and_scores_all_its_scenarios() {
-        for (stage, dir) in (1..).map_while(|number| Stage::find(number).ok()).zip(STAGES.dirs()) {
-            assert_eq!(stage.parts.iter().map(|part| part.points).sum::<u32>(), 100);
+        for stage in (1..).map_while(|number| Stage::find(number).ok()) {
+            let number = stage.number;
+            assert_eq!(stage.parts().map(|part| part.points).sum::<u32>(), 100, "stage {number}");
+            assert!(stage.milestones.iter().all(|milestone| !milestone.parts.is_empty()));
 
+            let dir = STAGES.get_dir(number.to_string()).unwrap();
             let chapter = dir.get_file(dir.path().join("README.md")).unwrap();
-            for part in &stage.parts {
+            for part in stage.parts() {
                 let row = format!("| `{}` | {} |", part.name, part.points);
-                assert!(chapter.contents_utf8().unwrap().contains(&row));
-                assert!(part.breaks || Stage::file(stage.number, &part.name).is_some());
+                assert!(chapter.contents_utf8().unwrap().contains(&row), "stage {number}: {row}");
             }
 
-            // The two other files are the chapter and `stage.toml`.
-            let scenarios = stage.parts.iter().filter(|part| !part.breaks).count();
-            assert_eq!(dir.files().count(), 2 + scenarios);
+            // Other files, such as diagrams, belong to the chapter.
+            let files: BTreeSet<&str> = dir
+                .files()
+                .filter_map(|file| file.path().file_name()?.to_str()?.strip_suffix(".toml"))
+                .filter(|name| *name != "stage")
+                .collect();
+            let mut scored: Vec<&str> =
+                stage.parts().filter(|part| !part.breaks).map(|part| &*part.name).collect();
+            scored.sort_unstable();
+            assert_eq!(Vec::from_iter(files), scored, "stage {number}");
         }
     }
 }

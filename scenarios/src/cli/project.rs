@@ -13,7 +13,7 @@ use testbed::problem::listed;
 use testbed::spec::scenario::SystemUnderTest;
 
 use super::{print, runs_dir};
-use crate::project::{self, FailedRun, Language, Manifest, STAGES_DIR, Scorer, Stage};
+use crate::project::{self, FailedRun, Language, Manifest, STAGES_DIR, Scorer, Stage, Table};
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -32,15 +32,20 @@ pub(super) enum Command {
                       built or run."
     )]
     Score(ScoreFlags),
-    /// Only build the project. A grader builds and scores separately
-    #[command(hide = true)]
-    Build { stage: u8 },
+    /// Only build the project in the current directory, as `score` does first
+    Build {
+        /// Number of the stage
+        stage: u8,
+    },
 }
 
 #[derive(Args)]
 pub(super) struct ScoreFlags {
     /// Number of the stage
     stage: u8,
+    /// Score only this milestone, given by its name or its number
+    #[arg(long, value_name = "NAME", conflicts_with = "part")]
+    milestone: Option<String>,
     /// Score only these parts
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     part: Vec<String>,
@@ -89,7 +94,8 @@ pub(super) fn run(command: Command) -> Result<ExitCode, Error> {
 }
 
 fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
-    let stage = selected_stage(flags)?;
+    let stage = Stage::find(flags.stage)?;
+    let selected = selected_parts(&stage, flags)?;
     let out =
         flags.out.clone().unwrap_or_else(|| runs_dir().join(format!("stage-{}", stage.number)));
     let result = out.join("score.json");
@@ -112,49 +118,67 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     let scorer = Scorer { stage: &stage, sut: &sut, backend, first_seed, out: &out };
 
     print(&format!("Stage {}: {}\n", stage.number, stage.title));
+    let table = Table::new(&stage);
     let mut parts = Vec::new();
-    for part in &stage.parts {
-        let scored = scorer.score(part, &parts)?;
-        print(&line(&scored.name, scored.points, scored.points_max, scored.failure.as_deref()));
-        parts.push(scored);
+    for milestone in &stage.milestones {
+        let first = parts.len();
+        for part in milestone.parts.iter().filter(|part| selected.contains(&part.name)) {
+            if parts.len() == first {
+                print(&table.heading(milestone));
+            }
+            let scored = scorer.score(part, &parts)?;
+            print(&table.part(&scored));
+            parts.push(scored);
+        }
+        if parts.len() > first {
+            print(&table.subtotal(&parts[first..]));
+        }
     }
+    print(&table.total(&parts));
 
-    let points = parts.iter().map(|part| part.points).sum();
-    let points_max = parts.iter().map(|part| part.points_max).sum();
-    print(&line("total", points, points_max, None));
+    let points: u32 = parts.iter().map(|part| part.points).sum();
+    let points_max: u32 = parts.iter().map(|part| part.points_max).sum();
     let total = json!({ "points": points, "points_max": points_max, "parts": parts });
     write_file(&result, &format!("{total:#}\n"))?;
 
     if let Some(FailedRun { scenario, report }) = parts.iter().find_map(|part| part.run.as_ref()) {
         let (text, page) = scorer.smallest(scenario, report, flags.shrink_for)?;
         print(&format!("\n{text}    page: {}\n", page.display()));
-    }
-    Ok(if points < points_max { ExitCode::FAILURE } else { ExitCode::SUCCESS })
-}
-
-/// The stage, with only the parts that `--part` names.
-fn selected_stage(flags: &ScoreFlags) -> Result<Stage, Error> {
-    let mut stage = Stage::find(flags.stage)?;
-    for name in &flags.part {
-        if !stage.parts.iter().any(|part| part.name == *name) {
-            return Err(Error::Usage(format!(
-                "stage {} has no part \"{name}\"; its parts are {}",
-                stage.number,
-                listed(stage.parts.iter().map(|part| &part.name))
-            )));
+        if manifest.needs_build() {
+            let build = format!("splitbrain project build {}", stage.number);
+            print(&format!("    to replay it with changed code, first run: {build}\n"));
         }
     }
 
-    if !flags.part.is_empty() {
-        stage.parts.retain(|part| flags.part.contains(&part.name));
-    }
-    Ok(stage)
+    print(&format!("\n{}", project::next_step(&stage, &parts, first_seed)));
+    Ok(if points < points_max { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// A line of the table of points.
-fn line(name: &str, points: u32, points_max: u32, failure: Option<&str>) -> String {
-    let line = format!("{name:<18} {points:>3}/{points_max:<3}  {}", failure.unwrap_or_default());
-    format!("{}\n", line.trim_end())
+/// The names of the parts that `--milestone` or `--part` selects, or else of all.
+fn selected_parts(stage: &Stage, flags: &ScoreFlags) -> Result<Vec<String>, Error> {
+    if let Some(name) = &flags.milestone {
+        let mut milestones = stage.milestones.iter();
+        let Some(milestone) = milestones
+            .find(|milestone| milestone.name == *name || name.parse() == Ok(milestone.number))
+        else {
+            return Err(Error::Usage(format!(
+                "stage {} has no milestone \"{name}\"; its milestones are {}",
+                stage.number,
+                listed(stage.milestones.iter().map(|milestone| &milestone.name))
+            )));
+        };
+        return Ok(milestone.parts.iter().map(|part| part.name.clone()).collect());
+    }
+
+    let all: Vec<String> = stage.parts().map(|part| part.name.clone()).collect();
+    if let Some(name) = flags.part.iter().find(|name| !all.contains(name)) {
+        return Err(Error::Usage(format!(
+            "stage {} has no part \"{name}\"; its parts are {}",
+            stage.number,
+            listed(&all)
+        )));
+    }
+    Ok(if flags.part.is_empty() { all } else { flags.part.clone() })
 }
 
 /// Reads the first seed from stdin. Nodes may see the arguments of this process, but not its input.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use checker::Verdict;
 use checker::maelstrom::Promise;
+use checker::text::shortened;
 use hosts::stdio::Stdio;
 use serde::Serialize;
 use testbed::error::Error;
@@ -28,7 +29,10 @@ const BREAK_OPERATIONS_MAX: f64 = 2000.0;
 const BREAK_DURATION_MAX: Duration = Duration::from_secs(30);
 
 /// Maximum number of characters of a failure in the table of points.
-const FAILURE_MAX: usize = 200;
+const FAILURE_MAX: usize = 240;
+
+/// The name of error 10 in a history. A starter replies with it to each request that it lacks.
+const NOT_SUPPORTED: &str = "not-supported";
 
 /// Runs the scenarios of a stage on a student's node.
 pub(crate) struct Scorer<'a> {
@@ -48,7 +52,9 @@ pub(crate) struct PartScore {
     pub(crate) points_max: u32,
     /// Why it has no points, in a line.
     pub(crate) failure: Option<String>,
-    /// The first run that failed.
+    /// The hint of the part, if the node has tried it and failed.
+    pub(crate) hint: Option<String>,
+    /// The first run that failed, if it is worth a look.
     #[serde(skip)]
     pub(crate) run: Option<FailedRun>,
 }
@@ -65,23 +71,48 @@ impl Scorer<'_> {
     /// # Errors
     /// If the node needs real time, or a run cannot be written.
     pub(crate) fn score(&self, part: &Part, before: &[PartScore]) -> Result<PartScore, Error> {
-        // Breaking a node proves nothing unless the node has passed all earlier parts.
-        let missed = self.stage.parts.iter().zip(before).find(|(earlier, scored)| {
-            (earlier.required || part.breaks) && scored.failure.is_some()
-        });
-
-        let mut run = None;
-        let failure = if let Some((missed, _)) = missed {
-            Some(format!("it counts when {} passes", missed.name))
-        } else if part.breaks {
-            self.why_unbroken(part)?
-        } else {
-            run = self.first_failure(part)?;
-            run.as_ref().map(|run| failure(&run.scenario, &run.report))
+        let mut score = PartScore {
+            name: part.name.clone(),
+            points: 0,
+            points_max: part.points,
+            failure: None,
+            hint: None,
+            run: None,
         };
 
-        let points = if failure.is_none() { part.points } else { 0 };
-        Ok(PartScore { name: part.name.clone(), points, points_max: part.points, failure, run })
+        // Breaking a node proves nothing unless the node has passed all earlier parts.
+        let blocks = |name: &str| {
+            part.breaks || self.stage.parts().any(|other| other.name == name && other.required)
+        };
+        if let Some(missed) =
+            before.iter().find(|earlier| earlier.failure.is_some() && blocks(&earlier.name))
+        {
+            score.failure = Some(format!("not run: it counts when {} passes", missed.name));
+            return Ok(score);
+        }
+
+        if part.breaks {
+            score.failure = self.why_unbroken(part)?;
+        } else if let Some(run) = self.first_failure(part)? {
+            let reason = reason(&run);
+            // Code that is missing has no mistake that a hint or a run could show.
+            if let Some((_, text)) = reason.split_once(NOT_SUPPORTED) {
+                let text = shortened(text, FAILURE_MAX);
+                score.failure = Some(format!("your node replies with error 10{text}"));
+                return Ok(score);
+            }
+
+            let reason = shortened(&reason, FAILURE_MAX);
+            score.failure = Some(format!("seed {}: {reason}", run.report.seed));
+            score.run = Some(run);
+        }
+
+        if score.failure.is_some() {
+            score.hint.clone_from(&part.hint);
+        } else {
+            score.points = part.points;
+        }
+        Ok(score)
     }
 
     fn first_failure(&self, part: &Part) -> Result<Option<FailedRun>, Error> {
@@ -228,21 +259,20 @@ fn summary(scenario: &Arc<Scenario>, report: &SeedReport) -> Summary {
 }
 
 /// What is wrong with a run, in a line.
-fn failure(scenario: &Arc<Scenario>, report: &SeedReport) -> String {
+fn reason(FailedRun { scenario, report }: &FailedRun) -> String {
     let summary = summary(scenario, report);
     let guarantees = &summary.batches[0].guarantees;
     let unexpected = || guarantees.iter().filter(|row| row.outcome != Outcome::AsExpected);
 
     let reason = if let Some(violated) = unexpected().find(|row| row.violated > 0) {
-        format!("{} is violated", violated.guarantee)
+        format!("{} is violated: {}", violated.guarantee, violated.why.as_deref().unwrap_or(""))
     } else if let Some(failure) = report.failures.first() {
         failure.reason()
     } else if let Some(unknown) = unexpected().next() {
-        format!("{} is unknown", unknown.guarantee)
+        format!("{} is unknown: {}", unknown.guarantee, unknown.why.as_deref().unwrap_or(""))
     } else {
         String::new()
     };
 
-    let line = reason.lines().next().unwrap_or_default().trim_end_matches(':');
-    format!("seed {}: {}", report.seed, checker::text::shortened(line, FAILURE_MAX))
+    reason.lines().next().unwrap_or_default().trim_end_matches([':', ' ']).to_owned()
 }

@@ -14,12 +14,18 @@ use crate::program::Site;
 const SOLUTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/project");
 
 /// A site whose directory is a new project.
-fn started() -> Site {
+fn started_in(language: &str) -> Site {
     let site = Site::new();
-    site.line("project start new --language python").assert(0, &["stages/README.md"]);
+    site.line(&format!("project start new --language {language}")).assert(0, &["stages/README.md"]);
     for entry in fs::read_dir(site.path("new")).unwrap().map(Result::unwrap) {
         fs::rename(entry.path(), site.path("").join(entry.file_name())).unwrap();
     }
+    site
+}
+
+/// A new project in Python.
+fn started() -> Site {
+    let site = started_in("python");
 
     // The wrapper of a version manager takes longer than most runs.
     if Path::new("/usr/bin/python3").exists() {
@@ -133,7 +139,19 @@ fn a_failure_comes_with_a_small_run_that_repeats() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn the_starter_runs_and_has_no_points() {
-    started().line("project score 1").assert(1, &["  0/100", "not written yet"]);
+    assert_first_score_says_what_to_do(&started());
+}
+
+#[test]
+#[ignore = "long, needs Go and Node.js and Java"]
+fn the_starter_in_go_runs_and_has_no_points() {
+    assert_first_score_says_what_to_do(&started_in("go"));
+}
+
+fn assert_first_score_says_what_to_do(site: &Site) {
+    let ended = site.line("project score 1");
+    ended.assert(1, &["  0/100", "not written yet", "Next: ", "stages/1/README.md"]);
+    assert!(!ended.text.contains("replay:") && !ended.text.contains("Hint:"), "{}", ended.text);
 }
 
 #[test]
@@ -181,5 +199,6 @@ fn wrong_commands_say_what_to_do() {
     site.line("project start b --language rust").assert(0, &[]);
     site.line("project start --language rust").assert(2, &["is not empty"]);
     site.line("project score 7").assert(2, &["the stages are 1 to 6"]);
+    site.line("project score 1 --milestone 9").assert(2, &["its milestones are"]);
     site.line("project score 1 --part x").assert(2, &["one-client, many-clients"]);
 }
