@@ -13,6 +13,7 @@ import (
 	"os"
 	"runtime"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -144,7 +145,7 @@ func (n *Node) Do(action func()) {
 func (n *Node) Run() {
 	n.expireCallbacks()
 
-	input := json.NewDecoder(bufio.NewReaderSize(os.Stdin, 1<<16))
+	input := json.NewDecoder(bufio.NewReaderSize(openStdin(), 1<<16))
 	for {
 		var envelope struct {
 			Src  string          `json:"src"`
@@ -158,6 +159,17 @@ func (n *Node) Run() {
 
 		n.Do(func() { n.handle(envelope.Src, envelope.Body) })
 	}
+}
+
+// openStdin returns stdin. If it is a pipe, Go's scheduler waits for it together with the timers.
+// A blocking read would need a second thread, and the switches would make each test slower.
+func openStdin() *os.File {
+	info, err := os.Stdin.Stat()
+	if err != nil || info.Mode()&os.ModeNamedPipe == 0 {
+		return os.Stdin
+	}
+	check(syscall.SetNonblock(syscall.Stdin, true))
+	return os.NewFile(uintptr(syscall.Stdin), "stdin")
 }
 
 // handle passes a reply to its callback, and any other message to its handler.
