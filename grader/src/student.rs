@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::lab::{Lab, plant_where_possible};
+use crate::lab::{LABS, Lab, plant_where_possible};
 use crate::programs::{Programs, Target};
 use crate::score::Solution;
 use crate::submission::{Grafted, graft};
@@ -47,6 +47,16 @@ pub(crate) fn test(root: &Path, name: Option<String>, first_seed: u64) -> anyhow
     print!("{}", report::end(root, &parts));
     for note in notes(root, &lab) {
         println!("\n{note}");
+    }
+
+    let chapter = format!("{LABS}/{name}/README.md");
+    match parts.iter().find(|part| part.points < part.points_max) {
+        Some(part) => println!(
+            "\nNext: make the part `{}` pass. \"Task\" in {chapter} says what to write.\n\
+             Then run `cargo lab test` again.",
+            part.name
+        ),
+        None => println!("\nNext: commit your work, and answer the questions in {chapter}."),
     }
 
     ensure!(report::total(&parts) == 100, "the solution does not have a full score yet");
