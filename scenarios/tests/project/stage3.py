@@ -40,7 +40,8 @@ class Replica:
         primary, operation = self.primary(), operation_of(request)
         if primary == self.node.id and self.leads:
             result, key = apply(self.data, operation), str(operation["key"])
-            self.replicate({key: self.data[key]} if key in self.data else {}, request, result)
+            changes = {key: self.data[key]} if result["type"] in ("write_ok", "cas_ok") else {}
+            self.replicate(changes, request, result)
         elif primary in self.node.peers and request["src"] not in self.node.peers:
             self.node.send(primary, lambda body: self.node.reply(request, **body), **operation)
         else:
