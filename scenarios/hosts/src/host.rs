@@ -248,6 +248,7 @@ impl LinkChange {
                     delay,
                     bandwidth,
                     queue,
+                    late_copy: _, // Only the router of stdio nodes keeps messages.
                 } = conditions;
                 let capacity = bandwidth.map(|bandwidth| world::Capacity {
                     bits_per_second: bandwidth.0,

@@ -133,7 +133,7 @@ impl Backend for Stdio {
             ]
         };
         capabilities.retain(|capability| *capability != Capability::Connections);
-        capabilities.push(Capability::BuiltInActions);
+        capabilities.extend([Capability::LateCopies, Capability::BuiltInActions]);
         capabilities
     }
 

@@ -15,7 +15,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::calls::{Calls, SeenCall};
 use testbed::cluster::{Connection, Endpoint, Reached, ResolvedPoint};
-use testbed::spec::scenario::{Holds, Side};
+use testbed::spec::scenario::{Call, Holds, Side};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use world::network::Exchange;
@@ -176,7 +176,7 @@ impl Points {
         let reached = state.watches.extract_if(.., |Watch { point, count, .. }| {
             let ResolvedPoint { point, callers, receivers } = point;
             let counts = point.side == side
-                && point.call == seen.call
+                && (point.call == seen.call || (point.call == Call::Resize && seen.is_resize))
                 && callers.contains(&host)
                 && receivers.as_ref().is_none_or(|receivers| {
                     connection.is_some_and(|connection| receivers.contains(&connection.peer))

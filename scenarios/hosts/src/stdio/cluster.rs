@@ -23,6 +23,7 @@ use testbed::units::nanoseconds;
 use testbed::workload::Client;
 use tokio::time::sleep;
 
+use super::groups::FIRST_ROLES;
 use super::hosts::RoutedHosts;
 use super::session::Session;
 use super::{Stdio, course};
@@ -139,17 +140,23 @@ impl Cluster for StdioCluster {
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
-        let router = self.hosts.router_now();
-        let groups = &router.groups;
+        let mut router = self.hosts.router_now();
         let now = router.now;
-        let leader = groups.first_leader();
+        let leader = router.groups.current_leader();
         let any = stream(router.seed, "any", nanoseconds(now)).random_range(self.scenario.nodes());
 
-        let holder = |name: Name| match course::ROLES.iter().find(|role| name == role.name) {
-            Some(role) => groups.leader(role.group),
-            None if name == LEADER_OR_ANY => leader.or(Some(any)),
-            // The only other role is `new_leader`.
-            None => leader.filter(|_| now <= groups.elected_at() + NEW_FOR),
+        let groups = &mut router.groups;
+        let mut holder = |name: Name| {
+            if let Some(role) = course::ROLES.iter().find(|role| name == role.name) {
+                groups.leader(role.group)
+            } else if let Some(place) = FIRST_ROLES.iter().position(|role| name == *role) {
+                groups.first_role(place)
+            } else if name == LEADER_OR_ANY {
+                leader.or(Some(any))
+            } else {
+                // The only other role is `new_leader`.
+                leader.filter(|_| now <= groups.elected_at() + NEW_FOR)
+            }
         };
         let named = wanted.iter().filter_map(|target| match target {
             Target::Role(name, _) => Some((*target, BTreeSet::from([holder(*name)?]))),

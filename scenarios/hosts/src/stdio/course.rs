@@ -10,6 +10,8 @@ use serde_json::json;
 use testbed::cluster::Endpoint;
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::spec::scenario::{Action, Scenario};
+use testbed::spec::system::text;
+use testbed::units::HumanDuration;
 use testbed::workload::protocol::field;
 use tokio::time::{sleep, timeout};
 
@@ -60,6 +62,10 @@ impl Actions for Operator {
         let targets = hosts.router.lock().groups.members(TARGET).to_vec();
         let first = actions[0].target.and_then(Endpoint::node).expect("it takes one node");
 
+        let lost_for = hosts.layout().scenario().parameter("move_replies_lost").map(text);
+        let lost_for = lost_for.unwrap_or_default().parse::<HumanDuration>().unwrap_or_default().0;
+        let lost_until = nemesis.record().now() + lost_for;
+
         let mut last = "no node was up".to_owned();
         for &node in sources.iter().chain(&targets).cycle().skip_while(|id| **id != first) {
             if nemesis.time_left().is_zero() {
@@ -71,6 +77,11 @@ impl Actions for Operator {
                 sleep(RETRY_AFTER).await;
                 continue;
             };
+            if nemesis.record().now() < lost_until {
+                sleep(DEADLINE).await;
+                last = format!("n{node} was asked last, and the scenario has dropped its reply");
+                continue;
+            }
             let Ok(Ok(reply)) = timeout(DEADLINE, replied).await else {
                 last = format!("n{node} was asked last, and did not reply");
                 continue;

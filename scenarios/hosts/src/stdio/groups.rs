@@ -7,6 +7,11 @@ use std::time::Duration;
 
 use testbed::spec::scenario::Scenario;
 
+/// The roles that stay with their nodes for a whole run, so that a scenario can follow these
+/// through several elections: a leader, and then the other members of its group by their ids.
+pub(super) const FIRST_ROLES: [&str; 5] =
+    ["first_leader", "first_follower", "second_follower", "third_follower", "fourth_follower"];
+
 /// Groups of equal size, each of consecutive nodes. They are numbered from 0.
 pub(super) struct Groups {
     groups: Vec<Group>,
@@ -14,6 +19,8 @@ pub(super) struct Groups {
     claims: BTreeMap<u64, Option<u64>>,
     /// The time at which a node has last begun to lead.
     elected_at: Duration,
+    /// The node that led when a fault first asked for one of [`FIRST_ROLES`].
+    first_leader: Option<u64>,
     /// The retired nodes, each with the node that has taken over its clients.
     successors: BTreeMap<u64, u64>,
 }
@@ -39,6 +46,7 @@ impl Groups {
             groups: nodes.chunks(nodes.len() / count).map(group).collect(),
             claims: BTreeMap::new(),
             elected_at: Duration::ZERO,
+            first_leader: None,
             successors: BTreeMap::new(),
         }
     }
@@ -62,9 +70,19 @@ impl Groups {
     }
 
     /// The leader of the first group that still has nodes.
-    pub(super) fn first_leader(&self) -> Option<u64> {
+    pub(super) fn current_leader(&self) -> Option<u64> {
         let has_nodes = |group: &&Group| group.members.iter().any(|id| !self.is_retired(*id));
         self.groups.iter().find(has_nodes)?.leader
+    }
+
+    /// The node that has the role at this place of [`FIRST_ROLES`]. The first call that finds a
+    /// leader gives out all these roles.
+    pub(super) fn first_role(&mut self, place: usize) -> Option<u64> {
+        self.first_leader = self.first_leader.or(self.current_leader());
+        let leader = self.first_leader?;
+
+        let members = self.members(self.group_of(leader)).iter().copied();
+        [leader].into_iter().chain(members.filter(|member| *member != leader)).nth(place)
     }
 
     /// The time at which a node has last begun to lead.
@@ -138,6 +156,19 @@ mod tests {
     }
 
     #[test]
+    fn the_first_roles_stay_with_their_nodes_after_an_election() {
+        let mut groups = Groups::new(1..=3, 1);
+        assert_eq!(groups.first_role(0), None);
+
+        groups.claim(2, Some(1), NOW);
+        assert_eq!(groups.first_role(1), Some(1));
+
+        groups.claim(3, Some(2), NOW);
+        let holders = [0, 1, 2, 3].map(|place| groups.first_role(place));
+        assert_eq!(holders, [Some(2), Some(1), Some(3), None]);
+    }
+
+    #[test]
     fn a_repeated_report_is_no_election() {
         let mut groups = Groups::new(1..=3, 1);
         assert!(groups.claim(1, Some(1), NOW));
@@ -152,9 +183,9 @@ mod tests {
         groups.claim(1, None, NOW);
         groups.claim(3, None, NOW);
         groups.retire(0, 2);
-        assert_eq!(groups.first_leader(), Some(1));
+        assert_eq!(groups.current_leader(), Some(1));
 
         groups.retire(1, 3);
-        assert_eq!(groups.first_leader(), Some(3));
+        assert_eq!(groups.current_leader(), Some(3));
     }
 }

@@ -150,7 +150,7 @@ impl Hosts for RoutedHosts {
         let mut router = self.router_now();
         for from in self.addresses(from) {
             for to in self.addresses(to) {
-                change.apply_to(router.network.link(from, to));
+                router.network.change(from, to, change);
             }
         }
         Ok(())

@@ -16,6 +16,7 @@ use testbed::units::HumanDuration;
 use world::{Latency, Link};
 
 use super::services;
+use crate::host::LinkChange;
 
 /// Sender or receiver of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +84,8 @@ impl Packet {
 /// All links. Each is created at its first use.
 pub(super) struct Network {
     links: BTreeMap<(Address, Address), Link>,
+    /// The links that deliver a late copy of each message, with its delay.
+    late_copies: BTreeMap<(Address, Address), Duration>,
     latency: Latency,
     is_virtual: bool,
     seed: u64,
@@ -97,7 +100,7 @@ impl Network {
             "exponential" => Latency::Exponential(mean),
             _ => Latency::Constant(mean),
         };
-        Self { links: BTreeMap::new(), latency, is_virtual, seed }
+        Self { links: BTreeMap::new(), late_copies: BTreeMap::new(), latency, is_virtual, seed }
     }
 
     /// Mixes random bits into all further draws.
@@ -119,6 +122,23 @@ impl Network {
             };
             Link::new(seed, latency, self.is_virtual)
         })
+    }
+
+    /// Cuts or heals one direction of a link, or sets its conditions.
+    pub(super) fn change(&mut self, from: Address, to: Address, change: LinkChange) {
+        change.apply_to(self.link(from, to));
+
+        if let LinkChange::Conditions(conditions) = change {
+            match conditions.late_copy {
+                Some(delay) => self.late_copies.insert((from, to), delay),
+                None => self.late_copies.remove(&(from, to)),
+            };
+        }
+    }
+
+    /// The delay of the copy that a link makes of each message, if it makes one.
+    pub(super) fn late_copy(&self, from: Address, to: Address) -> Option<Duration> {
+        self.late_copies.get(&(from, to)).copied()
     }
 
     /// The time from which the queue of a link has room.

@@ -53,8 +53,8 @@ pub(crate) fn events_near(
 /// rest is shown as `*`.
 fn use_of_disk(call: &CallRecord) -> Option<String> {
     let verb = match call.kind.call {
-        Call::Write if call.is_resize => "resizes",
-        Call::Write => "writes to",
+        Call::Write if !call.is_resize => "writes to",
+        Call::Write | Call::Resize => "resizes",
         Call::Sync => "syncs",
         Call::Rename => "renames",
         Call::Unlink => "removes",

@@ -152,6 +152,9 @@ pub struct LinkConditions {
     /// Length of the queue in front of a link with a bandwidth, as the time that the link takes to
     /// empty it, in place of [`Self::QUEUE`].
     pub queue: Option<Duration>,
+    /// Time after which a copy of each message arrives, even if the message itself is lost or the
+    /// link is cut by then.
+    pub late_copy: Option<Duration>,
 }
 
 impl LinkConditions {

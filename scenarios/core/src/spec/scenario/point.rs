@@ -66,6 +66,8 @@ pub enum Call {
     Send,
     /// Changes the content or the size of a file.
     Write,
+    /// Changes only the size of a file, as a truncation does. It also counts as a `write`.
+    Resize,
     /// Makes a file or a directory durable.
     Sync,
     /// Renames a file.

@@ -175,6 +175,7 @@ impl Wording<'_> {
             Call::Send => ("message", "from"),
             Call::Log => ("log line", "from"),
             Call::Write => ("write to a file", "by"),
+            Call::Resize => ("resize of a file", "by"),
             Call::Sync if matching.is_none() => ("sync", "by"),
             Call::Sync => ("sync of a path", "by"),
             Call::Rename => ("rename of a file", "by"),

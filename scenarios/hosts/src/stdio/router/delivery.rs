@@ -53,6 +53,16 @@ struct Arrival {
     packet: Packet,
     /// Its index in the transcript, if it is recorded.
     index: Option<usize>,
+    route: Route,
+}
+
+/// The way that a message takes.
+#[derive(Clone, Copy, PartialEq)]
+enum Route {
+    /// A cut of its link drops it.
+    Link,
+    /// It is a late copy, which has left its link and is stuck somewhere else in the network.
+    Detour,
 }
 
 impl InFlight {
@@ -115,9 +125,18 @@ impl Router {
         if outbox.is_full() {
             self.transcript.lose(index, Loss::Network);
         } else {
-            outbox
-                .push(Arrival { packet: packet.clone(), index }, packet.body.len() + HEADER_BYTES);
+            let arrival = Arrival { packet: packet.clone(), index, route: Route::Link };
+            outbox.push(arrival, packet.body.len() + HEADER_BYTES);
             self.transmit(from, dest);
+        }
+
+        // A client sends each request once, and its replies do not come this way.
+        if !matches!(from, Address::Client(_))
+            && let Some(delay) = self.network.late_copy(from, dest)
+        {
+            let index = self.transcript.send(&packet, self.now);
+            let copy = Arrival { packet: packet.clone(), index, route: Route::Detour };
+            self.schedule_arrival(self.now + delay, copy);
         }
 
         if let Address::Node(id) = from {
@@ -129,19 +148,18 @@ impl Router {
     fn transmit(&mut self, from: Address, to: Address) {
         let Some(mut outbox) = self.in_flight.outboxes.remove(&(from, to)) else { return };
 
-        while let Some((Arrival { packet, index }, fate)) =
-            outbox.send_next(self.network.link(from, to), self.now)
-        {
+        while let Some((arrival, fate)) = outbox.send_next(self.network.link(from, to), self.now) {
             match fate {
                 Ok(Arrivals { original, copy }) => {
-                    self.schedule_arrival(original, &packet, index);
+                    let packet = arrival.packet.clone();
+                    self.schedule_arrival(original, arrival);
                     if let Some(time) = copy {
                         let index = self.transcript.send(&packet, self.now);
-                        self.schedule_arrival(time, &packet, index);
+                        self.schedule_arrival(time, Arrival { packet, index, route: Route::Link });
                     }
                 }
-                Err(world::Loss::Cut) => self.transcript.lose(index, Loss::Partition),
-                Err(world::Loss::Random) => self.transcript.lose(index, Loss::Network),
+                Err(world::Loss::Cut) => self.transcript.lose(arrival.index, Loss::Partition),
+                Err(world::Loss::Random) => self.transcript.lose(arrival.index, Loss::Network),
             }
         }
 
@@ -150,9 +168,9 @@ impl Router {
         }
     }
 
-    fn schedule_arrival(&mut self, time: Duration, packet: &Packet, index: Option<usize>) {
-        self.in_flight.bytes += packet.body.len() + MESSAGE_OVERHEAD;
-        self.in_flight.arrivals.schedule(time, Arrival { packet: packet.clone(), index });
+    fn schedule_arrival(&mut self, time: Duration, arrival: Arrival) {
+        self.in_flight.bytes += arrival.packet.body.len() + MESSAGE_OVERHEAD;
+        self.in_flight.arrivals.schedule(time, arrival);
     }
 
     /// Counts a message against the rate of its sender, and ends the run if there are too many.
@@ -168,11 +186,11 @@ impl Router {
     }
 
     /// Passes a message to its receiver, unless the link is cut by now or the receiver is down.
-    fn arrive(&mut self, Arrival { packet, index }: Arrival, write: &mut WriteInput<'_>) {
+    fn arrive(&mut self, Arrival { packet, index, route }: Arrival, write: &mut WriteInput<'_>) {
         let Packet { from, src, dest, ref body } = packet;
         self.in_flight.bytes -= body.len() + MESSAGE_OVERHEAD;
 
-        if self.network.link(from, dest).is_cut {
+        if route == Route::Link && self.network.link(from, dest).is_cut {
             return self.transcript.lose(index, Loss::Partition);
         }
         if let Address::Node(id) = dest

@@ -100,7 +100,7 @@ fn telling_side(step: &Step, state: CrashState) -> Option<Side> {
         // Most is unsynced right before a sync, stores to mappings included.
         (Call::Sync, _) => Some(Side::Before),
         (Call::Send | Call::Log, _) | (Call::Write, CrashState::Subset) => None,
-        (Call::Write | Call::Rename | Call::Unlink, _) => Some(Side::After),
+        (Call::Write | Call::Resize | Call::Rename | Call::Unlink, _) => Some(Side::After),
     }
 }
 

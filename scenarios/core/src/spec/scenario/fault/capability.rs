@@ -11,6 +11,8 @@ pub enum Capability {
     LinkConditions,
     /// Bounds the time for which a reordered message is held back.
     ReorderDelay,
+    /// Delivers a copy of a message long after it was sent.
+    LateCopies,
     /// Sees single TCP connections, and can reset and hold them.
     Connections,
     /// Kills and pauses clients.
@@ -47,6 +49,7 @@ impl Capability {
             Self::Cuts => "it cannot cut links",
             Self::LinkConditions => "its traffic does not pass through Splitbrain's router",
             Self::ReorderDelay => "it holds messages back for seconds anyway",
+            Self::LateCopies => "only nodes on stdin and stdout can get a message again",
             Self::Connections => "it has no control over single TCP connections",
             Self::ClientProcesses => "its clients cannot be killed or paused",
             Self::Clones => "two processes cannot share a node's address and data",

@@ -94,6 +94,7 @@ pub(super) fn network(written: Spanned<file::Network>) -> Located<WrittenFault> 
         delay: written.delay.0,
         bandwidth: written.bandwidth,
         queue: written.queue.map(|queue| queue.0),
+        late_copy: written.late_copy.map(|delay| delay.0),
     };
 
     for (field, rate) in [
@@ -117,8 +118,8 @@ pub(super) fn network(written: Spanned<file::Network>) -> Located<WrittenFault> 
         return Err((span, Problem::contradiction("queue", why)));
     }
     if conditions == LinkConditions::default() {
-        let why =
-            "changes nothing; give at least one of loss, duplicate, reorder, delay, bandwidth";
+        let why = "changes nothing; give at least one of loss, duplicate, reorder, delay, \
+                   bandwidth, late_copy";
         return Err((span, Problem::contradiction("network", why)));
     }
 

@@ -93,8 +93,16 @@ fn links(from: Option<&Subject>, to: Option<&Subject>) -> String {
 
 /// What a network does to messages: "loses 5% of the messages and duplicates 1%".
 fn effects(conditions: &LinkConditions) -> String {
-    let LinkConditions { loss, duplicate, reorder, reorder_delay, delay, bandwidth, queue } =
-        *conditions;
+    let LinkConditions {
+        loss,
+        duplicate,
+        reorder,
+        reorder_delay,
+        delay,
+        bandwidth,
+        queue,
+        late_copy,
+    } = *conditions;
     let by_up_to = |most| format!(" by up to {}", HumanDuration(most));
 
     let mut parts = Vec::new();
@@ -117,6 +125,9 @@ fn effects(conditions: &LinkConditions) -> String {
     if let Some(bandwidth) = bandwidth {
         let queue = queue.map(|queue| format!(" with a queue of {}", HumanDuration(queue)));
         parts.push(format!("is limited to {bandwidth}/s{}", queue.unwrap_or_default()));
+    }
+    if let Some(delay) = late_copy {
+        parts.push(format!("delivers a copy of each message {} later", HumanDuration(delay)));
     }
     listed(parts)
 }

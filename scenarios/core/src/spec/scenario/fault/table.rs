@@ -255,8 +255,13 @@ pub(super) const DISK_FAULTS: &[DiskRow] = &[
 pub(super) fn needs_of_values(fault: &Fault) -> Vec<Need> {
     let mut needs = Vec::new();
     match fault {
-        Fault::Network { conditions, .. } if conditions.reorder_delay.is_some() => {
-            needs.push(Capability::ReorderDelay.or("remove reorder_delay"));
+        Fault::Network { conditions, .. } => {
+            if conditions.reorder_delay.is_some() {
+                needs.push(Capability::ReorderDelay.or("remove reorder_delay"));
+            }
+            if conditions.late_copy.is_some() {
+                needs.push(Capability::LateCopies.or("remove late_copy"));
+            }
         }
         Fault::Kill(group) | Fault::Pause(group) if group.0.contains(&Target::Clients) => {
             needs.push(Capability::ClientProcesses.or("cut them off with `partition`"));

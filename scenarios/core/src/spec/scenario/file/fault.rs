@@ -162,6 +162,8 @@ pub(crate) struct Network {
     pub(crate) bandwidth: Option<Bandwidth>,
     /// How long a message may wait for `bandwidth`.
     pub(crate) queue: Option<HumanDuration>,
+    /// A copy of each message arrives this much later, whatever happens to the link meanwhile.
+    pub(crate) late_copy: Option<HumanDuration>,
     /// One end of the links.
     pub(crate) from: Option<Names>,
     /// The other end of the links.
@@ -241,8 +243,16 @@ impl Fault {
 /// Formats `network` by hand. The serializer spells very small probabilities differently, and a
 /// replay compares the text of its scenario with the saved one.
 fn network_to_toml(conditions: LinkConditions, from: Option<Names>, to: Option<Names>) -> String {
-    let LinkConditions { loss, duplicate, reorder, reorder_delay, delay, bandwidth, queue } =
-        conditions;
+    let LinkConditions {
+        loss,
+        duplicate,
+        reorder,
+        reorder_delay,
+        delay,
+        bandwidth,
+        queue,
+        late_copy,
+    } = conditions;
 
     let mut fields = format!("loss = {loss:?}, duplicate = {duplicate:?}, reorder = {reorder:?}");
     if let Some(delay) = reorder_delay {
@@ -254,6 +264,9 @@ fn network_to_toml(conditions: LinkConditions, from: Option<Names>, to: Option<N
     }
     if let Some(queue) = queue {
         fields += &format!(", queue = \"{}\"", HumanDuration(queue));
+    }
+    if let Some(delay) = late_copy {
+        fields += &format!(", late_copy = \"{}\"", HumanDuration(delay));
     }
 
     if let Some(from) = from {

@@ -406,6 +406,7 @@ impl Composer<'_> {
             reorder_delay: None,
             bandwidth: self.generator.bandwidth(&[1_000_000, 4_000_000]),
             queue: None,
+            late_copy: None,
         };
         self.reordering(conditions, &[0.25, 1.0, 3.0])
     }

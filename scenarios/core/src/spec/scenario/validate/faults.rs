@@ -10,7 +10,7 @@ pub(super) use self::kind::{take_kinds, with_kinds};
 use super::{trust, upgrade};
 use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::fault::read::Field;
-use crate::spec::scenario::file::fault::{self as file, FaultFields};
+use crate::spec::scenario::file::fault::{self as file, FaultFields, Until};
 use crate::spec::scenario::{
     Call, ConnectionFault, DiskFault, End, Fault, Group, Pick, Point, Scenario, ScheduledFault,
     Side, Start, Target,
@@ -143,9 +143,11 @@ fn point(
         return refuse(Problem::range("nth", 0, "1 or more"));
     }
     if let Some(until) = &written.until
-        && !written.never_ends()
+        && let Until::Time(end) = until.get_ref()
+        && written.start_by.as_ref().is_none_or(|start_by| start_by.get_ref() > end)
     {
-        let why = "may come before the point; give the length of the fault with `for`";
+        let why = "may come before the point; give the length of the fault with `for`, or add a \
+                   `start_by` that is not later";
         return Err(contradiction(until, "until", why));
     }
 
