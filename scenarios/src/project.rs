@@ -193,6 +193,8 @@ pub(crate) struct Milestone {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Part {
     pub(crate) name: String,
+    /// The earlier stage whose scenario it repeats, if any.
+    from_stage: Option<u8>,
     points: u32,
     /// Number of its runs. All must be as expected.
     seeds: u64,
@@ -261,6 +263,8 @@ mod tests {
             for part in stage.parts() {
                 let row = format!("| `{}` | {} |", part.name, part.points);
                 assert!(chapter.contents_utf8().unwrap().contains(&row), "stage {number}: {row}");
+                let home = part.from_stage.unwrap_or(number);
+                assert!(part.breaks || Stage::file(home, &part.name).is_some(), "{row}");
             }
 
             // Other files, such as diagrams, belong to the chapter.
@@ -269,8 +273,9 @@ mod tests {
                 .filter_map(|file| file.path().file_name()?.to_str()?.strip_suffix(".toml"))
                 .filter(|name| *name != "stage")
                 .collect();
+            let has_own_file = |part: &&Part| !part.breaks && part.from_stage.is_none();
             let mut scored: Vec<&str> =
-                stage.parts().filter(|part| !part.breaks).map(|part| &*part.name).collect();
+                stage.parts().filter(has_own_file).map(|part| &*part.name).collect();
             scored.sort_unstable();
             assert_eq!(Vec::from_iter(files), scored, "stage {number}");
         }

@@ -116,8 +116,9 @@ impl Scorer<'_> {
     }
 
     fn first_failure(&self, part: &Part) -> Result<Option<FailedRun>, Error> {
-        let text = Stage::file(self.stage.number, &part.name).expect("each part has its file");
-        let source = format!("{STAGES_DIR}/{}/{}.toml", self.stage.number, part.name);
+        let stage = part.from_stage.unwrap_or(self.stage.number);
+        let text = Stage::file(stage, &part.name).expect("each part has its file");
+        let source = format!("{STAGES_DIR}/{stage}/{}.toml", part.name);
         let scenario = Arc::new(self.sut.parse(&part.name, &source, text)?);
 
         // One seed for each core at a time, so that few runs follow a failure.
