@@ -11,7 +11,7 @@ use kv::operator::CommandError;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{HttpState, as_json, refused};
+use super::{HttpState, as_json, error_reply, refused};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -77,10 +77,28 @@ pub(super) async fn change(
 }
 
 fn failed(error: &CommandError) -> Response {
-    let (status, name) = match error {
-        CommandError::Refused(_) => (StatusCode::CONFLICT, "not-possible"),
-        CommandError::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "not-ready"),
-        CommandError::Unknown => (StatusCode::GATEWAY_TIMEOUT, "undecided"),
-    };
-    refused(status, name, &error.to_string())
+    let message = error.to_string();
+    match error {
+        CommandError::Refused(_) => refused(StatusCode::CONFLICT, "not-possible", &message),
+        CommandError::Unavailable => {
+            refused(StatusCode::SERVICE_UNAVAILABLE, "not-ready", &message)
+        }
+        CommandError::Unknown => {
+            error_reply(StatusCode::GATEWAY_TIMEOUT, "info", "undecided", &message)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It was reported as `fail`, although the change may have been accepted.
+    #[tokio::test]
+    async fn undecided_command_has_the_outcome_info() {
+        let body = failed(&CommandError::Unknown).into_body();
+        let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        let reply: serde_json::Value = serde_json::from_slice(&body).unwrap();
+        assert_eq!(reply["outcome"], "info");
+    }
 }
