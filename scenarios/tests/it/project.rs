@@ -1,13 +1,12 @@
 //! The project of the course.
 //!
-//! Goal: a solution of each stage has all points, a starter has none, and each typical mistake
-//! loses the points of the scenario that is meant to show it.
+//! Goal: a starter has no points, a failure leads to a run that repeats, and shortcuts earn
+//! nothing. `project/traps.rs` scores the solutions and their typical mistakes.
 
-use std::collections::BTreeMap;
+mod traps;
+
 use std::fs;
 use std::path::Path;
-
-use serde::Deserialize;
 
 use crate::program::Site;
 
@@ -37,89 +36,26 @@ fn started() -> Site {
 /// A started project with the solutions in it.
 fn solved() -> Site {
     let site = started();
-    for entry in fs::read_dir(SOLUTIONS).unwrap().map(Result::unwrap) {
+    copy_sources(Path::new(SOLUTIONS), &site);
+    replace(&site, "project.toml", "store.py", "stage{stage}.py");
+    site
+}
+
+/// Copies the files of a directory, except its `project.toml`.
+fn copy_sources(dir: &Path, site: &Site) {
+    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
         if entry.file_name() != "project.toml"
             && let Ok(text) = fs::read_to_string(entry.path())
         {
             site.write(entry.file_name().to_str().unwrap(), &text);
         }
     }
-    replace(&site, "project.toml", "store.py", "stage{stage}.py");
-    site
 }
 
 fn replace(site: &Site, file: &str, find: &str, by: &str) {
     let text = fs::read_to_string(site.path(file)).unwrap();
     assert_eq!(text.matches(find).count(), 1, "{file}: {find}");
     site.write(file, &text.replace(find, by));
-}
-
-#[test]
-#[ignore = "long, needs virtual time"]
-fn some_solutions_have_all_points() {
-    assert_all_points(&[1, 6]);
-}
-
-#[test]
-#[ignore = "nightly, needs virtual time"]
-fn the_other_solutions_have_all_points() {
-    assert_all_points(&[2, 3, 4, 5]);
-}
-
-fn assert_all_points(stages: &[u8]) {
-    let site = solved();
-    for stage in stages {
-        site.line(&format!("project score {stage}")).assert(0, &["100/100"]);
-    }
-}
-
-#[derive(Deserialize)]
-struct Wrong {
-    stage: u8,
-    file: String,
-    find: String,
-    replace: String,
-    part: String,
-    shows: Option<String>,
-}
-
-#[test]
-#[ignore = "long, needs virtual time"]
-fn typical_mistakes_in_the_first_stages_lose_points() {
-    assert_mistakes_lose_points(&[1, 2]);
-}
-
-#[test]
-#[ignore = "nightly, needs virtual time"]
-fn typical_mistakes_in_the_last_stages_lose_points() {
-    assert_mistakes_lose_points(&[3, 4, 5, 6]);
-}
-
-fn assert_mistakes_lose_points(stages: &[u8]) {
-    let all: BTreeMap<String, Wrong> =
-        toml::from_str(include_str!("../project/wrong.toml")).unwrap();
-    assert!((1..=6).all(|stage| all.values().filter(|wrong| wrong.stage == stage).count() >= 2));
-
-    let chosen = all.into_values().filter(|wrong| stages.contains(&wrong.stage));
-    for Wrong { stage, file, find, replace: by, part, shows } in chosen {
-        let site = solved();
-        replace(&site, &file, &find, &by);
-        let ended = site.line(&format!("project score {stage} --part {part} --shrink-for 0s"));
-
-        let reasons = match shows.as_deref() {
-            Some(reason) => vec![reason],
-            None => vec![
-                "no_lost_write is violated",
-                "linearizable is violated",
-                "truthful_errors is violated",
-            ],
-        };
-        assert!(
-            reasons.iter().any(|reason| ended.after("  0/").contains(reason)),
-            "{find}: {}",
-            ended.text
-        );
-    }
 }
 
 #[test]
