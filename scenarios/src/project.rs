@@ -123,7 +123,9 @@ impl Manifest {
             environment: Vec::new(),
             is_sandboxed,
         };
-        Ok(System::of_node_command(name, program))
+        let mut system = System::of_node_command(name, program);
+        system.set("hermetic", "true")?;
+        Ok(system)
     }
 }
 

@@ -217,7 +217,14 @@ impl Call<'_> {
             libc::AT_FDCWD => format!("/proc/{}/cwd", self.pid),
             _ => format!("/proc/{}/fd/{directory}", self.pid),
         };
-        std::fs::read_link(link).map(|base| base.join(path)).map_err(|_| Errno::EBADF)
+        let base = std::fs::read_link(link).map_err(|_| Errno::EBADF)?;
+
+        // Another directory can have this name, and the tracer would then follow the wrong file.
+        let is_removed = base.as_os_str().as_encoded_bytes().ends_with(b" (deleted)");
+        if self.cluster.is_hermetic && is_removed && !path.as_os_str().is_empty() {
+            return Err(Errno::ENOENT);
+        }
+        Ok(base.join(path))
     }
 
     pub(crate) fn read_buffers(&self, list: Ptr<IoVec>, count: usize) -> Result<Vec<IoVec>, Errno> {

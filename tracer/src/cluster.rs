@@ -38,6 +38,7 @@ pub(crate) struct Cluster {
     pub(crate) passed_sockets: PassedSockets,
     pub(crate) copies: Copies,
     pub(crate) files: Files,
+    pub(crate) is_hermetic: bool,
     /// The directory of the run, as programs see it.
     pub(crate) seen_directory: PathBuf,
     /// The paths that programs have tried to execute, or to open for reading.

@@ -25,6 +25,10 @@ pub struct Config {
     pub visible: Vec<PathBuf>,
     /// The bytes that the private directories of a machine hold together. The default is 4 GiB.
     pub private_bytes_max: Option<u64>,
+    /// Whether the machines share no state, and keep none but what is on their disks. Programs can
+    /// then write only to their own directories, and have no privileges. The calls that would show
+    /// them what other machines do fail. `docs/hermetic.md` has the rules.
+    pub is_hermetic: bool,
     /// The user that programs appear to run as. They keep the caller's access to files.
     pub user: Option<User>,
     /// The network between the machines. This needs namespaces. Without a network, a program that

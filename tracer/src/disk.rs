@@ -16,6 +16,7 @@
 //! | `names.rs` | the undo log of creations, renames and removals |
 //! | `damage.rs` | power losses and bit flips |
 //! | `confined.rs` | the refusal to damage a file outside the run |
+//! | `hermetic.rs` | a disk on which only a sync makes anything durable |
 //! | `loss.rs` | the report of what was lost |
 //! | `outside.rs` | the files of the machine that no fault reaches |
 
@@ -25,6 +26,7 @@ mod confined;
 mod crash;
 mod damage;
 mod durability;
+mod hermetic;
 mod loss;
 mod names;
 mod outside;

@@ -21,6 +21,13 @@ pub enum Error {
     /// The program does something whose outcome would depend on real time.
     #[error("{0}, which virtual time does not support")]
     Unsupported(String),
+    /// The program of a [hermetic](crate::Config::is_hermetic) machine has got around its rules.
+    #[error(
+        "has opened {} by a detour, such as a link in /proc. A hermetic run forbids that; use the \
+         plain path",
+        .0.display()
+    )]
+    Detour(std::path::PathBuf),
     /// The program has failed for lack of a call that others only try.
     #[error(
         "has failed ({status}) right after the system call {call}, which virtual time denies. \

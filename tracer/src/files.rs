@@ -1,8 +1,10 @@
 //! Finds out which file a program means, and on whose disk it is.
 //!
 //! A disk has the table of its own files, so their numbers and times survive a new tracer. One more
-//! table has all other files.
+//! table has all other files. Hermetic machines each have their own, since its numbers and times
+//! would show what the others do.
 
+use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt as _;
@@ -51,6 +53,9 @@ struct MountedDisk {
 pub(crate) struct Files {
     disks: Vec<MountedDisk>,
     others: Inodes,
+    /// The hermetic machine whose table `others` is, and the tables of the rest.
+    viewer: usize,
+    unused_tables: BTreeMap<usize, Inodes>,
     /// The directory of the run, as programs see it.
     seen_directory: PathBuf,
     /// The device of `/`. The files of the run claim to be on it, so that a program finds their
@@ -91,7 +96,30 @@ impl Files {
             .iter()
             .filter_map(|machine| Some(machine.overlay.as_ref()?.directory.clone()))
             .collect();
-        Self { disks, others: Inodes::default(), seen_directory, device, real_device, overlays }
+        Self {
+            disks,
+            others: Inodes::default(),
+            viewer: 0,
+            unused_tables: BTreeMap::new(),
+            seen_directory,
+            device,
+            real_device,
+            overlays,
+        }
+    }
+
+    /// Changes to the table that a hermetic machine has for the files that are on no disk.
+    pub(crate) fn use_table_of(&mut self, machine: usize) {
+        if machine != self.viewer {
+            let own = self.unused_tables.remove(&machine).unwrap_or_default();
+            self.unused_tables.insert(self.viewer, std::mem::replace(&mut self.others, own));
+            self.viewer = machine;
+        }
+    }
+
+    /// Empties that table.
+    pub(crate) fn clear_table(&mut self) {
+        self.others = Inodes::default();
     }
 
     pub(crate) fn disk(&self, machine: Option<usize>) -> Option<&Disk> {

@@ -15,9 +15,8 @@ use nix::libc;
 use nix::sys::ptrace::{self, Options};
 use nix::unistd::Pid;
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
-use seccompiler::BpfProgram;
 
-pub(crate) use self::child::{FIRST_FREE, Step};
+pub(crate) use self::child::{FIRST_FREE, Filters, Step};
 use self::child::{Order, Plan};
 use crate::abi::Ptr;
 use crate::command::Command;
@@ -47,10 +46,10 @@ impl Init {
         flags: i32,
         id_maps: &[(&'static CStr, String)],
         mounts: Option<Vec<Step>>,
-        filter: &'static BpfProgram,
+        filters: Filters,
     ) -> Result<Self, Error> {
         let (mut handshake, other_end) = UnixStream::pair().map_err(failed("socketpair"))?;
-        let plan = Plan { handshake: other_end.as_raw_fd(), id_maps, mounts, filter };
+        let plan = Plan { handshake: other_end.as_raw_fd(), id_maps, mounts, filters };
 
         let pid =
             Errno::result(child::create(flags, &plan)).map_err(failed("creating namespaces"))?;

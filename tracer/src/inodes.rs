@@ -70,6 +70,8 @@ pub(crate) struct Inode {
     pub(crate) serial: Serial,
     pub(crate) origin: Origin,
     pub(crate) times: Times,
+    /// Its times at its creation or its last sync. Only a hermetic disk follows them.
+    synced_times: Times,
     /// Whether it has lost its last name, so that another file may take its [`FileId`].
     pub(crate) is_unlinked: bool,
 }
@@ -98,9 +100,26 @@ impl Inodes {
 
     pub(crate) fn add(&mut self, id: FileId, origin: Origin, times: Times) -> Inode {
         self.added += 1;
-        let inode = Inode { serial: Serial(self.added), origin, times, is_unlinked: false };
+        let serial = Serial(self.added);
+        let inode = Inode { serial, origin, times, synced_times: times, is_unlinked: false };
         self.known.insert(id, inode);
         inode
+    }
+
+    /// Makes the times of a file durable, or with `None` those of all files.
+    pub(crate) fn sync_times(&mut self, file: Option<Serial>) {
+        for inode in self.known.values_mut() {
+            if file.is_none_or(|serial| serial == inode.serial) {
+                inode.synced_times = inode.times;
+            }
+        }
+    }
+
+    /// Undoes the changes of times that are not durable.
+    pub(crate) fn lose_times(&mut self) {
+        for inode in self.known.values_mut() {
+            inode.times = inode.synced_times;
+        }
     }
 
     pub(crate) fn forget(&mut self, id: FileId) {

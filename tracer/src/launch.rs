@@ -19,14 +19,13 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::libc;
 use nix::unistd::{getegid, geteuid};
-use seccompiler::BpfProgram;
 
 use self::mounts::Mounts;
 pub use self::mounts::{MOUNT_POINT, PRIVATE_DIRECTORIES};
 pub use self::pin::dedicate_thread;
 use crate::config::{Config, Machine, User};
 use crate::error::{Error, failed};
-use crate::init::Init;
+use crate::init::{Filters, Init};
 
 /// The namespaces that programs get on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,14 +54,14 @@ pub(crate) struct Launcher {
     id_maps: Vec<(&'static CStr, String)>,
     /// `None` without namespaces.
     mounts: Option<Mounts>,
-    filter: &'static BpfProgram,
+    filters: Filters,
 }
 
 impl Launcher {
     pub(crate) fn new(
         config: &Config,
         isolation: Isolation,
-        filter: &'static BpfProgram,
+        filters: Filters,
     ) -> Result<Self, Error> {
         pin::pin_thread();
         let flags = namespace_flags(config, isolation)?;
@@ -70,7 +69,7 @@ impl Launcher {
             flags,
             id_maps: if flags & libc::CLONE_NEWUSER == 0 { Vec::new() } else { id_maps(config) },
             mounts: (flags != 0).then(|| Mounts::new(config, seen_directory(config, isolation))),
-            filter,
+            filters,
         })
     }
 
@@ -85,7 +84,7 @@ impl Launcher {
 
     fn start_init(&self, machine: &Machine) -> Result<Init, Error> {
         let mounts = self.mounts.as_ref().map(|mounts| mounts.steps(machine)).transpose()?;
-        Init::start(self.flags, &self.id_maps, mounts, self.filter)
+        Init::start(self.flags, &self.id_maps, mounts, self.filters)
     }
 }
 
@@ -105,7 +104,7 @@ fn id_maps(config: &Config) -> Vec<(&'static CStr, String)> {
 /// The `CLONE_NEW*` flags that a config needs. Fails if the isolation does not allow them.
 fn namespace_flags(config: &Config, isolation: Isolation) -> Result<i32, Error> {
     let mut flags = 0;
-    if config.network.is_some() {
+    if config.network.is_some() || (config.is_hermetic && isolation != Isolation::None) {
         flags |= libc::CLONE_NEWNET;
     }
     if config.user.is_some() || isolation == Isolation::User {

@@ -9,6 +9,7 @@ mod effect;
 mod epoll;
 mod file;
 mod futex;
+mod hermetic;
 mod io;
 mod machine;
 mod paths;
@@ -59,6 +60,9 @@ pub(crate) static FOOTPRINT_FILTER: LazyLock<BpfProgram> = LazyLock::new(|| {
     rule::filter(&RULES, |number| Sysno::new(number).is_some_and(paths::is_recorded))
 });
 
+/// The further filters for the programs of a hermetic machine.
+pub(crate) static HERMETIC_FILTERS: LazyLock<[BpfProgram; 2]> = LazyLock::new(hermetic::filters);
+
 /// Handles the call at whose entry a thread stands.
 pub(crate) fn handle(
     tracee: &mut Tracee,
@@ -70,8 +74,12 @@ pub(crate) fn handle(
     let rule = RULES.get(id as usize).unwrap_or(&Rule::Refuse);
     let thread = tracee.thread(number);
     thread.last_call = id.cast_signed();
+    let pid = thread.pid;
+    if cluster.is_hermetic {
+        cluster.files.use_table_of(tracee.machine);
+    }
 
-    let mut call = Call { pid: thread.pid, tracee, cluster, number, attempt, is_performed: false };
+    let mut call = Call { pid, tracee, cluster, number, attempt, is_performed: false };
     let hook = call.tracee.hook.clone();
     if let Some(hook) = &hook
         && !effect::before(&mut call, &**hook)

@@ -19,6 +19,7 @@ use crate::config::{Config, Machine};
 use crate::error::Error;
 use crate::files::Files;
 use crate::footprint::Footprint;
+use crate::init::Filters;
 use crate::launch::{Isolation, Launcher, seen_directory};
 use crate::log::Log;
 use crate::scheduler::{RunState, Scheduler};
@@ -135,9 +136,10 @@ impl Job {
 
 impl Tracer {
     pub(crate) fn start_with(mut config: Config, isolation: Isolation) -> Result<Self, Error> {
-        let filter =
+        let stops =
             if config.records_footprint { &syscall::FOOTPRINT_FILTER } else { &syscall::FILTER };
-        let launcher = Launcher::new(&config, isolation, filter)?;
+        let restrictions = if config.is_hermetic { &syscall::HERMETIC_FILTERS[..] } else { &[] };
+        let launcher = Launcher::new(&config, isolation, Filters { stops, restrictions })?;
 
         // One machine shows whether the namespaces are allowed. The others boot when they are used.
         if let Some(first) = config.machines.first_mut() {
@@ -152,6 +154,7 @@ impl Tracer {
         let cluster = Cluster {
             now: Duration::ZERO,
             files: Files::new(&config, seen_directory(&config, isolation)),
+            is_hermetic: config.is_hermetic,
             seen_directory: seen_directory(&config, isolation),
             machines: config.machines,
             network: config.network,
@@ -472,6 +475,11 @@ impl Tracer {
         for job in self.jobs.values_mut().filter(|job| job.tracee.machine == machine) {
             job.tracee.kill(&mut self.cluster);
             job.deadline = None;
+        }
+
+        if self.cluster.is_hermetic {
+            self.cluster.files.use_table_of(machine);
+            self.cluster.files.clear_table();
         }
 
         let machine = &mut self.cluster.machines[machine];

@@ -20,7 +20,7 @@ mod fault_log;
 mod faults;
 pub(crate) mod phases;
 pub(crate) mod probe;
-mod reach;
+pub(crate) mod reach;
 mod records;
 mod roles;
 mod start_up;

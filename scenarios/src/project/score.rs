@@ -13,7 +13,7 @@ use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::summary::{Outcome, Summary};
 use testbed::run::fit::{MEMORY_LIMIT, fit};
-use testbed::run::result::SeedReport;
+use testbed::run::result::{Failure, SeedReport};
 use testbed::run::runner::Batch;
 use testbed::search::batch::{RunnerConfig, cores, run_all};
 use testbed::search::shrink::{Options, Symptom, shrink};
@@ -139,11 +139,23 @@ impl Scorer<'_> {
         };
 
         // The violation must come from the partitions.
+        if reports.iter().any(invents_a_value) {
+            return Ok(Some(format!(
+                "with {file}, a read returns a value that no client has written to its key; no \
+                 partition can cause that"
+            )));
+        }
         scenario.faults.clear();
         let without_faults = self.run(&Arc::new(scenario), &[seed], None)?;
         if without_faults.iter().any(|report| is_broken(&report)) {
             return Ok(Some(format!(
                 "{file} violates linearizability without its partitions, too"
+            )));
+        }
+        if !without_faults.iter().all(is_shown_linearizable) {
+            return Ok(Some(format!(
+                "without its partitions, {file} does not show that your store works: a node fails, \
+                 or no read or no write succeeds"
             )));
         }
         Ok(None)
@@ -207,6 +219,20 @@ impl Scorer<'_> {
         text += &summary(&scenario, shown).text();
         Ok((text, run_dir::write_page(self.out, &scenario, seed)?))
     }
+}
+
+/// Whether a read returns a value that was never written. Replicas that diverge return old values.
+fn invents_a_value(report: &SeedReport) -> bool {
+    let mut verdicts = report.verdicts.iter();
+    verdicts.any(|(check, verdict)| check.name() == "no_invented_value" && verdict.is_violated())
+}
+
+/// Whether a run has reads and writes, and is linearizable.
+fn is_shown_linearizable(report: &SeedReport) -> bool {
+    report.verdict(Check::from(Promise::TruthfulErrors)).is_some_and(Verdict::holds)
+        && report.failures.iter().all(Failure::is_vacuous)
+        && report.ok_reads > 0
+        && report.ok_writes > 0
 }
 
 /// Whether a student's scenario has only partitions, and the required workload and size.

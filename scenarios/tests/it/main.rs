@@ -20,6 +20,7 @@ mod disks;
 mod engines;
 mod findings;
 mod flaws;
+mod hermetic;
 mod histories;
 mod http;
 mod init;

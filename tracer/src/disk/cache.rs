@@ -14,6 +14,7 @@ use rustix::fs::{SeekFrom, seek};
 
 use super::change::{Cause, Change, Edit, PAGE, WHOLE_FILE, tears, whole_pages};
 use super::crash::Survival;
+use super::hermetic::Unfollowed;
 use super::names::{Entry, NameChange, NameLog, RemovedFile};
 use super::outside::Outside;
 use super::shadow::{ChangedPage, Shadow};
@@ -48,6 +49,9 @@ pub struct DiskConfig {
     pub survival: Option<Survival>,
     /// Files that no fault affects, relative to the directory.
     pub exempt: BTreeSet<PathBuf>,
+    /// Whether only a sync makes a change durable. There is then no write-back, and a power loss
+    /// fails if the disk could not follow a change.
+    pub is_hermetic: bool,
 }
 
 /// A way in which a disk fails when a program uses it.
@@ -138,6 +142,8 @@ pub(crate) struct Cache {
     pub(super) background: Vec<BackgroundSync>,
     /// The last sync that has failed.
     pub(super) failed_sync: Option<FailedSync>,
+    /// The first change that has become durable only because the disk could not follow it.
+    pub(super) unfollowed: Option<Unfollowed>,
     pub(super) now: Duration,
 }
 
@@ -164,6 +170,7 @@ impl Cache {
             sequence: 0,
             background: Vec::new(),
             failed_sync: None,
+            unfollowed: None,
             now: Duration::ZERO,
         }
     }
@@ -270,9 +277,10 @@ impl Cache {
         }
 
         let is_huge = matches!(&edit, Edit::Write(range) if range.end - range.start > WRITE_MAX);
-        let fits = !is_huge && destroyed.end - destroyed.start < MEMORY_MAX as u64;
+        let fits = !is_huge && destroyed.end - destroyed.start < self.memory_max() as u64;
         let old_bytes = if fits { file.read(destroyed) } else { None };
         let Some(old_bytes) = old_bytes else {
+            self.note_unfollowed(if fits { Unfollowed::Content } else { Unfollowed::TooManyBytes });
             self.drop_log(file.serial);
             return false;
         };
@@ -283,6 +291,8 @@ impl Cache {
 
     /// Adds a change to the log of a file.
     fn log(&mut self, file: Serial, edit: Edit, cause: Cause, old_size: u64, old_bytes: Vec<u8>) {
+        self.note_failed_change(file, old_size);
+
         // Somebody else has changed the file, so its earlier changes cannot be undone any more.
         if self.logs.get(&file).is_some_and(|log| !log.explains(old_size)) {
             self.drop_log(file);
@@ -301,9 +311,14 @@ impl Cache {
         self.limit_memory();
     }
 
-    /// Writes back the files with the oldest changes, until the logs fit into [`MEMORY_MAX`].
+    fn memory_max(&self) -> usize {
+        MEMORY_MAX * self.limit_factor()
+    }
+
+    /// Writes back the files with the oldest changes, until the logs fit into their memory.
     fn limit_memory(&mut self) {
-        while self.memory > MEMORY_MAX {
+        while self.memory > self.memory_max() {
+            self.note_unfollowed(Unfollowed::TooManyBytes);
             let oldest_changes = self.logs.values().filter_map(UndoLog::oldest);
             let Some(first) = oldest_changes.map(|change| change.sequence).min() else { return };
             self.commit_where(u64::MAX, |oldest| oldest.sequence == first);
@@ -318,8 +333,10 @@ impl Cache {
 
         if self.shadows.contains_key(&file.serial) {
             self.find_stores(file.serial, &(0..0)); // This only brings the copy up to date.
+        } else if let Some(reader) = file.reopen() {
+            self.shadows.insert(file.serial, Shadow::new(reader));
         } else {
-            self.shadows.extend(file.reopen().map(|reader| (file.serial, Shadow::new(reader))));
+            self.note_unfollowed(Unfollowed::Content);
         }
     }
 
@@ -336,7 +353,10 @@ impl Cache {
             Some(size) => shadow.compare(range, |ChangedPage { range, old_bytes }| {
                 self.log(file, Edit::Write(range), Cause::Stores, size, old_bytes);
             }),
-            None => self.drop_log(file),
+            None => {
+                self.note_unfollowed(Unfollowed::Content);
+                self.drop_log(file);
+            }
         }
         self.shadows.insert(file, shadow);
     }
@@ -346,7 +366,12 @@ impl Cache {
         for file in Vec::from_iter(self.shadows.keys().copied()) {
             self.find_stores(file, &WHOLE_FILE);
         }
-        self.shadows.retain(|_, shadow| shadow.file.metadata().is_ok_and(|file| file.nlink() > 0));
+
+        // Such a file can still get a name, or get its old one back at a power loss.
+        if !self.config.is_hermetic {
+            let has_name = |file: &File| file.metadata().is_ok_and(|file| file.nlink() > 0);
+            self.shadows.retain(|_, shadow| has_name(&shadow.file));
+        }
     }
 
     /// Whether changes of directories can be lost.
@@ -367,6 +392,9 @@ impl Cache {
         if self.tracks_names() {
             self.sequence += 1;
             self.names.push(Entry { sequence: self.sequence, time: self.now, directories, change });
+            if self.names.trim(self.limit_factor()) {
+                self.note_unfollowed(Unfollowed::TooManyNames);
+            }
         } else {
             self.commit_journal();
         }

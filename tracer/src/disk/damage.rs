@@ -76,6 +76,9 @@ impl Cache {
         self.advance(now);
         self.background.clear();
 
+        // A directory without permissions would hide its files from the steps below.
+        self.reset_attributes()?;
+
         let mut logs = std::mem::take(&mut self.logs);
         let names = std::mem::take(&mut self.names);
         self.memory = 0;
@@ -95,11 +98,15 @@ impl Cache {
         let mut changed = Vec::new();
         for file in files {
             if let Some(inode) = self.inodes.find(FileId::of(&file.metadata), file.metadata.nlink())
-                && let Some(log) = logs.remove(&inode.serial)
-                && log.explains(file.metadata.len())
+                && let Some(mut log) = logs.remove(&inode.serial)
             {
-                undoable.insert(inode.serial, log);
-                changed.push((inode.serial, file));
+                if self.config.is_hermetic {
+                    log.lead_to(file.metadata.len());
+                }
+                if log.explains(file.metadata.len()) {
+                    undoable.insert(inode.serial, log);
+                    changed.push((inode.serial, file));
+                }
             }
         }
 
@@ -123,6 +130,10 @@ impl Cache {
 
         let kept = crash.survival.names(names.len(), &mut rng);
         losses.extend(names.undo(kept, &self.config.directory, &mut self.inodes)?);
+
+        // Removed files have come back with their attributes.
+        self.reset_attributes()?;
+        self.check_followed()?;
         Ok(losses)
     }
 

@@ -10,6 +10,7 @@ use rand::Rng as _;
 
 use super::cache::{Cache, DiskFailure, FailedSync, OpenFile};
 use super::change::Change;
+use super::hermetic::Unfollowed;
 use super::names::NameLog;
 use super::sync::{BackgroundSync, PendingSync, SyncResult};
 use super::undo::UndoLog;
@@ -36,7 +37,7 @@ impl Cache {
 
         self.now = self.now.max(now);
         self.end_background_syncs();
-        if !is_due || self.is_frozen() {
+        if !is_due || self.is_frozen() || self.config.is_hermetic {
             return;
         }
 
@@ -70,7 +71,14 @@ impl Cache {
     }
 
     /// Makes all names durable as they are, for a change that cannot be followed.
-    pub(crate) fn write_back_names(&mut self) {
+    pub(crate) fn give_up_names(&mut self) {
+        if self.tracks_names() {
+            self.note_unfollowed(Unfollowed::Name);
+        }
+        self.write_back_names();
+    }
+
+    fn write_back_names(&mut self) {
         self.names = NameLog::default();
         if !self.config.needs_directory_syncs {
             self.commit_journal();
@@ -192,6 +200,9 @@ impl Cache {
     ) -> Result<(), Errno> {
         if self.trigger(DiskFailure::IgnoredSyncs) {
             return Ok(());
+        }
+        if self.config.is_hermetic {
+            self.inodes.sync_times(file.map(|file| file.serial));
         }
 
         let Some(file) = file else {

@@ -144,9 +144,18 @@ pub(super) struct NameLog(VecDeque<Entry>);
 impl NameLog {
     pub(super) fn push(&mut self, entry: Entry) {
         self.0.push_back(entry);
-        while self.0.len() > CHANGES_MAX || self.removed_files().count() > REMOVED_FILES_MAX {
+    }
+
+    /// Makes the oldest changes durable, until the log is within a multiple of its limits. Returns
+    /// whether there were any.
+    pub(super) fn trim(&mut self, factor: usize) -> bool {
+        let length = self.0.len();
+        while self.0.len() > CHANGES_MAX * factor
+            || self.removed_files().count() > REMOVED_FILES_MAX * factor
+        {
             self.0.pop_front();
         }
+        self.0.len() < length
     }
 
     pub(super) fn len(&self) -> usize {

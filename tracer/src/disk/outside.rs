@@ -9,6 +9,10 @@ use std::path::{Path, PathBuf};
 pub struct Outside {
     changed: BTreeMap<PathBuf, Age>,
     read_back: BTreeSet<PathBuf>,
+    /// On a hermetic machine, the last read-only path that a program has tried to change.
+    pub refused: Option<PathBuf>,
+    /// On a hermetic machine, the last file that a program has created in `/tmp` or the like.
+    pub temporary: Option<PathBuf>,
 }
 
 /// Whether a path existed before its first change. If not, its removal leaves no trace.

@@ -62,6 +62,25 @@ impl UndoLog {
         self.changes.back().is_none_or(|last| last.new_size() == size)
     }
 
+    /// Adds the change of the size that leads to a file of this size, if the log needs one. Returns
+    /// the memory that it takes.
+    pub(super) fn lead_to(&mut self, size: u64) -> usize {
+        let Some(last) = self.changes.back().filter(|last| last.new_size() != size) else {
+            return 0;
+        };
+
+        let correction = Change {
+            edit: Edit::Resize(size),
+            is_durable: false,
+            old_size: last.new_size(),
+            old_bytes: Vec::new(),
+            ..*last
+        };
+        let memory = correction.memory();
+        self.changes.push_back(correction);
+        memory
+    }
+
     /// Makes the changes up to a sequence number durable. Returns the memory that this frees.
     pub(super) fn commit(&mut self, last: u64) -> usize {
         self.commit_while(|change| change.sequence <= last)

@@ -10,6 +10,7 @@ use std::os::fd::RawFd;
 use std::ptr::{null, null_mut};
 
 use bytemuck::{Pod, Zeroable};
+use nix::errno::Errno;
 use nix::libc;
 use rustix::fs::{CWD, FileType, Mode, mkdir, mknodat, symlink};
 use rustix::process::umask;
@@ -52,10 +53,34 @@ pub(super) struct Plan<'a> {
     pub(super) id_maps: &'a [(&'static CStr, String)],
     /// `None` without namespaces.
     pub(super) mounts: Option<Vec<Step>>,
-    pub(super) filter: &'static BpfProgram,
+    pub(super) filters: Filters,
 }
 
-/// A step in making the directories of a machine.
+/// The seccomp filters of a machine.
+#[derive(Clone, Copy)]
+pub(crate) struct Filters {
+    /// Stops a thread at the calls that the tracer handles.
+    pub(crate) stops: &'static BpfProgram,
+    /// Let some calls of programs fail. They do not apply to `init`.
+    pub(crate) restrictions: &'static [BpfProgram],
+}
+
+/// What a new process gets from `init`.
+struct Start {
+    order: *const Order,
+    restrictions: &'static [BpfProgram],
+}
+
+/// `struct mount_attr`.
+#[repr(C)]
+struct MountAttributes {
+    set: u64,
+    clear: u64,
+    propagation: u64,
+    user_namespace: u64,
+}
+
+/// A step in making the directories and the permissions of a machine.
 pub(crate) enum Step {
     /// Opens a path that a later step may cover. The descriptors count from [`FIRST_FREE`].
     Open(CString),
@@ -86,6 +111,16 @@ pub(crate) enum Step {
         path: CString,
         options: CString,
     },
+    /// Mounts the `/proc` of the machine. A container may forbid that.
+    Proc,
+    /// Makes all mounts read-only, and their devices unusable.
+    ProtectAll,
+    /// Lets programs write to one mount again.
+    AllowWrites(CString),
+    /// Lets programs use the device of one mount again.
+    AllowDevice(CString),
+    /// Keeps programs from having capabilities, even if they run as root.
+    DropCapabilities,
 }
 
 /// Creates `init` in new namespaces. Returns its id, or -1.
@@ -104,8 +139,8 @@ pub(super) fn create(namespaces: c_int, plan: &Plan<'_>) -> i32 {
     if let Some(steps) = &plan.mounts {
         mount_directories(steps);
     }
-    become_traced(plan.filter);
-    serve(plan.mounts.is_some())
+    become_traced(plan.filters.stops);
+    serve(plan.mounts.is_some(), plan.filters.restrictions)
 }
 
 /// Exits with the number of the last error, unless a call has succeeded.
@@ -172,8 +207,35 @@ fn mount_directories(steps: &[Step]) {
     steps.iter().for_each(perform);
     umask(mask);
     close_others();
+}
 
-    mount(c"proc", c"/proc", 0, None); // A container may forbid it.
+/// Sets and clears the `MOUNT_ATTR_*` flags of a mount. Before Linux 5.12, it does nothing.
+fn change_mount(path: &CStr, flags: c_int, set: u64, clear: u64) {
+    let attributes = MountAttributes { set, clear, propagation: 0, user_namespace: 0 };
+    // SAFETY: The path ends with a zero, and the attributes have the stated size.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            libc::AT_FDCWD as isize,
+            path.as_ptr(),
+            flags as usize,
+            &raw const attributes,
+            size_of::<MountAttributes>(),
+        )
+    };
+    check(result == 0 || Errno::last() == Errno::ENOSYS);
+}
+
+/// `init` keeps its own capabilities. So programs cannot read its memory, which is a copy of the
+/// tracer's and has the history of the run.
+fn drop_capabilities() {
+    // Root may run a program in the private directory of another user.
+    const CAP_DAC_READ_SEARCH: usize = 2;
+
+    for capability in (0..64).filter(|number| *number != CAP_DAC_READ_SEARCH) {
+        // SAFETY: The call takes only numbers. It fails for those that the kernel does not know.
+        unsafe { libc::prctl(libc::PR_CAPBSET_DROP, capability, 0_usize, 0_usize, 0_usize) };
+    }
 }
 
 /// If a mount point cannot be created, the mount reports that.
@@ -195,6 +257,14 @@ fn perform(step: &Step) {
         Step::ReadOnly(path) => {
             check(mount(c"none", path, libc::MS_REMOUNT | libc::MS_BIND | libc::MS_RDONLY, None));
         }
+        Step::Proc => _ = mount(c"proc", c"/proc", 0, None),
+        Step::ProtectAll => {
+            let protection = libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NODEV;
+            change_mount(c"/", libc::AT_RECURSIVE, protection, 0);
+        }
+        Step::AllowWrites(path) => change_mount(path, 0, 0, libc::MOUNT_ATTR_RDONLY),
+        Step::AllowDevice(path) => change_mount(path, 0, 0, libc::MOUNT_ATTR_NODEV),
+        Step::DropCapabilities => drop_capabilities(),
     }
 }
 
@@ -250,7 +320,7 @@ fn become_traced(filter: &BpfProgram) {
 }
 
 /// Follows the orders of the tracer.
-fn serve(has_namespaces: bool) -> ! {
+fn serve(has_namespaces: bool, restrictions: &'static [BpfProgram]) -> ! {
     let protection = libc::PROT_READ | libc::PROT_WRITE;
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
 
@@ -260,6 +330,7 @@ fn serve(has_namespaces: bool) -> ! {
         let order = libc::mmap(null_mut(), ORDER_BYTES + STACK_BYTES, protection, flags, -1, 0);
         check(order != libc::MAP_FAILED);
         let stack = order.byte_add(ORDER_BYTES + STACK_BYTES);
+        let mut start = Start { order: order.cast(), restrictions };
 
         loop {
             let id = libc::syscall(WAIT_FOR_ORDER, order);
@@ -271,17 +342,18 @@ fn serve(has_namespaces: bool) -> ! {
             if has_namespaces {
                 skip_pids(id as c_int - 1, stack);
             }
-            libc::clone(execute, stack, libc::CLONE_VM | libc::SIGCHLD, order);
+            libc::clone(execute, stack, libc::CLONE_VM | libc::SIGCHLD, (&raw mut start).cast());
         }
     }
 }
 
 /// Becomes a program, or exits with the number of an error.
-extern "C" fn execute(order: *mut c_void) -> c_int {
-    // SAFETY: The tracer has written an order whose addresses point to strings, and to arrays of
-    // them that end with null.
+extern "C" fn execute(start: *mut c_void) -> c_int {
+    // SAFETY: `serve` passes a `Start`. The tracer has written an order whose addresses point to
+    // strings, and to arrays of them that end with null.
     unsafe {
-        let order = order.cast::<Order>().read();
+        let Start { order, restrictions } = start.cast::<Start>().read();
+        let order = order.read();
         libc::setpgid(0, 0);
 
         // Only 0 to 2 are open, so the pipes get the numbers from `STDIN_READER` on.
@@ -293,6 +365,9 @@ extern "C" fn execute(order: *mut c_void) -> c_int {
         }
 
         check(order.working_dir == 0 || libc::chdir(order.working_dir as _) == 0);
+        for filter in restrictions {
+            check(seccompiler::apply_filter(filter).is_ok());
+        }
         libc::execve(order.program as _, order.arguments as _, order.environment as _);
         *libc::__errno_location()
     }

@@ -25,6 +25,9 @@ const TMP: &str = "/tmp";
 const RUN: &str = "/run";
 const SYS: &str = "/sys";
 
+/// The devices of a hermetic machine. None of them has a state.
+const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
+
 /// The default of [`Config::private_bytes_max`].
 const PRIVATE_BYTES_MAX: u64 = 4 << 30;
 /// A larger file is mounted, and not copied.
@@ -38,6 +41,7 @@ pub(super) struct Mounts {
     covered: Vec<&'static str>,
     visible: BTreeSet<PathBuf>,
     bytes_max: u64,
+    is_hermetic: bool,
 }
 
 impl Mounts {
@@ -58,6 +62,7 @@ impl Mounts {
             visible: config.visible.iter().filter(is_hidden).cloned().collect(),
             covered,
             bytes_max: config.private_bytes_max.unwrap_or(PRIVATE_BYTES_MAX),
+            is_hermetic: config.is_hermetic,
         }
     }
 
@@ -99,13 +104,25 @@ impl Mounts {
         {
             steps.overlay(overlay)?;
         }
+
+        let mut writable = Vec::new();
         match &machine.directories {
-            None => steps.show(&self.directory, &self.seen_directory)?,
+            None => {
+                steps.show(&self.directory, &self.seen_directory)?;
+                writable.push(self.seen_directory.clone());
+            }
             Some(names) => {
                 for name in names {
                     steps.show(&self.directory.join(name), &self.seen_directory.join(name))?;
+                    writable.push(self.seen_directory.join(name));
                 }
             }
+        }
+        steps.changes.push(Step::Proc);
+
+        if self.is_hermetic {
+            writable.extend(self.covered.iter().filter(|dir| **dir != SYS).map(PathBuf::from));
+            steps.protect_all_but(&writable)?;
         }
         Ok(steps.sources.into_iter().map(Step::Open).chain(steps.changes).collect())
     }
@@ -167,6 +184,23 @@ impl Steps {
             self.file(&Path::new(SYS).join(path), line + "\n")?;
         }
         self.changes.push(Step::ReadOnly(c_string(SYS)?));
+        Ok(())
+    }
+
+    /// Lets programs change nothing but these mounts, and use no devices but [`DEVICES`].
+    fn protect_all_but(&mut self, writable: &[PathBuf]) -> Result<(), Error> {
+        self.changes.push(Step::ProtectAll);
+        for path in writable {
+            self.changes.push(Step::AllowWrites(c_string(path)?));
+        }
+
+        for device in DEVICES.into_iter().filter(|device| Path::new(device).exists()) {
+            let path = c_string(device)?;
+            self.changes.push(Step::Bind { source: path.clone(), path: path.clone() });
+            self.changes.push(Step::AllowDevice(path));
+        }
+
+        self.changes.push(Step::DropCapabilities);
         Ok(())
     }
 

@@ -12,8 +12,10 @@
 //! | `status.rs`, `list.rs` | `stat`, `statfs` and times; the entries of directories |
 //! | `lock.rs` | locks, of which each machine has its own |
 //! | `outside.rs` | changes that no disk follows |
+//! | `hermetic.rs` | the paths that a hermetic machine may use |
 
 mod aio;
+mod hermetic;
 mod list;
 mod lock;
 mod name;

@@ -2,7 +2,8 @@
 //!
 //! A call may pass only if it never waits, and if its result is the same in every run. A call that
 //! is not listed ends the run. To add one, write its handler, name it here, and give it a case in
-//! `tests/`.
+//! `tests/`. If it shows what other machines do, or changes a file behind the back of the disk, let
+//! it fail in `hermetic.rs`.
 
 use nix::errno::Errno;
 use nix::libc;

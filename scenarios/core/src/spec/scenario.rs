@@ -293,6 +293,13 @@ impl Scenario {
         self.parameter(parameter)?.as_integer()
     }
 
+    /// Whether the nodes are programs that can share and keep state only through messages and their
+    /// data directories.
+    #[must_use]
+    pub fn is_hermetic(&self) -> bool {
+        !self.profile().has_system_file && self.parameter("hermetic") == Some(&true.into())
+    }
+
     /// Whether the nodes are programs in two groups.
     pub fn has_groups(&self) -> bool {
         self.stdio_parameter("groups") == Some(2)

@@ -168,6 +168,9 @@ impl ServerCluster {
         result.assertions = assertions::collect(self.layout());
         result.failures.extend(self.state().missed.failure(self.layout(), self.disks()));
         result.notes.extend(self.state().missed.hint_of_scratch(self.layout()));
+        if let Some(disks) = self.disks() {
+            result.notes.extend(super::reach::hint_of_misplaced_data(self.layout(), disks));
+        }
 
         let is_aborted = result
             .failures

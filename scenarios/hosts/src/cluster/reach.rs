@@ -83,6 +83,25 @@ impl Missed {
     }
 }
 
+/// Advice for the first hermetic node that may have put its data in the wrong place.
+pub(super) fn hint_of_misplaced_data(layout: &Layout, disks: &Disks) -> Option<String> {
+    layout.nodes().find_map(|node| {
+        let name = |path: PathBuf| shown_name(layout, node, &path);
+        let mistake = if let Some(path) = disks.refused_path(node) {
+            format!("has tried to write {}, which is read-only", name(path))
+        } else {
+            let path = disks.temporary_file(node).filter(|_| !layout.has_data(node))?;
+            format!("has written {}, which no restart keeps", name(path))
+        };
+        Some(format!("{node} {mistake}; keep data in the directory that SPLITBRAIN_DATA_DIR names"))
+    })
+}
+
+/// The name of a file in a message.
+pub(crate) fn shown_name(layout: &Layout, host: Endpoint, file: &Path) -> String {
+    printable(&name_of(layout, host, file).to_string_lossy()).into()
+}
+
 /// The names of files, by what the user has declared.
 #[derive(Default)]
 struct Names {

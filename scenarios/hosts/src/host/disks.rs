@@ -96,6 +96,7 @@ impl Disks {
                 appends_leave_zeros: model >= DiskModel::Writeback,
                 survival: scenario.crash_state.map(survival),
                 exempt: exempt.map(Path::to_owned).collect(),
+                is_hermetic: scenario.is_hermetic(),
             });
             (host, HostDisk { disk, dirs })
         });
@@ -121,6 +122,16 @@ impl Disks {
     /// The files that are exempt from faults as output, but that their host reads, too.
     pub(crate) fn read_back(&self, host: Endpoint) -> Vec<PathBuf> {
         self.of(host).outside().read_back().map(Path::to_owned).collect()
+    }
+
+    /// The last read-only path that a hermetic host has tried to change.
+    pub(crate) fn refused_path(&self, host: Endpoint) -> Option<PathBuf> {
+        self.of(host).outside().refused
+    }
+
+    /// The last file that a hermetic host has created in its `/tmp` or the like.
+    pub(crate) fn temporary_file(&self, host: Endpoint) -> Option<PathBuf> {
+        self.of(host).outside().temporary
     }
 
     /// Sets the delay of a slow disk. Zero ends the fault.
@@ -151,8 +162,13 @@ impl Disks {
         host: Endpoint,
         losses: std::io::Result<Vec<Loss>>,
     ) {
-        if let Some(losses) = self.check(losses.map_err(unusable(&self.hosts[&host].dirs.root))) {
-            self.report.lock().add(cluster, host, &losses);
+        match losses {
+            Ok(losses) => self.report.lock().add(cluster, host, &losses),
+            // It comes from the model, and not from the real files.
+            Err(error) if error.kind() == std::io::ErrorKind::Other => {
+                self.note_error(format!("on {host}, {error}"));
+            }
+            Err(error) => self.note_error(unusable(&self.hosts[&host].dirs.root)(error)),
         }
     }
 

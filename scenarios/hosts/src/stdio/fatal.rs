@@ -27,6 +27,12 @@ pub(super) enum Fatal {
     Start(io::Error),
     #[error("has ended with {}{}", ending(*.0), exit_advice(*.0))]
     Exited(ExitStatus),
+    #[error(
+        "has ended with {} after it tried to write {path}. Write files only in the directory that \
+         SPLITBRAIN_DATA_DIR names",
+        ending(*.status)
+    )]
+    ExitedAfterRefusedWrite { status: ExitStatus, path: String },
     #[error("has ended with {}{}", ending(*.status), denied::remark(.calls))]
     ExitedAfterDenial { status: ExitStatus, calls: BTreeSet<String> },
     #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -74,6 +80,8 @@ pub(super) enum Fatal {
     FullService { service: &'static str, limit: ByteSize },
     #[error("has more than {limit} in its directory; write less, or raise max_dir_size")]
     LargeDir { limit: ByteSize },
+    #[error("has a directory whose size cannot be measured: {0}; keep all directories readable")]
+    UnreadableDir(io::Error),
 }
 
 impl From<End> for Fatal {
@@ -111,7 +119,9 @@ impl Fatal {
     pub(super) fn misbehavior(&self) -> Option<&'static str> {
         Some(match self {
             Self::Start(_) => "a node cannot start",
-            Self::Exited(_) | Self::ExitedAfterDenial { .. } => "a node stopped",
+            Self::Exited(_)
+            | Self::ExitedAfterRefusedWrite { .. }
+            | Self::ExitedAfterDenial { .. } => "a node stopped",
             Self::WrongMessage { .. } | Self::Unterminated { .. } => "a wrong message",
             Self::WrongReply { .. } => "a wrong reply",
             Self::SetupUnread { .. } | Self::SetupUnanswered { .. } | Self::InputUnread { .. } => {
@@ -120,12 +130,13 @@ impl Fatal {
             Self::Deadlock => "a node is in a deadlock",
             Self::Storm { .. } => "a storm of messages",
             Self::FullService { .. } => "a full service",
-            Self::LargeDir { .. } => "a large directory",
+            Self::LargeDir { .. } | Self::UnreadableDir(_) => "a large directory",
             #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
             Self::Traced { error } => match error {
                 tracer::Error::Exec(_) => "a node cannot start",
                 tracer::Error::Loop { .. } => "a node loops",
                 tracer::Error::TooMany(..) => "a node has too many threads",
+                tracer::Error::Detour(_) => "a node opens a forbidden file",
                 tracer::Error::System { .. }
                 | tracer::Error::Unsupported(_)
                 | tracer::Error::Denied { .. }

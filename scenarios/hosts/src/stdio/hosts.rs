@@ -1,6 +1,7 @@
 //! Hosts whose links are those of the router. All else is left to the hosts that servers have.
 
 use std::collections::BTreeMap;
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use super::Stdio;
 use super::fatal::Fatal;
 use super::network::Address;
 use super::router::Router;
+use crate::cluster::reach::shown_name;
 use crate::error::Error;
 use crate::host::clock::RunClock;
 use crate::host::layout::Layout;
@@ -75,6 +77,15 @@ impl RoutedHosts {
         }
         let sessions = 0..self.layout().scenario().sessions();
         sessions.chain([self.operator()]).map(Address::Client).collect()
+    }
+
+    /// The error of a node that has ended by itself.
+    fn explain_exit(&self, node: Endpoint, status: ExitStatus) -> Fatal {
+        let Some(path) = self.hardware().and_then(|hardware| hardware.disks().refused_path(node))
+        else {
+            return Fatal::Exited(status);
+        };
+        Fatal::ExitedAfterRefusedWrite { status, path: shown_name(self.layout(), node, &path) }
     }
 
     /// Tells the router of a signal, before the node can react to it.
@@ -193,6 +204,7 @@ impl Relay for RoutedHosts {
                 router.disconnect(id);
                 router.note(id, NodeEventKind::other("exited", []));
             }
+            End::Exited(status) => router.fail(id, self.explain_exit(Endpoint::Node(id), status)),
             _ => router.fail(id, end.into()),
         }
     }

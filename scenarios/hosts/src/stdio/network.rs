@@ -71,12 +71,14 @@ pub(super) struct Packet {
     pub(super) src: Address,
     pub(super) dest: Address,
     pub(super) body: Arc<str>,
+    /// Its position among all messages, from 1. It is 0 until the router sends it.
+    pub(super) number: u64,
 }
 
 impl Packet {
     /// A message of a client or a service to a node.
     pub(super) fn to_node(src: Address, node: u64, body: String) -> Self {
-        Self { from: src, src, dest: Address::Node(node), body: body.into() }
+        Self { from: src, src, dest: Address::Node(node), body: body.into(), number: 0 }
     }
 }
 

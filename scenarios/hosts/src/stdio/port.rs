@@ -30,6 +30,8 @@ pub(super) struct Port {
     pub(super) held: Vec<u8>,
     /// Number of bytes that it was given.
     pub(super) given: u64,
+    /// Number of messages that have arrived for it.
+    pub(super) delivered: u64,
     /// The time until which its messages have used up its rate.
     pub(super) sent_until: Duration,
     pub(super) stalls: Stalls,

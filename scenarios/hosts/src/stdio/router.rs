@@ -50,6 +50,7 @@ pub(super) struct Router {
     /// The reason to end the run at once.
     pub(super) failure: Arc<SetOnce<Failure>>,
     scenario: Arc<Scenario>,
+    is_hermetic: bool,
     backend: Stdio,
     services: Services,
     in_flight: InFlight,
@@ -72,6 +73,7 @@ impl Router {
             services: Services::new(seed),
             in_flight: InFlight::default(),
             reply_bytes: 0,
+            is_hermetic: scenario.is_hermetic(),
             scenario,
             backend,
         }
@@ -140,6 +142,7 @@ impl Router {
     pub(super) fn disconnect(&mut self, id: u64) {
         self.flush_stderr(id);
         self.ports.remove(&id);
+        self.in_flight.note_end(id);
         self.step_down(id);
     }
 

@@ -203,7 +203,9 @@ pub(super) fn interpret<'l>(
         Some(Address::Service(_)) if scenario.parameter("services") == Some(&false.into()) => {
             Err(LineError::NoServices)
         }
-        Some(dest) => Ok(Message::ToServer(Packet { from, src, dest, body: body.into() })),
+        Some(dest) => {
+            Ok(Message::ToServer(Packet { from, src, dest, body: body.into(), number: 0 }))
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Ends a run in which a node hangs, or fills its directory.
 
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ const INIT_TIMEOUT: Duration = Duration::from_secs(10);
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same at the end of a run.
 const FINAL_UNREAD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Bytes of the two times that a program can give a file.
+const TIMES_BYTES: u64 = 16;
 
 impl RoutedHosts {
     /// Waits until a node cannot continue, for these reasons or for one that the router has found.
@@ -67,19 +71,30 @@ impl RoutedHosts {
         let Ok(limit) = limit.parse::<ByteSize>() else { return };
 
         for id in scenario.nodes() {
-            if size(&self.layout().dir(Endpoint::Node(id))) > limit.0 {
-                self.router_now().fail(id, Fatal::LargeDir { limit });
+            match size(&self.layout().dir(Endpoint::Node(id))) {
+                Ok(bytes) if bytes > limit.0 => {
+                    self.router_now().fail(id, Fatal::LargeDir { limit });
+                }
+                Err(error) if scenario.is_hermetic() => {
+                    self.router_now().fail(id, Fatal::UnreadableDir(error));
+                }
+                _ => {}
             }
         }
     }
 }
 
-/// The bytes of all files in a directory.
-fn size(dir: &Path) -> u64 {
-    let mut bytes = 0;
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let Ok(metadata) = entry.metadata() else { continue };
-        bytes += if metadata.is_dir() { size(&entry.path()) } else { metadata.len() };
+/// The bytes of all files in a directory, with their names and their times.
+///
+/// In real time, a file that is removed meanwhile is an error. The next poll then finds the size.
+fn size(dir: &Path) -> io::Result<u64> {
+    let mut bytes = 0_u64;
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        let metadata = entry.metadata()?;
+        let content = if metadata.is_dir() { size(&entry.path())? } else { metadata.len() };
+        let overhead = entry.file_name().len() as u64 + TIMES_BYTES;
+        bytes = bytes.saturating_add(content).saturating_add(overhead);
     }
-    bytes
+    Ok(bytes)
 }

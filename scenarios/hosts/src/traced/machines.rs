@@ -82,9 +82,14 @@ fn cpus_of(layout: &Layout, seed: u64, host: Endpoint, machine: usize) -> u8 {
     }
 }
 
-/// The directories of a node. Its logs, its assertions and its events are exempt from faults.
+/// The directories of a node. Its logs, its assertions and its events are exempt from faults,
+/// unless it is hermetic.
 fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     let root = layout.dir(node);
+    let data = layout.data(node);
+    if layout.scenario().is_hermetic() {
+        return NodeDirs { root, data, exempt: Vec::new() };
+    }
 
     let mut exempt = layout.outputs(node);
     exempt.push(root.join(assertions::SUFFIX));
@@ -92,7 +97,7 @@ fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
         let asserted = Purpose::Server { name: server.name }.assertions_file();
         exempt.extend(asserted.map(|name| root.join(name)));
     }
-    NodeDirs { root, data: layout.data(node), exempt }
+    NodeDirs { root, data, exempt }
 }
 
 /// Keeps what a command writes in its working directory from reaching other runs.
@@ -269,6 +274,12 @@ impl Hosts for Machines {
 
     fn kill(&self, host: Endpoint) -> Result<(), Error> {
         self.host(host).servers.clear(); // Dropping a program kills it.
+
+        // The machine boots again, so that only its disk keeps anything. The page cache stays.
+        if self.layout.scenario().is_hermetic() {
+            let machine = self.host(host).machine;
+            self.driver.get().change().power_off(machine);
+        }
         Ok(())
     }
 

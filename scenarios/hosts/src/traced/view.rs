@@ -21,8 +21,8 @@ const SANDBOX_NAME: &str = "run";
 /// The variable that tells `setup` that costly preparations pay off, since its result is cached.
 const VIRTUAL_TIME: &str = "SPLITBRAIN_VIRTUAL_TIME";
 
-/// Bytes that a node of the grader may keep in its `/tmp` and the like. They are in memory.
-const SANDBOXED_BYTES_MAX: u64 = 32 << 20;
+/// Bytes that a hermetic node may keep in its `/tmp` and the like. They are in memory.
+const HERMETIC_BYTES_MAX: u64 = 32 << 20;
 
 /// The path at which programs see a sandbox. With namespaces, it is the same in every run.
 pub(super) fn seen_sandbox(sandbox: &Path) -> PathBuf {
@@ -43,7 +43,6 @@ pub(super) struct View {
     working_dir: PathBuf,
     /// What the system needs of this machine's `/tmp`, and of the other private directories.
     visible: BTreeSet<PathBuf>,
-    private_bytes_max: Option<u64>,
     /// The `user` of the system file, if this program runs as root.
     account: Option<Account>,
 }
@@ -102,7 +101,7 @@ impl View {
 
         let view = Self { command_line, environment, working_dir, ..Self::default() };
         if node.is_sandboxed {
-            return Self { private_bytes_max: Some(SANDBOXED_BYTES_MAX), ..view };
+            return view;
         }
 
         let sources = visible::with_scripts(view.command_line.clone(), &view.working_dir);
@@ -116,11 +115,13 @@ impl View {
 
     /// Completes the config of a tracer.
     pub(super) fn config(&self, layout: &Layout, rest: Config) -> Config {
+        let is_hermetic = layout.scenario().is_hermetic();
         Config {
             directory: layout.sandbox().dir().to_owned(),
             name: SANDBOX_NAME.to_owned(),
             visible: self.visible.iter().cloned().collect(),
-            private_bytes_max: self.private_bytes_max,
+            private_bytes_max: is_hermetic.then_some(HERMETIC_BYTES_MAX),
+            is_hermetic,
             user: self.account.as_ref().map(|&Account { uid, gid, .. }| User { uid, gid }),
             ..rest
         }

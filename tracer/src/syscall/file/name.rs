@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::libc::{self, AT_FDCWD, AT_SYMLINK_NOFOLLOW};
 
-use super::outside;
 use super::target::{Target, file_time, resolve, with_disk};
+use super::{hermetic, outside};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::disk::{Cache, DiskFailure, NameChange, Outside, RemovedFile};
 use crate::files::{Place, seen_path};
 use crate::inodes::{FileId, Origin, Times};
+
+/// Maximum bytes of a path on a hermetic machine. The tracer cannot open one beyond `PATH_MAX`.
+const HERMETIC_PATH_MAX: usize = 2048;
 
 /// An entry of a directory, which need not exist.
 struct Name {
@@ -33,7 +36,20 @@ impl Name {
 
     fn read(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Result<Option<Self>, Errno> {
         let path = call.read_path_at(directory, path)?;
+        if call.cluster.is_hermetic && path.file_name().is_some() {
+            return Self::followed(call, &path).map(Some);
+        }
         Ok(Self::new(call, &path))
+    }
+
+    /// A name that a program of a hermetic machine is about to change. The kernel might find it
+    /// even if the tracer does not, and the change could then not be undone. So that is an error.
+    fn followed(call: &mut Call, path: &Path) -> Result<Self, Errno> {
+        let name = Self::new(call, path).ok_or(Errno::ENOENT)?;
+        if name.path.as_os_str().len() > HERMETIC_PATH_MAX {
+            return Err(Errno::ENAMETOOLONG);
+        }
+        Ok(name)
     }
 
     fn machine(&self) -> Option<usize> {
@@ -74,7 +90,7 @@ fn note_change(call: &mut Call, names: &[&Name], change: Option<NameChange>) {
         with_disk(call, own, |cache| cache.after_name_change(directories, change));
     } else {
         for name in names {
-            with_disk(call, name.machine(), Cache::write_back_names);
+            with_disk(call, name.machine(), Cache::give_up_names);
         }
     }
 }
@@ -101,6 +117,7 @@ pub(super) fn note_created(call: &mut Call, file: &File) -> Result<(), Failure> 
     } else if let Some(name) = Name::new(call, &path) {
         name.note_added(call);
         outside::note(call, &path, &metadata, Outside::note_created);
+        outside::note_temporary(call, &path, &metadata);
     }
     Ok(())
 }
@@ -123,6 +140,8 @@ pub(in crate::syscall) fn mkdirat(call: &mut Call, directory: Fd, path: Ptr<u8>)
         return Ok(Outcome::Pass); // It fails.
     }
 
+    hermetic::check_writable(call, &name.directory.file, &name.path)?;
+
     // Unlike an empty file, a directory needs a page.
     if with_disk(call, name.machine(), |cache| cache.trigger(DiskFailure::Full)) == Some(true) {
         return Err(Errno::ENOSPC.into());
@@ -136,6 +155,9 @@ pub(in crate::syscall) fn mknod(call: &mut Call, path: Ptr<u8>) -> Handled {
 
 pub(in crate::syscall) fn mknodat(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Handled {
     let path = call.read_path_at(directory, path)?;
+    if call.cluster.is_hermetic {
+        Name::followed(call, &path)?;
+    }
     create(call, &path)
 }
 

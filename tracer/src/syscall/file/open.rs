@@ -13,9 +13,9 @@ use syscalls::Sysno;
 
 use super::lock::try_again;
 use super::name::note_created;
-use super::outside;
 use super::sync::SYNCS_WRITES;
 use super::target::{Target, resolve};
+use super::{hermetic, outside};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::sys;
@@ -64,6 +64,9 @@ pub(in crate::syscall) fn openat(
 ) -> Handled {
     let request = Request { directory, name, flags, mode };
     let path = call.read_path_at(directory, name)?;
+    if call.cluster.is_hermetic {
+        hermetic::check_process(call, &path)?;
+    }
 
     let only_reads_file = flags & (libc::O_ACCMODE | libc::O_DIRECTORY) == 0;
     if only_reads_file {
@@ -73,17 +76,24 @@ pub(in crate::syscall) fn openat(
         call.cluster.note_opened(path.clone());
     }
 
+    if call.cluster.is_hermetic {
+        return hermetic::open(call, &path, flags, |call| open_path(call, request, &path));
+    }
+    open_path(call, request, &path)
+}
+
+fn open_path(call: &mut Call, request: Request, path: &Path) -> Handled {
     if request.has(libc::O_TMPFILE) || request.has(libc::O_CREAT | libc::O_EXCL) {
-        return create(call, request, &path);
+        return create(call, request, path);
     }
     if request.has(libc::O_PATH) || request.has(libc::O_DIRECTORY) {
         return Ok(Outcome::Pass);
     }
 
     let follow = if request.has(libc::O_NOFOLLOW) { libc::AT_SYMLINK_NOFOLLOW } else { 0 };
-    match resolve(call, &path, follow) {
+    match resolve(call, path, follow) {
         Some(file) => open_existing(call, request, file),
-        None if request.has(libc::O_CREAT) => create(call, request, &path),
+        None if request.has(libc::O_CREAT) => create(call, request, path),
         None => Ok(Outcome::Pass),
     }
 }

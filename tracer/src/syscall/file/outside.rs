@@ -47,6 +47,22 @@ pub(super) fn note(
     with_outside(call, machine, |outside| record(outside, path));
 }
 
+/// Notes that the caller has tried to change a path that is read-only on its hermetic machine.
+pub(super) fn note_refused(call: &Call, path: &Path) {
+    // Python caches compiled modules there, and does well without.
+    if !path.iter().any(|part| part == "__pycache__") {
+        let path = path.components().collect();
+        with_outside(call, call.tracee.machine, |outside| outside.refused = Some(path));
+    }
+}
+
+/// Notes that the caller has created a file, if that is in the memory of its hermetic machine.
+pub(super) fn note_temporary(call: &Call, path: &Path, file: &Metadata) {
+    if call.cluster.is_hermetic && file.is_file() && is_in_memory(call, file) {
+        with_outside(call, call.tracee.machine, |outside| outside.temporary = Some(path.into()));
+    }
+}
+
 /// Notes that the caller can read what a regular file has held so far.
 pub(super) fn note_read(call: &Call, file: &File) {
     let path = seen_path(file);

@@ -7,6 +7,7 @@ use nix::errno::Errno;
 use nix::libc;
 use rustix::fs::{OFlags, SeekFrom, fcntl_getfl, seek, tell};
 
+use super::hermetic;
 use super::sync::{SYNCS_WRITES, resume_sync, sync_file};
 use super::target::Target;
 use crate::abi::{Fd, IoVec, Ptr};
@@ -227,8 +228,14 @@ pub(in crate::syscall) fn copy_file_range(
 pub(in crate::syscall) fn truncate(call: &mut Call, path: Ptr<u8>, length: i64) -> Handled {
     let length = unsigned(length)?;
     let path = call.read_path_at(libc::AT_FDCWD, path)?;
-    if let Some(target) = Target::at(call, &path, 0).filter(|target| target.metadata.is_file()) {
-        target.change(call, |cache, file| cache.before_resize(file, length));
+    match Target::at(call, &path, 0) {
+        Some(target) if target.metadata.is_file() => {
+            hermetic::check_writable(call, &target.file, &path)?;
+            target.change(call, |cache, file| cache.before_resize(file, length));
+        }
+        // The kernel might find the file, and the disk could not undo the change.
+        None if call.cluster.is_hermetic => return Err(Errno::ENOENT.into()),
+        _ => {}
     }
     Ok(Outcome::Pass)
 }

@@ -30,7 +30,7 @@ pub struct NodeCommand {
     pub arguments: Vec<String>,
     /// The variables of `--env`.
     pub environment: Vec<(String, String)>,
-    /// Whether the `/tmp` of each node in virtual time is small, and has nothing of the real one.
+    /// Whether the `/tmp` of each node in virtual time has nothing of the real one.
     pub is_sandboxed: bool,
 }
 

@@ -22,6 +22,14 @@ impl Disks {
         match *self {}
     }
 
+    pub(crate) fn refused_path(&self, _host: Endpoint) -> Option<PathBuf> {
+        match *self {}
+    }
+
+    pub(crate) fn temporary_file(&self, _host: Endpoint) -> Option<PathBuf> {
+        match *self {}
+    }
+
     pub(crate) fn lose_power(&self, _: &dyn Cluster, _host: Endpoint) {}
 
     pub(crate) async fn break_disk(

@@ -47,6 +47,10 @@ pub(super) struct InFlight {
     /// Number of messages that nodes were given. It is the `id` of the last one.
     delivered: u64,
     flows: Flows<Address>,
+    /// Number of messages that were sent. It is the `number` of the last one.
+    sent: u64,
+    /// For each node that has ended, the `number` of the last message before its last end.
+    ended_after: BTreeMap<Address, u64>,
 }
 
 struct Arrival {
@@ -58,6 +62,17 @@ struct Arrival {
 impl InFlight {
     pub(super) fn release(&mut self, node: u64) {
         self.released.push(node);
+    }
+
+    pub(super) fn note_end(&mut self, node: u64) {
+        self.ended_after.insert(Address::Node(node), self.sent);
+    }
+
+    /// Whether both the sender and the receiver of a message have ended since it was sent.
+    fn has_outlived_both(&self, packet: &Packet) -> bool {
+        let has_ended =
+            |node| self.ended_after.get(node).is_some_and(|last| packet.number <= *last);
+        has_ended(&packet.from) && has_ended(&packet.dest)
     }
 }
 
@@ -100,12 +115,19 @@ impl Router {
     }
 
     /// Puts a message on the network.
-    pub(in crate::stdio) fn send(&mut self, packet: Packet) {
+    pub(in crate::stdio) fn send(&mut self, mut packet: Packet) {
+        self.in_flight.sent += 1;
+        packet.number = self.in_flight.sent;
+
         let Packet { from, src, dest, .. } = packet;
         if self.backend.log.sent {
             self.log(format_args!("sent {src} -> {dest}: {}", packet.body));
         }
-        if !matches!(src, Address::Client(_)) {
+
+        // Maelstrom does not count a client's request that a node passes on. But any message can
+        // have the name of a client.
+        let counted_sender = if self.is_hermetic { from } else { src };
+        if !matches!(counted_sender, Address::Client(_)) {
             self.transcript.count();
         }
         self.in_flight.flows.count(from, dest, self.now);
@@ -169,7 +191,7 @@ impl Router {
 
     /// Passes a message to its receiver, unless the link is cut by now or the receiver is down.
     fn arrive(&mut self, Arrival { packet, index }: Arrival, write: &mut WriteInput<'_>) {
-        let Packet { from, src, dest, ref body } = packet;
+        let Packet { from, src, dest, ref body, .. } = packet;
         self.in_flight.bytes -= body.len() + MESSAGE_OVERHEAD;
 
         if self.network.link(from, dest).is_cut {
@@ -178,6 +200,11 @@ impl Router {
         if let Address::Node(id) = dest
             && !self.has_receiver(id, &packet)
         {
+            return self.transcript.lose(index, Loss::Down);
+        }
+
+        // Otherwise nodes could keep their state in the network while they all restart.
+        if self.is_hermetic && self.in_flight.has_outlived_both(&packet) {
             return self.transcript.lose(index, Loss::Down);
         }
 
@@ -203,14 +230,16 @@ impl Router {
 
     /// Adds a message to the input of a node.
     fn deliver(&mut self, id: u64, packet: &Packet, write: &mut WriteInput<'_>) {
-        let Packet { from, src, dest, ref body } = *packet;
+        let Packet { from, src, dest, ref body, .. } = *packet;
         self.in_flight.delivered += 1;
-        let line = format!(
-            "{{\"id\":{},\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}\n",
-            self.in_flight.delivered
-        );
         let is_setup = from == Address::Client(self.scenario.sessions());
         let Some(port) = self.ports.get_mut(&id) else { return };
+        port.delivered += 1;
+
+        // A count of all messages would show what happens beyond a partition.
+        let number = if self.is_hermetic { port.delivered } else { self.in_flight.delivered };
+        let line =
+            format!("{{\"id\":{number},\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}\n");
 
         // Few nodes can handle a message before `init`, unless they have asked for it.
         let is_awaited = is_setup
