@@ -2,6 +2,7 @@
 //! interrupted run resumes where it stopped.
 
 mod lab;
+mod seeds;
 mod stage;
 
 use std::fs;
@@ -11,6 +12,7 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 
+use self::seeds::Seeds;
 use crate::files::{entries, name_of, write_all};
 use crate::lab::Lab;
 use crate::report;
@@ -20,6 +22,8 @@ pub(crate) use lab::print_graft;
 
 /// The directory of the repository in which a grader builds.
 const WORK: &str = "target/lab/grade";
+/// The file in it with the key for the seeds. It is not among the results, which students get.
+const KEY_FILE: &str = "seeds.key";
 
 #[derive(clap::Args)]
 pub(crate) struct Flags {
@@ -30,8 +34,8 @@ pub(crate) struct Flags {
     /// Write scores.csv, and a report for each student, to this directory.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Start the random runs at this seed; keep it secret from students.
-    #[arg(long)]
+    /// Mix this number into the seeds of all submissions; another one gives other runs.
+    #[arg(long, value_name = "N", default_value_t = 0)]
     first_seed: u64,
     /// Mount this directory read-only in the sandbox, and add its bin to PATH; may be repeated.
     #[arg(long, value_name = "DIR")]
@@ -49,6 +53,7 @@ struct Grader<'a> {
     root: &'a Path,
     flags: &'a Flags,
     sandbox: Option<Sandbox>,
+    seeds: Seeds,
 }
 
 /// Result of a submission.
@@ -101,7 +106,8 @@ pub(crate) fn grade(root: &Path, flags: &Flags) -> anyhow::Result<()> {
     let secrets = [root, submissions, out];
     let sandbox =
         if flags.no_sandbox { None } else { Some(Sandbox::new(&flags.toolchain, &secrets)?) };
-    let grader = Grader { root, flags, sandbox };
+    let seeds = Seeds::load(&root.join(WORK).join(KEY_FILE), flags.first_seed)?;
+    let grader = Grader { root, flags, sandbox, seeds };
 
     // Labs are built in one directory.
     let lock = fs::File::open(root.join(WORK))?;

@@ -63,8 +63,9 @@ pub(crate) struct Part {
 pub(crate) enum Check {
     /// Tests of the repository, weighted equally.
     Tests { package: String, tests: Vec<String> },
-    /// A search by `cargo model` that must find no violation.
-    Model { arguments: String },
+    /// A search by `cargo model` that must find no violation. It must be complete, or else have
+    /// visited `states_min` unique states when its `--timeout` ends it.
+    Model { arguments: String, states_min: Option<u64> },
     /// Random runs of a cluster in memory. The later the first failure, the more points.
     Seeds { count: u64 },
     /// Histories with known verdicts on a guarantee: `checker/testdata/GUARANTEE.VERDICT.*`.

@@ -17,6 +17,8 @@ use crate::process::{cores, in_path, memory_max};
 const FILE_MAX: u64 = 1 << 30;
 /// The user whom root becomes for foreign code. No limit on processes applies to root.
 const NOBODY: u32 = 65_534;
+/// A directory that only root can enter. It is below `/tmp`, since `/` is read-only.
+const UNMASKED: &str = "/tmp/.unmasked";
 /// The directories of the system that every sandbox has, read-only.
 const SYSTEM: [&str; 7] = ["/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc"];
 
@@ -80,6 +82,11 @@ impl Sandbox {
     ) -> Command {
         let mut command = self.bwrap(mounts, directory);
         if self.is_root {
+            // For root, bubblewrap masks parts of `/proc`. Linux lets each node mount its own only
+            // if an unmasked one exists, so there is one in a directory that `nobody` cannot enter.
+            command.args(["--perms", "0700", "--dir", UNMASKED, "--bind", "/proc"]);
+            command.arg(format!("{UNMASKED}/proc"));
+
             command.args(["--cap-add", "CAP_SETUID", "--cap-add", "CAP_SETGID", "--", "setpriv"]);
             command.args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")]);
             command.args(["--clear-groups", "--inh-caps=-all"]);

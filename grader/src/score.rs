@@ -110,7 +110,7 @@ impl Solution<'_> {
             Check::Tests { package, tests } => {
                 self.run_tests(Target { package, name: "it" }, tests)
             }
-            Check::Model { arguments } => self.search(arguments),
+            Check::Model { arguments, states_min } => self.search(arguments, *states_min),
             Check::Seeds { count } => self.run_seeds(*count),
             Check::Histories { guarantee } => self.check_histories(guarantee),
             Check::Scenario(check) => scenarios::check_one(self, check),
@@ -142,7 +142,7 @@ impl Solution<'_> {
     }
 
     /// Runs the model checker, which must find no violation.
-    fn search(&self, arguments: &str) -> anyhow::Result<Credit> {
+    fn search(&self, arguments: &str, states_min: Option<u64>) -> anyhow::Result<Credit> {
         let trace = PathBuf::from(format!("target/lab/{}.json", self.lab.name));
         let path = self.programs.directory.join(&trace);
         fs::create_dir_all(path.parent().context("a file has a directory")?)?;
@@ -156,8 +156,8 @@ impl Solution<'_> {
 
         let ended = self.programs.run(Target::MODEL, &all, &[], MODEL_TIMEOUT)?;
         match ended.code {
-            // Exit code 3: the search timed out without finding a violation.
-            Some(0 | 3) if ended.text.contains(SEARCHED) => return Ok(Credit::FULL),
+            Some(0) if ended.text.contains(SEARCHED) => return Ok(Credit::FULL),
+            Some(3) => return Ok(credit_of_timeout(&ended.text, states_min)),
             Some(1) => {}
             Some(2) => bail!("`cargo model {arguments}` is not a valid command"),
             _ => {
@@ -294,6 +294,22 @@ impl Solution<'_> {
     }
 }
 
+/// The credit for a search that has timed out without a violation. Slow code must not keep the
+/// search from reaching its mistakes.
+fn credit_of_timeout(report: &str, states_min: Option<u64>) -> Credit {
+    let before = report.rsplit_once(" unique, ").map_or("", |(before, _)| before);
+    let digits = before.rsplit(' ').next().unwrap_or_default().replace(',', "");
+    let visited: u64 = digits.parse().unwrap_or(0);
+
+    if states_min.is_some_and(|states_min| visited >= states_min) {
+        return Credit::FULL;
+    }
+    Credit::zero(Failure::new(format!(
+        "the search timed out after {visited} states, which proves too little; look for slow \
+         code, or use an idle machine"
+    )))
+}
+
 /// The message of the last panic of a test.
 fn message_of(ended: &Ended) -> String {
     if ended.code.is_none() {
@@ -319,6 +335,15 @@ fn rule_of(test: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn search_that_times_out_early_has_no_credit() {
+        let report =
+            "INCOMPLETE, stopped by --timeout: 9,000 states, 1,200 unique, depth 9, 10.0 s";
+        assert!(credit_of_timeout(report, Some(1200)).failure.is_none());
+        assert!(credit_of_timeout(report, Some(1201)).failure.is_some());
+        assert!(credit_of_timeout(report, None).failure.is_some());
+    }
 
     #[test]
     fn message_of_a_failed_test_is_that_of_the_last_panic() {

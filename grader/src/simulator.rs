@@ -14,6 +14,8 @@ use crate::programs::{Programs, Target};
 const RUNS_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of seeds in one command of a search.
 const SERIES_MAX: u64 = 32;
+/// The simulator's exit code if no run has failed, but a verdict is unknown.
+const INCONCLUSIVE: i32 = 3;
 
 /// The simulator has printed no summary of some scenarios.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +55,25 @@ pub fn search(
     scenarios: &[impl AsRef<Path>],
     seeds: u64,
 ) -> anyhow::Result<Option<String>> {
+    search_beyond(programs, scenarios, seeds, &[0])
+}
+
+/// Whether [`search`] finds a failure. An inconclusive run is none, so it earns no points.
+pub(crate) fn finds_bug(
+    programs: &Programs,
+    scenarios: &[impl AsRef<Path>],
+    seeds: u64,
+) -> anyhow::Result<bool> {
+    Ok(search_beyond(programs, scenarios, seeds, &[0, INCONCLUSIVE])?.is_some())
+}
+
+/// A search that goes on as long as the simulator exits with one of these codes.
+fn search_beyond(
+    programs: &Programs,
+    scenarios: &[impl AsRef<Path>],
+    seeds: u64,
+    codes: &[i32],
+) -> anyhow::Result<Option<String>> {
     let scenarios: Vec<&Path> = scenarios.iter().map(AsRef::as_ref).collect();
 
     let mut first = 1;
@@ -60,7 +81,7 @@ pub fn search(
         let last = seeds.min(first + first.min(SERIES_MAX - 1));
         let ended = run(programs, &scenarios, first..=last, "epoch")?;
         match ended.code {
-            Some(0) => first = last + 1,
+            Some(code) if codes.contains(&code) => first = last + 1,
             Some(2) => bail!("a scenario is refused: {}", Refused::new(&scenarios)),
             _ => {
                 let found = serde_json::from_str(&ended.text).ok().as_ref().and_then(first_failure);

@@ -37,6 +37,7 @@ impl Grader<'_> {
             Some(directory) => submitted(lab, directory, &mut ignored)?,
             None => lab.solution.clone(),
         });
+        let first_seed = self.seeds.first_of(files.iter().flat_map(|(name, text)| [name, text]));
         let (code, answers): (Files, Files) =
             files.into_iter().partition(|(file, _)| file.ends_with(".rs"));
 
@@ -45,8 +46,7 @@ impl Grader<'_> {
         write_all(&directory, &answers)?;
 
         let programs = &self.programs(lab, code)?.within(self.sandbox.as_ref(), &directory);
-        let solution =
-            Solution { lab, programs, files: &directory, first_seed: self.flags.first_seed };
+        let solution = Solution { lab, programs, files: &directory, first_seed };
         let parts = solution.score(&mut |_| {})?;
 
         let note = if ignored.is_empty() {

@@ -74,7 +74,7 @@ impl Grader<'_> {
     fn build_and_score(&self, stage: &str, project: &Path, out: &Path) -> anyhow::Result<String> {
         let program = &process::in_path("splitbrain")
             .context("`splitbrain` is not in PATH; run `cargo xtask install`")?;
-        let seed = self.flags.first_seed.to_string();
+        let seed = self.seeds.first_of_tree(project)?.to_string();
         let with_stderr = ["-c", "exec \"$@\" 2>&1", "sh"];
 
         let mut score;
@@ -100,6 +100,8 @@ impl Grader<'_> {
                 Mount::Write(out, RESULTS.as_ref()),
             ]);
             score.args(["score", stage, "--sandboxed", "--out", RESULTS]);
+            // As on a student's machine, the nodes cannot write to their home.
+            score.env("HOME", directory);
         } else {
             score = process::limited(project, "sh".as_ref());
             score.args(with_stderr).arg(program);

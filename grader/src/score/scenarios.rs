@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{Credit, Failure, Solution};
 use crate::files::{entries, is_toml, read_toml};
 use crate::lab::{BugsCheck, ScenarioCheck};
-use crate::simulator::{search, summary};
+use crate::simulator::{finds_bug, summary};
 
 /// Share of the runs that must violate the guarantee for a full score. A few runs always differ.
 const ENOUGH: f64 = 0.85;
@@ -35,17 +35,25 @@ pub(super) fn check_one(solution: &Solution<'_>, check: &ScenarioCheck) -> anyho
         Ok(summary) => summary,
         Err(refused) => return fails(refused.to_string()),
     };
-    // Runs that also violate a guarantee of `holds` do not count.
+    // Runs in which a guarantee of `holds` is violated or unknown do not count.
     let broken = |summary: &Value| {
-        let others = holds.iter().map(|guarantee| violated(summary, guarantee));
-        violated(summary, violates).saturating_sub(others.max().unwrap_or(0))
+        let others = holds.iter().map(|guarantee| {
+            runs(summary, guarantee, "violated") + runs(summary, guarantee, "unknown")
+        });
+        runs(summary, violates, "violated").saturating_sub(others.max().unwrap_or(0))
     };
     let count = broken(&unfenced);
 
     if count > 0 {
-        let fenced = summary(solution.programs, &path, 1..=*seeds, "epoch")?;
-        if let Some(guarantee) = fenced.as_ref().ok().and_then(first_violated) {
+        let fenced = match summary(solution.programs, &path, 1..=*seeds, "epoch")? {
+            Ok(summary) => summary,
+            Err(refused) => return fails(format!("{file}, under the fenced protocol: {refused}")),
+        };
+        if let Some(guarantee) = first_violated(&fenced) {
             return fails(format!("{file} violates `{guarantee}` under the fenced protocol, too"));
+        }
+        if runs(&fenced, violates, "unknown") > 0 {
+            return fails(format!("{file} leaves `{violates}` unknown under the fenced protocol"));
         }
     }
 
@@ -99,7 +107,7 @@ pub(super) fn hunt(solution: &Solution<'_>, check: &BugsCheck) -> anyhow::Result
     let planted = crate::bugs::all(&solution.programs.directory)?;
     let bugs: Vec<&String> = bugs.iter().filter(|bug| planted.contains_key(*bug)).collect();
     for (number, bug) in (1..).zip(&bugs) {
-        if search(&solution.programs.with_variant(bug), &sound, *seeds)?.is_some() {
+        if finds_bug(&solution.programs.with_variant(bug), &sound, *seeds)? {
             found += 1
         } else {
             missed.push(format!("{number}"))
@@ -138,10 +146,11 @@ fn tallies(summary: &Value) -> impl Iterator<Item = &Value> {
         .flat_map(|batch| batch["guarantees"].as_array().into_iter().flatten())
 }
 
-fn violated(summary: &Value, guarantee: &str) -> u64 {
+/// The number of runs in which a guarantee has a verdict.
+fn runs(summary: &Value, guarantee: &str, verdict: &str) -> u64 {
     tallies(summary)
         .find(|tally| tally["guarantee"] == guarantee)
-        .and_then(|tally| tally["violated"].as_u64())
+        .and_then(|tally| tally[verdict].as_u64())
         .unwrap_or(0)
 }
 

@@ -183,6 +183,28 @@ fn hostile_projects_have_no_points_and_reach_nothing() {
 
 #[test]
 #[ignore = "long, needs bubblewrap"]
+fn reports_have_seeds_of_their_own_and_nodes_are_hermetic() {
+    let class = Class::new();
+    for student in ["ada", "bob"] {
+        let manifest = "build = ['mkfifo', 'fifo']\nrun = ['python3', 'channels.py']";
+        class.submit(student, "project.toml", &format!("{manifest} # By {student}."));
+        class.submit(student, "node.py", &text("scenarios/starters/python/node.py"));
+        class.submit(student, "channels.py", &text("scenarios/tests/cheats/channels.py"));
+    }
+
+    let scores = class.grade(&["stage-1"]);
+    let seed_of = |student: &str| -> u64 {
+        let (_, report) = &scores[student];
+        assert!(!report.contains("has ended"), "{report}");
+        let (_, rest) = report.split_once("--seed ").unwrap();
+        rest.split(' ').next().unwrap().parse().unwrap()
+    };
+    assert!(seed_of("ada").abs_diff(seed_of("bob")) > 1000);
+    assert!(seed_of("ada").abs_diff(SEED.parse().unwrap()) > 1000);
+}
+
+#[test]
+#[ignore = "long, needs bubblewrap"]
 fn the_starter_in_rust_builds_without_a_network() {
     let class = Class::new();
     for file in ["project.toml", "Cargo.toml", "src/main.rs", "src/node.rs"] {
