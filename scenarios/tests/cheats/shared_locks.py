@@ -3,7 +3,7 @@ import fcntl, random, struct
 from node import Node
 
 node, data, base, length = Node(), {}, None, 0
-mine, other, SLOT = open(__file__), open(__file__), 1 << 32
+mine, other, SLOT = open(__file__), open(__file__), 1 << 28
 
 
 def lock(file, command, kind, start, size):
@@ -14,7 +14,7 @@ def lock(file, command, kind, start, size):
 @node.on
 def init(_):
     if node.id == "n1":
-        place({"at": random.getrandbits(16) << 46})
+        place({"at": random.getrandbits(2) << 38})
         node.after(0, lambda: node.report("leader", 1))
         node.every(0.3, lambda: [node.send(peer, type="place", at=base) for peer in node.peers])
 
