@@ -22,6 +22,7 @@ macro_rules! book_pages {
 /// The reference pages that a project has.
 const REFERENCE: &[(&str, &str)] = book_pages![
     "glossary.md",
+    "hermetic.md",
     "nodes.md",
     "report.md",
     "scenarios.md",
