@@ -51,14 +51,15 @@ func startBackup(n *Node, disk *Disk) {
 	n.Handle("forward", r.onForward)
 	n.Handle("update", r.onUpdate)
 	n.Handle("alive", r.onAlive)
+	n.Handle("primary", r.onPrimary)
 	n.Handle("expelled", func(*Message) { r.retire() })
 	n.After(0, r.tick)
 }
 
 func (r *Replica) others() []string { return without(r.members, r.node.ID) }
 
-// retire leaves the members for good. The node falls silent, and only forwards requests. As at
-// most one node dies, all others are members.
+// retire leaves the members for good. The node falls silent, and only forwards requests. It
+// guesses the primary until that introduces itself.
 func (r *Replica) retire() {
 	r.members = without(r.node.IDs, r.node.ID)
 	if r.leading {
@@ -82,6 +83,11 @@ func (r *Replica) tick() {
 	if r.members[0] == r.node.ID && !r.leading {
 		r.takeOver()
 	}
+	for _, id := range r.node.IDs {
+		if r.leading && !contains(r.members, id) {
+			r.node.Send(id, "primary", nil)
+		}
+	}
 	r.release() // Replies do not wait for a dead backup.
 	r.node.After(aliveInterval, r.tick)
 }
@@ -90,6 +96,13 @@ func (r *Replica) onAlive(m *Message) {
 	r.heard[m.Src] = r.node.Now
 	if !contains(r.members, m.Src) {
 		r.node.Send(m.Src, "expelled", nil)
+	}
+}
+
+// onPrimary tells a retired node where to forward requests.
+func (r *Replica) onPrimary(m *Message) {
+	if !contains(r.members, r.node.ID) {
+		r.members = []string{m.Src}
 	}
 }
 
