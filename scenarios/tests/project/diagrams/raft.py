@@ -154,40 +154,48 @@ def duplicate_in_a_new_term(run, draw, write, other, read):
 
 
 def duplicated_appends(run):
-    """Yields each append with entries that has arrived twice without a delay, and its duplicate."""
+    """Yields each append with entries that has arrived twice, and its duplicate."""
     copies = defaultdict(list)
     for append in run.messages("append"):
-        if append.entries and append.received and append.received < append.sent + 0.01:
-            copies[append.sent, append.target, append.entries[-1].index].append(append)
+        if append["entries"] and append.received:
+            copies[append.sent, append.target].append(append)
     yield from ((appends,) for appends in copies.values() if len(appends) == 2)
 
 
 def reactions(run, messages, kind):
-    """The messages of a type that go back on a link at the moments when these arrive."""
+    """The messages of a type that go back on a link while these arrive."""
     arrivals = [each.received for each in messages if each.received]
-    route = (first(messages).target, messages[0].source, first(arrivals))
-    return [each for each in run.messages(kind, *route, before=arrivals[0] + 0.002)
-            if any(0 <= each.sent - arrival < 0.0003 for arrival in arrivals)]
+    need(arrivals)
+    source, target = messages[0].target, messages[0].source
+    return run.messages(kind, source, target, after=min(arrivals), before=max(arrivals) + 0.0001)
 
 
 @trap(duplicated_appends)
 def each_reply_sends(run, draw, appends):
-    rounds = [appends]
-    for kind in ("appended", "append", "appended", "append", "appended"):
-        rounds.append(reactions(run, rounds[-1], kind))
-    sizes = [len(messages) for messages in rounds]
-    need(sizes[1] == sizes[2] == 2 and 2 < sizes[4] <= sizes[5] <= 8)
-    leader = appends[0].source
+    leader, follower = appends[0].source, appends[0].target
+    replies = reactions(run, appends, "appended")
+    again = reactions(run, replies, "append")
+    need(len(replies) == 4 and len(again) == 8)
 
-    def draw_round(messages, note="", **sentence):
+    def draw_all(messages, note="", **sentence):
         draw.message(messages, note, f"{len(messages)} × {label(messages[0])}", **sentence)
 
-    draw_round(rounds[0], "The network duplicates an append.")
-    draw_round(rounds[1], "The follower replies to both copies.")
-    draw_round(rounds[2], mistake=f"{leader} sends again for each reply, even if that is no news.")
-    draw_round(rounds[3], "The network adds more duplicates." if sizes[3] > 2 else "")
-    draw_round(rounds[4])
-    draw_round(rounds[5], result=f"One exchange has become {sizes[5]}.")
+    draw.fault(last(run.events("network", before=appends[0].sent)))
+    draw_all(appends, "The network duplicates an append.")
+    draw_all(replies, f"{follower} replies to both, and each reply is duplicated.")
+    draw_all(again, mistake=f"{leader} sends again for every reply, even for one that it has seen.")
+
+    # From here on there are too many to draw, so one message stands for those of a period.
+    periods = defaultdict(list)
+    for append in run.messages("append", leader, follower, after=again[-1].sent + PRECISION):
+        if append.received:
+            periods[int((append.sent - again[-1].sent) / 0.05)].append(append)
+    draw.fault(first(run.events("network end")), "the network stops duplicating")
+    flood = max(periods.values(), key=len, default=[])
+    need(len(flood) > 100)
+    for period in [each for each in periods.values() if each[0].sent < flood[0].sent][:3]:
+        draw.message(period[0], f"This is one of {len(period)} appends within 50 ms.")
+    draw.message(flood[0], result=f"Now there are {len(flood)} within 50 ms, on this link alone.")
 
 
 @trap(losses)

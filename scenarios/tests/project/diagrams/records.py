@@ -244,7 +244,8 @@ class Run:
         forwards = [each for each in forwards if operation.matches(each["operation"] or each.body)]
 
         answered = [(forward, reply) for forward in forwards for reply in self.replies(forward)
-                    if reply.received and abs(reply.received - operation.end) < PRECISION]
+                    if reply.sent > forward.sent and reply.received
+                    and abs(reply.received - operation.end) < PRECISION]
         forward, reply = answered[0] if answered else (None, None)
 
         # Reads of a key look alike, so only its reply can identify the forward of a read.
