@@ -304,6 +304,9 @@ mod tests {
             r#"partition = { isolate = "leader", from = ["follower", "clients"] }"#,
             r#"partition = { one_way = { from = "leader" } }"#,
             r#"network = { loss = 1e-5, duplicate = 0.0, reorder = 0.5, delay = "1s" }"#,
+            // A list in both places was refused as a link from a node to itself.
+            "network = { loss = 0.5, duplicate = 0.0, reorder = 0.0, delay = \"1s\", \
+             from = [\"node(1)\", \"node(2)\"], to = [\"node(1)\", \"node(2)\"] }",
             r#"clock = { node = "any", offset = "-1s", drift_ppm = -5 }"#,
             r#"disk = { node = "any", fault = "bit-flip", files = "*.wal" }"#,
             r#"disk = { node = "any", fault = "bit-flip", where = "tail" }"#,

@@ -80,7 +80,9 @@ pub(super) fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Prob
 
 /// Refuses a fault that is impossible, or has no effect, for any assignment of its roles.
 fn check_effect(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
-    let is_single = |group: &Group| group.0.iter().all(|target| target.is_single_in(scenario));
+    let is_single = |group: &Group| {
+        group.0.iter().all(|target| *target == group.0[0] && target.is_single_in(scenario))
+    };
 
     match fault {
         Fault::Isolate { group, from: Some(from) }
