@@ -333,7 +333,10 @@ impl Cache {
 
         if self.shadows.contains_key(&file.serial) {
             self.find_stores(file.serial, &(0..0)); // This only brings the copy up to date.
-        } else if let Some(reader) = file.reopen() {
+            return;
+        }
+
+        if let Some(reader) = file.reopen() {
             self.shadows.insert(file.serial, Shadow::new(reader));
         } else {
             self.note_unfollowed(Unfollowed::Content);
