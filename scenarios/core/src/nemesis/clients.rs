@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use checker::Event;
 use checker::history::CLIENT_KILLED;
 use futures::future::{Either, select};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{Notify, broadcast};
 
 use super::Nemesis;
 use super::effect::tells_of_full_disk;
@@ -26,8 +27,8 @@ const REFUSALS_MAX: usize = 64;
 
 /// What the nemesis shares with all clients.
 pub(super) struct ClientFaults {
-    is_killed: watch::Sender<bool>,
-    is_paused: watch::Sender<bool>,
+    is_killed: Flag,
+    is_paused: Flag,
     /// For each write that was refused for lack of space: the node, if the client knows it.
     refusals: broadcast::Sender<Option<u64>>,
 }
@@ -35,8 +36,8 @@ pub(super) struct ClientFaults {
 impl Default for ClientFaults {
     fn default() -> Self {
         Self {
-            is_killed: watch::Sender::new(false),
-            is_paused: watch::Sender::new(false),
+            is_killed: Flag::default(),
+            is_paused: Flag::default(),
             refusals: broadcast::Sender::new(REFUSALS_MAX),
         }
     }
@@ -47,12 +48,12 @@ impl ClientFaults {
     pub(super) fn change(&self, fault: &ResolvedFault, is_active: bool) -> bool {
         match fault {
             ResolvedFault::Kill(Endpoint::Clients) => {
-                self.is_killed.send_replace(is_active);
+                self.is_killed.set(is_active);
                 // A killed process is no longer paused. If need be, its successor is paused anew.
-                self.is_paused.send_replace(false);
+                self.is_paused.set(false);
             }
             ResolvedFault::Pause(Endpoint::Clients) => {
-                self.is_paused.send_replace(is_active);
+                self.is_paused.set(is_active);
             }
             _ => return false,
         }
@@ -74,9 +75,29 @@ impl ClientFaults {
     }
 }
 
-async fn wait_until(flag: &watch::Sender<bool>, wanted: bool) {
-    // The channel stays open while its sender is borrowed.
-    let _ = flag.subscribe().wait_for(|value| *value == wanted).await;
+/// A flag that wakes the clients in the order in which they began to wait. A `watch` channel
+/// spreads its receivers over several lists at random, so a seed would not repeat their order.
+#[derive(Default)]
+struct Flag {
+    is_set: AtomicBool,
+    changed: Notify,
+}
+
+impl Flag {
+    fn set(&self, is_set: bool) {
+        self.is_set.store(is_set, Ordering::SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    async fn wait_until(&self, wanted: bool) {
+        loop {
+            let changed = self.changed.notified();
+            if self.is_set.load(Ordering::SeqCst) == wanted {
+                return;
+            }
+            changed.await;
+        }
+    }
 }
 
 impl Nemesis {
@@ -136,7 +157,7 @@ struct Killable {
 impl Client for Killable {
     async fn prepare(&mut self) {
         if self.client.is_none() {
-            wait_until(&self.faults.is_killed, false).await;
+            self.faults.is_killed.wait_until(false).await;
         }
         self.client.get_or_insert_with(&self.connect).prepare().await;
     }
@@ -146,7 +167,7 @@ impl Client for Killable {
         let Some(mut client) = self.client.take() else {
             return Completion::info(CLIENT_KILLED);
         };
-        let killed = pin!(wait_until(&self.faults.is_killed, true));
+        let killed = pin!(self.faults.is_killed.wait_until(true));
         let completion = match select(client.invoke(invocation), killed).await {
             Either::Left((completion, _)) => completion,
             Either::Right(_) => return Completion::info(CLIENT_KILLED),
@@ -174,7 +195,36 @@ impl Client for Pausable {
 
     async fn invoke(&mut self, invocation: &Invocation) -> Completion {
         let completion = self.client.invoke(invocation).await;
-        wait_until(&self.faults.is_paused, false).await;
+        self.faults.is_paused.wait_until(false).await;
         completion
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Killed clients completed their operations in a random order, so runs did not repeat.
+    #[tokio::test]
+    async fn clients_wake_in_the_order_in_which_they_began_to_wait() {
+        let flag = Arc::new(Flag::default());
+        let woken = Arc::new(parking_lot::Mutex::new(Vec::new()));
+
+        let mut clients = Vec::new();
+        for client in 0..100 {
+            let flag = flag.clone();
+            let woken = woken.clone();
+            clients.push(tokio::spawn(async move {
+                flag.wait_until(true).await;
+                woken.lock().push(client);
+            }));
+            tokio::task::yield_now().await;
+        }
+
+        flag.set(true);
+        for client in clients {
+            client.await.unwrap();
+        }
+        assert!(woken.lock().is_sorted());
     }
 }

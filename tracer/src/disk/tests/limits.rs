@@ -229,7 +229,7 @@ fn every_bit_before_the_final_zeros_can_flip() {
 fn change_of_a_name_that_cannot_be_followed_commits_the_journal() {
     let fixture = Fixture::with_log(1, &pages("ab"));
     fixture.resize("log", PAGE);
-    fixture.disk.cache().write_back_names();
+    fixture.disk.cache().give_up_names();
     assert_eq!(fixture.state(), "a");
 }
 
