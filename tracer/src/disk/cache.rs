@@ -14,7 +14,6 @@ use rustix::fs::{SeekFrom, seek};
 
 use super::change::{Cause, Change, Edit, PAGE, WHOLE_FILE, tears, whole_pages};
 use super::crash::Survival;
-use super::hermetic::Unfollowed;
 use super::names::{Entry, NameChange, NameLog, RemovedFile};
 use super::outside::Outside;
 use super::shadow::{ChangedPage, Shadow};
@@ -52,6 +51,19 @@ pub struct DiskConfig {
     /// Whether only a sync makes a change durable. There is then no write-back, and a power loss
     /// fails if the disk could not follow a change.
     pub is_hermetic: bool,
+}
+
+/// A change that has become durable without a sync.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) enum Unfollowed {
+    #[error("too many bytes were changed without a sync; sync more often")]
+    TooManyBytes,
+    #[error("too many files were created or removed without a sync of their directory")]
+    TooManyNames,
+    #[error("a file was changed while it was unreadable, or a write to a mapped file has failed")]
+    Content,
+    #[error("a special or unreadable file was removed; keep only ordinary files there")]
+    Name,
 }
 
 /// A way in which a disk fails when a program uses it.

@@ -8,9 +8,8 @@ use std::time::Duration;
 use nix::errno::Errno;
 use rand::Rng as _;
 
-use super::cache::{Cache, DiskFailure, FailedSync, OpenFile};
+use super::cache::{Cache, DiskFailure, FailedSync, OpenFile, Unfollowed};
 use super::change::Change;
-use super::hermetic::Unfollowed;
 use super::names::NameLog;
 use super::sync::{BackgroundSync, PendingSync, SyncResult};
 use super::undo::UndoLog;

@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use super::cache::Cache;
+use super::cache::{Cache, Unfollowed};
 use crate::inodes::Serial;
 
 /// How much larger the undo logs may grow than those of an ordinary disk.
@@ -19,19 +19,6 @@ const LIMIT_FACTOR: usize = 32;
 /// The permissions of all files and directories after a power loss. `chmod` has no stop, so the
 /// disk does not know the durable ones.
 const MODE: u32 = 0o700;
-
-/// A change that has become durable without a sync.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-pub(super) enum Unfollowed {
-    #[error("too many bytes were changed without a sync; sync more often")]
-    TooManyBytes,
-    #[error("too many files were created or removed without a sync of their directory")]
-    TooManyNames,
-    #[error("a file was changed while it was unreadable, or a write to a mapped file has failed")]
-    Content,
-    #[error("a special or unreadable file was removed; keep only ordinary files there")]
-    Name,
-}
 
 impl Cache {
     /// The factor for the limits of the undo logs.
