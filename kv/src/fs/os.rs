@@ -191,10 +191,9 @@ impl FileSystem for OsFileSystem {
     fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
         let path = self.dir.join(LOCK_NAME);
         let handle = open_file(&path)?;
-        // The kernel releases the lock when the handle is closed: when the guard is dropped or the
-        // process ends.
+        // The kernel also releases the lock when the process ends.
         handle.try_lock().map_err(|error| at(&path, &error.into()))?;
-        Ok(Box::new(handle))
+        Ok(Box::new(LockGuard(handle)))
     }
 
     /// The id of the machine's last boot, and the device and inode of the lock file. A copy of the
@@ -294,6 +293,17 @@ impl File for OsFile {
     }
 }
 
+/// Releases the lock of a file when it is dropped.
+struct LockGuard(fs::File);
+
+impl Drop for LockGuard {
+    fn drop(&mut self) {
+        // Closing the file is not enough. A child that another thread has just forked has a copy of
+        // the descriptor until it starts its program, and that copy would keep the lock.
+        let _ = self.0.unlock();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -359,5 +369,18 @@ mod tests {
         let error = file_system.remove("absent").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
         assert!(error.to_string().contains("absent"), "{error}");
+    }
+
+    /// A node could not restart while another thread of its process was starting a program.
+    #[test]
+    fn lock_is_released_although_its_descriptor_has_a_copy() {
+        let dir = tempfile::tempdir().unwrap();
+        let file_system = OsFileSystem::open(dir.path()).unwrap();
+        let handle = open_file(&dir.path().join(LOCK_NAME)).unwrap();
+        handle.try_lock().unwrap();
+
+        let _copy = handle.try_clone().unwrap();
+        drop(LockGuard(handle));
+        assert!(file_system.lock().is_ok());
     }
 }

@@ -165,7 +165,19 @@ fn the_solution_in_go_has_all_points() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn typical_mistakes_in_the_first_stages_lose_points() {
-    Solution::Python.assert_mistakes_lose_points(|_, mistake| mistake.stage <= 2);
+    // One for each kind of fault in stage 2. The night has all.
+    let of_stage_2 = [
+        "buffered-log",
+        "log-starts-anew",
+        "reply-before-the-write",
+        "only-copy-rewritten-in-place",
+        "no-sync",
+        "partial-record-stops-the-start",
+        "no-lock-around-the-log",
+    ];
+    Solution::Python.assert_mistakes_lose_points(|name, mistake| {
+        mistake.stage == 1 || of_stage_2.contains(&name)
+    });
 }
 
 /// Each of these had all points before the scenarios aimed at them.
@@ -178,8 +190,8 @@ fn the_classic_mistakes_of_raft_lose_points() {
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
-fn typical_mistakes_in_the_last_stages_lose_points() {
-    Solution::Python.assert_mistakes_lose_points(|_, mistake| mistake.stage > 2);
+fn typical_mistakes_in_python_lose_points() {
+    Solution::Python.assert_mistakes_lose_points(|_, _| true);
 }
 
 #[test]
