@@ -21,6 +21,7 @@ struct Episode {
     number: Option<u64>,
     /// What a sentence calls it, without an article: "kill of n1".
     name: String,
+    is_crash: bool,
     from: u64,
     to: u64,
 }
@@ -41,16 +42,23 @@ pub(super) fn period(first: u64, last: u64, events: &[NodeEvent]) -> Option<Stri
         }
     };
 
-    if let Some(around) = episodes.iter().rfind(|fault| fault.from <= first && last <= fault.to) {
-        return Some(format!("during {}", name(around)));
-    }
-
-    if let Some(next) = episodes.iter().find(|fault| last <= fault.from)
-        && next.from - last <= BEFORE_MAX
-    {
+    let mut following =
+        episodes.iter().filter(|fault| last <= fault.from && fault.from - last <= BEFORE_MAX);
+    let before = |next: &Episode| {
         // Rounded up, so that the stated time includes the whole period.
         let length = (next.from - first).max(1).saturating_add(TENTH - 1);
-        return Some(format!("in the {} before {}", tenths(length), name(next)));
+        format!("in the {} before {}", tenths(length), name(next))
+    };
+
+    if let Some(around) = episodes.iter().rfind(|fault| fault.from <= first && last <= fault.to) {
+        // A slow disk loses nothing by itself, so the reader needs to know of the crash.
+        return Some(match following.find(|next| next.is_crash && next.from > around.from) {
+            Some(crash) => format!("during {}, {}", name(around), before(crash)),
+            None => format!("during {}", name(around)),
+        });
+    }
+    if let Some(next) = following.next() {
+        return Some(before(next));
     }
 
     let times = if first == last {
@@ -82,7 +90,15 @@ fn episodes(events: &[NodeEvent]) -> Vec<Episode> {
         let number = fields.get("fault").and_then(Value::as_u64);
         let phase = fields.get("phase").and_then(Value::as_str);
         if matches!(phase, Some("begin") | None) {
-            episodes.push(Episode { number, name: name(fields), from: event.time, to: event.time });
+            let kind = fields.get("kind").and_then(Value::as_str);
+            let is_crash = matches!(kind, Some("kill" | "restart" | "power_loss"));
+            episodes.push(Episode {
+                number,
+                name: name(fields),
+                is_crash,
+                from: event.time,
+                to: event.time,
+            });
         } else if let Some(begun) = episodes.iter_mut().rfind(|fault| fault.number == number) {
             begun.to = event.time;
         }

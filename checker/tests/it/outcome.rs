@@ -213,6 +213,21 @@ fn loss_is_described_by_the_faults_around_it() {
     }
 }
 
+/// Regression: only the slow disk was named.
+#[test]
+fn loss_during_another_fault_names_the_crash() {
+    let operations = json!([[1, "add", 1, null], [1, "read!", null, []]]);
+    let faults = events(&json!([
+        { "event": "fault", "fault": 1, "kind": "disk", "phase": "begin", "at": 0.5 },
+        { "event": "fault", "fault": 2, "kind": "power_loss", "phase": "begin", "at": 1.5 },
+        { "event": "fault", "fault": 1, "kind": "disk", "phase": "end", "at": 1.8 },
+    ]));
+
+    let verdict = no_lost_write(Data::Set, &history(&operations), &faults).unwrap().to_string();
+    let when = "during the disk fault, in the 0.5 s before the power loss";
+    assert!(verdict.contains(when), "{verdict}");
+}
+
 #[test]
 fn node_keeps_the_writes_that_it_acknowledged() {
     let write = txn(1, &json!([["w", 0, 1]]));
