@@ -7,9 +7,9 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
+use cargo_metadata::MetadataCommand;
 use grader::files::{entries, root};
 use regex::Regex;
-use serde_json::Value;
 
 fn cargo(arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO")).args(arguments).current_dir(root()).output().unwrap();
@@ -57,18 +57,17 @@ fn embedded(dir: &Path, files: &[PathBuf]) -> Vec<PathBuf> {
 
 #[test]
 fn published_crates_have_their_licence_and_embedded_files() {
-    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]);
-    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    let metadata = MetadataCommand::new().current_dir(root()).no_deps().exec().unwrap();
 
-    for package in metadata["packages"].as_array().unwrap() {
-        let name = package["name"].as_str().unwrap();
-        let is_published = package["publish"].is_null();
+    for package in &metadata.packages {
+        let name = package.name.as_str();
+        let is_published = package.publish.is_none();
         assert_eq!(is_published, name.starts_with("splitbrain"), "`publish` of {name}");
         if !is_published {
             continue;
         }
 
-        let dir = Path::new(package["manifest_path"].as_str().unwrap()).parent().unwrap();
+        let dir = package.manifest_path.as_std_path().parent().unwrap();
         let list = cargo(&["package", "--list", "--allow-dirty", "--offline", "-p", name]);
         let files: Vec<PathBuf> = list.lines().map(|file| dir.join(file)).collect();
 
