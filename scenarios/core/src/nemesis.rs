@@ -195,7 +195,8 @@ impl Nemesis {
 
         let plan = resolve(&scheduled.fault, &targets);
         if plan.is_empty() && !self.may_miss(scheduled) {
-            return FaultResult::Failed("it affects no link; name targets that differ".to_owned());
+            let why = "it affects no link; name targets that differ";
+            return FaultResult::NoEffect(why.to_owned());
         }
 
         if let Plan::Hold(faults) = &plan

@@ -135,14 +135,14 @@ fn nothing_survives_a_killed_runner() {
     wait_until("the servers are gone", || count() == 0);
 }
 
-/// Regression: the run counted as a success.
+/// Regression: the run counted as a success, and later as a failure of the system.
 #[test]
 #[ignore = "long, needs servers"]
-fn partition_that_cuts_nothing_fails_the_run() {
+fn partition_that_cuts_nothing_is_inconclusive() {
     let site = Site::new();
     let fault = "[[fault]]\nat = '1s'\npartition = { isolate = 'all' }";
     site.write("x.toml", &format!("name = 'x'\n[workload]\nduration = '2s'\nmin_ok = 1\n{fault}"));
-    site.run(&["run", "x.toml", "--system", "etcd", LOCAL]).assert(1, &["affects no link"]);
+    site.run(&["run", "x.toml", "--system", "etcd", LOCAL]).assert(3, &["affects no link"]);
 }
 
 #[test]

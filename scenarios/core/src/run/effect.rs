@@ -88,10 +88,13 @@ pub(super) fn without_traffic(
             continue;
         }
 
+        // However short it is, a power loss also hits what the earlier operations have written.
+        let hits_earlier = scheduled.fault.kind() == FaultKind::PowerLoss;
+
         let fault = index + 1;
         if let Some(begin) = time_of(events, index, Phase::Begin)
             && let Some(end) = time_of(events, index, Phase::End)
-            && !has_traffic(history, begin, end)
+            && !has_traffic(history, if hits_earlier { 0 } else { begin }, end)
         {
             let why = format!(
                 "no operation was open from {:.3} s to {:.3} s; let it last longer, or raise \

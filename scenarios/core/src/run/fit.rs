@@ -33,6 +33,7 @@ pub fn fit(
     check_client(&scenario)?;
     check_actions(&scenario)?;
     check_faults(backend, &scenario)?;
+    check_targets(backend, &scenario)?;
 
     if let Some(limits) = scenario.random.clone() {
         scenario.random = Some(fit_random(backend, &scenario, limits)?);
@@ -110,17 +111,6 @@ fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error>
         }
     }
 
-    // A fault with `start_by` may be skipped.
-    let needs_links = scenario.faults.iter().any(|scheduled| {
-        matches!(scheduled.fault, Fault::Network { from: None, to: None, .. })
-            && scheduled.start_by.is_none()
-    });
-    if needs_links && scenario.cluster.nodes == 1 {
-        let reason = "its fault `network` hits the links between nodes, and there is only one \
-                      node; name other ends with `from` and `to`";
-        return Err(refused_cluster(backend, scenario, reason.to_owned()));
-    }
-
     let has_points = scenario.faults.iter().any(|fault| fault.point.is_some());
     if has_points && !capabilities.contains(&Capability::SystemCalls) {
         let reason = "a fault has a `point`, which needs real programs in virtual time; start it \
@@ -136,6 +126,31 @@ fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error>
         let reason = "its faults wait for messages on TCP connections (`to`, `reply_to` or \
                       `at_steps`); use servers on the backend virtual";
         return Err(refused_cluster(backend, scenario, reason.to_owned()));
+    }
+    Ok(())
+}
+
+/// Checks that the faults without named targets have something to hit in this cluster.
+fn check_targets(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error> {
+    // A fault with `start_by` may be skipped.
+    let needs_links = scenario.faults.iter().any(|scheduled| {
+        matches!(scheduled.fault, Fault::Network { from: None, to: None, .. })
+            && scheduled.start_by.is_none()
+    });
+    if needs_links && scenario.cluster.nodes == 1 {
+        let reason = "its fault `network` hits the links between nodes, and there is only one \
+                      node; name other ends with `from` and `to`";
+        return Err(refused_cluster(backend, scenario, reason.to_owned()));
+    }
+
+    if let Some(nemesis) = &scenario.nemesis
+        && !nemesis.faults.iter().any(|fault| fault.affects(scenario))
+    {
+        let reason = format!(
+            "its nemesis ({}) has nothing to hit in this cluster; add nodes, or choose other faults",
+            listed(nemesis.faults.iter().map(|fault| fault.name()))
+        );
+        return Err(refused_cluster(backend, scenario, reason));
     }
     Ok(())
 }

@@ -92,6 +92,7 @@ fn wrong_commands_say_what_to_do() {
         ("test --bin ./raft.py --time-limit 0", "--time-limit"),
         ("test --bin ./raft.py --rate 100000000", "--rate must be 0, or from"),
         ("test --bin ./raft.py --nemesis clock --real-time", "use virtual time"),
+        ("test --bin ./raft.py --nemesis partition --node-count 1", "has nothing to hit"),
         (
             "test --bin ./raft.py -w txn-rw-register --consistency-models serializable,strong-snapshot-isolation",
             "one by one",

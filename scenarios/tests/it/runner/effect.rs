@@ -63,6 +63,21 @@ fn fault_that_meets_no_operation_is_vacuous() {
     assert!(failure.is_vacuous());
 }
 
+/// Regression: a short power loss between two operations "had no effect".
+#[test]
+fn power_loss_is_vacuous_only_before_the_first_operation() {
+    let is_vacuous = |fault: &str, at: &str| {
+        let workload = "workload = { clients = 1, ops_per_second = 2, min_ok = 1 }";
+        let text = format!("{workload}\n[[fault]]\nat = '{at}'\n{fault} = 'node(2)'\nfor = '1ms'");
+        let (report, _) = run(Flaw::Nothing, &text);
+        report.failures.iter().any(|failure| matches!(failure, Failure::NoEffect { .. }))
+    };
+
+    assert!(is_vacuous("pause", "3s"), "an operation is open at that time");
+    assert!(!is_vacuous("power_loss", "3s"));
+    assert!(is_vacuous("power_loss", "0s"));
+}
+
 #[test]
 fn full_disk_that_no_write_meets_is_vacuous() {
     let text = "name = 'x'\n[[fault]]\nat = '2s'\ndisk = { node = 'leader', fault = 'full' }\n";

@@ -108,7 +108,7 @@ pub enum PeriodicFault {
 
 impl PeriodicFault {
     /// Its name in a file.
-    fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         match self.to_possible_value() {
             Some(common) => common.get_name().to_owned(),
             None => self.kind().to_string(),
