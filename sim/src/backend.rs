@@ -643,10 +643,11 @@ fn storage(scenario: &Scenario, settings: &Settings, seed: u64) -> Storage {
 
     let value_bytes =
         usize::try_from(scenario.workload.value_bytes).expect("a value fits into memory");
+    let has_larger_values = overload::largest_value(scenario) > scenario.workload.value_bytes;
     storage.store.part_bytes = match settings.part_bytes {
         Some(bytes) => bytes as usize,
         // In small parts, the largest value would take thousands of round trips.
-        None if settings.shape.has_extreme_sizes => storage.store.part_bytes,
+        None if has_larger_values => storage.store.part_bytes,
         None => rng.random_range(100..2000) + 2 * value_bytes,
     };
 

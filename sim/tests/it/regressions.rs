@@ -95,3 +95,9 @@ fn move_ends_although_clients_saturate_the_links() {
 fn rejections_do_not_multiply_the_entries_in_flight() {
     holds("catch-up-with-reordering.toml");
 }
+
+/// The simulator chose parts of a few hundred bytes, and then blamed the store for the delay.
+#[test]
+fn snapshot_with_the_values_of_a_load_arrives_in_time() {
+    holds("snapshot-after-load.toml");
+}
