@@ -31,6 +31,8 @@ jobs:
           - gallery
           - flaws
           - project
+          - search
+          - kv-engines
           - repeats
           - random-etcd
           - random-kv

@@ -98,6 +98,8 @@ const PARTS: &[Part] = &[
     Part::tests("gallery", "Each entry of the gallery", &["splitbrain::databases::"]),
     Part::tests("flaws", "Each flawed store, in each workload", &["splitbrain::flaws::"]),
     Part::tests("project", "The project's solutions and mistakes", &["splitbrain::project::"]),
+    Part::tests("search", "Soaks find the planted bugs of nodes", &["splitbrain::search::"]),
+    Part::tests("kv-engines", "Our server on each engine", &["splitbrain::traced::every_engine_"]),
     Part::tests("repeats", "Each shipped system repeats", &["splitbrain::traced::every_system_"]),
     Part::tests("random-etcd", "etcd under random faults", &["splitbrain::traced::etcd_"]),
     Part::tests("random-kv", "Our server under random faults", &["splitbrain::traced::our_store_"]),
