@@ -1,1 +1,1 @@
-../../starters/python/node.py
+../starters/python/node.py

@@ -118,7 +118,7 @@ def write_row(row):
 def check(entry, writes):
     with tempfile.TemporaryDirectory() as parent:
         examples = shutil.copytree(HERE.parent, Path(parent) / "examples")
-        shutil.copytree(ROOT / "tracer/runtimes/nodes", examples / "servers/nodes")
+        shutil.copytree(ROOT / "testbed/tracer/runtimes/nodes", examples / "servers/nodes")
         row = measure(entry, examples / "servers")
 
     if writes:

@@ -12,7 +12,7 @@ use splitbrain::workload::settings::ClientCapabilities;
 use splitbrain::workload::{Check, Function, Generator, Invocation, Shared, Workload};
 use splitbrain::{Outcome, Test};
 
-const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/workload/tickets.py");
+const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/workload/tickets.py");
 
 const TAKE: Function = Function::writing("take");
 const MESSAGES: &[Message] = &[Message::new(TAKE, &[]).returning("ticket", "an integer", integer)];

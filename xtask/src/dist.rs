@@ -28,8 +28,10 @@ pub(crate) const BUILD: &[&str] = &["--profile", "dist", "--features", "jemalloc
 /// The files at the top of the archive.
 const FILES: [&str; 4] = ["README.md", "LICENSE", "CHANGELOG.md", "kv/server/kv.example.toml"];
 
-/// The directories and files that keep their paths.
-const TREES: [&str; 4] = ["docs/", "examples/", "checker/testdata/", "checker/FORMAT.md"];
+/// The directories and files that keep their paths. The labs are left out, since they need a clone,
+/// and their files have solutions.
+const TREES: [&str; 5] =
+    ["docs/", "course/project/", "examples/", "checker/testdata/", "checker/FORMAT.md"];
 
 /// Replaces `target/archive` with the archive, the wheel and their SHA-256 checksums, and prints
 /// the paths of both packages.
@@ -139,9 +141,6 @@ fn add_documents(directory: &Path, root: &Path) -> anyhow::Result<()> {
         copy(file, file.rsplit('/').next().unwrap_or(file))?;
     }
 
-    let is_wanted = |file: &&String| {
-        // The labs need a clone, and their files have solutions.
-        TREES.iter().any(|tree| file.starts_with(tree)) && !file.starts_with("docs/labs/")
-    };
+    let is_wanted = |file: &&String| TREES.iter().any(|tree| file.starts_with(tree));
     tracked(root)?.iter().filter(is_wanted).try_for_each(|file| copy(file, file))
 }

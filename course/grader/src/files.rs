@@ -15,7 +15,7 @@ pub type Files = BTreeMap<String, String>;
 /// Root directory of the repository in which this program was built.
 pub fn root() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    package.parent().unwrap_or(package).to_path_buf()
+    package.ancestors().nth(2).unwrap_or(package).to_path_buf()
 }
 
 /// The last component of a path.

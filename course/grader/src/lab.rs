@@ -1,4 +1,4 @@
-//! Definition of a lab: `docs/labs/NAME/lab.toml`.
+//! Definition of a lab: `course/labs/NAME/lab.toml`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,9 +13,9 @@ use crate::files::{Files, entries, name_of, read_toml};
 use crate::planted::{self, Variants};
 
 /// Directory with one directory for each lab.
-pub(crate) const LABS: &str = "docs/labs";
+pub(crate) const LABS: &str = "course/labs";
 /// Directory with a solution of each stage of the project.
-pub(crate) const PROJECT_SOLUTIONS: &str = "scenarios/tests/project";
+pub(crate) const PROJECT_SOLUTIONS: &str = "course/solutions";
 
 /// A lab: the functions or files that a student writes, and the checks that give points.
 #[derive(Debug, Deserialize, Serialize)]

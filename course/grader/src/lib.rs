@@ -1,6 +1,6 @@
 //! The grader of the course: students write functions of the store, and the test bed checks them.
 //!
-//! A lab is data: `docs/labs/NAME/lab.toml` names functions of the store, and the starter code that
+//! A lab is data: `course/labs/NAME/lab.toml` names functions of the store, and the starter code that
 //! replaces their bodies. The store itself is the reference solution. `docs/teaching.md` describes
 //! the commands for instructors.
 //!

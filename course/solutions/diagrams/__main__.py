@@ -12,7 +12,7 @@ from records import Run
 from runner import SOLUTIONS, record
 from traps import diagram_of
 
-CHAPTERS = SOLUTIONS.parents[2] / "docs" / "project"
+CHAPTERS = SOLUTIONS.parent / "project"
 SEEDS = range(1, 21)
 
 

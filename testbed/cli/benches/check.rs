@@ -6,9 +6,9 @@
 //! that takes the histories as its arguments. Paths are relative to the crate.
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 
-#[path = "../../checker/tests/it/database.rs"]
+#[path = "../../../checker/tests/it/database.rs"]
 mod database;
-#[path = "../../checker/tests/it/simulation.rs"]
+#[path = "../../../checker/tests/it/simulation.rs"]
 mod simulation;
 
 extern crate checker as splitbrain_checker; // As that file names it.

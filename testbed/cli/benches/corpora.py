@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the verdicts of the installed `splitbrain` with those of Porcupine, Knossos and Elle.
 
-    scenarios/benches/corpora.py DIR
+    testbed/cli/benches/corpora.py DIR
 
 The histories of these projects have their own licences, and are not part of this repository.
 DIR/manifest.json lists them. Each entry has a `file`, its `model`, the `expected` verdict ("ok" or

@@ -1,6 +1,6 @@
 //! The project of the course: a student builds a store in stages, as a node over stdin and stdout.
 //!
-//! A stage is data. `docs/project/N/` has its chapter, its scenario files, and `stage.toml` with
+//! A stage is data. `course/project/N/` has its chapter, its scenario files, and `stage.toml` with
 //! its milestones, points and hints. These files and the starters are part of the program. A
 //! student gets copies (`project/pages.rs`), but the score comes from the originals
 //! (`project/score.rs`).
@@ -23,7 +23,7 @@ use testbed::spec::system::{NodeCommand, System};
 pub(crate) use self::score::{FailedRun, Scorer};
 pub(crate) use self::text::{Table, next_step};
 
-static STAGES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/docs/project");
+static STAGES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/project");
 static STARTERS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/starters");
 
 /// The directory of a project that has the copies of the stages.

@@ -8,7 +8,7 @@
 //! nothing. CI takes those of the tests, and the nightly installs them as a user does.
 //! `cargo xtask` only looks up its command, since those two are what it would run.
 //!
-//! `docs/your-node.md` has a test of its own in `scenarios/tests/it/nodes.rs`, because its reader
+//! `docs/your-node.md` has a test of its own in `testbed/cli/tests/it/nodes.rs`, because its reader
 //! edits a program between the commands.
 
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ const LAB: &str = env!("CARGO_BIN_EXE_lab");
 const SEED: &str = "730159";
 
 fn repository(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join(path)
+    grader::files::root().join(path)
 }
 
 fn text(path: &str) -> String {
@@ -76,7 +76,7 @@ fn assert_graded(scores: &BTreeMap<String, (u32, String)>, expected: &[(&str, u3
 #[test]
 #[ignore = "long, needs bubblewrap"]
 fn hostile_functions_have_no_points() {
-    let lab: toml::Table = text("docs/labs/history/lab.toml").parse().unwrap();
+    let lab: toml::Table = text("course/labs/history/lab.toml").parse().unwrap();
     let [file, function] = ["file", "function"].map(|key| lab["hole"][0][key].as_str().unwrap());
     let class = Class::new();
     let product = text(file);
@@ -139,11 +139,11 @@ fn hostile_projects_have_no_points_and_reach_nothing() {
         let manifest = "build = [\"python3\", \"build.py\"]\nrun = [\"python3\", \"store.py\"]";
         class.submit(student, "project.toml", manifest);
         class.submit(student, "build.py", build);
-        class.submit(student, "node.py", &text("scenarios/starters/python/node.py"));
+        class.submit(student, "node.py", &text("course/starters/python/node.py"));
         class.submit(
             student,
             "store.py",
-            &format!("{prefix}\n{}", text("scenarios/tests/project/stage1.py")),
+            &format!("{prefix}\n{}", text("course/solutions/stage1.py")),
         );
     };
 
@@ -188,8 +188,8 @@ fn reports_have_seeds_of_their_own_and_nodes_are_hermetic() {
     for student in ["ada", "bob"] {
         let manifest = "build = ['mkfifo', 'fifo']\nrun = ['python3', 'channels.py']";
         class.submit(student, "project.toml", &format!("{manifest} # By {student}."));
-        class.submit(student, "node.py", &text("scenarios/starters/python/node.py"));
-        class.submit(student, "channels.py", &text("scenarios/tests/cheats/channels.py"));
+        class.submit(student, "node.py", &text("course/starters/python/node.py"));
+        class.submit(student, "channels.py", &text("testbed/cli/tests/cheats/channels.py"));
     }
 
     let scores = class.grade(&["stage-1"]);
@@ -209,7 +209,7 @@ fn the_starter_in_rust_builds_without_a_network() {
     let class = Class::new();
     for file in ["project.toml", "Cargo.toml.in", "src/main.rs", "src/node.rs"] {
         let name = file.trim_end_matches(".in");
-        class.submit("ada", name, &text(&format!("scenarios/starters/rust/{file}")));
+        class.submit("ada", name, &text(&format!("course/starters/rust/{file}")));
     }
     assert_graded(&class.grade(&["stage-1"]), &[("ada", 0, "not written yet")]);
 }

@@ -1,4 +1,4 @@
-//! Tests of the copy with planted bugs that `cargo xtask` makes (`grader/src/planted.rs`).
+//! Tests of the copy with planted bugs that `cargo xtask` makes (`course/grader/src/planted.rs`).
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod catalogue;

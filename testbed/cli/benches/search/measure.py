@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-EXAMPLES = HERE.parents[2] / "examples" / "nodes"
+EXAMPLES = HERE.parents[3] / "examples" / "nodes"
 FILES = [EXAMPLES / "node.py", EXAMPLES / "raft.py", HERE / "backup.py", *HERE.glob("server.*")]
 PROGRAMS = {
     "raft": ["--bin", "./raft.py", "-w", "lin-kv"],

@@ -34,7 +34,7 @@ const REFERENCE: &[(&str, &str)] = book_pages![
 
 /// The directories of the book and of the chapters in the repository.
 const BOOK_DIR: &str = "docs";
-const CHAPTERS_DIR: &str = "docs/project";
+const CHAPTERS_DIR: &str = "course/project";
 /// The directory of the reference pages, below [`STAGES_DIR`].
 const REFERENCE_DIR: &str = "reference";
 
@@ -227,10 +227,10 @@ mod tests {
 
     #[test]
     fn links_get_their_new_path_or_become_text() {
-        let chapter = |text| relinked(text, "docs/project/2/README.md".as_ref());
-        assert_eq!(chapter("[a](../../soak.md#b)."), "[a](../reference/soak.md#b).");
+        let chapter = |text| relinked(text, "course/project/2/README.md".as_ref());
+        assert_eq!(chapter("[a](../../../docs/soak.md#b)."), "[a](../reference/soak.md#b).");
         assert_eq!(
-            chapter("See [the tour](../../tour.md#b)."),
+            chapter("See [the tour](../../../docs/tour.md#b)."),
             "See the tour (`docs/tour.md` in Splitbrain's repository)."
         );
 

@@ -7,7 +7,7 @@ use crate::program::{Ended, Site};
 /// A runner on which the action is checked out, in version 1.2.3.
 fn runner() -> Site {
     let site = Site::new();
-    site.write("action.sh", include_str!("../../../.github/action.sh"));
+    site.write("action.sh", include_str!("../../../../.github/action.sh"));
     site.write("Cargo.toml", "version = \"1.2.3\"\n");
     site
 }

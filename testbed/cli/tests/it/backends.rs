@@ -75,7 +75,7 @@ fn common_suite_is_valid_for_every_shipped_system() {
 /// The table in the documentation matches the capabilities that each backend reports.
 #[test]
 fn the_documentation_says_which_backend_can_do_what() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/scenarios.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/scenarios.md");
     let page = std::fs::read_to_string(page).unwrap();
 
     for kind in FaultKind::COMMON {

@@ -53,7 +53,7 @@ fn find_and_fix(site: &Site, flags: &str, parts: &[&str], fix: &str) {
 /// A site with a file of `examples/flaky`, after a script has built it.
 fn example(file: &str, build: &str) -> Site {
     let site = Site::new();
-    let source = format!("{}/../examples/flaky/{file}", env!("CARGO_MANIFEST_DIR"));
+    let source = format!("{}/../../examples/flaky/{file}", env!("CARGO_MANIFEST_DIR"));
     site.write(file, &std::fs::read_to_string(source).unwrap());
 
     let built = Command::new("sh").args(["-c", build]).current_dir(site.path("")).status();

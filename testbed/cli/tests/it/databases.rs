@@ -123,9 +123,9 @@ fn wrong_password_and_missing_build_are_named() {
 #[ignore = "long, needs databases"]
 fn example_workload_finds_write_skew() {
     let site = Site::new();
-    site.write("seats.py", include_str!("../../../examples/workload/seats.py"));
-    site.write("seats.toml", include_str!("../../../examples/workload/seats.toml"));
-    site.write("rush.toml", include_str!("../../../examples/workload/rush.toml"));
+    site.write("seats.py", include_str!("../../../../examples/workload/seats.py"));
+    site.write("seats.toml", include_str!("../../../../examples/workload/seats.toml"));
+    site.write("rush.toml", include_str!("../../../../examples/workload/rush.toml"));
 
     site.line("run rush.toml -w seats.toml -s postgres:repeatable-read --seeds 1..3")
         .assert(1, &["bookings"]);
@@ -139,7 +139,7 @@ fn gallery(arguments: &[&str]) {
     let path = format!("{}:{}", site.path("bin").display(), std::env::var("PATH").unwrap());
 
     let mut script =
-        Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/findings/gallery.py"));
+        Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/findings/gallery.py"));
     let output =
         script.args(arguments).current_dir(site.path("")).env("PATH", path).output().unwrap();
     assert!(

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use crate::program::Site;
 
-const PAGE: &str = include_str!("../../../docs/engines.md");
-const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/engines");
+const PAGE: &str = include_str!("../../../../docs/engines.md");
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/engines");
 
 /// Crash points that a safe setting must pass.
 const SAFE_RUNS: u32 = 500;
@@ -46,7 +46,7 @@ impl Row {
     fn refutation(&self, safe_runs: u32) -> Option<String> {
         let Self { program, settings, model, is_safe } = self;
         let site = site_with(program);
-        site.write("commits.toml", include_str!("../../../examples/engines/commits.toml"));
+        site.write("commits.toml", include_str!("../../../../examples/engines/commits.toml"));
         let runs = if *is_safe { safe_runs } else { UNSAFE_RUNS };
         let ended = site.line(&format!(
             "soak commits.toml --crash-points --runs {runs} --fail-fast --start 1 --jobs 1 \
@@ -79,7 +79,7 @@ fn mapped_lmdb_is_safe_only_if_it_waits_for_the_disk() {
 #[ignore = "nightly, needs engines"]
 fn bbolt_survives_a_torn_creation_only_under_another_name() {
     let site = site_with("bbolt");
-    site.write("x.toml", include_str!("../../../examples/engines/torn-creation.toml"));
+    site.write("x.toml", include_str!("../../../../examples/engines/torn-creation.toml"));
 
     let run = "run x.toml --seeds 1..5 --bin ./bbolt";
     site.line(run).assert(0, &[]);
@@ -91,7 +91,7 @@ fn bbolt_survives_a_torn_creation_only_under_another_name() {
 #[ignore = "nightly, needs engines"]
 fn rocksdb_survives_a_torn_manifest_unless_it_ends_in_zeros() {
     let site = site_with("rocksdb");
-    site.write("x.toml", include_str!("../../../examples/engines/torn-manifest.toml"));
+    site.write("x.toml", include_str!("../../../../examples/engines/torn-manifest.toml"));
 
     let run = |model| {
         site.line(&format!("run x.toml --seeds 1..40 --disk-model {model} --bin ./rocksdb -- sync"))

@@ -33,7 +33,7 @@ const LOST: &str = "no_lost_write is violated";
 
 fn site() -> Site {
     let site = Site::new();
-    site.write("node.py", include_str!("../../starters/python/node.py"));
+    site.write("node.py", include_str!("../../../../course/starters/python/node.py"));
     for entry in fs::read_dir(CHEATS).unwrap().map(Result::unwrap) {
         if let Ok(text) = fs::read_to_string(entry.path()) {
             site.write(entry.file_name().to_str().unwrap(), &text);

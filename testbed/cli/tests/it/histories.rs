@@ -20,7 +20,7 @@ pub(crate) fn checker(arguments: &[&str]) -> Output {
 
 fn testdata(name: &str) -> String {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../checker/testdata")
+        .join("../../checker/testdata")
         .join(name)
         .display()
         .to_string()

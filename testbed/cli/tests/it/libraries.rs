@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::program::{Ended, Site};
 
-const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/libraries");
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/libraries");
 
 /// The examples, with the libraries beside them, where Python finds them first.
 fn site() -> Site {

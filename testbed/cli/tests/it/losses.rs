@@ -24,8 +24,8 @@ const WITH_ACTIONS: &str = "
 fn site() -> Site {
     let site = Site::new();
     site.script("primary.py", include_str!("../nodes/primary.py"));
-    site.script("node.py", include_str!("../../../examples/nodes/node.py"));
-    site.script("raft.py", include_str!("../../../examples/nodes/raft.py"));
+    site.script("node.py", include_str!("../../../../examples/nodes/node.py"));
+    site.script("raft.py", include_str!("../../../../examples/nodes/raft.py"));
     site
 }
 

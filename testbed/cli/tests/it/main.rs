@@ -8,7 +8,7 @@ mod action;
 mod backends;
 mod bisect;
 mod cases;
-#[path = "../../../checker/tests/it/browser/chromium.rs"]
+#[path = "../../../../checker/tests/it/browser/chromium.rs"]
 mod chromium;
 mod commands;
 mod composition;
@@ -49,7 +49,7 @@ mod stacks;
 mod starts;
 mod systems;
 mod templates;
-#[path = "../../../examples/workload/tickets.rs"]
+#[path = "../../../../examples/workload/tickets.rs"]
 mod tickets;
 mod traced;
 mod tried;

@@ -10,14 +10,14 @@ mod virtual_time;
 
 use crate::program::Site;
 
-const RAFT: &str = include_str!("../../../examples/nodes/raft.py");
+const RAFT: &str = include_str!("../../../../examples/nodes/raft.py");
 
 /// A directory with the examples and the nodes of the tests.
 fn site() -> Site {
     let site = Site::new();
-    site.write("node.py", include_str!("../../../examples/nodes/node.py"));
-    site.script("broadcast.py", include_str!("../../../examples/nodes/broadcast.py"));
-    site.script("g_counter.py", include_str!("../../../examples/nodes/g_counter.py"));
+    site.write("node.py", include_str!("../../../../examples/nodes/node.py"));
+    site.script("broadcast.py", include_str!("../../../../examples/nodes/broadcast.py"));
+    site.script("g_counter.py", include_str!("../../../../examples/nodes/g_counter.py"));
     site.script("raft.py", RAFT);
     site.script("workloads.py", include_str!("../nodes/workloads.py"));
     site.script("bad.py", include_str!("../nodes/bad.py"));
@@ -214,8 +214,8 @@ fn command_lines_of_gossip_glomers_work() {
 #[ignore = "long, needs virtual time"]
 fn tutorial_finds_and_fixes_both_bugs() {
     let site = site();
-    let page = include_str!("../../../docs/your-node.md");
-    let racy = include_str!("../../../examples/nodes/racy_broadcast.py");
+    let page = include_str!("../../../../docs/your-node.md");
+    let racy = include_str!("../../../../examples/nodes/racy_broadcast.py");
     let first = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
     let mut tests = page.lines().filter(|line| line.starts_with("splitbrain test"));
     let mut next = |node: &str, code, parts: &[&str]| {

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use crate::program::Site;
 
-const SOLUTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/project");
+const SOLUTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../course/solutions");
 
 /// A site whose directory is a new project.
 fn started_in(language: &str) -> Site {

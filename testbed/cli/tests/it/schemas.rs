@@ -108,8 +108,8 @@ fn is_of(format: Format, file: &toml::Table) -> bool {
 fn schemas_accept_the_files_of_the_repository_and_refuse_mistakes() {
     let site = Site::new();
     let mut files = Vec::new();
-    for dir in ["docs", "examples", "kv", "scenarios", "sim"] {
-        collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(dir), &mut files);
+    for dir in ["course", "docs", "examples", "kv", "scenarios", "sim", "testbed"] {
+        collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(dir), &mut files);
     }
 
     for format in [Format::System, Format::Scenario, Format::Workload] {

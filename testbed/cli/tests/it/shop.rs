@@ -4,7 +4,7 @@
 
 use crate::program::{Ended, Site};
 
-const SYSTEM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/shop/shop.toml");
+const SYSTEM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/shop/shop.toml");
 
 fn soak(bug: &str) -> Ended {
     let setting = format!("bug={bug}");
@@ -15,7 +15,7 @@ fn soak(bug: &str) -> Ended {
 #[test]
 fn tutorial_shows_the_whole_system_file() {
     let file = std::fs::read_to_string(SYSTEM).unwrap();
-    assert!(include_str!("../../../docs/your-application.md").contains(&file));
+    assert!(include_str!("../../../../docs/your-application.md").contains(&file));
     assert!(file.lines().count() <= 25);
 }
 

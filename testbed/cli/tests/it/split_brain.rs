@@ -110,7 +110,7 @@ fn page_shows_leaders_serving_nodes_and_hostile_traffic() {
         let window =
             json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
         browser.call("Emulation.setDeviceMetricsOverride", window);
-        let collisions = include_str!("../../../checker/tests/it/browser/collisions.js");
+        let collisions = include_str!("../../../../checker/tests/it/browser/collisions.js");
         assert_eq!(browser.run(collisions), json!([]), "{width} pixels wide");
         assert_eq!(browser.run("document.documentElement.scrollWidth <= innerWidth"), true);
     }

@@ -75,7 +75,7 @@ fn our_store_keeps_its_promises_in_containers_in_longer_scenarios() {
 
 fn run_in_containers(scenarios: &[&str]) {
     let program = std::path::Path::new(env!("CARGO_BIN_EXE_splitbrain"));
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     let script = format!("{root}/docker/offline-images.sh");
 
     // Two tests must not build the same images at once.

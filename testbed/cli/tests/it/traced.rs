@@ -24,7 +24,7 @@ fn site() -> Site {
     site.install("kv");
 
     // The user may not be able to read the directory in which pip has put the library of NATS.
-    let copy = "cp -r \"$0\"/../examples/* . && \
+    let copy = "cp -r \"$0\"/../../examples/* . && \
                 { cp -rp $(python3 -c 'import nats; print(*nats.__path__)') nats || true; }";
     let mut shell = Command::new("sh");
     shell.args(["-c", copy, env!("CARGO_MANIFEST_DIR")]).current_dir(site.path(""));

@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::program::Site;
 use crate::systems::alone;
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/servers/tried.py");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/servers/tried.py");
 
 #[test]
 #[ignore = "nightly, needs tried servers"]

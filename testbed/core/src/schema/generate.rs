@@ -128,7 +128,7 @@ pub(crate) fn assert_is_current(format: Format, mut schema: Value) {
     let text = format!("{schema:#}\n");
 
     if std::env::var_os("BLESS").is_some() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../schemas");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios/schemas");
         std::fs::write(dir.join(format.schema_file()), text).unwrap();
     } else {
         assert!(text == format.schema(), "the format has changed; run this test with BLESS=1");

@@ -1,4 +1,4 @@
-//! The network under faults. What one healthy host shows is compared with Linux in `tracer/tests`.
+//! The network under faults. What one healthy host shows is compared with Linux in `testbed/tracer/tests`.
 
 mod bandwidth;
 mod calls;

@@ -35,7 +35,7 @@ fn with_outputs(page: &str, root: &Path) -> String {
 
 #[test]
 fn pages_show_the_present_output_for_every_guarantee_and_anomaly() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut all = String::new();
     for name in PAGES {
         let page = fs::read_to_string(root.join(name)).unwrap();

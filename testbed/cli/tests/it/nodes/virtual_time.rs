@@ -37,14 +37,14 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn vote_that_is_not_stored_is_found() {
-    let scenario = include_str!("../../../../examples/nodes/restarting-voter.toml");
+    let scenario = include_str!("../../../../../examples/nodes/restarting-voter.toml");
     find(scenario, &[("\"vote\": vote})", "\"vote\": None})")], "1..12");
 }
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn commit_of_an_older_term_is_found() {
-    let scenario = include_str!("../../../../examples/nodes/figure-8.toml");
+    let scenario = include_str!("../../../../../examples/nodes/figure-8.toml");
     find(
         scenario,
         &[("BATCH = 64", "BATCH = 1"), ("if log[index][0] == term:", "if True:")],
@@ -55,7 +55,7 @@ fn commit_of_an_older_term_is_found() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn read_at_a_deposed_leader_is_found() {
-    let scenario = include_str!("../../../suite/common/leader-isolated.toml");
+    let scenario = include_str!("../../../../../scenarios/suite/common/leader-isolated.toml");
     let local = "    if role == \"leader\" and operation[\"type\"] == \"read\":\n        \
                  node.reply(request, **apply(operation))\n    elif role == \"leader\":\n        waiting";
     find(scenario, &[("    if role == \"leader\":\n        waiting", local)], "1..1");

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::{SOLUTIONS, copy_sources, replace, solved};
 use crate::program::{Ended, Site};
 
-const CHAPTERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/project");
+const CHAPTERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../course/project");
 
 /// What a mistake leads to, unless it says otherwise. Which of these comes first depends on the
 /// seed: a node that has lost committed entries may answer wrongly, hang, or index beyond its log.

@@ -206,7 +206,7 @@ fn soaked(flaw: Flaw, plan: &Plan) -> Tally {
 
 #[test]
 fn every_kind_of_failure_is_kept_and_tallied() {
-    let panic = "panic at scenarios/tests/it/runner/fake.rs";
+    let panic = "panic at testbed/cli/tests/it/runner/fake.rs";
     let only_linearizable = "[expect]\nread_your_writes = 'any'\nread_your_writes_stable = 'any'\n\
                              monotonic_reads = 'any'\nno_lost_write = 'any'";
     for (flaw, workload, what) in [

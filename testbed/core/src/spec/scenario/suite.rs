@@ -216,7 +216,7 @@ mod tests {
         for (dir, files) in
             [("common", COMMON), ("upgrade", UPGRADE), ("application", APPLICATION), ("kv", KV)]
         {
-            let path = format!("{}/../suite/{dir}", env!("CARGO_MANIFEST_DIR"));
+            let path = format!("{}/../../scenarios/suite/{dir}", env!("CARGO_MANIFEST_DIR"));
             let stems: BTreeSet<String> = std::fs::read_dir(path)
                 .unwrap()
                 .map(|entry| entry.unwrap().path())
