@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use checker::{Guarantee, Verdict};
 use kv_core::Fencing;
+use search::batch::{RunnerConfig, run_all};
 use splitbrain::cli::{Simulator, names, print, write_pages};
 use testbed::error::Error;
 use testbed::output::matrix::Matrix;
@@ -18,7 +19,6 @@ use testbed::output::{run_dir, timeline};
 use testbed::run::backend::Backend;
 use testbed::run::result::SeedReport;
 use testbed::run::runner::{Batch, run_seed};
-use testbed::search::batch::{RunnerConfig, run_all};
 use testbed::spec::scenario::{Scenario, SystemHooks};
 use testbed::spec::system::System;
 use textwrap::{Options, WordSplitter};

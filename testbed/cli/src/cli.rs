@@ -43,13 +43,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use search::batch::RunnerConfig;
 use serde_json::json;
 use testbed::error::Error;
 use testbed::output::summary::Outcome;
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
 use testbed::run::runner::Batch;
-use testbed::search::batch::RunnerConfig;
 use testbed::spec::scenario::suite::{self, Suite};
 use testbed::spec::scenario::{SystemHooks, SystemUnderTest};
 use testbed::spec::system::{SHIPPED, System};

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use hosts::stdio::Stdio;
 use hosts::traced::Virtual;
+use search::batch::{RunnerConfig, cores, run_all};
 use testbed::error::Error;
 use testbed::output::run_dir::Reproduction;
 pub use testbed::output::summary::{Outcome, Summary};
 use testbed::run::backend::Backend;
 use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::run::runner::Batch;
-use testbed::search::batch::{RunnerConfig, cores, run_all};
 use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::{NodeCommand, System};
 use testbed::workload::{Workload, WorkloadKind};

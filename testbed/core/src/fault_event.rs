@@ -14,7 +14,7 @@ use crate::units::nanoseconds;
 /// The step that a fault has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Phase {
+pub enum Phase {
     /// The fault is injected.
     Begin,
     /// The fault of a disk has taken effect.
@@ -31,19 +31,19 @@ pub(crate) enum Phase {
 
 /// A node event of the kind `fault`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FaultEvent<'a> {
+pub struct FaultEvent<'a> {
     /// Time since the workload began, in nanoseconds.
-    pub(crate) time: u64,
+    pub time: u64,
     /// Index of the fault in its scenario, from 0.
-    pub(crate) index: usize,
-    pub(crate) phase: Phase,
+    pub index: usize,
+    pub phase: Phase,
     /// The ids of the nodes that each target has stood for.
     roles: &'a Map<String, Value>,
 }
 
 impl<'a> FaultEvent<'a> {
     /// Parses an event. Returns `None` if it is not about a fault.
-    pub(crate) fn of(event: &'a NodeEvent) -> Option<Self> {
+    pub fn of(event: &'a NodeEvent) -> Option<Self> {
         let NodeEventKind::Other { kind, fields } = &event.kind else { return None };
         if kind != "fault" {
             return None;
@@ -60,35 +60,35 @@ impl<'a> FaultEvent<'a> {
     }
 
     /// Parses an event with which a fault begins. Returns `None` for any other.
-    pub(crate) fn beginning(event: &'a NodeEvent) -> Option<Self> {
+    pub fn beginning(event: &'a NodeEvent) -> Option<Self> {
         Self::of(event).filter(|fault| fault.phase == Phase::Begin)
     }
 
     /// The targets that were resolved to nodes, as a scenario file names them.
-    pub(crate) fn targets(self) -> impl Iterator<Item = &'a str> {
+    pub fn targets(self) -> impl Iterator<Item = &'a str> {
         self.roles.keys().map(String::as_str)
     }
 
     /// The nodes that these targets have stood for.
-    pub(crate) fn nodes(self) -> Vec<u64> {
+    pub fn nodes(self) -> Vec<u64> {
         self.targets().filter_map(|target| self.nodes_of(target)).flatten().collect()
     }
 
     /// The nodes that one of these targets has stood for.
-    pub(crate) fn nodes_of(self, target: &str) -> Option<Vec<u64>> {
+    pub fn nodes_of(self, target: &str) -> Option<Vec<u64>> {
         let ids = self.roles.get(target)?.as_array()?;
         Some(ids.iter().filter_map(Value::as_u64).collect())
     }
 }
 
 /// The time from the first to the last event of each fault that has fired, by its index.
-pub(crate) struct FaultPeriods(pub(crate) BTreeMap<usize, Range<u64>>);
+pub struct FaultPeriods(pub(crate) BTreeMap<usize, Range<u64>>);
 
 impl FaultPeriods {
     /// Time for which a fault may act after its last event. That of a restart precedes the kill.
-    pub(crate) const LAG: Duration = Duration::from_secs(1);
+    pub const LAG: Duration = Duration::from_secs(1);
 
-    pub(crate) fn of(events: &[NodeEvent]) -> Self {
+    pub fn of(events: &[NodeEvent]) -> Self {
         let mut periods = BTreeMap::new();
         for FaultEvent { index, time, .. } in events.iter().filter_map(FaultEvent::of) {
             periods.entry(index).or_insert(time..time).end = time;
@@ -97,13 +97,13 @@ impl FaultPeriods {
     }
 
     /// The end of the last fault, in nanoseconds. `None` if none has fired.
-    pub(crate) fn end(&self) -> Option<u64> {
+    pub fn end(&self) -> Option<u64> {
         self.0.values().map(|period| period.end).max()
     }
 
     /// Whether a fault, or the time `aftermath` that follows it, overlaps the time from the request
     /// of `first` to the reply of `last`.
-    pub(crate) fn disturb(&self, first: &Operation, last: &Operation, aftermath: Duration) -> bool {
+    pub fn disturb(&self, first: &Operation, last: &Operation, aftermath: Duration) -> bool {
         self.0.values().any(|period| {
             first.invocation().time <= period.end + nanoseconds(aftermath)
                 && last.completion().is_none_or(|reply| period.start <= reply.time)

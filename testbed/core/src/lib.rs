@@ -21,18 +21,17 @@
 //! | [`problem`], [`seed`], [`units`] | errors in files; random streams; durations and sizes |
 //! | [`name`] | short names that users choose |
 //! | [`interrupt`] | Ctrl-C |
-//! | `fault_event` | the recorded events of faults |
+//! | [`fault_event`] | the recorded events of faults |
 //! | [`workload`] | what clients do, and what is checked about it |
 //! | [`spec`] | the formats of system files and scenarios |
 //! | [`cluster`] | a running system, as the runner sees it, and the record of a run |
 //! | [`nemesis`] | when faults begin and end |
 //! | [`run`] | one run, from the first operation to its verdicts |
 //! | [`output`] | summaries, timelines, pages, and the directory of a run |
-//! | [`search`] | which runs come next: batches, soaks and shrinking |
 
 pub mod cluster;
 pub mod error;
-mod fault_event;
+pub mod fault_event;
 pub mod interrupt;
 pub mod name;
 pub mod nemesis;
@@ -41,7 +40,6 @@ pub mod output;
 pub mod problem;
 pub mod run;
 pub mod schema;
-pub mod search;
 pub mod seed;
 pub mod spec;
 pub mod units;

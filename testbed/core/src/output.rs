@@ -1,6 +1,6 @@
 //! What the user reads: the results of runs in the terminal, as pages, and as files.
 
-pub(crate) mod link;
+pub mod link;
 pub mod matrix;
 pub mod run_dir;
 pub mod summary;

@@ -15,9 +15,9 @@
 pub mod assertions;
 pub mod backend;
 mod cause;
-pub(crate) mod commands;
+pub mod commands;
 pub mod cost;
-pub(crate) mod effect;
+pub mod effect;
 mod ending;
 pub mod fit;
 mod progress;

@@ -181,7 +181,7 @@ pub fn nanoseconds(time: Duration) -> u64 {
 }
 
 /// Converts a duration to whole milliseconds, the unit in which faults are drawn.
-pub(crate) fn millis(time: Duration) -> u64 {
+pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -10,15 +10,15 @@ use std::thread;
 
 use parking_lot::Mutex;
 
-use super::second_run;
-use crate::error::Error;
-use crate::output::run_dir::{self, Reproduction};
-use crate::run::backend::Backend;
-use crate::run::effect::fired;
-use crate::run::result::{Failure, RunResult, SeedReport};
-use crate::run::runner::{Batch, check_not_aborted, run_seed};
-use crate::run::{stacks, survey};
-use crate::spec::scenario::Scenario;
+use crate::second_run;
+use testbed::error::Error;
+use testbed::output::run_dir::{self, Reproduction};
+use testbed::run::backend::Backend;
+use testbed::run::effect::fired;
+use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::runner::{Batch, check_not_aborted, run_seed};
+use testbed::run::{stacks, survey};
+use testbed::spec::scenario::Scenario;
 
 /// Config of the runner.
 #[derive(Clone, Debug)]

@@ -22,18 +22,18 @@ use rand::Rng as _;
 use report::bisection::{Bisection, ForkOutcome, Rise};
 
 use self::curve::{Curve, Sample};
-use super::second_run;
-use super::shrink::Symptom;
-use crate::error::Error;
-use crate::output::run_dir::command;
-use crate::output::timeline;
-use crate::run::backend::Backend;
-use crate::run::repeat;
-use crate::run::result::{Failure, RunResult, SeedReport};
-use crate::run::runner::{check_not_aborted, run_seed};
-use crate::seed::stream;
-use crate::spec::scenario::{Fork, Omitted, Scenario};
-use crate::units::{HumanDuration, millis, nanoseconds};
+use crate::second_run;
+use crate::shrink::Symptom;
+use testbed::error::Error;
+use testbed::output::run_dir::command;
+use testbed::output::timeline;
+use testbed::run::backend::Backend;
+use testbed::run::repeat;
+use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::runner::{check_not_aborted, run_seed};
+use testbed::seed::stream;
+use testbed::spec::scenario::{Fork, Omitted, Scenario};
+use testbed::units::{HumanDuration, millis, nanoseconds};
 
 /// Minimum number of forks in a round.
 const ROUND_MIN: u32 = 4;

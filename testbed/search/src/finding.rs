@@ -23,12 +23,12 @@ use serde::{Deserialize, Serialize};
 pub use self::read::{SavedFinding, dir_of, discover};
 pub use self::subject::{Subject, Versions};
 pub use self::write::{Draft, Evidence, check_replaceable};
-use super::rate::Rate;
-use super::shrink::Symptom;
-use crate::run::repeat::hash;
-use crate::run::result::SeedReport;
-use crate::spec::scenario::Scenario;
-use crate::spec::system::DiskModel;
+use crate::rate::Rate;
+use crate::shrink::Symptom;
+use testbed::run::repeat::hash;
+use testbed::run::result::SeedReport;
+use testbed::spec::scenario::Scenario;
+use testbed::spec::system::DiskModel;
 
 /// Version of the layout. Users commit findings, so it changes only if old ones cannot be read.
 const FORMAT: u64 = 1;
@@ -147,7 +147,7 @@ pub struct Test {
 
 impl Test {
     /// How a flag or the system file has changed the scenario so that the rate does not apply.
-    pub(super) fn weakening(&self, scenario: &Scenario) -> Option<String> {
+    pub(crate) fn weakening(&self, scenario: &Scenario) -> Option<String> {
         if scenario.sut.rate_factor.is_some_and(|factor| factor < 1.0) {
             return Some("--rate-factor lowers the load".to_owned());
         }
@@ -180,19 +180,19 @@ fn checksum(manifest: &serde_json::Value) -> String {
 }
 
 /// The temporary name under which this process writes a directory.
-pub(super) fn unfinished(dir: &Path) -> PathBuf {
+pub(crate) fn unfinished(dir: &Path) -> PathBuf {
     let mut unfinished = dir.components().as_path().as_os_str().to_owned();
     unfinished.push(format!(".{}.unfinished", std::process::id()));
     unfinished.into()
 }
 
 /// Whether a directory has such a name.
-pub(super) fn is_unfinished(dir: &Path) -> bool {
+pub(crate) fn is_unfinished(dir: &Path) -> bool {
     dir.extension().is_some_and(|end| end == "unfinished")
 }
 
 /// The paths of all files below a directory, relative to it.
-pub(super) fn files_in(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+pub(crate) fn files_in(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in walkdir::WalkDir::new(dir) {
         let entry = entry?;

@@ -1,4 +1,6 @@
 //! Which runs come next: seeds until one fails, and then ever smaller scenarios that fail alike.
+//!
+//! This crate is internal, and any release may change it. Programs use the crate `splitbrain`.
 
 pub mod batch;
 pub mod bisect;

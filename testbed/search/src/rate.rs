@@ -67,7 +67,7 @@ mod tests {
     use rand::Rng as _;
 
     use super::*;
-    use crate::seed::stream;
+    use testbed::seed::stream;
 
     #[test]
     fn bug_that_is_still_there_rarely_gets_a_strong_pass() {

@@ -11,17 +11,17 @@ use std::thread;
 
 use parking_lot::Mutex;
 
-use super::finding::Manifest;
-use super::second_run;
-use super::shrink::Symptom;
-use super::soak::{Keep, Outcome};
-use crate::error::Error;
-use crate::run::backend::Backend;
-use crate::run::effect::fired;
-use crate::run::result::{Failure, RunResult, SeedReport};
-use crate::run::runner::{check_not_aborted, check_started, run_seed};
-use crate::spec::scenario::{Scenario, ScheduledFault};
-use crate::workload::Check;
+use crate::finding::Manifest;
+use crate::second_run;
+use crate::shrink::Symptom;
+use crate::soak::{Keep, Outcome};
+use testbed::error::Error;
+use testbed::run::backend::Backend;
+use testbed::run::effect::fired;
+use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::runner::{check_not_aborted, check_started, run_seed};
+use testbed::spec::scenario::{Scenario, ScheduledFault};
+use testbed::workload::Check;
 
 /// A test runs at most this many seeds for each one that has to count.
 const ATTEMPTS_PER_SEED: usize = 4;

@@ -3,18 +3,18 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::error::Error;
-use crate::output::run_dir::command;
-use crate::run::backend::Backend;
-use crate::run::repeat::{self, suspects::Suspects};
-use crate::run::result::{RunResult, SeedReport};
-use crate::run::runner::{check_not_aborted, run_seed};
-use crate::run::stacks;
-use crate::spec::scenario::Scenario;
+use testbed::error::Error;
+use testbed::output::run_dir::command;
+use testbed::run::backend::Backend;
+use testbed::run::repeat::{self, suspects::Suspects};
+use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::runner::{check_not_aborted, run_seed};
+use testbed::run::stacks;
+use testbed::spec::scenario::Scenario;
 
 /// Returns where and why a second run differs, as the end of "a second run …". Only a run with
 /// inputs from this machine is run again: a simulation has none, and real time promises nothing.
-pub(super) fn divergence(
+pub(crate) fn divergence(
     backend: &dyn Backend,
     scenario: &Scenario,
     seed: u64,
@@ -24,7 +24,7 @@ pub(super) fn divergence(
 }
 
 /// Notes in a report where a second run differs. That run also [adds the stacks](stacks::add).
-pub(super) fn confirm_with_stacks(
+pub(crate) fn confirm_with_stacks(
     backend: &dyn Backend,
     scenario: &Arc<Scenario>,
     report: &mut SeedReport,

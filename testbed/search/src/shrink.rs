@@ -39,18 +39,18 @@ use rand::Rng as _;
 pub use self::ddmin::minimise;
 pub use self::shrunk::{Lasting, ShrinkResult, Size};
 pub use self::symptom::Symptom;
-use super::rate::Rate;
-use super::second_run;
-use crate::error::Error;
-use crate::output::run_dir::command;
-use crate::run::backend::Backend;
-use crate::run::result::{Failure, RunResult, SeedReport};
-use crate::run::runner::{check_not_aborted, check_started, run_seed};
-use crate::run::survey;
-use crate::seed::stream;
-use crate::spec::scenario::{Cost, Expectation, Scenario};
-use crate::workload::Check;
-use crate::workload::settings::Setting;
+use crate::rate::Rate;
+use crate::second_run;
+use testbed::error::Error;
+use testbed::output::run_dir::command;
+use testbed::run::backend::Backend;
+use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::runner::{check_not_aborted, check_started, run_seed};
+use testbed::run::survey;
+use testbed::seed::stream;
+use testbed::spec::scenario::{Cost, Expectation, Scenario};
+use testbed::workload::Check;
+use testbed::workload::settings::Setting;
 
 /// The effort that shrinking can afford.
 #[derive(Clone, Copy)]

@@ -38,19 +38,19 @@ use parking_lot::Mutex;
 
 pub use self::dir::{open, resume, tallies};
 pub use self::findings::Keep;
-pub(super) use self::findings::Outcome;
+pub(crate) use self::findings::Outcome;
 use self::findings::Triage;
 pub use self::merge::{Kind, merge, stricter_failures, table, write_joined};
 pub use self::report::{Entry, Report, Stage};
 pub use self::tally::{FailureGroup, StricterFailure, Tally};
 use self::trials::Trials;
 pub use super::finding::Finding;
-use crate::error::Error;
-use crate::problem::listed;
-use crate::run::backend::Backend;
-use crate::run::result::{Failure, SeedReport};
-use crate::run::runner::{check_not_aborted, check_started, run_seed};
-use crate::spec::scenario::Scenario;
+use testbed::error::Error;
+use testbed::problem::listed;
+use testbed::run::backend::Backend;
+use testbed::run::result::{Failure, SeedReport};
+use testbed::run::runner::{check_not_aborted, check_started, run_seed};
+use testbed::spec::scenario::Scenario;
 
 /// Time between two saves of the tally.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use checker::text::counted;
+use search::finding::{self, ORIGINAL, SavedFinding, Subject};
 use testbed::error::Error;
-use testbed::search::finding::{self, ORIGINAL, SavedFinding, Subject};
 use testbed::spec::scenario::{Scenario, SystemUnderTest};
 use testbed::workload::WorkloadKind;
 

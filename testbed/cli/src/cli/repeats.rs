@@ -9,6 +9,7 @@ use std::thread;
 
 use checker::text::{counted, printable};
 use clap::Args;
+use search::batch::cores;
 use testbed::error::Error;
 use testbed::output::run_dir;
 use testbed::run::fit::fit;
@@ -17,7 +18,6 @@ use testbed::run::repeat::divergence;
 use testbed::run::repeat::suspects::Suspects;
 use testbed::run::result::RunResult;
 use testbed::run::runner::{check_not_aborted, run_seed};
-use testbed::search::batch::cores;
 use testbed::spec::scenario::Scenario;
 
 use super::backend::Inspection;

@@ -13,6 +13,8 @@ use std::time::Duration;
 use checker::text::counted;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use search::batch::{RunnerConfig, cores, run_all};
+use search::finding;
 use serde_json::json;
 use testbed::error::Error;
 use testbed::output::matrix::{Matrix, Row};
@@ -21,8 +23,6 @@ use testbed::output::summary::{Outcome, Summary};
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, SeedReport};
 use testbed::run::runner::Batch;
-use testbed::search::batch::{RunnerConfig, cores, run_all};
-use testbed::search::finding;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{Cost, Expectation, suite};
 

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use search::finding::{self, Draft, Evidence, Finding, LASTING, ORIGINAL, SHRUNK};
+use search::shrink::{Lasting, Options, ShrinkResult, Symptom, shrink};
 use testbed::error::Error;
 use testbed::interrupt;
 use testbed::output::run_dir::write_file;
@@ -15,8 +17,6 @@ use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::run::survey;
-use testbed::search::finding::{self, Draft, Evidence, Finding, LASTING, ORIGINAL, SHRUNK};
-use testbed::search::shrink::{Lasting, Options, ShrinkResult, Symptom, shrink};
 use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use testbed::workload::Check;
 

@@ -10,11 +10,11 @@ use std::str::FromStr;
 
 use checker::text::quoted;
 use clap::Args;
+use search::soak::{self, Keep, Plan, Report, Stage, Tally};
 use serde_json::json;
 use testbed::error::Error;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{hash, hint};
-use testbed::search::soak::{self, Keep, Plan, Report, Stage, Tally};
 use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::System;
 use testbed::units::HumanDuration;
@@ -176,7 +176,7 @@ fn run_on(
     let scenarios = chosen.scenarios.iter().chain(&chosen.crash_points).map(AsRef::as_ref);
     selected.note_untested(&selected.untested_workloads(scenarios));
 
-    let jobs = if backend.is_real_time() { 1 } else { testbed::search::batch::cores() };
+    let jobs = if backend.is_real_time() { 1 } else { search::batch::cores() };
     let tested = || tested_commit(host, &selected.sut);
     let plan = Plan {
         scenarios: chosen.scenarios,

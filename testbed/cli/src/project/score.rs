@@ -9,6 +9,8 @@ use checker::Verdict;
 use checker::maelstrom::Promise;
 use checker::text::shortened;
 use hosts::stdio::Stdio;
+use search::batch::{RunnerConfig, cores, run_all};
+use search::shrink::{Options, Symptom, shrink};
 use serde::Serialize;
 use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
@@ -16,8 +18,6 @@ use testbed::output::summary::{Outcome, Summary};
 use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::run::result::{Failure, SeedReport};
 use testbed::run::runner::Batch;
-use testbed::search::batch::{RunnerConfig, cores, run_all};
-use testbed::search::shrink::{Options, Symptom, shrink};
 use testbed::spec::scenario::{FaultKind, Scenario, SystemUnderTest};
 use testbed::workload::{Check, WorkloadKind};
 

@@ -16,13 +16,13 @@ use std::sync::Arc;
 
 use checker::{EventKind, Guarantee, NodeEvent, NodeEventKind};
 use fake::{FakeBackend, Flaw};
+use search::batch::{RunnerConfig, run_all};
 use testbed::cluster::Endpoint::Node;
 use testbed::output::run_dir::Reproduction;
 use testbed::output::summary::{Outcome, Summary};
 use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{Batch, run_seed};
-use testbed::search::batch::{RunnerConfig, run_all};
 use testbed::spec::scenario::{Scenario, SystemUnderTest};
 use testbed::spec::system::{SHIPPED, System};
 use testbed::workload::Check;

@@ -10,11 +10,11 @@ use crate::run::redaction::relative;
 const IN_LINK: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 
 /// The value of `href` for a relative path.
-pub(crate) fn address(path: &Path) -> String {
+pub fn address(path: &Path) -> String {
     percent_encode(path.as_os_str().as_encoded_bytes(), IN_LINK).to_string()
 }
 
 /// The way from a directory to a page. `None` if one of them does not exist.
-pub(crate) fn way(from: &Path, page: &Path) -> Option<PathBuf> {
+pub fn way(from: &Path, page: &Path) -> Option<PathBuf> {
     Some(relative(&page.canonicalize().ok()?, &from.canonicalize().ok()?))
 }

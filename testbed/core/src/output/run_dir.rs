@@ -151,11 +151,7 @@ pub fn write_page(out: &Path, scenario: &Scenario, seed: u64) -> Result<PathBuf,
 }
 
 /// Like [`write_page`], for any directory. The commands on the page refer to it as `shown`.
-pub(crate) fn write_page_in(
-    dir: &Path,
-    shown: &Path,
-    scenario: &Scenario,
-) -> Result<PathBuf, Error> {
+pub fn write_page_in(dir: &Path, shown: &Path, scenario: &Scenario) -> Result<PathBuf, Error> {
     let history = dir.join("history.jsonl");
     let run = ::report::Run::read(&history, None, &Default::default(), &checker_options(scenario))
         .map_err(|error| Error::NoPage { error })?
@@ -214,7 +210,7 @@ fn replace(unfinished: &Path, dir: &Path, again: &Reproduction) -> io::Result<()
 }
 
 /// Creates `dir` with all files of a run.
-pub(crate) fn fill(
+pub fn fill(
     dir: &Path,
     scenario: &Scenario,
     report: &SeedReport,

@@ -19,7 +19,7 @@ use checker::{Guarantee, Verdict, Witness};
 pub use self::around::Focus;
 pub use self::colour::colourize;
 use self::lines::Line;
-pub(crate) use self::near::events_near;
+pub use self::near::events_near;
 use crate::cluster::messages::Message;
 use crate::fault_event::FaultEvent;
 use crate::output::run_dir::replay_command;

@@ -318,7 +318,7 @@ pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mu
 }
 
 /// The test commands that a run has started, each with the number of times that it has passed.
-pub(crate) fn passes(scenario: &Scenario, seed: u64, history: &[Event]) -> BTreeMap<String, u64> {
+pub fn passes(scenario: &Scenario, seed: u64, history: &[Event]) -> BTreeMap<String, u64> {
     let mut passes = BTreeMap::new();
     let Some(templates) = scenario.templates() else { return passes };
 

@@ -20,12 +20,12 @@ pub struct CallCounts {
 
 impl CallCounts {
     /// The counts of both together.
-    pub(crate) fn plus(self, other: Self) -> Self {
+    pub fn plus(self, other: Self) -> Self {
         Self { all: self.all + other.all, of_probes: self.of_probes + other.of_probes }
     }
 
     /// A note for the summary of this many runs, if commands are much of their cost.
-    pub(crate) fn note(self, runs: u64) -> Option<String> {
+    pub fn note(self, runs: u64) -> Option<String> {
         let percent = (100 * self.of_probes).checked_div(self.all)?;
         (percent >= PERCENT_MIN && self.of_probes >= runs * CALLS_PER_RUN_MIN).then(|| {
             format!(

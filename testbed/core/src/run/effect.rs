@@ -49,7 +49,7 @@ pub(super) fn failures(
 }
 
 /// The faults that have taken effect. That of a disk does so only when it hits.
-pub(crate) fn fired<'a>(scenario: &'a Scenario, events: &[NodeEvent]) -> Vec<&'a ScheduledFault> {
+pub fn fired<'a>(scenario: &'a Scenario, events: &[NodeEvent]) -> Vec<&'a ScheduledFault> {
     let mut indexes = BTreeSet::new();
     for event in events.iter().filter_map(FaultEvent::of) {
         let Some(scheduled) = scenario.faults.get(event.index) else { continue };

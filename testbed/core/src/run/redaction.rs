@@ -25,7 +25,7 @@ const SYSTEM_DIRS: [&str; 8] = ["/bin", "/dev", "/etc", "/lib", "/nix", "/opt", 
 
 /// What is replaced in the texts about a run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Redaction {
+pub struct Redaction {
     /// The longest first, since one value may contain another.
     rules: Vec<Rule>,
 }
@@ -39,7 +39,7 @@ struct Rule {
 
 impl Redaction {
     /// The redaction for the runs of a scenario, in the environment of this process.
-    pub(crate) fn of(scenario: &Scenario) -> Self {
+    pub fn of(scenario: &Scenario) -> Self {
         let system = scenario.system();
         let mut files = system.named_files();
         files.push(scenario.source.clone().into());
@@ -101,17 +101,17 @@ impl Redaction {
     }
 
     /// A text without private values.
-    pub(crate) fn text(&self, text: &str) -> String {
+    pub fn text(&self, text: &str) -> String {
         self.rules.iter().fold(text.to_owned(), |text, rule| rule.apply(&text))
     }
 
     /// Whether the value of a variable is replaced by its name.
-    pub(crate) fn hides(&self, name: &str, value: &str) -> bool {
+    pub fn hides(&self, name: &str, value: &str) -> bool {
         self.text(value) == placeholder(name)
     }
 
     /// The content of a file without private values, or `None` if it has none.
-    pub(crate) fn file(&self, path: &Path, bytes: &[u8]) -> Option<String> {
+    pub fn file(&self, path: &Path, bytes: &[u8]) -> Option<String> {
         let needed = self.needed_for(bytes)?;
         let text = String::from_utf8_lossy(bytes);
         if !path.extension().is_some_and(|end| end == "json" || end == "jsonl") {
@@ -130,7 +130,7 @@ impl Redaction {
     }
 
     /// Removes the private values from all strings of a value.
-    pub(crate) fn json(&self, value: &mut Value) {
+    pub fn json(&self, value: &mut Value) {
         match value {
             Value::String(text) => *text = self.text(text),
             Value::Array(items) => items.iter_mut().for_each(|item| self.json(item)),
@@ -140,7 +140,7 @@ impl Redaction {
     }
 
     /// The names of the variables whose placeholders are in a redacted text.
-    pub(crate) fn variables_in<'a>(&'a self, text: &'a str) -> impl Iterator<Item = &'a str> {
+    pub fn variables_in<'a>(&'a self, text: &'a str) -> impl Iterator<Item = &'a str> {
         let used = self.rules.iter().filter(|rule| text.contains(&rule.public));
         used.filter_map(|rule| rule.public.strip_prefix("${")?.strip_suffix('}'))
     }
@@ -244,7 +244,7 @@ fn is_of_system(path: &Path) -> bool {
 }
 
 /// The way from `base` to `path`. Both are absolute.
-pub(crate) fn relative(path: &Path, base: &Path) -> PathBuf {
+pub fn relative(path: &Path, base: &Path) -> PathBuf {
     let shared = path.iter().zip(base).take_while(|(own, other)| own == other).count();
     let up = base.iter().skip(shared).map(|_| "..".as_ref());
     up.chain(path.iter().skip(shared)).collect()
@@ -257,12 +257,12 @@ fn escaped(text: &str) -> String {
 }
 
 /// The argument of `--env` for a hidden value. The shell fills it in, or says that it is not set.
-pub(crate) fn from_shell(name: &str) -> String {
+pub fn from_shell(name: &str) -> String {
     format!("{name}=\"${{{name}?}}\"")
 }
 
 /// What stands for the value of a variable.
-pub(crate) fn placeholder(name: &str) -> String {
+pub fn placeholder(name: &str) -> String {
     format!("${{{name}}}")
 }
 

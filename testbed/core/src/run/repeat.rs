@@ -50,7 +50,7 @@ pub fn hint(value: impl Hash) -> String {
     hash(value)[..2].to_owned()
 }
 
-pub(crate) fn hash_of_file(path: &Path) -> Option<String> {
+pub fn hash_of_file(path: &Path) -> Option<String> {
     let metadata = path.metadata().ok().filter(fs::Metadata::is_file)?;
 
     // Packages change the files of the system, and with them their times.
@@ -113,7 +113,7 @@ impl Fingerprint {
 }
 
 /// A path as text, without repeated slashes and inner `.` components.
-pub(crate) fn normalized(path: &Path) -> String {
+pub fn normalized(path: &Path) -> String {
     path.components().collect::<PathBuf>().display().to_string()
 }
 

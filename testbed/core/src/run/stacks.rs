@@ -49,7 +49,7 @@ pub fn add(
 }
 
 /// Runs a seed again, and takes its stacks. `None` if the first run calls for none.
-pub(crate) fn run_again(
+pub fn run_again(
     backend: &dyn Backend,
     scenario: &Scenario,
     report: &SeedReport,
@@ -122,7 +122,7 @@ fn falls_silent(scenario: &Scenario, result: &RunResult) -> bool {
 
 /// Gives a run the stacks of its second run. The failures of its result stay as they are, since
 /// runs are compared by those.
-pub(crate) fn adopt(stacks: Option<Stacks>, report: &mut SeedReport, result: &mut RunResult) {
+pub fn adopt(stacks: Option<Stacks>, report: &mut SeedReport, result: &mut RunResult) {
     for process in stacks.iter().flat_map(|stacks| &stacks.processes) {
         let ProcessStacks { host, name, signal: Some(signal), frame, .. } = process else {
             continue;
@@ -180,7 +180,7 @@ pub fn directions(stacks: &Stacks, dir: &Path) -> Vec<String> {
 }
 
 /// The line of a summary that says how to get the stacks of a crash or a hang in real time.
-pub(crate) fn advice_in_real_time(report: &SeedReport) -> Option<String> {
+pub fn advice_in_real_time(report: &SeedReport) -> Option<String> {
     // A shell exits with 128 and the number of the signal.
     const CRASHES: [&str; 7] =
         ["SIGSEGV", "SIGABRT", "SIGBUS", "SIGFPE", "SIGILL", "exit code 134", "exit code 139"];

@@ -52,7 +52,8 @@ pub use self::fault::connection::ConnectionFault;
 pub use self::fault::disk::{
     BitFlipTarget, DiskFault, FilePattern, InvalidFilePattern, UnknownDiskFault,
 };
-pub(crate) use self::fault::lookup::{DEFAULT_FAULTS, fault_names};
+pub use self::fault::lookup::DEFAULT_FAULTS;
+pub(crate) use self::fault::lookup::fault_names;
 pub use self::fault::machine::{Holds, MachineFault};
 pub use self::fault::table::FaultKind;
 pub use self::fault::{Action, Fault, LinkConditions};
@@ -273,7 +274,7 @@ impl Scenario {
 
     /// The scenario as it is read from its own file at `source`. That has the multiplied rate,
     /// and the disk model.
-    pub(crate) fn saved_as(&self, source: &str) -> Self {
+    pub fn saved_as(&self, source: &str) -> Self {
         let sut = SystemUnderTest { rate_factor: None, disk_model: None, ..self.sut.clone() };
         Self { sut, source: source.to_owned(), ..self.clone() }
     }
@@ -330,7 +331,7 @@ impl Scenario {
     }
 
     /// Whether a process of the history is a client of the workload, and not of the final checks.
-    pub(crate) fn is_of_workload(&self, process: u64) -> bool {
+    pub fn is_of_workload(&self, process: u64) -> bool {
         process % self.sessions() < u64::from(self.workload.clients)
     }
 

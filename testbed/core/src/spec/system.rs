@@ -426,7 +426,7 @@ impl Description {
     }
 
     /// Whether a fault can rely on finding the leader.
-    pub(crate) fn always_shows_leader(&self) -> bool {
+    pub fn always_shows_leader(&self) -> bool {
         self.has_leader() && !self.may_hide_leader()
     }
 

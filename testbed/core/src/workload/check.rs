@@ -189,7 +189,7 @@ impl Check {
 
     /// Whether a scenario that allows a violation of this check allows one of the other, too,
     /// because both report the same fault.
-    pub(crate) fn excuses(self, other: Self) -> bool {
+    pub fn excuses(self, other: Self) -> bool {
         match other.name() {
             "no_lost_write" => OF_LOSSES.contains(&self.name()) || self.name() == "counter",
             "keeps_writes" => self.name() == "no_lost_write",

@@ -158,7 +158,7 @@ pub(crate) fn odd_key(number: u32) -> String {
 }
 
 /// The number in a key.
-pub(crate) fn key_number(key: &str) -> u32 {
+pub fn key_number(key: &str) -> u32 {
     key.split(|letter: char| !letter.is_ascii_digit())
         .find_map(|digits| digits.parse().ok())
         .unwrap_or(0)

@@ -176,7 +176,7 @@ mod tests {
     use rand::Rng as _;
 
     use super::*;
-    use crate::seed::stream;
+    use testbed::seed::stream;
 
     const END: u64 = 30_000;
     const SEEDS: u64 = 20;

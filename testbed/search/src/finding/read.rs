@@ -9,12 +9,12 @@ use serde_json::Value;
 use super::{
     FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Subject, checksum, is_unfinished,
 };
-use crate::error::{Error, FindingError};
-use crate::output::run_dir::PAGE;
-use crate::run::redaction::placeholder;
-use crate::run::repeat::hash;
-use crate::spec::scenario::{Scenario, SystemUnderTest, suite};
-use crate::spec::system::SHIPPED;
+use testbed::error::{Error, FindingError};
+use testbed::output::run_dir::PAGE;
+use testbed::run::redaction::placeholder;
+use testbed::run::repeat::hash;
+use testbed::spec::scenario::{Scenario, SystemUnderTest, suite};
+use testbed::spec::system::SHIPPED;
 
 /// A directory with one of these files is a finding, or what is left of one.
 const OWN_FILES: [&str; 6] = [MANIFEST, ORIGINAL, SHRUNK, LASTING, PAGE, "history.jsonl"];

@@ -8,12 +8,12 @@ use std::path::Path;
 use checker::text::quoted;
 use serde::{Deserialize, Serialize};
 
-use crate::run::backend::Backend;
-use crate::run::redaction::Redaction;
-use crate::run::repeat::{hash_of_file, normalized};
-use crate::run::result::RunResult;
-use crate::spec::scenario::Scenario;
-use crate::spec::system::text;
+use testbed::run::backend::Backend;
+use testbed::run::redaction::Redaction;
+use testbed::run::repeat::{hash_of_file, normalized};
+use testbed::run::result::RunResult;
+use testbed::spec::scenario::Scenario;
+use testbed::spec::system::text;
 
 /// The flags whose effect a scenario file does not keep.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -11,18 +11,18 @@ use super::{
     FORMAT, Finding, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Subject, Test, Versions,
     checksum, files_in, unfinished,
 };
-use crate::error::Error;
-use crate::output::run_dir::{self, PAGE, Reproduction};
-use crate::problem::listed;
-use crate::run::backend::Backend;
-use crate::run::effect::fired;
-use crate::run::redaction::{Redaction, from_shell};
-use crate::run::repeat::hash;
-use crate::run::result::{RunResult, SeedReport};
-use crate::run::stacks;
-use crate::search::rate::Rate;
-use crate::search::shrink::ShrinkResult;
-use crate::spec::scenario::Scenario;
+use crate::rate::Rate;
+use crate::shrink::ShrinkResult;
+use testbed::error::Error;
+use testbed::output::run_dir::{self, PAGE, Reproduction};
+use testbed::problem::listed;
+use testbed::run::backend::Backend;
+use testbed::run::effect::fired;
+use testbed::run::redaction::{Redaction, from_shell};
+use testbed::run::repeat::hash;
+use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::stacks;
+use testbed::spec::scenario::Scenario;
 
 /// All that goes into a finding.
 pub struct Draft<'a> {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Shrinker, candidates, fresh};
-use crate::cluster::Endpoint;
-use crate::cluster::calls::CallRecord;
-use crate::fault_event::FaultEvent;
-use crate::spec::scenario::{
+use testbed::cluster::Endpoint;
+use testbed::cluster::calls::CallRecord;
+use testbed::fault_event::FaultEvent;
+use testbed::spec::scenario::{
     Call, End, Group, Point, ScheduledFault, ShortTarget, Side, Start, Target,
 };
 

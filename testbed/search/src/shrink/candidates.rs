@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use checker::{Event, EventKind, Verdict, Witness};
 
-use crate::fault_event::FaultEvent;
-use crate::run::result::{RunResult, SeedReport};
-use crate::spec::scenario::{End, FaultKind, Group, Scenario, ScheduledFault, Start, Target};
-use crate::workload::Function;
-use crate::workload::limits::PROGRESS;
-use crate::workload::script::Step;
-use crate::workload::settings::{WorkloadSettings, key_number};
+use testbed::fault_event::FaultEvent;
+use testbed::run::result::{RunResult, SeedReport};
+use testbed::spec::scenario::{End, FaultKind, Group, Scenario, ScheduledFault, Start, Target};
+use testbed::workload::Function;
+use testbed::workload::limits::PROGRESS;
+use testbed::workload::script::Step;
+use testbed::workload::settings::{WorkloadSettings, key_number};
 
 /// Time that is kept before the first fault or operation.
 const MARGIN: Duration = Duration::from_millis(500);

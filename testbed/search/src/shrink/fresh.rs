@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use super::candidates;
-use crate::spec::scenario::{
+use testbed::spec::scenario::{
     DiskFault, End, Fault, FaultKind, Group, Scenario, ScheduledFault, Start, Target,
 };
-use crate::workload::limits::Limits;
+use testbed::workload::limits::Limits;
 
 /// Time before the first fault, in which a cluster elects its leader and takes some writes.
 const LEAD_IN: Duration = Duration::from_secs(3);

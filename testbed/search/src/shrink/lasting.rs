@@ -10,9 +10,9 @@
 use std::sync::Arc;
 
 use super::{Lasting, Shrinker, fresh};
-use crate::search::rate::Rate;
-use crate::spec::scenario::{Expectation, Fault, Holds, MachineFault, Scenario, Target};
-use crate::workload::limits::PROGRESS;
+use crate::rate::Rate;
+use testbed::spec::scenario::{Expectation, Fault, Holds, MachineFault, Scenario, Target};
+use testbed::workload::limits::PROGRESS;
 
 /// With this many failures, a rate is known well enough. Fewer will do if no seed has passed.
 const FAILURES_WANTED: u32 = 6;

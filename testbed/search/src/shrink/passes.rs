@@ -8,8 +8,8 @@ use checker::Event;
 
 use super::candidates::{self, Renumber};
 use super::{Shrinker, Symptom, fresh, minimise};
-use crate::spec::scenario::{Scenario, ScheduledFault, Start};
-use crate::workload::WorkloadKind;
+use testbed::spec::scenario::{Scenario, ScheduledFault, Start};
+use testbed::workload::WorkloadKind;
 
 /// Units to which the times of a run are rounded, tried in this order until the run still fails.
 /// A few failures disappear with milliseconds. For them, microseconds are precise enough.

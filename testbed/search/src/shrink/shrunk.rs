@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use checker::text::counted;
 
 use super::Symptom;
-use crate::output::run_dir::command;
-use crate::run::backend::Backend;
-use crate::run::result::{RunResult, SeedReport};
-use crate::run::stacks;
-use crate::search::rate::Rate;
-use crate::spec::scenario::{Scenario, ScheduledFault};
+use crate::rate::Rate;
+use testbed::output::run_dir::command;
+use testbed::run::backend::Backend;
+use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::stacks;
+use testbed::spec::scenario::{Scenario, ScheduledFault};
 
 /// Size of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::fmt;
 
 use checker::{Event, Guarantee, Verdict, Witness};
 
-use crate::name::Name;
-use crate::run::result::{Failure, SeedReport};
-use crate::spec::scenario::{Expectation, Expectations, Scenario};
-use crate::workload::Check;
+use testbed::name::Name;
+use testbed::run::result::{Failure, SeedReport};
+use testbed::spec::scenario::{Expectation, Expectations, Scenario};
+use testbed::workload::Check;
 
 /// Symptom of a failing run.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,8 +12,8 @@ use checker::node_events::Transition;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
-use crate::run::result::RunResult;
-use crate::spec::scenario::{Call, CallKind};
+use testbed::run::result::RunResult;
+use testbed::spec::scenario::{Call, CallKind};
 
 /// Maximum number of behaviours. Random words in a log would add new ones without end.
 const SEEN_MAX: usize = 100_000;
@@ -102,8 +102,8 @@ fn name(kind: &NodeEventKind) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::Endpoint;
-    use crate::cluster::calls::SeenCall;
+    use testbed::cluster::Endpoint;
+    use testbed::cluster::calls::SeenCall;
 
     #[test]
     fn another_order_is_new_and_other_numbers_are_not() {

@@ -6,10 +6,10 @@ use checker::NodeEvent;
 use checker::text::counted;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Endpoint;
-use crate::fault_event::{FaultEvent, Phase};
-use crate::problem::listed;
-use crate::spec::scenario::{DEFAULT_FAULTS, Scenario, ScheduledFault, Target};
+use testbed::cluster::Endpoint;
+use testbed::fault_event::{FaultEvent, Phase};
+use testbed::problem::listed;
+use testbed::spec::scenario::{DEFAULT_FAULTS, Scenario, ScheduledFault, Target};
 
 /// The part of a tally from which the summary says what was never drawn.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,13 +22,13 @@ use self::crashes::{Crash, Stage, Tolerated};
 use self::steps::{Signature, Step};
 use super::findings::Outcome;
 use super::{Control, Keep, Plan, check_works};
-use crate::error::Error;
-use crate::fault_event::FaultEvent;
-use crate::run::backend::Backend;
-use crate::run::result::{Failure, RunResult, SeedReport};
-use crate::run::runner::{check_not_aborted, run_seed};
-use crate::run::survey::survey;
-use crate::spec::scenario::{Call, Scenario, Survey, Target};
+use testbed::error::Error;
+use testbed::fault_event::FaultEvent;
+use testbed::run::backend::Backend;
+use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::runner::{check_not_aborted, run_seed};
+use testbed::run::survey::survey;
+use testbed::spec::scenario::{Call, Scenario, Survey, Target};
 
 /// A soak tries this many points before it makes the runs that list those of recoveries and of rare
 /// steps. A brief soak would spend most of its time on these runs.

@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, Tally};
-use crate::error::{Error, SoakDirError};
-use crate::output::run_dir::write_file;
-use crate::run::repeat::hash;
-use crate::search::finding::{Finding, MANIFEST, is_unfinished};
+use crate::finding::{Finding, MANIFEST, is_unfinished};
+use testbed::error::{Error, SoakDirError};
+use testbed::output::run_dir::write_file;
+use testbed::run::repeat::hash;
 
 /// Version of the directory's layout. It changes with every change of a file in it.
 const FORMAT: u32 = 7;

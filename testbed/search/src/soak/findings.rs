@@ -16,20 +16,20 @@ use parking_lot::Mutex;
 use super::dir::{self, Repeat};
 use super::tally::{FailureGroup, Tally};
 use super::{Control, Plan, Trial};
-use crate::error::Error;
-use crate::output::run_dir::{self, command, replay_command};
-use crate::run::backend::Backend;
-use crate::run::effect::fired;
-use crate::run::redaction::{Redaction, from_shell};
-use crate::run::result::{Failure, RunResult, SeedReport};
-use crate::run::runner::run_seed;
-use crate::search::finding::{Draft, Evidence, Finding, Subject};
-use crate::search::rate::Rate;
-use crate::search::second_run;
-use crate::search::shrink::{self, ShrinkResult, Symptom, shrink};
-use crate::spec::scenario::{Expectation, Scenario};
-use crate::workload::Check;
-use crate::workload::limits::PROGRESS;
+use crate::finding::{Draft, Evidence, Finding, Subject};
+use crate::rate::Rate;
+use crate::second_run;
+use crate::shrink::{self, ShrinkResult, Symptom, shrink};
+use testbed::error::Error;
+use testbed::output::run_dir::{self, command, replay_command};
+use testbed::run::backend::Backend;
+use testbed::run::effect::fired;
+use testbed::run::redaction::{Redaction, from_shell};
+use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::runner::run_seed;
+use testbed::spec::scenario::{Expectation, Scenario};
+use testbed::workload::Check;
+use testbed::workload::limits::PROGRESS;
 
 /// A new failure that cannot be replayed is tried with more seeds, until it has recurred
 /// [`RECURRENCES`] times.
@@ -49,7 +49,7 @@ pub enum Keep {
 }
 
 /// What a run means for the soak.
-pub(in crate::search) enum Outcome {
+pub(crate) enum Outcome {
     Passed,
     /// It has shown too little.
     Inconclusive(Symptom),
@@ -58,7 +58,7 @@ pub(in crate::search) enum Outcome {
 }
 
 impl Outcome {
-    pub(in crate::search) fn of(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Self {
+    pub(crate) fn of(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Self {
         let must_hold = |check: &Check| scenario.expected(*check) == Expectation::Holds;
         let with = |is_wanted: fn(&Verdict) -> bool| {
             report

@@ -12,10 +12,10 @@ use serde::Serialize;
 
 use super::dir::{self, check_version, findings};
 use super::tally::StricterFailure;
-use crate::error::{Error, SoakDirError};
-use crate::output::run_dir::write_file;
-use crate::run::repeat::hash;
-use crate::search::finding::{Finding, files_in, unfinished};
+use crate::finding::{Finding, files_in, unfinished};
+use testbed::error::{Error, SoakDirError};
+use testbed::output::run_dir::write_file;
+use testbed::run::repeat::hash;
 
 /// Failures that probably have the same cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -11,11 +11,11 @@ use checker::text::{counted, quoted};
 use super::dir;
 use super::merge::{Kind, stricter_failures};
 use super::tally::{StricterFailure, Tally};
-use crate::error::Error;
-use crate::output::link::way;
-use crate::output::matrix::{Matrix, SoakRow};
-use crate::output::run_dir::write_file;
-use crate::output::summary::Outcome;
+use testbed::error::Error;
+use testbed::output::link::way;
+use testbed::output::matrix::{Matrix, SoakRow};
+use testbed::output::run_dir::write_file;
+use testbed::output::summary::Outcome;
 
 /// Maximum number of characters that the name of a page takes from that of its soak.
 const NAME_MAX: usize = 120;

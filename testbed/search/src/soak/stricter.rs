@@ -10,14 +10,14 @@ use rand::Rng as _;
 use super::findings::{Keep, Outcome, Triage};
 use super::tally::StricterFailure;
 use super::{Trial, dir};
-use crate::error::Error;
-use crate::run::effect::fired;
-use crate::run::result::{RunResult, SeedReport};
-use crate::run::runner::{check_not_aborted, run_seed};
-use crate::search::shrink::Symptom;
-use crate::seed::stream;
-use crate::spec::scenario::{CrashState, Scenario, Start};
-use crate::spec::system::DiskModel;
+use crate::shrink::Symptom;
+use testbed::error::Error;
+use testbed::run::effect::fired;
+use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::runner::{check_not_aborted, run_seed};
+use testbed::seed::stream;
+use testbed::spec::scenario::{CrashState, Scenario, Start};
+use testbed::spec::system::DiskModel;
 
 /// Of the trials of one node with a power loss, those with a lower number are all repeated. Of the
 /// later ones, and of the costly ones of clusters, one in [`REPEATED_ONE_IN`] is.

@@ -8,8 +8,8 @@ use checker::text::{counted, seconds};
 
 use super::dir;
 use super::tally::{StricterFailure, Tally};
-use crate::problem::listed;
-use crate::units::nanoseconds;
+use testbed::problem::listed;
+use testbed::units::nanoseconds;
 
 /// Size of the plot in characters.
 const PLOT_WIDTH: u32 = 60;

@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use super::Trial;
 use super::behaviour::Behaviour;
 use super::coverage::Coverage;
-use crate::fault_event::FaultEvent;
-use crate::run::assertions::Assertions;
-use crate::run::commands;
-use crate::run::cost::CallCounts;
-use crate::run::effect::fired;
-use crate::run::result::RunResult;
-use crate::spec::scenario::{Call, Scenario};
-use crate::spec::system::DiskModel;
-use crate::workload::templates::{Templates, short_name};
+use testbed::fault_event::FaultEvent;
+use testbed::run::assertions::Assertions;
+use testbed::run::commands;
+use testbed::run::cost::CallCounts;
+use testbed::run::effect::fired;
+use testbed::run::result::RunResult;
+use testbed::spec::scenario::{Call, Scenario};
+use testbed::spec::system::DiskModel;
+use testbed::workload::templates::{Templates, short_name};
 
 /// A soak passes only if at most one in this many runs is inconclusive.
 const INCONCLUSIVE_ONE_IN: u64 = 4;

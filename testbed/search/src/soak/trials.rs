@@ -9,10 +9,10 @@ use std::sync::Arc;
 use super::crash_points::CrashPoints;
 use super::tally::Tally;
 use super::{Control, Plan, Trial};
-use crate::error::Error;
-use crate::run::backend::Backend;
-use crate::run::survey::survey;
-use crate::spec::scenario::{Scenario, ScheduledFault};
+use testbed::error::Error;
+use testbed::run::backend::Backend;
+use testbed::run::survey::survey;
+use testbed::spec::scenario::{Scenario, ScheduledFault};
 
 /// One in this many trials is a crash point, as long as some are left.
 const CRASH_POINT_ONE_IN: u64 = 4;

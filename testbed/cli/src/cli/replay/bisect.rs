@@ -2,15 +2,15 @@
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use search::batch::cores;
+use search::bisect::Search;
+use search::finding::SavedFinding;
+use search::shrink::Symptom;
 use testbed::error::Error;
 use testbed::interrupt;
 use testbed::run::backend::Backend;
 use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started};
-use testbed::search::batch::cores;
-use testbed::search::bisect::Search;
-use testbed::search::finding::SavedFinding;
-use testbed::search::shrink::Symptom;
 use testbed::spec::scenario::{Omitted, Scenario};
 
 use crate::cli::print;

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use checker::text::quoted;
+use search::finding::{ORIGINAL, SavedFinding};
 use testbed::output::run_dir;
 use testbed::output::summary::Outcome;
 use testbed::run::repeat::recorded::{self, Comparison};
 use testbed::run::result::{RunResult, SeedReport};
-use testbed::search::finding::{ORIGINAL, SavedFinding};
 use testbed::spec::scenario::Scenario;
 
 /// What a replay is compared with.

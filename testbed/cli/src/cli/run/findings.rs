@@ -7,6 +7,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use search::batch::cores;
+use search::finding::{self, ORIGINAL, SavedFinding, Subject};
+use search::regression::{FailedRun, Regression};
 use serde_json::json;
 use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
@@ -14,9 +17,6 @@ use testbed::output::summary::Outcome;
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::stacks;
-use testbed::search::batch::cores;
-use testbed::search::finding::{self, ORIGINAL, SavedFinding, Subject};
-use testbed::search::regression::{FailedRun, Regression};
 
 use self::verdict::Verdict;
 use super::Flags;

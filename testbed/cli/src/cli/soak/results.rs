@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use search::soak::{Entry, Report};
 use testbed::error::Error;
 use testbed::output::summary::Outcome;
-use testbed::search::soak::{Entry, Report};
 
 use crate::cli::junit::Case;
 use crate::cli::runs_dir;

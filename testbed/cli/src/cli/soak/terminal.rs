@@ -8,10 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
+use search::soak::{Control, Finding, Report, Stage, Tally};
 use testbed::error::Error;
 use testbed::interrupt;
 use testbed::run::backend::Backend;
-use testbed::search::soak::{Control, Finding, Report, Stage, Tally};
 
 use super::SoakFlags;
 use super::results::publish;

@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use checker::Guarantee;
+use search::shrink::{Options, Progress, ShrinkResult, Symptom, shrink};
+use search::soak::{self, Control, Finding, Keep, Plan, Tally};
 use testbed::cluster::Endpoint::Node;
 use testbed::error::Error;
 use testbed::output::summary::Outcome;
 use testbed::run::result::Failure;
 use testbed::run::runner::run_seed;
-use testbed::search::shrink::{Options, Progress, ShrinkResult, Symptom, shrink};
-use testbed::search::soak::{self, Control, Finding, Keep, Plan, Tally};
 use testbed::spec::scenario::{End, Scenario, Start, SystemHooks};
 use testbed::units::HumanDuration;
 

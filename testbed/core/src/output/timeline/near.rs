@@ -16,7 +16,7 @@ use crate::units::nanoseconds;
 const EVENTS_MAX: usize = 200;
 
 /// The events in and next to a period of nanoseconds, in order.
-pub(crate) fn events_near(
+pub fn events_near(
     scenario: &Scenario,
     result: &RunResult,
     period: RangeInclusive<u64>,

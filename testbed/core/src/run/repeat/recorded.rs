@@ -146,7 +146,7 @@ fn changed_inputs(
 }
 
 /// Reads a file of JSON values, up to the first invalid one. A missing file has none.
-pub(crate) fn lines<T: DeserializeOwned>(path: &Path) -> Vec<T> {
+pub fn lines<T: DeserializeOwned>(path: &Path) -> Vec<T> {
     let bytes = fs::read(path).unwrap_or_default();
     serde_json::Deserializer::from_slice(&bytes).into_iter().map_while(Result::ok).collect()
 }

@@ -116,7 +116,7 @@ impl Core {
 impl Stacks {
     /// Writes the stacks into the directory of a run, and moves the cores there. If none are
     /// kept, the file has the command `replay`, which makes them.
-    pub(crate) fn save(&self, dir: &Path, replay: &str) -> io::Result<()> {
+    pub fn save(&self, dir: &Path, replay: &str) -> io::Result<()> {
         let mut text: String = self.hints.iter().map(|hint| format!("Note: {hint}.\n")).collect();
         match &self.cores {
             Some(cores) => {

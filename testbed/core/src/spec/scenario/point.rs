@@ -32,17 +32,17 @@ pub struct Point {
 
 impl Point {
     /// A point at a call of some hosts, whatever its subject is.
-    pub(crate) fn new(side: Side, call: Call, nth: u32, node: Group) -> Self {
+    pub fn new(side: Side, call: Call, nth: u32, node: Group) -> Self {
         Self { side, call, matching: None, nth, node, to: None, reply_to: None }
     }
 
     /// The callers and the receivers that it names.
-    pub(crate) fn targets(&self) -> impl Iterator<Item = Target> {
+    pub fn targets(&self) -> impl Iterator<Item = Target> {
         self.node.0.iter().chain(self.to.iter().flat_map(|to| &to.0)).copied()
     }
 
     /// Whether it selects messages by their connection.
-    pub(crate) fn needs_connection(&self) -> bool {
+    pub fn needs_connection(&self) -> bool {
         self.to.is_some() || self.reply_to.is_some()
     }
 }
@@ -107,7 +107,7 @@ impl CallKind {
     }
 
     /// A point at such a call of any node.
-    pub(crate) fn point(&self, side: Side, nth: u32) -> Point {
+    pub fn point(&self, side: Side, nth: u32) -> Point {
         let Self { call, pattern } = self;
         let matching = if pattern.is_empty() { None } else { pattern.clone().try_into().ok() };
         Point { matching, ..Point::new(side, *call, nth, Target::All.into()) }

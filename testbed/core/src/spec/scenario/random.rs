@@ -134,12 +134,12 @@ impl GeneratedFaults {
     }
 
     /// Index of the first drawn fault. If there is none, no fault has this index.
-    pub(crate) fn first(self) -> usize {
+    pub fn first(self) -> usize {
         self.0.unwrap_or(usize::MAX)
     }
 
     /// Whether the fault of this index was drawn.
-    pub(crate) fn contains(self, index: usize) -> bool {
+    pub fn contains(self, index: usize) -> bool {
         index >= self.first()
     }
 }
@@ -177,32 +177,32 @@ impl Scenario {
     }
 
     /// Whether the system keeps its data in services. One with shards is a store itself.
-    pub(crate) fn is_application(&self) -> bool {
+    pub fn is_application(&self) -> bool {
         self.drawn_services().next().is_some() && self.variant().sharding.is_none()
     }
 
     /// Whether a target is a service that runs one of the shipped systems, or a part of one.
-    pub(crate) fn is_shipped_service(&self, target: Target) -> bool {
+    pub fn is_shipped_service(&self, target: Target) -> bool {
         let mut hosts = self.services().filter(|host| host.with_peers() == target);
         hosts.any(|host| self.scope_of(host).system.dir.is_none())
     }
 
     /// The services that drawn faults may hit.
-    pub(crate) fn drawn_services(&self) -> impl Iterator<Item = Target> + use<> {
+    pub fn drawn_services(&self) -> impl Iterator<Item = Target> + use<> {
         let has_machines = !self.sut.hooks.models_services();
         let names = self.variant().service_names().into_iter().filter(move |_| has_machines);
         names.map(|name| Target::Service(Name::new(&name)))
     }
 
     /// The roles of the system file at which drawn faults aim, besides the leader.
-    pub(crate) fn drawn_roles(&self) -> Vec<Name> {
+    pub fn drawn_roles(&self) -> Vec<Name> {
         let has_own = self.profile().has_system_file && self.members() > 1;
         let roles = self.variant().roles.names();
         roles.filter(|role| has_own && *role != "leader").map(Name::new).collect()
     }
 
     /// All nodes as one target, and then each of those services.
-    pub(crate) fn drawn_targets(&self) -> impl Iterator<Item = Target> + use<> {
+    pub fn drawn_targets(&self) -> impl Iterator<Item = Target> + use<> {
         [Target::All].into_iter().chain(self.drawn_services())
     }
 
@@ -237,7 +237,7 @@ impl Scenario {
     }
 
     /// The types of faults that `random` may draw for the nodes, or for a service.
-    pub(crate) fn kinds_at(&self, limits: &Random, target: Target) -> Vec<FaultKind> {
+    pub fn kinds_at(&self, limits: &Random, target: Target) -> Vec<FaultKind> {
         let is_alone = target.is_node() && self.cluster.nodes < 2 && self.command().is_none();
         let is_named = |kind: &FaultKind| {
             let mut listed = self.variant().tolerates.iter().flatten();
@@ -268,7 +268,7 @@ impl Scenario {
     }
 
     /// The names of both, as `tolerates` has them.
-    pub(crate) fn names_at(&self, limits: &Random, target: Target) -> Vec<String> {
+    pub fn names_at(&self, limits: &Random, target: Target) -> Vec<String> {
         names(self.kinds_at(limits, target), &self.disk_faults_at(limits, target))
     }
 

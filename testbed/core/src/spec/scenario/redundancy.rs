@@ -34,13 +34,13 @@ impl Scenario {
     }
 
     /// The value of `--set`, of the scenario or of the system file.
-    pub(crate) fn stated_can_lose(&self) -> Option<u16> {
+    pub fn stated_can_lose(&self) -> Option<u16> {
         let of_file = self.variant().can_lose.as_ref().map(|count| *count.get_ref());
         self.small_number(CAN_LOSE).or(of_file)
     }
 
     /// What to say of a failure with a loss, if the user has never claimed to survive one.
-    pub(crate) fn hint_of_loss(&self) -> Option<&'static str> {
+    pub fn hint_of_loss(&self) -> Option<&'static str> {
         let has_loss = self.faults.iter().any(ScheduledFault::is_loss);
         (has_loss && self.stated_can_lose().is_none()).then_some(
             "a node was lost for good; if the system need not survive that, add --set can_lose=0",

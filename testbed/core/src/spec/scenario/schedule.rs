@@ -35,13 +35,13 @@ pub struct ScheduledFault {
 
 impl ScheduledFault {
     /// The name of its fault, and that of its change if it has one.
-    pub(crate) fn names(&self) -> impl Iterator<Item = String> + use<> {
+    pub fn names(&self) -> impl Iterator<Item = String> + use<> {
         let of_change = self.change.as_ref().map(|change| change.name().to_owned());
         [self.fault.name()].into_iter().chain(of_change)
     }
 
     /// Whether both have the same name, and wait for the same kind of call if any.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    pub fn is_like(&self, other: &Self) -> bool {
         let awaited = |scheduled: &Self| {
             scheduled
                 .point
@@ -66,7 +66,7 @@ impl ScheduledFault {
     /// A drawn fault, which has the time from `at` to `until`. If it finds its targets late, it
     /// still ends on time, so that it does not overlap the next one. If it finds none, it is
     /// skipped.
-    pub(crate) fn within(fault: Fault, at: Duration, until: Duration) -> Self {
+    pub fn within(fault: Fault, at: Duration, until: Duration) -> Self {
         let end = if fault.is_instantaneous() { End::WithTheWorkload } else { End::Until(until) };
         Self { start: Start::At(at), point: None, change: None, start_by: Some(until), fault, end }
     }

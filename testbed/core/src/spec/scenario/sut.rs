@@ -202,7 +202,7 @@ impl SystemUnderTest {
     }
 
     /// Applies the factor of the rate, and the disk model.
-    pub(crate) fn overridden(&self, mut scenario: Scenario) -> Scenario {
+    pub fn overridden(&self, mut scenario: Scenario) -> Scenario {
         scenario.workload.ops_per_second *= self.rate_factor.unwrap_or(1.0);
         scenario.disk_model = self.disk_model.or(scenario.disk_model);
         scenario

@@ -182,7 +182,7 @@ impl Templates {
 }
 
 /// The template and the file of a command, without the user's directories.
-pub(crate) fn short_name(path: &str) -> String {
+pub fn short_name(path: &str) -> String {
     let path = Path::new(path);
     Path::new(path.parent().map_or("", name)).join(name(path)).display().to_string()
 }

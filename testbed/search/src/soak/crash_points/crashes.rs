@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::steps::Step;
-use crate::spec::scenario::{
+use testbed::spec::scenario::{
     Call, CrashState, DiskFault, End, Fault, Scenario, ScheduledFault, Side, Start, Target,
 };
-use crate::spec::system::DiskModel;
+use testbed::spec::system::DiskModel;
 
 /// Time before the end of the workload at which a crash of the start-up is repeated.
 const REPEATED_BEFORE_END: Duration = Duration::from_millis(10);

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use super::crashes::{Crash, Manner, Stage, Tolerated, partial_states};
 use super::steps::Step;
-use crate::cluster::Endpoint;
-use crate::run::backend::Backend;
-use crate::run::survey::survey;
-use crate::spec::scenario::{
+use testbed::cluster::Endpoint;
+use testbed::run::backend::Backend;
+use testbed::run::survey::survey;
+use testbed::spec::scenario::{
     End, Expectation, Fault, FaultKind, Group, MachineFault, Scenario, ScheduledFault, Side, Target,
 };
-use crate::workload::limits::PROGRESS;
-use crate::workload::settings::Setting;
+use testbed::workload::limits::PROGRESS;
+use testbed::workload::settings::Setting;
 
 /// The short run that stands in for `random` has operations for this long.
 const LENGTH: Duration = Duration::from_millis(1_500);

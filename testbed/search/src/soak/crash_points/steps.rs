@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::cluster::calls::{CallRecord, Calls};
-use crate::spec::scenario::{Call, CallKind, Point, Scenario, Side, Target};
+use testbed::cluster::calls::{CallRecord, Calls};
+use testbed::spec::scenario::{Call, CallKind, Point, Scenario, Side, Target};
 
 /// Outside the short run, this many of the first steps with one signature get crashes.
 const REPETITIONS: usize = 2;

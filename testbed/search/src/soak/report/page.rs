@@ -8,11 +8,11 @@ use checker::text::{counted, printable};
 use maud::{Markup, html};
 
 use super::{Entry, PAGE_LABEL, REPLAY_LABEL, Report, TEST_LABEL};
-use crate::output::link::{address, way};
-use crate::output::run_dir::PAGE;
-use crate::output::summary::Outcome;
-use crate::search::soak::summary::clock;
-use crate::search::soak::tally::Tally;
+use crate::soak::summary::clock;
+use crate::soak::tally::Tally;
+use testbed::output::link::{address, way};
+use testbed::output::run_dir::PAGE;
+use testbed::output::summary::Outcome;
 
 /// The labels of the lines that are commands, and their captions.
 const COMMANDS: [(&str, &str); 3] = [

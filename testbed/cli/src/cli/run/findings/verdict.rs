@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use checker::text::{counted, printable};
+use search::finding::{Manifest, SavedFinding};
+use search::rate::Rate;
+use search::regression::{FailedRun, TestResult};
 use serde::Serialize;
 use testbed::error::Error;
 use testbed::output::summary::Outcome;
-use testbed::search::finding::{Manifest, SavedFinding};
-use testbed::search::rate::Rate;
-use testbed::search::regression::{FailedRun, TestResult};
 
 use crate::cli::junit::Case;
 

@@ -13,7 +13,7 @@ use crate::spec::scenario::{DiskFault, Fault, FaultKind, Generator, Scenario, Ta
 use crate::spec::system::{Description, FaultNames, NESTING, PartSection};
 
 /// Stands in `tolerates` for the faults that a system without that field tolerates.
-pub(crate) const DEFAULT_FAULTS: &str = "default";
+pub const DEFAULT_FAULTS: &str = "default";
 
 /// The names that `tolerates` may list besides actions, with their column.
 fn tolerable() -> impl Iterator<Item = (String, Tolerated)> {

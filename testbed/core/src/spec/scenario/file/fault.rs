@@ -191,7 +191,7 @@ pub(crate) struct Disk {
 
 impl scenario::Point {
     /// Value of the field `point` in a file.
-    pub(crate) fn to_toml(&self) -> String {
+    pub fn to_toml(&self) -> String {
         inline(&Point {
             before: (self.side == Side::Before).then_some(self.call),
             after: (self.side == Side::After).then_some(self.call),
@@ -206,7 +206,7 @@ impl scenario::Point {
 
 impl Fault {
     /// Value of the fault's field in a file.
-    pub(crate) fn to_toml(&self) -> String {
+    pub fn to_toml(&self) -> String {
         let empty = Partition::default();
 
         match self.clone().map(|group| Names::of(&group)) {

@@ -148,7 +148,7 @@ fn add_rollout(scenario: &mut Scenario, limits: &Random, baseline: &Baseline, rn
 impl Holds {
     /// Frequent short holds reorder neighbouring calls, and rare long ones let a thread miss a
     /// sleep or a poll of another. A busy machine does the same.
-    pub(crate) const OF_COMMANDS: [Self; 6] = [
+    pub const OF_COMMANDS: [Self; 6] = [
         Self::of(1, 2),
         Self::of(1, 10),
         Self::of(2, 30),
