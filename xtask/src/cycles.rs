@@ -3,21 +3,40 @@
 //! A path that begins with `crate` or `super` makes one module depend on another. The dependency
 //! counts where the two paths part: if `a::x` names `b::y`, then `a` depends on `b`. A module and
 //! its own children may use each other. Tests do not count.
+//!
+//! A name belongs to the module that defines it. If the parent has `pub use b::B`, then `super::B`
+//! in `a` is a dependency on `b`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proc_macro2::{TokenStream, TokenTree};
-use syn::UseTree;
 use syn::visit::{self, Visit};
+use syn::{Item, UseTree};
 
 /// The directory of a crate, followed by the names of a module or an item in it.
 type ModulePath = Vec<String>;
 
-/// The dependencies between sibling modules.
+/// For each module, the siblings that it uses, each with one reference that does so.
+type Graph<'a> = BTreeMap<ModulePath, BTreeMap<ModulePath, &'a Reference>>;
+
+/// A path in the code.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Reference {
+    file: String,
+    module: ModulePath,
+    target: ModulePath,
+}
+
+/// What the modules define, import and use.
 #[derive(Default)]
 pub(crate) struct Imports {
-    /// For each module, the siblings that it uses, each with a file that does so.
-    edges: BTreeMap<ModulePath, BTreeMap<ModulePath, String>>,
+    references: BTreeSet<Reference>,
+    /// The modules and their items.
+    definitions: BTreeSet<ModulePath>,
+    /// The names that a `use` adds to a module, each with the path that it stands for.
+    aliases: BTreeMap<ModulePath, ModulePath>,
+    /// For each module, the modules from which it imports `*`.
+    globs: BTreeMap<ModulePath, Vec<ModulePath>>,
 }
 
 impl Imports {
@@ -34,14 +53,17 @@ impl Imports {
 
     /// Describes each dependency that is part of a cycle.
     pub(crate) fn problems(&self) -> Vec<String> {
+        let graph = self.graph();
+
         let mut problems = Vec::new();
-        for (module, siblings) in &self.edges {
-            for (sibling, file) in siblings {
-                if self.reaches(sibling, module) {
-                    let module = module[1..].join("::");
-                    let sibling = sibling[1..].join("::");
+        for (module, siblings) in &graph {
+            for (sibling, Reference { file, target, .. }) in siblings {
+                if reaches(&graph, sibling, module) {
+                    let [module, sibling, target] =
+                        [module, sibling, target].map(|path| path[1..].join("::"));
                     problems.push(format!(
-                        "{file}: import cycle: `{module}` uses `{sibling}`, which depends on it"
+                        "{file}: import cycle: `{module}` uses `{sibling}`, which depends on it \
+                         (see `{target}`)"
                     ));
                 }
             }
@@ -49,29 +71,82 @@ impl Imports {
         problems
     }
 
-    fn reaches(&self, from: &ModulePath, to: &ModulePath) -> bool {
-        let mut seen = BTreeSet::new();
-        let mut pending = vec![from];
-        while let Some(module) = pending.pop() {
-            if seen.insert(module)
-                && let Some(siblings) = self.edges.get(module)
-            {
-                pending.extend(siblings.keys());
+    fn graph(&self) -> Graph<'_> {
+        let mut graph = Graph::new();
+        for reference in &self.references {
+            let module = &reference.module;
+
+            // A sibling that only passes a name on is a dependency, too.
+            for target in self.spellings(&reference.target) {
+                // The sibling may be a type or a function. These have no edges, and close no cycle.
+                if let Some(fork) = module.iter().zip(&target).position(|(own, other)| own != other)
+                {
+                    let siblings = graph.entry(module[..=fork].to_vec()).or_default();
+                    siblings.entry(target[..=fork].to_vec()).or_insert(reference);
+                }
             }
         }
-        seen.contains(to)
+        graph
+    }
+
+    /// A path as it is written, and after each `use` on the way to its definition.
+    fn spellings(&self, path: &ModulePath) -> Vec<ModulePath> {
+        let mut spellings = vec![path.clone()];
+        let mut path = path.clone();
+        let mut followed = BTreeSet::new();
+
+        // Each name is followed once: `use anyhow::anyhow` seems to lead to itself.
+        while let Some((length, source)) = (2..=path.len())
+            .filter(|length| !followed.contains(&path[..*length]))
+            .find_map(|length| Some((length, self.source_of(&path[..length])?)))
+        {
+            followed.insert(path[..length].to_vec());
+            path.splice(..length, source);
+            spellings.push(path.clone());
+        }
+        spellings
+    }
+
+    /// The path from which a module imports a name, unless it defines that name itself.
+    fn source_of(&self, path: &[String]) -> Option<ModulePath> {
+        if self.definitions.contains(path) {
+            return None;
+        }
+        if let Some(source) = self.aliases.get(path) {
+            return Some(source.clone());
+        }
+
+        let (module, name) = path.split_at(path.len() - 1);
+        let mut sources = self.globs.get(module)?.iter().map(|glob| [glob, name].concat());
+        sources
+            .find(|source| self.definitions.contains(source) || self.aliases.contains_key(source))
     }
 }
 
-/// The module in a file. `None` for tests, and for the root of a crate, which has no siblings.
+fn reaches(graph: &Graph<'_>, from: &ModulePath, to: &ModulePath) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![from];
+    while let Some(module) = pending.pop() {
+        if seen.insert(module)
+            && let Some(siblings) = graph.get(module)
+        {
+            pending.extend(siblings.keys());
+        }
+    }
+    seen.contains(to)
+}
+
+/// The module in a file. `None` for tests.
 fn module_of(file: &str) -> Option<ModulePath> {
     let (package, path) = file.strip_suffix(".rs")?.split_once("/src/")?;
-    if matches!(path, "lib" | "main") || path.split('/').any(|name| name == "tests") {
+    if path.split('/').any(|name| name == "tests") {
         return None;
     }
 
     let mut module = vec![package.to_owned()];
-    module.extend(path.split('/').map(str::to_owned));
+    if !matches!(path, "lib" | "main") {
+        module.extend(path.split('/').map(str::to_owned));
+    }
     Some(module)
 }
 
@@ -84,21 +159,34 @@ struct Visitor<'a> {
 }
 
 impl Visitor<'_> {
-    fn record(&mut self, path: &[String]) {
-        // A path without `crate` or `super` ends up below this module, and so adds nothing.
+    /// A path of another crate ends up below this module, where it adds no dependency.
+    fn absolute(&self, path: &[String]) -> ModulePath {
         let mut target = self.module.clone();
         for name in path {
             match name.as_str() {
                 "crate" => target.truncate(1),
                 "super" => drop(target.pop()),
+                "self" => {}
                 _ => target.push(name.clone()),
             }
         }
+        target
+    }
 
-        // The sibling may be a type or a function. These have no edges, so they close no cycle.
-        if let Some(fork) = self.module.iter().zip(&target).position(|(own, other)| own != other) {
-            let siblings = self.imports.edges.entry(self.module[..=fork].to_vec()).or_default();
-            siblings.entry(target[..=fork].to_vec()).or_insert_with(|| self.file.to_owned());
+    fn record(&mut self, path: &[String]) {
+        let target = self.absolute(path);
+        let reference =
+            Reference { file: self.file.to_owned(), module: self.module.clone(), target };
+        self.imports.references.insert(reference);
+    }
+
+    /// Records a `use` of a path, under its last name unless it is renamed.
+    fn alias(&mut self, path: &[String], rename: Option<String>) {
+        self.record(path);
+
+        let source = self.absolute(path);
+        if let Some(name) = rename.or_else(|| source.last().cloned()) {
+            self.imports.aliases.insert(self.absolute(&[name]), source);
         }
     }
 
@@ -106,9 +194,15 @@ impl Visitor<'_> {
         let extended = |name: &syn::Ident| [prefix, &[name.to_string()]].concat();
         match tree {
             UseTree::Path(path) => self.import(&extended(&path.ident), &path.tree),
-            UseTree::Name(name) => self.record(&extended(&name.ident)),
-            UseTree::Rename(rename) => self.record(&extended(&rename.ident)),
-            UseTree::Glob(_) => self.record(prefix),
+            UseTree::Name(name) => self.alias(&extended(&name.ident), None),
+            UseTree::Rename(rename) => {
+                self.alias(&extended(&rename.ident), Some(rename.rename.to_string()));
+            }
+            UseTree::Glob(_) => {
+                self.record(prefix);
+                let source = self.absolute(prefix);
+                self.imports.globs.entry(self.module.clone()).or_default().push(source);
+            }
             UseTree::Group(group) => {
                 for tree in &group.items {
                     self.import(prefix, tree);
@@ -119,6 +213,13 @@ impl Visitor<'_> {
 }
 
 impl Visit<'_> for Visitor<'_> {
+    fn visit_item(&mut self, item: &Item) {
+        if let Some(name) = name_of(item) {
+            self.imports.definitions.insert(self.absolute(&[name.to_string()]));
+        }
+        visit::visit_item(self, item);
+    }
+
     fn visit_item_mod(&mut self, module: &syn::ItemMod) {
         if !module.attrs.iter().any(is_cfg_test) {
             self.module.push(module.ident.to_string());
@@ -159,6 +260,21 @@ impl Visit<'_> for Visitor<'_> {
     }
 }
 
+/// The name that an item defines.
+fn name_of(item: &Item) -> Option<&syn::Ident> {
+    match item {
+        Item::Const(item) => Some(&item.ident),
+        Item::Enum(item) => Some(&item.ident),
+        Item::Fn(item) => Some(&item.sig.ident),
+        Item::Mod(item) => Some(&item.ident),
+        Item::Static(item) => Some(&item.ident),
+        Item::Struct(item) => Some(&item.ident),
+        Item::Trait(item) => Some(&item.ident),
+        Item::Type(item) => Some(&item.ident),
+        _ => None,
+    }
+}
+
 fn is_cfg_test(attribute: &syn::Attribute) -> bool {
     attribute.path().is_ident("cfg")
         && attribute.parse_args::<syn::Ident>().is_ok_and(|condition| condition == "test")
@@ -189,7 +305,27 @@ mod tests {
         ] {
             let found = problems("kv/src/c/y.rs", text);
             assert_eq!(found.len(), 3, "{text}");
-            assert_eq!(found[2], "kv/src/c/y.rs: import cycle: `c` uses `a`, which depends on it");
+            assert!(found[2].starts_with("kv/src/c/y.rs: import cycle: `c` uses `a`"));
+        }
+    }
+
+    #[test]
+    fn import_of_the_parent_hides_no_cycle() {
+        for (parent, problems) in [
+            ("pub use self::a::A;", 2),
+            ("use a::Other as A;", 2),
+            ("pub use a::*;", 2),
+            ("use a::{self as first}; pub use first::A;", 2),
+            ("pub use a::*; struct A;", 0),
+            ("pub use library::A; use library::library;", 0),
+        ] {
+            for (file, dir) in [("kv/src/lib.rs", "kv/src"), ("kv/src/p.rs", "kv/src/p")] {
+                let mut imports = Imports::default();
+                imports.add(file, parent).unwrap();
+                imports.add(&format!("{dir}/a.rs"), "pub struct A(super::b::B);").unwrap();
+                imports.add(&format!("{dir}/b.rs"), "use super::A;").unwrap();
+                assert_eq!(imports.problems().len(), problems, "{file}: {parent}");
+            }
         }
     }
 
