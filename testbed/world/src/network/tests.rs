@@ -1,4 +1,5 @@
-//! The network under faults. What one healthy host shows is compared with Linux in `testbed/tracer/tests`.
+//! The network under faults. What one healthy host shows is compared with Linux in
+//! `testbed/tracer/tests`.
 
 mod bandwidth;
 mod calls;
