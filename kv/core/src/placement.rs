@@ -39,8 +39,8 @@ use crate::{NodeId, ShardId, SlotRange};
 
 pub use crate::types::names;
 pub use cluster::{Cluster, LossRecord, Node};
-pub use command::{Command, Refused};
-pub use desired::{Change, Desired, PlacementMode, Request, RequestState, Setting};
+pub use command::{Command, PlacementMode, Refused};
+pub use desired::{Change, Desired, Request, RequestState, Setting};
 pub use domains::Domains;
 pub use overview::{Overview, ShardOverview, quorum_warning};
 pub use submit::Accepted;

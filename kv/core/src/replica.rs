@@ -6,6 +6,7 @@
 //! | file | content |
 //! |---|---|
 //! | `member.rs` | the shard record, the log and the commit offset, which a member has in every role (R5) |
+//! | `proposal.rs` | the changes of that record that are in flight |
 //! | `durability.rs` | the disk, and the replies that wait for it (R3) |
 //! | `role.rs` | changes of the role (R3, R11, R15, R17) |
 //! | `election.rs` | elections (R12 to R14) |
@@ -32,6 +33,7 @@ mod member;
 mod membership;
 mod migration;
 mod progress;
+mod proposal;
 mod read;
 mod reduction;
 mod role;
@@ -39,7 +41,7 @@ mod rollback;
 mod symmetry;
 mod writer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::EPOCHS_AHEAD_MAX;
 use crate::log::LogEpochs;
@@ -54,9 +56,11 @@ pub use compare::Write;
 use durability::Durability;
 use election::Election;
 use follower::Follower;
-use member::{Proposal, Unresolved};
+use migration::Migrations;
+use progress::Progress;
+use proposal::{Proposal, Unresolved};
+use read::QuorumReads;
 pub use symmetry::Renaming;
-use writer::Writer;
 
 /// Initial state of a replica: its node, and the result of recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -145,6 +149,34 @@ struct Member {
 enum Role {
     Follower(Follower),
     Writer(Box<Writer>),
+}
+
+/// State of a writer. Volatile: another process, or another session, is another writer (R11).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Writer {
+    /// The epoch in which it writes.
+    epoch: Epoch,
+    /// The offset of this epoch's `EpochStart`. `None` until the promise, and the truncation of a
+    /// rollback, are durable.
+    start: Option<Offset>,
+    /// What the writer knows of each other member's log.
+    followers: BTreeMap<NodeId, Progress>,
+    /// The writes that are not acknowledged yet, by offset.
+    pending: BTreeMap<Offset, RequestId>,
+    /// The writes that were rolled back and wait until an `EpochStart` is committed (R10).
+    rolled_back: BTreeSet<RequestId>,
+    /// Whether the writer has proposed an epoch to roll back writes (R9).
+    is_rolling_back: bool,
+    /// The commit offset at the last heartbeat, during a change of the members (R39).
+    committed_before: Option<Offset>,
+    /// The followers that have replied since the last time that Q voters had (R17).
+    replied: BTreeSet<NodeId>,
+    /// The reads that wait until Q voters confirm the epoch (R16).
+    reads: QuorumReads,
+    /// Whether the writer steps down. It accepts no new writes, and releases the role when all
+    /// accepted ones are answered (R17).
+    is_stepping_down: bool,
+    migrations: Migrations,
 }
 
 impl Replica {

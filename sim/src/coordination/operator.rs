@@ -10,8 +10,15 @@ use super::CoordinationService;
 
 /// Session of an operator.
 pub struct OperatorSession {
-    pub(super) service: CoordinationService,
-    pub(super) id: SessionId,
+    service: CoordinationService,
+    id: SessionId,
+}
+
+impl CoordinationService {
+    /// Opens a session for an operator. No fault affects it.
+    pub fn operator(&self) -> OperatorSession {
+        OperatorSession { service: self.clone(), id: self.open_direct_session() }
+    }
 }
 
 #[async_trait]

@@ -251,11 +251,9 @@ impl CoordinationService {
         tree.end_session(session);
     }
 
-    /// Opens a session for an operator. No fault affects it.
-    pub fn operator(&self) -> super::OperatorSession {
-        let id = self.state().tree.open_session(None);
-        let service = self.clone();
-        super::OperatorSession { service, id }
+    /// Opens a session that no fault affects.
+    pub(super) fn open_direct_session(&self) -> SessionId {
+        self.state().tree.open_session(None)
     }
 
     /// Runs a call on the service's data, outside of the simulated network.

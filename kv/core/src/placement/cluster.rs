@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Desired, Domains};
+use super::domains::Domain;
+use super::{Change, Desired, Domains, names};
 use crate::migration::{Migration, MigrationId};
 use crate::{NodeId, SessionId, ShardId, ShardRecord, SlotRange};
 
@@ -115,5 +116,65 @@ impl Cluster {
     /// Number of the accepted losses of a shard.
     pub(super) fn loss_count(&self, shard: ShardId) -> u64 {
         self.losses.get(&shard).map_or(0, |losses| losses.len() as u64)
+    }
+}
+
+/// What the failure domains mean for the shards.
+impl Cluster {
+    /// The idle node that shares its domain with the fewest members that stay in the shard.
+    pub(super) fn replacement_for(&self, leaving: NodeId) -> Option<NodeId> {
+        let mut staying = self.shards[&self.shard_with(leaving)?].voters.clone();
+        staying.remove(&leaving);
+
+        let groups = self.domains.group(&staying);
+        let neighbours = |node: &NodeId| groups.get(&self.domains.of(*node)).map(BTreeSet::len);
+        self.idle().into_iter().min_by_key(neighbours)
+    }
+
+    /// A warning for each shard that the failure of one domain would stop.
+    #[must_use]
+    pub fn domain_warnings(&self) -> Vec<String> {
+        let warnings = self.shards.values().filter_map(|record| {
+            let needed = record.write_quorum.max(record.election_quorum);
+            self.domain_warning(record.shard, &record.voters, needed)
+        });
+        warnings.collect()
+    }
+
+    /// The warning that a shard will have after a change.
+    pub(super) fn domain_warning_after(&self, change: &Change) -> Option<String> {
+        let (Change::Members(shard, members) | Change::AddShard(shard, members)) = change else {
+            return None;
+        };
+        let needed = members.write_quorum.max(members.least_election_quorum());
+        self.domain_warning(*shard, &members.voters, needed)
+    }
+
+    fn domain_warning(
+        &self,
+        shard: ShardId,
+        voters: &BTreeSet<NodeId>,
+        needed: usize,
+    ) -> Option<String> {
+        let largest = self.domains.group(voters).into_iter().max_by_key(|(_, group)| group.len());
+        let (Domain::Named(domain), group) = largest? else { return None };
+
+        // If one member is too many to lose, the quorum is the cause, and has its own warning.
+        let stops = group.len() > 1 && voters.len() - group.len() < needed;
+        (stops && self.has_nodes_outside(domain)).then(|| {
+            format!(
+                "shard {shard} stops if the failure domain {domain} fails, which has {} of its {} \
+                 members ({}); start a node in another domain, and run `kv admin replace`",
+                group.len(),
+                voters.len(),
+                names(&group)
+            )
+        })
+    }
+
+    /// False for a cluster on one machine. Nodes that have left the cluster do not count.
+    fn has_nodes_outside(&self, domain: &str) -> bool {
+        let mut outside = self.domains.0.iter().filter(|(_, other)| *other != domain);
+        outside.any(|(node, _)| self.is_running(*node) || self.shard_with(*node).is_some())
     }
 }

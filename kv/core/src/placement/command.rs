@@ -5,9 +5,29 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::PlacementMode;
 use crate::migration::MigrationId;
 use crate::{NodeId, ShardId, SlotRange};
+
+/// Who changes the placement after the first assignment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PlacementMode {
+    /// Only operators do.
+    #[default]
+    #[serde(alias = "fixed")]
+    OnRequest,
+    /// Idle nodes also replace missing members, and form new shards.
+    Automatic,
+}
+
+impl fmt::Display for PlacementMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::OnRequest => "on-request",
+            Self::Automatic => "automatic",
+        })
+    }
+}
 
 /// An operator command. The shard may be omitted if it is unambiguous.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

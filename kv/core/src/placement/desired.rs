@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Command, slot_list};
+use super::{Command, PlacementMode, slot_list};
 use crate::migration::MigrationId;
 use crate::{Membership, NodeId, ShardId, SlotRange, Version};
 
@@ -44,18 +44,6 @@ pub struct Desired {
     /// The end of each log from which the records were last restored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored_logs: BTreeMap<NodeId, Version>,
-}
-
-/// Who changes the placement after the first assignment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum PlacementMode {
-    /// Only operators do.
-    #[default]
-    #[serde(alias = "fixed")]
-    OnRequest,
-    /// Idle nodes also replace missing members, and form new shards.
-    Automatic,
 }
 
 /// A setting of the whole cluster, with its value.
@@ -222,14 +210,5 @@ impl fmt::Display for Setting {
             | Self::ElectionQuorum(count) => count.fmt(f),
             Self::Placement(mode) => mode.fmt(f),
         }
-    }
-}
-
-impl fmt::Display for PlacementMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::OnRequest => "on-request",
-            Self::Automatic => "automatic",
-        })
     }
 }

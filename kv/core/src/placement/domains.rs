@@ -5,25 +5,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Change, Cluster, names};
-use crate::{NodeId, ShardId};
+use crate::NodeId;
 
 /// The failure domain of each node. A node that is not listed shares its domain with no other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Domains(pub BTreeMap<NodeId, String>);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Domain<'a> {
+pub(super) enum Domain<'a> {
     Named(&'a str),
     Unknown(NodeId),
 }
 
 impl Domains {
-    fn of(&self, node: NodeId) -> Domain<'_> {
+    pub(super) fn of(&self, node: NodeId) -> Domain<'_> {
         self.0.get(&node).map_or(Domain::Unknown(node), |name| Domain::Named(name))
     }
 
-    fn group(&self, nodes: &BTreeSet<NodeId>) -> BTreeMap<Domain<'_>, BTreeSet<NodeId>> {
+    pub(super) fn group(&self, nodes: &BTreeSet<NodeId>) -> BTreeMap<Domain<'_>, BTreeSet<NodeId>> {
         let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
         for &node in nodes {
             groups.entry(self.of(node)).or_default().insert(node);
@@ -63,64 +62,5 @@ impl Domains {
         }
         sets.sort();
         sets
-    }
-}
-
-impl Cluster {
-    /// The idle node that shares its domain with the fewest members that stay in the shard.
-    pub(super) fn replacement_for(&self, leaving: NodeId) -> Option<NodeId> {
-        let mut staying = self.shards[&self.shard_with(leaving)?].voters.clone();
-        staying.remove(&leaving);
-
-        let groups = self.domains.group(&staying);
-        let neighbours = |node: &NodeId| groups.get(&self.domains.of(*node)).map(BTreeSet::len);
-        self.idle().into_iter().min_by_key(neighbours)
-    }
-
-    /// A warning for each shard that the failure of one domain would stop.
-    #[must_use]
-    pub fn domain_warnings(&self) -> Vec<String> {
-        let warnings = self.shards.values().filter_map(|record| {
-            let needed = record.write_quorum.max(record.election_quorum);
-            self.domain_warning(record.shard, &record.voters, needed)
-        });
-        warnings.collect()
-    }
-
-    /// The warning that a shard will have after a change.
-    pub(super) fn domain_warning_after(&self, change: &Change) -> Option<String> {
-        let (Change::Members(shard, members) | Change::AddShard(shard, members)) = change else {
-            return None;
-        };
-        let needed = members.write_quorum.max(members.least_election_quorum());
-        self.domain_warning(*shard, &members.voters, needed)
-    }
-
-    fn domain_warning(
-        &self,
-        shard: ShardId,
-        voters: &BTreeSet<NodeId>,
-        needed: usize,
-    ) -> Option<String> {
-        let largest = self.domains.group(voters).into_iter().max_by_key(|(_, group)| group.len());
-        let (Domain::Named(domain), group) = largest? else { return None };
-
-        // If one member is too many to lose, the quorum is the cause, and has its own warning.
-        let stops = group.len() > 1 && voters.len() - group.len() < needed;
-        (stops && self.has_nodes_outside(domain)).then(|| {
-            format!(
-                "shard {shard} stops if the failure domain {domain} fails, which has {} of its {} \
-                 members ({}); start a node in another domain, and run `kv admin replace`",
-                group.len(),
-                voters.len(),
-                names(&group)
-            )
-        })
-    }
-
-    /// False for a cluster on one machine. Nodes that have left the cluster do not count.
-    fn has_nodes_outside(&self, domain: &str) -> bool {
-        let mut outside = self.domains.0.iter().filter(|(_, other)| *other != domain);
-        outside.any(|(node, _)| self.is_running(*node) || self.shard_with(*node).is_some())
     }
 }

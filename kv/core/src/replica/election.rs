@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::durability::DeferredReply;
-use super::member::ProposalKind;
+use super::proposal::ProposalKind;
 use super::{Member, Replica, send};
 use crate::step::{Effect, Timer};
 use crate::{Body, Epoch, NodeId, SessionId, Version, WriterRecord};

@@ -11,8 +11,8 @@
 
 use std::collections::BTreeSet;
 
-use super::member::{ProposalKind, Unresolved};
 use super::progress::Progress;
+use super::proposal::{ProposalKind, Unresolved};
 use super::{Member, Writer};
 use crate::step::Effect;
 use crate::{Epoch, Membership, NodeId, Offset, ShardRecord, election_quorum};

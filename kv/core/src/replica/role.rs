@@ -2,9 +2,8 @@
 //! session (R11) or a timeout (R17) ends its role.
 
 use super::follower::Follower;
-use super::member::{Proposal, ProposalKind};
-use super::writer::Writer;
-use super::{Election, Replica, Role, send};
+use super::proposal::{Proposal, ProposalKind};
+use super::{Election, Replica, Role, Writer, send};
 use crate::step::{Effect, Event, SetResult, Timer};
 use crate::{Body, Epoch, NodeId, ObservedRecord, SessionId};
 

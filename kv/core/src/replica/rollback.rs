@@ -1,7 +1,7 @@
 //! Rollback of writes that cannot be prepared on Q voters (R9), and the replies to their clients
 //! (R10).
 
-use super::member::ProposalKind;
+use super::proposal::ProposalKind;
 use super::{Member, Writer, refuse_all, send};
 use crate::step::{Effect, Event, Timer};
 use crate::{Body, Epoch, NodeId, Refusal};

@@ -1,45 +1,17 @@
 //! The writer's part of a write: assign an offset (R1), bring the followers up to date (R4), count
-//! votes (R6), acknowledge (R8).
+//! votes (R6), acknowledge (R8). The fields of [`Writer`] are in `replica.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::migration::Migrations;
 use super::progress::{Batch, Progress};
 use super::read::QuorumReads;
-use super::{Member, refuse, refuse_all, send};
+use super::{Member, Writer, refuse, refuse_all, send};
 use crate::step::{Effect, Event, Timer};
 use crate::{
     Body, Entry, Epoch, NodeId, Offset, Operation, Outcome, Refusal, RequestId, ShardRecord,
     Version,
 };
-
-/// State of a writer. Volatile: another process, or another session, is another writer (R11).
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Writer {
-    /// The epoch in which it writes.
-    pub(super) epoch: Epoch,
-    /// The offset of this epoch's `EpochStart`. `None` until the promise, and the truncation of a
-    /// rollback, are durable.
-    pub(super) start: Option<Offset>,
-    /// What the writer knows of each other member's log.
-    pub(super) followers: BTreeMap<NodeId, Progress>,
-    /// The writes that are not acknowledged yet, by offset.
-    pub(super) pending: BTreeMap<Offset, RequestId>,
-    /// The writes that were rolled back and wait until an `EpochStart` is committed (R10).
-    pub(super) rolled_back: BTreeSet<RequestId>,
-    /// Whether the writer has proposed an epoch to roll back writes (R9).
-    pub(super) is_rolling_back: bool,
-    /// The commit offset at the last heartbeat, during a change of the members (R39).
-    pub(super) committed_before: Option<Offset>,
-    /// The followers that have replied since the last time that Q voters had (R17).
-    pub(super) replied: BTreeSet<NodeId>,
-    /// The reads that wait until Q voters confirm the epoch (R16).
-    pub(super) reads: QuorumReads,
-    /// Whether the writer steps down. It accepts no new writes, and releases the role when all
-    /// accepted ones are answered (R17).
-    pub(super) is_stepping_down: bool,
-    pub(super) migrations: Migrations,
-}
 
 impl Writer {
     pub(super) fn new(epoch: Epoch) -> Self {
