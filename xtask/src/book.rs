@@ -1,17 +1,17 @@
 //! Builds the book with mdBook.
 //!
 //! A page links to a source file by its relative path, which works in a clone and on a code host.
-//! The site has no sources, so mdBook reads a copy of `docs/` in which such links are URLs.
+//! The site has no sources, so mdBook reads a copy in which such links are URLs. That copy has
+//! `docs/` and the chapters of the course.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
-use grader::files::{copy_tree, tracked};
+use grader::files::{tracked, update};
 
-use crate::links;
+use crate::links::{self, CHAPTERS};
 use crate::steps::step;
 
 /// Builds the site in `target/book`. `source_url` is the URL of the repository's root.
@@ -23,15 +23,15 @@ pub(crate) fn build(root: &Path, source_url: Option<&str>) -> anyhow::Result<()>
     ensure!(has_mdbook, "mdbook is not installed; run `cargo install --locked mdbook`");
 
     let source_url = source_url.map_or(format!("file://{}", root.display()), str::to_owned);
-    let mut pages = BTreeMap::new();
-    for file in tracked(root)?.into_iter().filter(|file| file.ends_with(".md")) {
-        if let Some(page) = file.strip_prefix("docs/") {
-            let text = with_urls(page, &fs::read_to_string(root.join(&file))?, &source_url);
-            pages.insert(page.to_owned(), text);
-        }
-    }
     let copy = tempfile::tempdir()?;
-    copy_tree(&root.join("docs"), copy.path(), &pages, &|_| false)?;
+    for file in tracked(root)? {
+        let Some(place) = place(&file) else { continue };
+        let mut content = fs::read(root.join(&file))?;
+        if file.ends_with(".md") {
+            content = relinked(&file, &String::from_utf8(content)?, &source_url).into();
+        }
+        update(&copy.path().join(place), &content)?;
+    }
 
     let site = root.join("target/book");
     let mut mdbook = Command::new("mdbook");
@@ -41,16 +41,33 @@ pub(crate) fn build(root: &Path, source_url: Option<&str>) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Replaces the links of a page that leave `docs/`. `page` is its path in that directory.
-fn with_urls(page: &str, text: &str, source_url: &str) -> String {
-    let to_root = "../".repeat(page.split('/').count());
-    let replace = |link: &regex::Captures<'_>| match link[1].strip_prefix(&to_root) {
-        Some(path) => {
-            let anchor =
-                link.get(2).map_or(String::new(), |anchor| format!("#{}", anchor.as_str()));
-            format!("]({}/{path}{anchor})", source_url.trim_end_matches('/'))
+/// The path in the book of a file of the repository, if the book has it.
+fn place(file: &str) -> Option<&str> {
+    let is_chapter = CHAPTERS.iter().any(|dir| file.starts_with(dir));
+    file.strip_prefix(if is_chapter { "course/" } else { "docs/" })
+}
+
+/// Adapts the links of a page to the book. `page` is its path in the repository.
+fn relinked(page: &str, text: &str, source_url: &str) -> String {
+    // A page is one directory less deep in the book.
+    let depth = page.matches('/').count();
+    let to_root = "../".repeat(depth);
+    let to_book = "../".repeat(depth - 1);
+    let source_url = source_url.trim_end_matches('/');
+
+    let replace = |link: &regex::Captures<'_>| {
+        let in_course = || link[1].strip_prefix(&to_book).filter(|_| page.starts_with("course/"));
+        let target = match (link[1].strip_prefix(&to_root), in_course()) {
+            (Some(path), _) => path.to_owned(),
+            (None, Some(path)) => format!("course/{path}"),
+            (None, None) => return link[0].to_owned(),
+        };
+
+        let anchor = link.get(2).map_or(String::new(), |anchor| format!("#{}", anchor.as_str()));
+        match place(&target) {
+            Some(place) => format!("]({to_book}{place}{anchor})"),
+            None => format!("]({source_url}/{target}{anchor})"),
         }
-        None => link[0].to_owned(),
     };
     links::LINK.replace_all(text, replace).into_owned()
 }
@@ -61,10 +78,16 @@ mod tests {
 
     #[test]
     fn only_links_that_leave_the_book_become_urls() {
-        let text = "[a](../a.md#b), [c](../../kv/c.rs#L1), [d](d.md)";
-        assert_eq!(
-            with_urls("labs/README.md", text, "https://host/v1/"),
-            "[a](../a.md#b), [c](https://host/v1/kv/c.rs#L1), [d](d.md)"
-        );
+        for (page, link, in_book) in [
+            ("course/labs/README.md", "../../docs/a.md#b", "../a.md#b"),
+            ("course/labs/README.md", "../../kv/c.rs#L1", "https://host/kv/c.rs#L1"),
+            ("course/labs/README.md", "../grader/c.rs", "https://host/course/grader/c.rs"),
+            ("course/labs/README.md", "../project/d.md", "../project/d.md"),
+            ("docs/SUMMARY.md", "../course/labs/d.md", "labs/d.md"),
+            ("docs/SUMMARY.md", "d.md", "d.md"),
+        ] {
+            let text = relinked(page, &format!("[a]({link})"), "https://host/");
+            assert_eq!(text, format!("[a]({in_book})"));
+        }
     }
 }

@@ -11,6 +11,9 @@ use regex::Regex;
 /// Table of contents of the book that `cargo xtask book` builds.
 const CONTENTS: &str = "docs/SUMMARY.md";
 
+/// The directories outside `docs/` that belong to the book.
+pub(crate) const CHAPTERS: [&str; 2] = ["course/labs/", "course/project/"];
+
 /// The target of a Markdown link: its path, which may be empty, and its anchor.
 pub(crate) static LINK: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\]\(([^)#\s]*)(?:#([^)]*))?\)").expect("the pattern is valid"));
@@ -31,7 +34,12 @@ pub(crate) fn problems(root: &Path, files: &BTreeSet<String>) -> anyhow::Result<
     if root.join(CONTENTS).is_file() {
         let contents = fs::read_to_string(root.join(CONTENTS))?;
         let listed = links(&contents);
-        for page in documents.iter().filter_map(|file| file.strip_prefix("docs/")) {
+        for file in documents {
+            let page = match file.strip_prefix("docs/") {
+                Some(page) => page.to_owned(),
+                None if CHAPTERS.iter().any(|dir| file.starts_with(dir)) => format!("../{file}"),
+                None => continue,
+            };
             if page != "SUMMARY.md" && !listed.iter().any(|link| link.target == page) {
                 problems.push(format!("{CONTENTS} lacks {page}"));
             }
