@@ -66,6 +66,18 @@ pub(crate) fn run_with(
     Ok(status.code().map_or(ExitCode::FAILURE, |code| ExitCode::from(code as u8)))
 }
 
+/// The patch of each bug.
+fn variants(root: &Path) -> anyhow::Result<Variants> {
+    Ok(bugs::all(root)?.into_iter().map(|(name, bug)| (name, bug.place)).collect())
+}
+
+/// Checks that the patches of all bugs and labs still apply, without compiling them.
+pub(crate) fn check_patches(root: &Path) -> anyhow::Result<()> {
+    let stale = planted::remove_stale(root, &mut variants(root)?);
+    ensure!(stale.is_empty(), "repair these patches in {}: {stale:#?}", bugs::BUGS);
+    grader::lab::plant(root).map(drop)
+}
+
 /// Checks that each bug with `ci = true` fails its scenario within its budget of seeds.
 ///
 /// # Errors
@@ -85,8 +97,7 @@ pub(crate) fn check(root: &Path, programs: &Programs) -> anyhow::Result<()> {
 
 /// Builds a copy with all bugs whose patches apply. Also returns the reason for each other bug.
 fn plant_all(root: &Path) -> anyhow::Result<(Programs, BTreeMap<String, String>)> {
-    let mut variants: Variants =
-        bugs::all(root)?.into_iter().map(|(name, bug)| (name, bug.place)).collect();
+    let mut variants = variants(root)?;
     let mut stale = planted::remove_stale(root, &mut variants);
 
     // A patch may apply and yet not compile. Each round removes those that the compiler rejects.

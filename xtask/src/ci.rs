@@ -16,10 +16,11 @@ pub(crate) fn run(parts: &[Part], may_skip: bool) -> anyhow::Result<ExitCode> {
         times.charge(Stage::Lint, lint)?;
     }
 
-    Ok(test::run(Selection { size: Size::Long, parts, may_skip }, times))
+    Ok(test::run(Selection { size: Size::Long, parts, is_chosen: &|_| true, may_skip }, times))
 }
 
-fn lint() -> anyhow::Result<()> {
+/// Checks the format and the lints. Cargo repeats only those that a change affects.
+pub(crate) fn lint() -> anyhow::Result<()> {
     step("format", cargo(&["fmt", "--all", "--check"]))?;
 
     let mut lints = for_workspace(&["clippy", "--all-targets"])?;
@@ -33,9 +34,14 @@ pub(crate) fn lint_rest() -> anyhow::Result<()> {
     docs.env("RUSTDOCFLAGS", "-Dwarnings");
     let documented = step("docs", docs);
 
+    documented.and(lint_simulated())
+}
+
+/// Runs the lints of the code that only the simulated build compiles.
+pub(crate) fn lint_simulated() -> anyhow::Result<()> {
     let mut lints = simulated(&root(), "clippy", &["--all-targets", "--no-deps"]);
     lints.args(["-p", "sim", "-p", "splitbrain", "--", "-Dwarnings"]);
-    documented.and(step("lints, simulated", lints))
+    step("lints, simulated", lints)
 }
 
 /// A cargo command with the features of the tests, so the native libraries are built only once.
@@ -54,8 +60,7 @@ mod tests {
 
     #[test]
     fn github_has_a_job_for_each_part() {
-        let name = |part: &Part| part.to_possible_value().unwrap().get_name().to_owned();
-        let parts: Vec<String> = Part::value_variants().iter().map(name).collect();
+        let parts: Vec<String> = Part::value_variants().iter().map(|part| part.name()).collect();
         let matrix = format!("part: [{}]", parts.join(", "));
         let workflow = std::fs::read_to_string(root().join(".github/workflows/ci.yml")).unwrap();
         assert!(workflow.contains(&matrix), "ci.yml lacks `{matrix}`");

@@ -3,6 +3,7 @@
 mod bench;
 mod book;
 mod bugs;
+mod check;
 mod ci;
 mod coverage;
 mod cycles;
@@ -10,6 +11,7 @@ mod dist;
 mod install;
 mod links;
 mod nightly;
+mod snapshots;
 mod steps;
 mod test;
 mod tidy;
@@ -33,6 +35,14 @@ struct Cli {
 enum Task {
     /// Build and install the programs `splitbrain` and `kv`.
     Install(install::Flags),
+    /// Lint and test what your change can affect, and say what is left out.
+    Check {
+        /// Compare with this commit [default: where you left the upstream branch, or `main`].
+        #[arg(long, value_name = "COMMIT")]
+        since: Option<String>,
+    },
+    /// Regenerate the snapshots: messages, transcripts, schemas and examples in the book.
+    Bless,
     /// Run the tests; by default the short size, which takes minutes.
     Test {
         /// Run the long size: also ZooKeeper, RocksDB, containers, the models, planted bugs and
@@ -151,10 +161,13 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
     let root = root();
     match task {
         Task::Install(flags) => install::run(&flags)?,
+        Task::Check { since } => return check::run(since.as_deref()),
+        Task::Bless => snapshots::bless()?,
         Task::Test { all, no_skip } => {
             let size = if all { Size::Long } else { Size::Short };
             let parts = Part::value_variants();
-            return Ok(test::run(Selection { size, parts, may_skip: !no_skip }, Times::new()));
+            let selection = Selection { size, parts, is_chosen: &|_| true, may_skip: !no_skip };
+            return Ok(test::run(selection, Times::new()));
         }
         Task::Ci { parts, no_skip } => return ci::run(&parts, !no_skip),
         Task::Nightly { parts } => nightly::run(&parts)?,

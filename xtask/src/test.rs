@@ -32,7 +32,10 @@ use crate::steps::{build, captured, cargo, in_parallel, simulated, timed, with_l
 use crate::{bugs, tidy};
 
 /// Packages whose integration tests run in the simulated build only.
-const SIMULATED_ONLY: [&str; 2] = ["model", "sim"];
+pub(crate) const SIMULATED_ONLY: [&str; 2] = ["model", "sim"];
+
+/// Packages that the normal build has only from the long size on.
+pub(crate) const NOT_IN_SHORT_BUILD: [&str; 3] = ["bench", "model", "sim"];
 
 /// How many tests run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +48,7 @@ pub(crate) enum Size {
 }
 
 /// A share of CI that can run on a machine of its own.
-#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Part {
     /// Format, lints and `cargo xtask tidy`.
     Lint,
@@ -62,6 +65,11 @@ pub(crate) enum Part {
 }
 
 impl Part {
+    /// Its name on the command line.
+    pub(crate) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
     fn stage(self) -> Stage {
         match self {
             Self::Lint => Stage::Lint,
@@ -74,7 +82,7 @@ impl Part {
     }
 
     /// The part that runs a package's tests in the normal build.
-    fn of(package: &str) -> Self {
+    pub(crate) fn of(package: &str) -> Self {
         if package == "splitbrain" {
             Self::Servers
         } else if package.starts_with("kv") {
@@ -89,13 +97,15 @@ impl Part {
 pub(crate) struct Selection<'a> {
     pub(crate) size: Size,
     pub(crate) parts: &'a [Part],
+    pub(crate) is_chosen: &'a Filter<'a>,
     /// Whether the run passes although a test lacks its tool.
     pub(crate) may_skip: bool,
 }
 
 /// Runs the tests, and prints their numbers in the last line. A failure does not stop the others.
-pub(crate) fn run(Selection { size, parts, may_skip }: Selection<'_>, times: Times) -> ExitCode {
-    let run = Run { size, parts, is_chosen: &|_| true, times, tally: Mutex::default() };
+pub(crate) fn run(selection: Selection<'_>, times: Times) -> ExitCode {
+    let Selection { size, parts, is_chosen, may_skip } = selection;
+    let run = Run { size, parts, is_chosen, times, tally: Mutex::default() };
     if run.includes(Part::Lint) {
         run.step("tidy", || tidy::check(&root()));
     }
@@ -129,7 +139,7 @@ pub(crate) fn run_nightly(build: Build, is_chosen: &Filter<'_>) -> anyhow::Resul
 }
 
 /// Selects tests by their `PACKAGE::NAME`.
-type Filter<'a> = dyn Fn(&str) -> bool + Sync + 'a;
+pub(crate) type Filter<'a> = dyn Fn(&str) -> bool + Sync + 'a;
 
 /// The build that a test program belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -229,7 +239,7 @@ impl Run<'_> {
             if with_rocksdb {
                 enable_rocksdb(&mut command);
             } else if self.size == Size::Short {
-                command.args(["--exclude", "bench", "--exclude", "model", "--exclude", "sim"]);
+                command.args(NOT_IN_SHORT_BUILD.iter().flat_map(|package| ["--exclude", package]));
             }
             command
         };
@@ -254,6 +264,10 @@ impl Run<'_> {
 
     /// Runs the tests of the simulator in the build of `cargo sim`.
     fn simulated(&self) -> anyhow::Result<()> {
+        if !self.includes(Part::Simulated) {
+            return Ok(());
+        }
+
         let test = simulated(&root(), "test", &["--no-run", "-p", "sim", "--test", "it"]);
         for program in timed("build, simulated", || build_tests(with_low_priority(&test)))? {
             self.test(&program, Build::Simulated);

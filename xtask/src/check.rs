@@ -1,0 +1,114 @@
+//! The loop of daily work: lints, the short tests that a change can affect, and the table of
+//! verdicts.
+//!
+//! It builds with the arguments of `cargo xtask test`, whatever has changed. Cargo then compiles
+//! only the affected crates, where a narrower selection would give their dependencies other
+//! features, and compile those again.
+
+mod impact;
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use grader::files::root;
+
+use self::impact::{Impact, Workspace};
+use crate::steps::{captured, cargo, step, timed, tool};
+use crate::test::{self, NOT_IN_SHORT_BUILD, Part, SIMULATED_ONLY, Selection, Size, Times};
+use crate::{bugs, ci};
+
+/// The tests that run after any change.
+const VERDICTS: &str = "splitbrain::verdicts::";
+
+/// Checks the difference between a commit and the working tree.
+pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
+    let times = Times::new();
+    let base = since.map_or_else(fork_point, str::to_owned);
+    let files = changed_files(&base).with_context(|| {
+        format!(
+            "cannot compare with `{base}`; name a commit with --since, or run `cargo xtask test`"
+        )
+    })?;
+    let impact = Workspace::load()?.impact(&files);
+    eprintln!("── {} changed since {base}; affected: {}", files.len(), listed(&impact.affected));
+
+    ci::lint()?;
+    timed("patches of labs and planted bugs", || bugs::check_patches(&root()))?;
+    if impact.affected.contains("sim") {
+        ci::lint_simulated()?;
+    }
+
+    // The short size does not build these. Those of the simulator have a build of their own.
+    for package in NOT_IN_SHORT_BUILD {
+        if package != "sim" && impact.changed.contains(package) {
+            step(package, cargo(&["test", "--release", "-p", package]))?;
+        }
+    }
+
+    let mut parts = vec![Part::Lint, Part::Store, Part::Servers, Part::Crates];
+    parts.extend(impact.needs_simulator().then_some(Part::Simulated));
+    let is_chosen = |test: &str| {
+        let (package, _) = test.split_once("::").unwrap_or_default();
+        impact.affected.contains(package) || test.starts_with(VERDICTS)
+    };
+    let selection =
+        Selection { size: Size::Short, parts: &parts, is_chosen: &is_chosen, may_skip: true };
+    let code = test::run(selection, times);
+
+    print_left_out(&impact);
+    Ok(code)
+}
+
+/// The last commit that this branch shares with its upstream, or else with `main`.
+fn fork_point() -> String {
+    let shared_with = |branch| git(&["merge-base", "HEAD", branch]).ok();
+    let commit = ["@{upstream}", "main"].into_iter().find_map(shared_with);
+    commit.as_deref().unwrap_or("HEAD").trim().to_owned()
+}
+
+/// The files that differ from a commit, new ones included. A moved file counts in both places.
+fn changed_files(base: &str) -> anyhow::Result<Vec<String>> {
+    let changed = git(&["diff", "-z", "--name-only", "--no-renames", base, "--"])?;
+    let new = git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
+    Ok((changed + &new).split_terminator('\0').map(str::to_owned).collect())
+}
+
+fn git(arguments: &[&str]) -> anyhow::Result<String> {
+    captured(tool("git").args(arguments))
+}
+
+fn print_left_out(impact: &Impact) {
+    println!("left out, since the change cannot affect them: {}", listed(&impact.unaffected));
+    if impact.affected.is_empty() {
+        return;
+    }
+
+    let is_only_linted = |package: &&String| {
+        let has_run =
+            impact.changed.contains(*package) || (*package == "sim" && impact.needs_simulator());
+        NOT_IN_SHORT_BUILD.contains(&package.as_str()) && !has_run
+    };
+    println!(
+        "affected, but only linted: {}",
+        listed(impact.affected.iter().filter(is_only_linted))
+    );
+
+    let mut parts = BTreeSet::from([Part::Examples]);
+    for package in &impact.affected {
+        parts.insert(Part::of(package));
+        // That part also has the labs.
+        if SIMULATED_ONLY.contains(&package.as_str()) || package == "grader" {
+            parts.insert(Part::Simulated);
+        }
+    }
+    let parts = Vec::from_iter(parts.into_iter().map(Part::name)).join(" ");
+    println!(
+        "left out for their length: the long tests and the tutorials (cargo xtask ci {parts})"
+    );
+}
+
+fn listed<'a>(packages: impl IntoIterator<Item = &'a String>) -> String {
+    let names = Vec::from_iter(packages.into_iter().map(String::as_str));
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+}
