@@ -54,6 +54,7 @@ mod tickets;
 mod traced;
 mod tried;
 mod upgrades;
+mod verdicts;
 mod wording;
 mod workloads;
 

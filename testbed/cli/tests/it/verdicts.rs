@@ -1,0 +1,117 @@
+//! The table of verdicts, `tests/verdicts/table.toml`. `cargo xtask check` always runs it.
+//!
+//! Goal: a program gets the right verdict, and the same one from every command.
+//! Method: tiny programs, each with some flaws and without any.
+
+use std::{fs, thread};
+
+use serde::Deserialize;
+
+use crate::program::Site;
+
+const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/verdicts");
+
+/// The commands that make the run of seed 1.
+const COMMANDS: [&str; 3] = ["run --seed 1", "replay --seed 1", "soak --start 1 --runs 1"];
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Table {
+    case: Vec<Case>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Case {
+    arguments: String,
+    rows: Vec<Row>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Row {
+    flaw: String,
+    exit: i32,
+    outcome: String,
+    #[serde(default)]
+    checks: Vec<String>,
+}
+
+/// The part of a report that the table states.
+#[derive(Debug, Deserialize)]
+struct Verdict {
+    outcome: String,
+    failed_checks: Vec<String>,
+}
+
+impl Case {
+    /// Describes each verdict that differs from its row.
+    fn differences(&self) -> Vec<String> {
+        let site = Site::new();
+        let finding = site.path("finding");
+
+        let mut differences = Vec::new();
+        for row in &self.rows {
+            install(&site, &row.flaw);
+            for command in COMMANDS {
+                let line = format!("{command} --json {}", self.arguments);
+                differences.extend(row.difference(&site, &line));
+            }
+
+            if row.outcome == "fail" && !finding.exists() {
+                fs::rename(site.path("runs/soak/found"), &finding).expect("the soak has a finding");
+            }
+            if finding.exists() {
+                let difference = row.difference(&site, "run --json finding");
+                differences.extend(difference.map(|text| format!("{}: {text}", self.arguments)));
+            }
+
+            // The next row must not be compared with the runs of another program.
+            site.shell("rm -rf runs").assert(0, &[]);
+        }
+        differences
+    }
+}
+
+impl Row {
+    fn difference(&self, site: &Site, line: &str) -> Option<String> {
+        let output = site.command(&Vec::from_iter(line.split(' '))).output().unwrap();
+        let verdict = serde_json::from_slice::<Verdict>(&output.stdout);
+
+        let agrees = output.status.code() == Some(self.exit)
+            && verdict.as_ref().is_ok_and(|verdict| {
+                verdict.outcome == self.outcome && verdict.failed_checks == self.checks
+            });
+        (!agrees).then(|| {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            format!("{line}\n  expected {self:?}\n  got {}, {verdict:?}\n{stderr}", output.status)
+        })
+    }
+}
+
+/// Copies the files of the table, with a flaw in the programs.
+fn install(site: &Site, flaw: &str) {
+    let with_flaw = |line: &str| {
+        if line.starts_with("FLAW") { line.replace("none", flaw) } else { line.to_owned() }
+    };
+
+    for file in fs::read_dir(DIR).unwrap().map(Result::unwrap) {
+        let text = fs::read_to_string(file.path()).unwrap();
+        let text = String::from_iter(text.split_inclusive('\n').map(with_flaw));
+        site.script(file.file_name().to_str().unwrap(), &text);
+    }
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn every_command_gives_the_verdict_of_the_table() {
+    let table = fs::read_to_string(format!("{DIR}/table.toml")).unwrap();
+    let table: Table = toml::from_str(&table).unwrap();
+
+    let differences: Vec<String> = thread::scope(|scope| {
+        let cases =
+            Vec::from_iter(table.case.iter().map(|case| scope.spawn(|| case.differences())));
+        cases.into_iter().flat_map(|case| case.join().unwrap()).collect()
+    });
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}

@@ -1,0 +1,60 @@
+#!/usr/bin/env -S python3 -S
+"""A durable set: a node on stdin and stdout, or with a directory as its argument an HTTP server."""
+
+import json
+import os
+import sys
+
+FLAW = "none"
+
+is_server = len(sys.argv) > 1
+os.chdir(sys.argv[1] if is_server else os.environ["SPLITBRAIN_DATA_DIR"])
+if FLAW == "never-starts":
+    sys.exit(1)
+
+log = open("log", "a+")
+os.fsync(os.open(".", os.O_RDONLY))
+log.seek(0)
+elements = {int(line) for line in log if line.endswith("\n")}
+if FLAW == "never-recovers" and elements:
+    sys.exit(1)
+
+
+def add(element):
+    if FLAW != "never-logs":
+        print("adding", file=sys.stderr)
+
+    log.write(f"{element}\n")
+    log.flush()
+    if FLAW != "never-syncs":
+        os.fsync(log.fileno())
+    elements.add(element)
+
+
+def serve_stdin():
+    for line in sys.stdin:
+        message = json.loads(line)
+        body = message["body"]
+        reply = {"type": body["type"] + "_ok", "in_reply_to": body["msg_id"]}
+        if body["type"] == "add":
+            add(body["element"])
+        elif body["type"] == "read":
+            reply["value"] = sorted(elements)
+        print(json.dumps({"src": message["dest"], "dest": message["src"], "body": reply}))
+        sys.stdout.flush()
+
+
+def serve_http():
+    import socket
+
+    listener = socket.create_server(("", 8000))
+    while True:
+        with listener.accept()[0] as connection:
+            request = connection.recv(4096).split()
+            if request[:1] == [b"PUT"]:
+                add(int(request[1][1:]))
+            reply = f"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{sorted(elements)}"
+            connection.sendall(reply.encode())
+
+
+serve_http() if is_server else serve_stdin()
