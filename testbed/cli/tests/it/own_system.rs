@@ -121,7 +121,7 @@ fn wrong_file_is_refused_with_its_line() {
         ("[[disk]]\nsize = '1MiB'\n", &["toml:1: ", "write [disk]"]),
         ("tolerates = ['fire']\n", &["toml:1: ", "fire", "partition"]),
         ("setup = 'echo {port}'\n", &["toml:1: ", "{port}", "first_ip"]),
-        ("groups = 2\nnodes = 3\n", &["toml:2: ", "a multiple of groups"]),
+        ("groups = 2\nnodes = 3\n", &["toml:1: ", "[kinds.NAME]"]),
         ("setup = 'echo {group}'\n", &["toml:1: ", "unknown placeholder {group}"]),
         ("[files]\n'../x' = ''\n", &["toml:2: ", "../x"]),
     ] {
@@ -189,30 +189,21 @@ fn bootstrap_is_retried_until_it_succeeds_and_precedes_the_probe() {
 }
 
 #[test]
-fn each_group_has_its_placeholders_and_its_leader() {
+fn bootstrap_runs_for_the_first_node_and_a_leader_is_needed_at_the_end() {
     let system = format!(
-        "groups = 2\nnodes = 4\n\
-         bootstrap = 'echo {{group}} {{peers}} >> log; touch {{name}}.leads'\n\
-         [lists]\npeers = {{ each = '{{name}}', join = '+', of_group = true }}\n\
+        "nodes = 2\n\
+         bootstrap = 'echo {{peers}} >> log; touch {{name}}.leads'\n\
+         [lists]\npeers = {{ each = '{{name}}', join = '+' }}\n\
          [roles]\nleader = 'test -e {{name}}.leads'\n\
          [actions.depose]\nrun = 'rm {{name}}.leads'\n{SERVER}{CLIENT}"
     );
-    let depose =
-        |target| format!("recovery_timeout = '1s'\n[[fault]]\nat = '1s'\ndepose = '{target}'");
 
-    let deposed = site(&system, &depose("leader(1)"));
+    let deposed = site(&system, "recovery_timeout = '1s'\n[[fault]]\nat = '1s'\ndepose = 'leader'");
     let ended = deposed.run(&RUN);
-    ended.assert(1, &["no node of group 1 has the role leader"]);
+    ended.assert(1, &["no node has the role leader"]);
     assert!(!ended.text.contains("shard"), "{ended:?}");
-    assert!(deposed.path("n1.leads").exists() && !deposed.path("n3.leads").exists());
-    assert_eq!(std::fs::read_to_string(deposed.path("log")).unwrap(), "0 n1+n2\n1 n3+n4\n");
-
-    let refused = site(&system, &depose("leader(2)"));
-    refused.run(&RUN).assert(2, &["leader(2) cannot exist: the groups are 0 to 1"]);
-
-    let with_nodes = |nodes| [&RUN[..], &["--set", nodes]].concat();
-    site(&system, "").run(&with_nodes("nodes=5")).assert(2, &["a multiple of groups"]);
-    site(&system, &depose("follower(1)")).run(&with_nodes("nodes=2")).assert(2, &["the group has"]);
+    assert!(!deposed.path("n1.leads").exists());
+    assert_eq!(std::fs::read_to_string(deposed.path("log")).unwrap(), "n1+n2\n");
 }
 
 #[test]

@@ -87,7 +87,7 @@ impl ResolvedTargets {
         let all = |nodes: &[Endpoint]| nodes.iter().copied().collect();
 
         Some(match target.in_full() {
-            Target::Short(_) | Target::InGroup(..) => unreachable!("it stands for another target"),
+            Target::Short(_) => unreachable!("it stands for another target"),
             Target::Writer(shard) => node(roles.shards.get(&shard)?.leader?),
             Target::Replica(shard, index) => {
                 let Shard { leader, members } = roles.shards.get(&shard)?;

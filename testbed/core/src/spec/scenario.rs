@@ -68,7 +68,7 @@ pub use self::random::{
 };
 pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::sut::{SystemHooks, SystemUnderTest};
-pub use self::target::{Group, GroupTarget, ShortTarget, Target};
+pub use self::target::{Group, ShortTarget, Target};
 pub use self::topology::{Part, Scope};
 pub use self::wording::Wording;
 use crate::name::Name;
@@ -319,7 +319,7 @@ impl Scenario {
         let system = self.variant();
         let serving = match system.serves() {
             Serves::All => self.serving_nodes(),
-            Serves::Leader => system.group_count(),
+            Serves::Leader => 1,
         };
         u64::from(self.workload.clients) + u64::from(serving)
     }
@@ -353,7 +353,7 @@ impl Scenario {
         let system = self.variant();
         match &system.sharding {
             Some(sharding) => self.count(sharding.shards.get_ref()),
-            None => system.group_count(),
+            None => 1,
         }
     }
 
@@ -363,7 +363,7 @@ impl Scenario {
         let system = self.variant();
         match &system.sharding {
             Some(sharding) => self.count(sharding.members.get_ref()),
-            None => self.cluster.nodes / system.group_count(),
+            None => self.cluster.nodes,
         }
     }
 

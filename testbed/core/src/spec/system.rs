@@ -396,24 +396,6 @@ impl Description {
         self.client().serves.unwrap_or(default)
     }
 
-    /// Number of groups. A system without `groups` is one group.
-    #[must_use]
-    pub fn group_count(&self) -> u16 {
-        self.groups.as_ref().map_or(1, |groups| *groups.get_ref())
-    }
-
-    /// The placeholders whose values differ between nodes.
-    #[must_use]
-    pub fn node_placeholders(&self) -> Vec<String> {
-        let mut names = validate::OF_HOST.to_vec();
-        if self.groups.is_some() {
-            names.extend(validate::OF_GROUP);
-        }
-        names.extend(self.lists.entries().filter(|(_, list)| list.of_group).map(|(name, _)| name));
-
-        names.into_iter().map(str::to_owned).collect()
-    }
-
     /// Whether the runner can find the leader.
     #[must_use]
     pub fn has_leader(&self) -> bool {

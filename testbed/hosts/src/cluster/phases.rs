@@ -72,15 +72,10 @@ async fn serves(
     let mut failed = join_all(attempts).await;
     failed.retain(|(_, completion)| completion.kind != EventKind::Ok);
 
-    // If followers refuse, one answer speaks for its whole group.
-    if layout.system().client().serves == Some(Serves::Leader) {
-        let silent: Vec<Endpoint> = failed.iter().map(|(node, _)| *node).collect();
-        for group in 0..layout.system().group_count() {
-            let mut asked = layout.members(group).take(scenario.serving_nodes().into());
-            if asked.any(|member| !silent.contains(&member)) {
-                failed.retain(|(node, _)| layout.members(group).all(|member| member != *node));
-            }
-        }
+    // If followers refuse, one answer speaks for all nodes.
+    let has_answer = failed.len() < scenario.serving_nodes().into();
+    if has_answer && layout.system().client().serves == Some(Serves::Leader) {
+        failed.clear();
     }
     *waiting = failed.iter().map(|(node, _)| *node).collect();
 
@@ -203,7 +198,7 @@ impl ServerCluster {
         wait_until_ready(prober, self.alarm.clone()).await?;
         if let Some(role) = layout.system().roles.get("leader") {
             let probe = if let Role::Probe(probe) = role { Some(probe) } else { None };
-            prober.wait(probe, || self.all_groups_have_leaders()).await?;
+            prober.wait(probe, || async { self.leader().await.map(drop) }).await?;
         }
         prober.wait(None, || client::rehearse(&self.hosts, &self.alarm)).await?;
 
@@ -236,18 +231,11 @@ impl ServerCluster {
         self.prober().hosts.spawn(Endpoint::Clients, launch)
     }
 
-    async fn all_groups_have_leaders(&self) -> Result<(), NotYet> {
-        for group in 0..self.layout().system().group_count() {
-            self.holders("leader", group).await?;
-        }
-        Ok(())
-    }
-
-    /// Waits until a group has a leader again after the last fault.
-    async fn wait_for_leader(&self, group: u16, deadline: Instant) -> Result<Option<u64>, Failure> {
+    /// Waits until the cluster has a leader again after the last fault.
+    async fn wait_for_leader(&self, deadline: Instant) -> Result<u64, Failure> {
         loop {
-            match self.holders("leader", group).await {
-                Ok(leaders) => return Ok(leaders.first().copied()),
+            match self.leader().await {
+                Ok(leader) => return Ok(leader),
                 Err(_) if Instant::now() < deadline => sleep(RETRY_AFTER).await,
                 Err(why) => {
                     let what = format!("until recovery_timeout after the last fault, {why}");
@@ -331,10 +319,8 @@ impl Ending for ServerCluster {
         // An old leader may still answer with data that is about to be dropped.
         if system.roles.get("leader").is_some() {
             let deadline = Instant::now() + scenario.workload.recovery_timeout;
-            for group in 0..system.group_count() {
-                let leader = self.wait_for_leader(group, deadline).await?;
-                self.state().last_leaders.push(leader);
-            }
+            let leader = self.wait_for_leader(deadline).await?;
+            self.state().last_leader = Some(leader);
         }
 
         let probes: Vec<_> = events.iter().filter_map(probe_key).collect();
@@ -342,16 +328,9 @@ impl Ending for ServerCluster {
     }
 
     async fn has_new_leader(&self) -> bool {
-        let mut has_changed = false;
-        for group in 0..self.layout().system().group_count() {
-            if let Ok(leaders) = self.holders("leader", group).await
-                && let Some(&leader) = leaders.first()
-                && let Some(known) = self.state().last_leaders.get_mut(usize::from(group))
-            {
-                has_changed |= known.replace(leader) != Some(leader);
-            }
-        }
-        has_changed
+        let Ok(leader) = self.leader().await else { return false };
+        let mut state = self.state();
+        state.last_leader.as_mut().is_some_and(|known| std::mem::replace(known, leader) != leader)
     }
 
     async fn inspect(&self, record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {

@@ -31,7 +31,7 @@ pub(super) struct KnownRoles {
     holders: BTreeMap<(String, u32), BTreeSet<u64>>,
     /// Why a fault has last found no node with its role.
     pub(super) vacancy: Option<NotYet>,
-    /// In virtual time, the vacant roles by their names and their groups.
+    /// In virtual time, the vacant roles by their names and their shards.
     backoffs: BTreeMap<(String, u16), Backoff>,
     /// The same for each service that is a system.
     of_services: BTreeMap<Name, Self>,
@@ -89,14 +89,8 @@ impl ServerCluster {
         if system.roles.get("leader").is_some() && wanted.iter().any(|target| target.needs_leader())
         {
             for (&number, shard) in &mut roles.shards {
-                // Another group may be without a leader, which must not delay this fault.
-                let is_in_shard = |target: &Target| {
-                    target.in_full().shard_mut().is_some_and(|named| *named == number)
-                };
-                if system.groups.is_none() || wanted.iter().any(is_in_shard) {
-                    let leaders = self.holders_for_fault(scope, "leader", number).await;
-                    shard.leader = leaders.and_then(|leaders| leaders.first().copied());
-                }
+                let leaders = self.holders_for_fault(scope, "leader", number).await;
+                shard.leader = leaders.and_then(|leaders| leaders.first().copied());
             }
         }
 
@@ -169,7 +163,7 @@ impl ServerCluster {
         known
     }
 
-    /// The shards that the nodes have reported. Without `sharding`, each group is one.
+    /// The shards that the nodes have reported. Without `sharding`, all nodes are one.
     fn shards(&self, scope: Scope<'_>) -> BTreeMap<u16, Shard> {
         let mut shards = BTreeMap::new();
         for (&number, record) in &self.refreshed_roles(scope).records {
@@ -180,10 +174,8 @@ impl ServerCluster {
         }
 
         if scope.variant.sharding.is_none() {
-            for (group, nodes) in (0..).zip(scope.groups()) {
-                let members = nodes.into_iter().map(Endpoint::number).collect();
-                shards.entry(group).or_insert(Shard { leader: None, members });
-            }
+            let members = scope.nodes().into_iter().map(Endpoint::number).collect();
+            shards.entry(0).or_insert(Shard { leader: None, members });
         }
         shards
     }
@@ -202,7 +194,7 @@ impl ServerCluster {
             return None;
         }
 
-        match self.holders_in(scope, name, shard).await {
+        match self.holders(scope, name, shard).await {
             Ok(holders) => {
                 self.known_roles(scope).backoffs.remove(&role);
                 return Some(holders);
@@ -221,24 +213,22 @@ impl ServerCluster {
         None
     }
 
-    /// The nodes that have a role of the system file: at least one, and exactly one leader.
-    pub(crate) async fn holders(&self, name: &str, shard: u16) -> Result<BTreeSet<u64>, NotYet> {
-        self.holders_in(self.layout.scenario().scope(), name, shard).await
+    /// The node that has the role `leader` of the system file.
+    pub(super) async fn leader(&self) -> Result<u64, NotYet> {
+        let leaders = self.holders(self.layout.scenario().scope(), "leader", 0).await?;
+        Ok(*leaders.first().expect("a role that is not vacant has a node"))
     }
 
-    /// The same for the nodes of any file.
-    async fn holders_in(
+    /// The nodes that have a role of a system file: at least one, and exactly one leader.
+    async fn holders(
         &self,
         scope: Scope<'_>,
         name: &str,
         shard: u16,
     ) -> Result<BTreeSet<u64>, NotYet> {
-        let group = scope.variant.groups.is_some().then_some(shard);
         let mut holders = match scope.variant.roles.get(name) {
-            // With `sharding`, all nodes are one group, and any of them may have the role.
-            Some(Role::Probe(probe)) => {
-                self.query_role(scope, name, probe, group.unwrap_or(0)).await?
-            }
+            // A probe knows no shards, so any node may have the role.
+            Some(Role::Probe(probe)) => self.query_role(scope, name, probe).await?,
             Some(Role::Event(kind)) => {
                 let known = self.refreshed_roles(scope);
                 known.holders.get(&(kind.clone(), shard.into())).cloned().unwrap_or_default()
@@ -250,12 +240,12 @@ impl ServerCluster {
         holders.retain(|node| scope.service.is_some() || !self.state().lost.contains(node));
 
         if holders.is_empty() {
-            return Err(NotYet::Vacant { role: name.to_owned(), group });
+            return Err(NotYet::Vacant { role: name.to_owned() });
         }
         if name == "leader" && holders.len() > 1 {
             let mut leaders = scope.nodes();
             leaders.retain(|node| holders.contains(&node.number()));
-            return Err(NotYet::SeveralLeaders { group, leaders });
+            return Err(NotYet::SeveralLeaders { leaders });
         }
         Ok(holders)
     }
@@ -266,16 +256,14 @@ impl ServerCluster {
         scope: Scope<'_>,
         name: &str,
         probe: &Probe,
-        group: u16,
     ) -> Result<BTreeSet<u64>, NotYet> {
-        let members = scope.groups().into_iter().nth(group.into()).unwrap_or_default();
-        let hosts = self.hosts_to_ask(scope, probe, members).await;
+        let hosts = self.hosts_to_ask(scope, probe, scope.nodes()).await;
         let note = |host, output: &Output| {
             if name == "leader" && scope.service.is_none() {
                 self.note_answer(host, output, ClaimSource::Probe);
             }
         };
-        self.prober().query_role(scope, (name, probe), group, hosts, note).await
+        self.prober().query_role(scope, (name, probe), hosts, note).await
     }
 
     /// The hosts for the probe of a role, without the nodes that a fault keeps from replying.

@@ -8,7 +8,6 @@ use testbed::spec::scenario::Scope;
 ///
 /// `how` is the exit status of a command, with the end of its output. `lacks_program` says that
 /// the shell could not run it, or that a request is invalid.
-/// `group` is `None` in a system without groups.
 #[derive(Debug, thiserror::Error)]
 pub enum NotYet {
     #[error("`bootstrap`{} fails: {how}", of_host(*.host))]
@@ -29,19 +28,15 @@ pub enum NotYet {
     #[error("{why}")]
     Broken { why: String },
 
-    #[error("no node{} has the role {role}", of_group(*.group))]
-    Vacant { role: String, group: Option<u16> },
+    #[error("no node has the role {role}")]
+    Vacant { role: String },
+    #[error("no node has the role {role}; the probe for that role {how}")]
+    RoleCommand { role: String, how: String, lacks_program: bool },
     #[error(
-        "no node{} has the role {role}; the probe for that role {how}",
-        of_group(*.group)
-    )]
-    RoleCommand { role: String, group: Option<u16>, how: String, lacks_program: bool },
-    #[error(
-        "several nodes{} claim to be the leader: {}; the `leader` probe must succeed on only one",
-        of_group(*.group),
+        "several nodes claim to be the leader: {}; the `leader` probe must succeed on only one",
         listed(.leaders)
     )]
-    SeveralLeaders { group: Option<u16>, leaders: Vec<Endpoint> },
+    SeveralLeaders { leaders: Vec<Endpoint> },
 }
 
 impl NotYet {
@@ -81,8 +76,4 @@ impl NotYet {
 /// Names the host of a probe in a message, unless the probe is about the whole cluster.
 pub(crate) fn of_host(host: Endpoint) -> String {
     if host == Endpoint::Clients { String::new() } else { format!(" of {host}") }
-}
-
-fn of_group(group: Option<u16>) -> String {
-    group.map_or(String::new(), |group| format!(" of group {group}"))
 }

@@ -181,11 +181,6 @@ impl Layout {
         self.scenario.nodes().map(Endpoint::Node)
     }
 
-    /// The nodes of a group.
-    pub(crate) fn members(&self, group: u16) -> impl Iterator<Item = Endpoint> {
-        self.scenario.scope().groups().into_iter().nth(group.into()).into_iter().flatten()
-    }
-
     pub(crate) fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
         self.services.clone().into_iter()
     }
@@ -320,7 +315,7 @@ impl Layout {
         probe: &Probe,
         nodes: Vec<Endpoint>,
     ) -> Vec<Endpoint> {
-        let is_of_nodes = probe.is_of_nodes(&scope.variant.node_placeholders());
+        let is_of_nodes = probe.is_of_nodes();
         if is_of_nodes || scope.service.is_some() { nodes } else { vec![Endpoint::Clients] }
     }
 

@@ -47,15 +47,7 @@ pub(super) fn claims(scenario: &Scenario, result: &RunResult) -> Vec<Claim> {
         claims = of_source(ClaimSource::Probe).copied().collect();
     }
 
-    for claim in &mut claims {
-        claim.group = group_of(scenario, claim.node);
-    }
     claims
-}
-
-fn group_of(scenario: &Scenario, node: u64) -> u32 {
-    let size = scenario.cluster.nodes / scenario.variant().group_count();
-    ((node - 1) / u64::from(size.max(1))) as u32
 }
 
 /// The claims in the logs of the nodes.
@@ -73,7 +65,8 @@ fn logged(log: &LeaderLog, result: &RunResult) -> Vec<Claim> {
     claims
 }
 
-/// The claims in the events of a kind, each of which names all leaders of one group.
+/// The claims in the events of a kind, each of which names all leaders of one shard. Only shard 0
+/// is shown.
 fn announced(wanted: &str, scenario: &Scenario, result: &RunResult) -> Vec<Claim> {
     let mut claims = Vec::new();
     for event in result.events.iter().filter(|event| event.kind.has_name(wanted)) {
@@ -82,12 +75,12 @@ fn announced(wanted: &str, scenario: &Scenario, result: &RunResult) -> Vec<Claim
             continue;
         };
 
-        let group = fields.get("shard").and_then(|shard| shard.as_u64()).unwrap_or(0);
+        if fields.get("shard").and_then(|shard| shard.as_u64()).unwrap_or(0) > 0 {
+            continue;
+        }
         for node in 1..=u64::from(scenario.cluster.nodes) {
-            if u64::from(group_of(scenario, node)) == group {
-                let leads = leaders.contains(&node.into());
-                claims.push(Claim::new(event.time, node, leads, ClaimSource::Event));
-            }
+            let leads = leaders.contains(&node.into());
+            claims.push(Claim::new(event.time, node, leads, ClaimSource::Event));
         }
     }
     claims
@@ -122,9 +115,7 @@ pub(super) fn ask(
         asked.push(time);
         calls += replay.cost.all;
         let answers = replay.claims.into_iter().filter(|claim| claim.source == ClaimSource::Replay);
-        run.add_claims(
-            answers.map(|claim| Claim { group: group_of(scenario, claim.node), ..claim }),
-        );
+        run.add_claims(answers);
     }
 
     if asked.is_empty() {

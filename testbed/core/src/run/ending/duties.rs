@@ -129,7 +129,7 @@ impl<'a> Calls<'a> {
         });
 
         let system = self.scenario.variant();
-        if system.serves() != Serves::All || calm.len() <= usize::from(system.group_count()) {
+        if system.serves() != Serves::All || calm.len() <= 1 {
             return Vec::new();
         }
 

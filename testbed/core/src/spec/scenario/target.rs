@@ -2,8 +2,7 @@
 //!
 //! `leader` is the node that leads at that moment. The fault stays with this node until it ends,
 //! even if another node takes over. A system without shards is the one shard 0. So `leader` is
-//! `writer(0)`, and `majority` is `majority(0)`. The groups of a system file are shards here, but
-//! not in messages.
+//! `writer(0)`, and `majority` is `majority(0)`.
 
 use std::fmt;
 
@@ -34,8 +33,7 @@ pub enum Target {
     AnyOf(u16),
     /// `leader`, `follower`, `majority` or `minority`: that target of shard 0.
     Short(ShortTarget),
-    /// `leader(1)`, `follower(1)` or `group(1)`, in a system with groups.
-    InGroup(GroupTarget, u16),
+
     /// One node of the cluster, drawn from the seed.
     Any,
     /// The node that has reached the point of the fault.
@@ -68,18 +66,6 @@ pub enum ShortTarget {
     Majority,
     /// `minority(0)`.
     Minority,
-}
-
-/// A target that is written with the number of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumString)]
-#[strum(serialize_all = "lowercase")]
-pub enum GroupTarget {
-    /// The first member that does not lead.
-    Follower,
-    /// Every member.
-    Group,
-    /// The member that leads.
-    Leader,
 }
 
 impl Target {
@@ -119,9 +105,7 @@ impl Target {
             Self::Short(ShortTarget::Follower) => Self::Replica(0, 0),
             Self::Short(ShortTarget::Majority) => Self::Majority(0),
             Self::Short(ShortTarget::Minority) => Self::Minority(0),
-            Self::InGroup(GroupTarget::Leader, group) => Self::Writer(group),
-            Self::InGroup(GroupTarget::Follower, group) => Self::Replica(group, 0),
-            Self::InGroup(GroupTarget::Group, group) => Self::Shard(group),
+
             _ => self,
         }
     }
@@ -138,7 +122,6 @@ impl Target {
             Self::Writer(shard)
             | Self::Replica(shard, _)
             | Self::Role(_, Some(shard))
-            | Self::InGroup(_, shard)
             | Self::Shard(shard)
             | Self::Majority(shard)
             | Self::Minority(shard)
@@ -165,17 +148,13 @@ impl Target {
         let members = scenario.members();
         let nodes = scenario.cluster.nodes;
         let sharding = scenario.variant().sharding.as_ref();
-        let part = match (sharding, shards) {
-            (Some(_), _) => "shard",
-            (None, 1) => "cluster",
-            (None, _) => "group",
-        };
+        let part = if sharding.is_some() { "shard" } else { "cluster" };
 
         if self.shard_mut().is_some_and(|shard| *shard >= shards) {
             return Some(match (sharding, shards) {
-                (None, 1) => "all nodes form one group, number 0".to_owned(),
+                (None, 1) => "all nodes form one shard, number 0".to_owned(),
                 (Some(_), 1) => "the only shard is 0".to_owned(),
-                _ => format!("the {part}s are 0 to {}", shards - 1),
+                _ => format!("the shards are 0 to {}", shards - 1),
             });
         }
 
@@ -292,10 +271,6 @@ pub(super) fn allowed(system: &System) -> String {
         targets.push("writer(SHARD), replica(SHARD, INDEX), shard(SHARD)");
         targets.push("majority(SHARD), minority(SHARD), any(SHARD), idle(COUNT)");
     }
-    if base.groups.is_some() {
-        targets.push("leader(GROUP), follower(GROUP), group(GROUP)");
-        targets.push("majority(GROUP), minority(GROUP), any(GROUP)");
-    }
 
     targets.push("leader, follower, majority, minority, any, node(ID), all");
     targets.extend(own_roles(system));
@@ -353,12 +328,6 @@ fn parse(system: &System, text: &str) -> Option<Target> {
     {
         return Some(Target::Role(Name::new(role), numbers.first().copied()));
     }
-    if system.base().groups.is_some()
-        && let [group] = numbers[..]
-        && let Ok(name) = role.parse()
-    {
-        return Some(Target::InGroup(name, group));
-    }
 
     Some(match (role, numbers.as_slice()) {
         ("writer", [shard]) => Target::Writer(*shard),
@@ -389,7 +358,7 @@ impl fmt::Display for Target {
             }
             Self::Kind(name, pick) | Self::Members(name, pick) => write!(f, "{name}.{pick}"),
             Self::Short(name) => write!(f, "{name}"),
-            Self::InGroup(name, group) => write!(f, "{name}({group})"),
+
             Self::Shard(shard) => write!(f, "shard({shard})"),
             Self::Majority(shard) => write!(f, "majority({shard})"),
             Self::Minority(shard) => write!(f, "minority({shard})"),

@@ -245,12 +245,11 @@ impl<'a> Scope<'a> {
         self.number(&format!("{name}.nodes")).or(of_file)
     }
 
-    /// Number of its shards, or else of its groups.
-    pub(super) fn shards(self) -> u16 {
-        match &self.variant.sharding {
-            Some(sharding) => self.number(sharding.shards.get_ref()).unwrap_or(1),
-            None => self.variant.group_count(),
-        }
+    /// Number of its shards at the start. A system without `sharding` is one shard.
+    #[must_use]
+    pub fn shards(self) -> u16 {
+        let sharding = self.variant.sharding.as_ref();
+        sharding.and_then(|sharding| self.number(sharding.shards.get_ref())).unwrap_or(1)
     }
 
     /// Number of the nodes that its shards need.
@@ -266,7 +265,7 @@ impl<'a> Scope<'a> {
         let of_file = self.variant.nodes.as_ref().map(|nodes| *nodes.get_ref());
 
         let known = sizes.reduce(u16::saturating_add).or(self.nodes_of_shards().max(of_file));
-        known.unwrap_or(3 * self.variant.group_count())
+        known.unwrap_or(3)
     }
 
     /// Number of the hosts of one of its services.
@@ -288,14 +287,6 @@ impl<'a> Scope<'a> {
     #[must_use]
     pub fn serving(self) -> Vec<Endpoint> {
         self.kinds().into_iter().next().map_or_else(|| self.nodes(), |kind| kind.hosts)
-    }
-
-    /// The nodes of each of its groups.
-    #[must_use]
-    pub fn groups(self) -> Vec<Vec<Endpoint>> {
-        let nodes = self.nodes();
-        let size = nodes.len().div_ceil(self.variant.group_count().into());
-        nodes.chunks(size).map(<[Endpoint]>::to_vec).collect()
     }
 
     fn kind_sections(self) -> Vec<(&'a str, &'a PartSection)> {

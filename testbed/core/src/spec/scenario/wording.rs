@@ -301,14 +301,11 @@ impl Wording<'_> {
         let has_shards = system.sharding.is_some();
         let (leader, follower) =
             if has_shards { ("writer", "replica") } else { ("leader", "follower") };
-        let of = |number: u16| match system.groups {
-            _ if has_shards => format!(" of shard {number}"),
-            Some(_) => format!(" of group {number}"),
-            None => String::new(),
-        };
+        let of =
+            |number: u16| if has_shards { format!(" of shard {number}") } else { String::new() };
 
         match target.in_full() {
-            Target::Short(_) | Target::InGroup(..) => unreachable!("it stands for another target"),
+            Target::Short(_) => unreachable!("it stands for another target"),
             Target::Writer(shard) => Subject::singular(format!("the {leader}{}", of(shard))),
             Target::Replica(shard, 0) => Subject::singular(format!("a {follower}{}", of(shard))),
             Target::Replica(shard, index) => {

@@ -89,7 +89,7 @@ pub struct Client {
 pub enum Serves {
     /// Every node.
     All,
-    /// The leader of each group.
+    /// Only the leader.
     Leader,
 }
 

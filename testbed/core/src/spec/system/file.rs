@@ -18,7 +18,7 @@ use crate::units::{ByteSize, HumanDuration};
 #[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub struct Description {
-    /// Default number of nodes: 3, also for each group; or the members of all shards.
+    /// Default number of nodes: 3, or the members of all shards.
     pub nodes: Option<Spanned<u16>>,
     /// The numbers of nodes from which `random` draws. Default: only `nodes`.
     #[serde(default)]
@@ -40,7 +40,7 @@ pub struct Description {
     /// The faults that the suite and `random` use. Default: those of networks and processes, and
     /// power losses.
     pub tolerates: Option<Vec<Spanned<String>>>,
-    /// Number of nodes of each group or shard that may be lost for good. Default: a minority.
+    /// Number of nodes of the cluster, or of each shard, that may be lost. Default: a minority.
     pub can_lose: Option<Spanned<u16>>,
     /// Time that the nodes get to catch up: after the faults, and again before the final reads.
     #[serde(default)]
@@ -57,8 +57,7 @@ pub struct Description {
     pub bootstrap: Option<Template>,
     /// The user of the servers and of `setup`, if this program runs as root.
     pub user: Option<String>,
-    /// Number of groups of equal size, each with a leader of its own.
-    pub groups: Option<Spanned<u16>>,
+
     /// The parameters that give the number of shards and of their members.
     pub sharding: Option<Sharding>,
     /// Values that a scenario or `--set` can change.
@@ -173,9 +172,7 @@ pub struct List {
     pub each: Template,
     /// The text between two nodes.
     pub join: String,
-    /// Whether the list has only the group of the node whose command or file uses it.
-    #[serde(default)]
-    pub of_group: bool,
+
     /// The kind or the service whose hosts are listed. Default: all nodes.
     pub of: Option<Spanned<String>>,
 }

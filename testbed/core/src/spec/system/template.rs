@@ -8,6 +8,9 @@ use toml::Spanned;
 
 use crate::problem::{Located, Problem, Span, choices};
 
+/// The placeholders that are specific to one node or service.
+pub(super) const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
+
 /// A text with placeholders.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(transparent)]
@@ -51,6 +54,12 @@ fn is_word(text: &str) -> bool {
 }
 
 impl Template {
+    /// Whether it has a placeholder whose value differs between hosts.
+    #[must_use]
+    pub fn is_of_host(&self) -> bool {
+        OF_HOST.iter().any(|name| self.uses(name))
+    }
+
     /// A text from this position of its file.
     #[must_use]
     pub fn new(span: Span, text: &str) -> Self {

@@ -4,6 +4,7 @@ mod parts;
 
 use toml::Spanned;
 
+use super::template::OF_HOST;
 use super::{
     ArgumentKind, Builtin, Client, Description, OrderedTable, Probe, Promises, Role, Serves,
     Template, http,
@@ -15,10 +16,6 @@ use crate::workload;
 /// Placeholders that every text has.
 const OF_CLUSTER: [&str; 8] =
     ["nodes", "first_ip", "shared", "variant", "seed", "user", "timeout_ms", "nodes_minus_one"];
-/// The placeholders that are specific to one node or service.
-pub(super) const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
-/// The placeholders that a node has if the system has groups.
-pub(super) const OF_GROUP: [&str; 2] = ["group", "group_first_ip"];
 
 /// Words that scenario files use as targets and as fields of a fault, besides its kinds.
 const RESERVED: &str = "follower writer replica shard majority minority any node idle all clients \
@@ -47,7 +44,6 @@ pub(super) fn check(system: &Description, variants: &[String], faults: &FaultNam
         return invalid(0..0, "nothing starts a node; add [[process]] with `run`, or [docker]");
     }
 
-    groups(system)?;
     client(system)?;
     names(system, faults)?;
     parts::check(system)?;
@@ -61,29 +57,6 @@ pub(super) fn check(system: &Description, variants: &[String], faults: &FaultNam
     containers(system)?;
     placeholders(system)?;
     probes(system)
-}
-
-fn groups(system: &Description) -> Located<()> {
-    let Some(groups) = &system.groups else {
-        return match system.lists.iter().find(|(_, list)| list.of_group) {
-            Some((name, _)) => invalid(name.span(), "of_group needs groups; add `groups = COUNT`"),
-            None => Ok(()),
-        };
-    };
-
-    if !(1..=300).contains(groups.get_ref()) {
-        return Err(out_of_range(groups, "groups", "1 to 300"));
-    }
-    if system.sharding.is_some() {
-        return invalid(groups.span(), "groups and sharding both divide the nodes; remove one");
-    }
-    if let Some(nodes) = &system.nodes
-        && !nodes.get_ref().is_multiple_of(*groups.get_ref())
-    {
-        let allowed = format!("a multiple of groups, which is {groups}");
-        return Err(out_of_range(nodes, "nodes", allowed));
-    }
-    Ok(())
 }
 
 fn client(system: &Description) -> Located<()> {
@@ -178,15 +151,13 @@ fn names(system: &Description, faults: &FaultNames) -> Located<()> {
     for name in parts() {
         let text = name.get_ref().as_str();
         let is_node = text.strip_prefix('n').is_some_and(|id| id.parse::<u64>().is_ok());
-        if is_node || matches!(text, "first" | "group_first" | "leader" | "localhost") {
+        if is_node || matches!(text, "first" | "leader" | "localhost") {
             return invalid(name.span(), format!("the name {text} is in use; choose another"));
         }
     }
 
     let mut placeholders = [&OF_CLUSTER[..], &OF_HOST, &["argument", super::CAN_LOSE]].concat();
-    if system.groups.is_some() {
-        placeholders.extend(OF_GROUP);
-    }
+
     for name in keys(&system.parameters).chain(keys(&system.lists)) {
         claim(name, &mut placeholders)?;
     }
@@ -269,7 +240,7 @@ fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
 
     system.check_workloads()?;
 
-    let members = system.nodes.as_ref().map_or(3, |nodes| nodes.get_ref() / system.group_count());
+    let members = system.nodes.as_ref().map_or(3, |nodes| *nodes.get_ref());
     if let Some(can_lose) = &system.can_lose
         && system.sharding.is_none()
         && system.kinds.is_empty()
@@ -286,8 +257,8 @@ fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
 
     for size in &system.sizes {
         let nodes = *size.get_ref();
-        if !(1..=100).contains(&nodes) || !nodes.is_multiple_of(system.group_count()) {
-            return Err(out_of_range(size, "sizes", "1 to 100, and a multiple of the groups"));
+        if !(1..=100).contains(&nodes) {
+            return Err(out_of_range(size, "sizes", "1 to 100"));
         }
         if system.sharding.is_some() {
             return invalid(size.span(), "the shards decide the number of nodes; remove sizes");
@@ -370,7 +341,7 @@ fn probes(system: &Description) -> Located<()> {
 
     for (_, role) in system.roles.entries() {
         if let Role::Probe(probe) = role
-            && !probe.is_of_nodes(&system.node_placeholders())
+            && !probe.is_of_nodes()
             && !probe.can_name_nodes()
         {
             let why = "this request cannot tell which node has the role; send it to {ip}, or put \
@@ -399,7 +370,7 @@ fn placeholders(system: &Description) -> Located<()> {
         install.version.check(&parameters)?;
     }
 
-    let of_node = system.node_placeholders();
+    let of_node = OF_HOST.map(str::to_owned);
     let mut of_cluster = parameters;
     of_cluster.extend(OF_CLUSTER.map(str::to_owned));
     for part in system.services.names().chain(system.kinds.names()) {
@@ -412,9 +383,7 @@ fn placeholders(system: &Description) -> Located<()> {
     let mut lists = Vec::new();
     for (name, list) in system.lists.entries() {
         list.each.check(&in_lists)?;
-        if !list.of_group {
-            lists.push(name.to_owned());
-        }
+        lists.push(name.to_owned());
     }
 
     let everywhere = [lists, of_cluster].concat();
@@ -435,10 +404,8 @@ fn placeholders(system: &Description) -> Located<()> {
         }
     }
 
-    // A service belongs to no group, and a system with kinds has none.
-    let at_host = [&OF_HOST.map(str::to_owned), &everywhere[..]].concat();
     for (_, part) in system.services.entries().chain(system.kinds.entries()) {
-        part.templates().iter().try_for_each(|template| template.check(&at_host))?;
+        part.templates().iter().try_for_each(|template| template.check(&at_node))?;
     }
 
     if system.client().is_http() {

@@ -14,16 +14,8 @@ use crate::problem::{Located, Problem, contradiction, deserialize, of_toml};
 use crate::schema::{Format, Table};
 
 /// The fields that a variant cannot change, since a scenario is read once for all variants.
-pub(super) const SHARED: [&str; 8] = [
-    "nodes",
-    "workload",
-    "groups",
-    "sharding",
-    "triggers",
-    "events",
-    "variant_parameter",
-    "variant",
-];
+pub(super) const SHARED: [&str; 7] =
+    ["nodes", "workload", "sharding", "triggers", "events", "variant_parameter", "variant"];
 
 /// The same of the fields of `[client]`.
 const SHARED_OF_CLIENT: [&str; 4] = ["kind", "operations", "levels", "odd_keys"];
@@ -43,6 +35,7 @@ pub(super) fn read(texts: &[String], faults: &validate::FaultNames) -> Located<V
         merge(base.get_mut(), DeTable::parse(text).map_err(of_toml)?.into_inner());
     }
 
+    refuse_groups(base.get_ref())?;
     check_parameters(base.get_ref(), texts)?;
     let mut written = take_variants(base.get_mut())?;
     if written.is_empty() {
@@ -60,6 +53,15 @@ pub(super) fn read(texts: &[String], faults: &validate::FaultNames) -> Located<V
         variants.push(Variant { name, description });
     }
     Ok(variants)
+}
+
+/// Says what replaces the field `groups` of version 0.4.
+fn refuse_groups(file: &DeTable<'_>) -> Located<()> {
+    let Some(groups) = file.get("groups") else { return Ok(()) };
+    let why = "is no longer supported; write [kinds.NAME] for each group, and of = \"NAME\" in its \
+               lists. If faults aim at its leader, write [services.NAME] with system = \"FILE\", \
+               and use the target NAME.leader";
+    Err(contradiction(groups, "groups", why))
 }
 
 /// Refuses a top-level field below `[parameters]`, where it would silently have no effect.

@@ -14,8 +14,8 @@ pub use self::timing::Rhythm;
 use super::Random;
 use crate::name::Name;
 use crate::spec::scenario::{
-    Action, DiskFault, Fault, FaultKind, Group, GroupTarget, Holds, LinkConditions, Scenario,
-    ShortTarget, Target, Transport,
+    Action, DiskFault, Fault, FaultKind, Group, Holds, LinkConditions, Scenario, ShortTarget,
+    Target, Transport,
 };
 use crate::spec::system::{ArgumentKind, LEADER_OR_ANY};
 use crate::units::{Bandwidth, Offset, millis};
@@ -228,7 +228,7 @@ impl<'a> Generator<'a> {
         f64::from(self.rng.random_range(0..=percent_max)) / 100.0
     }
 
-    /// A shard, or a group.
+    /// A shard.
     pub fn shard(&mut self) -> u16 {
         self.rng.random_range(0..self.scenario.shards())
     }
@@ -289,19 +289,11 @@ impl<'a> Generator<'a> {
     /// Translates a target of a shard into the nearest one that the system has.
     pub(super) fn translate(&self, target: Target) -> Target {
         let system = self.scenario.variant();
-        let has_groups = system.groups.is_some();
 
         match target {
             Target::Writer(_) if system.may_hide_leader() => Target::Role(LEADER_OR_ANY, None),
             _ if target.needs_leader() && !system.always_shows_leader() => Target::Any,
             _ if system.sharding.is_some() => target,
-
-            Target::Writer(group) if has_groups => Target::InGroup(GroupTarget::Leader, group),
-            Target::Replica(group, _) if has_groups => {
-                Target::InGroup(GroupTarget::Follower, group)
-            }
-            Target::Shard(group) if has_groups => Target::InGroup(GroupTarget::Group, group),
-            _ if has_groups => target,
 
             Target::Writer(_) => Target::Short(ShortTarget::Leader),
             Target::Replica(..) => Target::Short(ShortTarget::Follower),

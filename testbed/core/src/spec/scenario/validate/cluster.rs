@@ -78,10 +78,10 @@ fn set(scenario: &mut Scenario, name: &str, value: &Value) -> Result<(), Problem
     Ok(())
 }
 
-/// The number of nodes. It must be enough for all shards, and divide evenly among the groups.
+/// The number of nodes. It must be enough for all shards.
 fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
     let system = scenario.system().base();
-    let groups = system.group_count();
+
     let of_shards = scenario.scope().nodes_of_shards();
     let mut nodes = scenario.scope().default_size();
 
@@ -100,10 +100,6 @@ fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
         };
     }
 
-    if !nodes.is_multiple_of(groups) {
-        let allowed = format!("a multiple of groups, which is {groups}");
-        return Err(Problem::range("nodes", nodes, allowed));
-    }
     Ok(nodes)
 }
 
@@ -125,15 +121,11 @@ fn check_service(scope: Scope<'_>) -> Result<(), (String, Problem)> {
 
     let nodes = scope.nodes().len();
     let least = scope.nodes_of_shards().unwrap_or(1);
-    let groups = scope.variant.group_count();
-    let allowed = if nodes < least.into() {
-        format!("at least the {least} that its shards need")
-    } else if !nodes.is_multiple_of(groups.into()) {
-        format!("a multiple of its groups, which are {groups}")
-    } else {
+    if nodes >= least.into() {
         return Ok(());
-    };
+    }
 
     let name = scope.setting("nodes");
+    let allowed = format!("at least the {least} that its shards need");
     Err((name.clone(), Problem::range(&name, nodes, allowed)))
 }

@@ -22,9 +22,6 @@ pub(super) fn check(system: &Description) -> Located<()> {
     for (_, list) in system.lists.entries() {
         let Some(of) = &list.of else { continue };
         among(of, "of", system.kinds.names().chain(system.services.names()).collect())?;
-        if list.of_group {
-            return Err(contradiction(of, "of", "and of_group both select hosts; remove one"));
-        }
     }
     aliases(system)?;
     order(&system.services, "services", system)?;
@@ -69,7 +66,6 @@ fn kind(system: &Description, name: &Spanned<String>, kind: &PartSection) -> Loc
     if let Some(field) = first_given(&[
         ("nodes", system.nodes.is_some()),
         ("sizes", !system.sizes.is_empty()),
-        ("groups", system.groups.is_some()),
         ("sharding", system.sharding.is_some()),
         ("[[process]]", !system.process.is_empty()),
         ("[docker]", system.docker.is_some()),
