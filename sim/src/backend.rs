@@ -127,7 +127,7 @@ impl Backend for SimBackend {
         let workload = &scenario.workload;
         let writes = workload.operations() * f64::from(workload.mix.set)
             / f64::from(workload.mix.get + workload.mix.set);
-        (writes * workload.value_bytes as f64 * f64::from(scenario.members())) as u64
+        (writes * workload.value_bytes as f64 * f64::from(scenario.topology().members())) as u64
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
@@ -201,7 +201,7 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
         result.failures.splice(..0, causes); // A cause comes before its consequences.
 
         let has_passed = is_fenced && !is_directed && result.failures.is_empty();
-        if has_passed && scenario.must_recover() && seed % restart::SEEDS_ONE_IN == 1 {
+        if has_passed && scenario.promises().must_recover() && seed % restart::SEEDS_ONE_IN == 1 {
             result.failures.extend(cluster.restart_all().await);
         }
 
@@ -339,7 +339,7 @@ impl testbed::cluster::Cluster for SimCluster {
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
-        let shards = (0..self.scenario.shards_max())
+        let shards = (0..self.scenario.topology().shards_max())
             .filter_map(|number| Some((number, self.shard(number.into())?)));
 
         // The only named role is the elector: the node that holds the shard's election lock.
@@ -538,7 +538,7 @@ impl SimCluster {
     /// Waits until every shard has a serving writer. In a directed run, messages are held and no
     /// writer can serve, so it waits only until every node knows its shard.
     async fn ready(&self, is_directed: bool) -> Result<(), Failure> {
-        let shards = self.scenario.shards();
+        let shards = self.scenario.topology().shards();
         let all_serve = async {
             loop {
                 let statuses = self.statuses().await;

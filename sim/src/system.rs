@@ -90,8 +90,9 @@ impl Settings {
     /// If the scenario was not validated for the store.
     #[must_use]
     pub fn of(scenario: &Scenario) -> Self {
-        let value = |name| scenario.parameter(name).map(text);
-        let is_on = |name| scenario.parameter(name).and_then(toml::Value::as_bool) == Some(true);
+        let value = |name| scenario.topology().parameter(name).map(text);
+        let is_on =
+            |name| scenario.topology().parameter(name).and_then(toml::Value::as_bool) == Some(true);
         let size = |name| Some(value(name)?.parse::<ByteSize>().ok()?.0);
         let count = |name| value(name)?.parse::<u16>().ok();
         let timeout =
@@ -135,11 +136,17 @@ pub fn has_operator(scenario: &Scenario) -> bool {
 }
 
 fn config(scenario: &Scenario) -> Result<ClusterConfig, ConfigError> {
-    let count = |name| usize::try_from(scenario.parameter(name)?.as_integer()?).ok();
-    let members = scenario.members().into();
+    let count = |name| usize::try_from(scenario.topology().parameter(name)?.as_integer()?).ok();
+    let members = scenario.topology().members().into();
     let write_quorum = count("write_quorum").unwrap_or(ClusterConfig::majority(members));
     let fencing = if is_fenced(scenario) { Fencing::Epoch } else { Fencing::None };
-    ClusterConfig::new(scenario.shards(), members, write_quorum, count("election_quorum"), fencing)
+    ClusterConfig::new(
+        scenario.topology().shards(),
+        members,
+        write_quorum,
+        count("election_quorum"),
+        fencing,
+    )
 }
 
 /// Validation and random generation of the store's scenarios.
@@ -165,7 +172,7 @@ impl SystemHooks for StoreHooks {
     fn check_fault(&self, scenario: &Scenario, scheduled: &ScheduledFault) -> Result<(), Problem> {
         let mut targets = scheduled.fault.targets().into_iter().flat_map(|group| group.0);
         if let Some(elector) = targets.find(|target| matches!(target, Target::Role(ELECTOR, _)))
-            && scenario.members() < 2
+            && scenario.topology().members() < 2
         {
             let message =
                 format!("{elector} cannot exist: with replication_factor 1 there is no election");
@@ -187,7 +194,11 @@ impl SystemHooks for StoreHooks {
 
                 let why =
                     format!("needs {size} in [cluster], such as \"8KiB\": without it {without}");
-                scenario.parameter(size).map(drop).ok_or(Problem::contradiction(fault.name(), why))
+                scenario
+                    .topology()
+                    .parameter(size)
+                    .map(drop)
+                    .ok_or(Problem::contradiction(fault.name(), why))
             }
             _ => Ok(()),
         }

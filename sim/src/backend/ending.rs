@@ -15,9 +15,10 @@ use crate::system::has_operator;
 impl SimOperator {
     /// The placement that the cluster should have at the end of the run.
     fn placement(&self) -> Placement {
-        self.last
-            .get()
-            .map_or_else(|| Placement::even(self.cluster.scenario.shards()), Placement::from)
+        self.last.get().map_or_else(
+            || Placement::even(self.cluster.scenario.topology().shards()),
+            Placement::from,
+        )
     }
 
     /// Lists the work that an idle cluster should have finished by now.
@@ -81,7 +82,9 @@ impl Ending for SimOperator {
             note(record, event);
         }
 
-        if cluster.config.cluster.fencing == Fencing::Epoch && cluster.scenario.must_recover() {
+        if cluster.config.cluster.fencing == Fencing::Epoch
+            && cluster.scenario.promises().must_recover()
+        {
             failures.extend(self.unfinished_work().await);
         }
         failures

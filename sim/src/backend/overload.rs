@@ -118,7 +118,8 @@ impl SimCluster {
             })
             .collect();
 
-        let is_promised = self.scenario.expected(Guarantee::Availability) == Expectation::Holds;
+        let is_promised =
+            self.scenario.promises().expected(Guarantee::Availability) == Expectation::Holds;
         if conditions.is_empty() || !conditions.iter().all(is_only_limited) || !is_promised {
             return None;
         }

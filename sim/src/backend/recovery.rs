@@ -173,7 +173,7 @@ impl Repair {
     async fn are_repaired(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let statuses = self.cluster.statuses().await;
         let scenario = &self.cluster.scenario;
-        let members: BTreeSet<u64> = (0..scenario.shards_max())
+        let members: BTreeSet<u64> = (0..scenario.topology().shards_max())
             .filter_map(|shard| self.cluster.shard(shard.into()))
             .flat_map(|shard| shard.members)
             .collect();

@@ -117,10 +117,10 @@ pub(super) fn check(
     scheduled: &ScheduledFault,
     action: &Action,
 ) -> Result<(), Problem> {
-    let shard_size = scenario.members();
-    let shards_max = scenario.shards_max();
+    let shard_size = scenario.topology().members();
+    let shards_max = scenario.topology().shards_max();
     let nodes = scenario.cluster.nodes;
-    let members = scenario.shards().saturating_mul(shard_size);
+    let members = scenario.topology().shards().saturating_mul(shard_size);
 
     let why = match action.name {
         LOST_RECORDS if let Some(age) = argument::<LostRecords, _>(action)?.backup => {

@@ -219,10 +219,10 @@ fn only_a_broken_clock_excuses_the_fenced_protocol() {
             )
         });
 
-        for check in fenced.checks() {
+        for check in fenced.checks().all() {
             let is_about_reads =
                 check == Linearizable || check == MonotonicReads || check == ReadYourWrites;
-            let is_required = fenced.expected(check) == Expectation::Holds;
+            let is_required = fenced.promises().expected(check) == Expectation::Holds;
             assert!(is_required || (breaks_a_clock && is_about_reads), "{}: {check}", fenced.id);
         }
     }

@@ -120,8 +120,8 @@ fn a_fault_outlasts_each_bound_that_a_scenario_tightens() {
 /// nothing else goes wrong until then.
 fn shows_expected_violations(scenario: Scenario) {
     let (scenario, fencing) = (Arc::new(scenario.clone()), scenario.variant);
-    let expected = |check: &Check| scenario.expected(*check);
-    let mut missing = scenario.checks();
+    let expected = |check: &Check| scenario.promises().expected(*check);
+    let mut missing = scenario.checks().all();
     missing.retain(|guarantee| expected(guarantee) == Expectation::Violated);
 
     for seed in 1..=SEEDS_TO_SHOW_VIOLATION as u64 {

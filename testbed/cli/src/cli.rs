@@ -46,6 +46,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use search::batch::RunnerConfig;
 use serde_json::json;
 use testbed::error::Error;
+use testbed::installed;
 use testbed::output::summary::Outcome;
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
@@ -271,7 +272,8 @@ fn list_systems() -> Result<(), Error> {
         let variants = listed(system.variants().iter().map(|variant| &variant.name));
         print(&format!("{name:<30} {variants}\n"));
 
-        match SystemUnderTest::new(system.clone()).find("no-faults")?.installed_version() {
+        let scenario = SystemUnderTest::new(system.clone()).find("no-faults")?;
+        match installed::version(scenario.topology()) {
             Some(Ok(version)) => print(&format!("    installed: {version}\n")),
             Some(Err(missing)) => print(&format!("    not installed: {}\n", missing.hint)),
             None => {}

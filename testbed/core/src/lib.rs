@@ -5,10 +5,11 @@
 //! ```
 //! use testbed::spec::scenario::SystemUnderTest;
 //! use testbed::spec::system::System;
+//! use testbed::wording::Wording;
 //!
 //! let etcd = SystemUnderTest::new(System::find("etcd")?);
 //! let scenario = etcd.find("leader-isolated")?.under("serializable");
-//! let fault = scenario.wording().fault(&scenario.faults[0].fault);
+//! let fault = Wording::new(scenario.topology()).fault(&scenario.faults[0].fault);
 //! assert_eq!(fault, "the leader is cut off from the other nodes");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -24,6 +25,8 @@
 //! | [`fault_event`] | the recorded events of faults |
 //! | [`workload`] | what clients do, and what is checked about it |
 //! | [`spec`] | the formats of system files and scenarios |
+//! | [`wording`] | faults in English |
+//! | [`installed`] | whether this machine has the programs of a system |
 //! | [`cluster`] | a running system, as the runner sees it, and the record of a run |
 //! | [`nemesis`] | when faults begin and end |
 //! | [`run`] | one run, from the first operation to its verdicts |
@@ -32,6 +35,7 @@
 pub mod cluster;
 pub mod error;
 pub mod fault_event;
+pub mod installed;
 pub mod interrupt;
 pub mod name;
 pub mod nemesis;
@@ -43,4 +47,5 @@ pub mod schema;
 pub mod seed;
 pub mod spec;
 pub mod units;
+pub mod wording;
 pub mod workload;

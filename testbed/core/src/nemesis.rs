@@ -57,6 +57,7 @@ use crate::spec::scenario::{
     Action, End, Fault, Omitted, Point, Scenario, ScheduledFault, Start, Target,
 };
 use crate::units::nanoseconds;
+use crate::wording::Wording;
 
 /// Poll interval for events that a fault waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -167,7 +168,9 @@ impl Nemesis {
         let waiting = async {
             self.wait_for_start(&scheduled.start).await;
 
-            miss = FaultResult::Vacant(self.scenario.wording().roles(&wanted(scheduled)));
+            miss = FaultResult::Vacant(
+                Wording::new(self.scenario.topology()).roles(&wanted(scheduled)),
+            );
             let mut targets = self.targets(index).await;
 
             if let Some(point) = &scheduled.point {
@@ -360,7 +363,7 @@ impl Nemesis {
             let roles = self.cluster.roles(&wanted).await;
             let found = ResolvedTargets::find(&wanted, &self.scenario, &roles, self.seed(), index);
             if let Some(targets) = found {
-                let wanted = self.scenario.wording().roles(&wanted);
+                let wanted = Wording::new(self.scenario.topology()).roles(&wanted);
                 let why = if was_vacant {
                     format!("no node was {wanted}")
                 } else {
@@ -388,7 +391,7 @@ impl Nemesis {
 
     /// Describes the scenario's fault of that index.
     pub(crate) fn describe(&self, index: usize) -> String {
-        self.scenario.wording().scheduled(&self.scenario.faults[index])
+        Wording::new(self.scenario.topology()).scheduled(&self.scenario.faults[index])
     }
 
     /// Records that a fault has reached a phase.

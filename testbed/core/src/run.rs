@@ -225,7 +225,7 @@ impl Run {
         let mut failures = phase.run(watchers).await;
 
         // If the scenario does not expect recovery, only the verdict on that guarantee counts.
-        if !self.scenario.must_recover() {
+        if !self.scenario.promises().must_recover() {
             failures.retain(|failure| failure.decides_answers_again(&self.scenario));
         }
         self.failures.extend(failures);

@@ -3,49 +3,46 @@
 //! Before a fault fires, its sentence names roles: "the leader is paused". Afterwards it names the
 //! hosts, too: "n1 (the leader) is paused". `testbed/cli/tests/files/faults.txt` shows all kinds.
 
+mod sentence;
+mod subject;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Scenario;
-use super::endpoint::Endpoint;
-use super::fault::Fault;
-use super::fault::sentence::{self, OTHER_NODES};
-use super::pick::Pick;
-use super::point::{Call, Point};
-use super::schedule::{End, ScheduledFault, Start};
-use super::subject::{ALL_NODES, Subject};
-use super::target::{Group, Target};
-use super::topology::Part;
+use self::sentence::OTHER_NODES;
+use self::subject::{ALL_NODES, Subject};
+use crate::spec::scenario::{
+    Call, End, Endpoint, Fault, Group, Part, Pick, Point, Scenario, ScheduledFault, Start, Target,
+    Topology,
+};
 use crate::spec::system::LEADER_OR_ANY;
 use crate::units::HumanDuration;
 
 /// Chooses the words for the faults of a scenario.
 #[derive(Clone, Debug)]
 pub struct Wording<'a> {
-    scenario: &'a Scenario,
+    topology: Topology<'a>,
     /// What the targets stand for, as far as that is known.
     hosts: BTreeMap<Target, BTreeSet<Endpoint>>,
     /// The receiver of the message at the point, once that has been reached.
     receiver: Option<Endpoint>,
 }
 
-impl Scenario {
+impl<'a> Wording<'a> {
     /// The words for faults that have not fired yet.
     #[must_use]
-    pub fn wording(&self) -> Wording<'_> {
+    pub fn new(topology: Topology<'a>) -> Self {
         let mut hosts = BTreeMap::new();
-        if self.cluster.nodes == 1 {
+        if topology.cluster.nodes == 1 {
             for target in [Target::All, Target::Any] {
-                hosts.insert(target, self.nodes().map(Endpoint::Node).collect());
+                hosts.insert(target, topology.nodes().map(Endpoint::Node).collect());
             }
         }
-        for part in self.parts() {
+        for part in topology.parts() {
             hosts.insert(part.target(), part.hosts.into_iter().collect());
         }
-        Wording { scenario: self, hosts, receiver: None }
+        Self { topology, hosts, receiver: None }
     }
-}
 
-impl Wording<'_> {
     /// Adds the hosts that some targets have turned out to be.
     #[must_use]
     pub fn with(mut self, hosts: impl IntoIterator<Item = (Target, BTreeSet<Endpoint>)>) -> Self {
@@ -74,7 +71,7 @@ impl Wording<'_> {
     #[must_use]
     pub fn scheduled(&self, scheduled: &ScheduledFault) -> String {
         let outcome = match &scheduled.change {
-            Some(change) => format!(" {}", change.purpose()),
+            Some(change) => format!(" {}", sentence::purpose(change)),
             None if scheduled.is_loss() => " for good".to_owned(),
             None => String::new(),
         };
@@ -230,7 +227,7 @@ impl Wording<'_> {
 
     /// The side of a cut that is opposite `this`. By default it has all other nodes and services.
     fn other_side(&self, named: Option<&Group>, this: &Group) -> Subject {
-        let services = self.scenario.scope().all_services();
+        let services = self.topology.scope().all_services();
         let all = [Target::All].into_iter().chain(services.iter().map(Part::target));
         let mut targets = named.map_or_else(|| all.collect(), |group| group.0.clone());
         targets.retain(|target| !this.0.contains(target));
@@ -238,7 +235,7 @@ impl Wording<'_> {
         let has_node = this.0.iter().any(|target| target.is_node());
         let mut taken = self.known_hosts(this);
         Subject::all_of(targets.into_iter().flat_map(|target| match target {
-            Target::All if has_node && self.scenario.cluster.nodes == 1 => Vec::new(),
+            Target::All if has_node && self.topology.cluster.nodes == 1 => Vec::new(),
             Target::All if has_node => vec![Subject::plural(OTHER_NODES)],
             Target::Service(name) if this.0.iter().any(|own| own.service() == Some(name)) => {
                 vec![Subject::plural(format!("the other members of {name}"))]
@@ -267,10 +264,11 @@ impl Wording<'_> {
         }
     }
 
+    /// The name of a host, with the kind of a node: `n3 (worker)`.
     fn host(&self, host: Endpoint) -> Subject {
-        match host {
-            Endpoint::Node(_) => Subject::singular(self.scenario.title_of(host)),
-            _ => host.into(),
+        match host.node().and_then(|_| self.topology.part_of(host)) {
+            Some(kind) => Subject::singular(format!("{host} ({})", kind.name)),
+            None => host.into(),
         }
     }
 
@@ -282,7 +280,7 @@ impl Wording<'_> {
             Pick::Majority | Pick::Minority => {
                 Subject::plural(format!("a {pick} of the nodes of {part}"))
             }
-            Pick::Node(number) => match self.scenario.hosts_of(part).get(usize::from(number) - 1) {
+            Pick::Node(number) => match self.topology.hosts_of(part).get(usize::from(number) - 1) {
                 Some(host) => self.host(*host),
                 None => Subject::singular(format!("node {number} of {part}")),
             },
@@ -297,7 +295,7 @@ impl Wording<'_> {
 
     /// The words for a target whose hosts are not known.
     fn role(&self, target: Target) -> Subject {
-        let system = self.scenario.variant();
+        let system = self.topology.variant;
         let has_shards = system.sharding.is_some();
         let (leader, follower) =
             if has_shards { ("writer", "replica") } else { ("leader", "follower") };
@@ -348,4 +346,12 @@ fn ordinal(number: u32) -> String {
         (_, 2) => format!("{number}nd"),
         (_, 3) => format!("{number}rd"),
     }
+}
+
+/// What to say of a failure with a loss, if the user has never claimed to survive one.
+pub fn hint_of_loss(scenario: &Scenario) -> Option<&'static str> {
+    let has_loss = scenario.faults.iter().any(ScheduledFault::is_loss);
+    (has_loss && scenario.topology().stated_can_lose().is_none()).then_some(
+        "a node was lost for good; if the system need not survive that, add --set can_lose=0",
+    )
 }

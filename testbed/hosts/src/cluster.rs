@@ -284,11 +284,12 @@ impl Cluster for ServerCluster {
             .state()
             .last_leader
             .filter(|_| is_final && scenario.variant().serves() == Serves::Leader)
-            .filter(|leader| *leader <= scenario.serving_nodes().into());
+            .filter(|leader| *leader <= scenario.topology().serving_nodes().into());
 
         // If the leader is unknown, any node that is left has to find it.
         let lost = self.state().lost.clone();
-        let mut in_turn = (session..).map(|turn| turn % u64::from(scenario.serving_nodes()) + 1);
+        let mut in_turn =
+            (session..).map(|turn| turn % u64::from(scenario.topology().serving_nodes()) + 1);
         let node =
             leader.or_else(|| in_turn.find(|node| !lost.contains(node))).expect("a node is left");
         client::new(&self.hosts, session, Endpoint::Node(node), &self.alarm)

@@ -104,11 +104,12 @@ impl Backend for RealBackend {
         }
 
         let system = scenario.variant();
-        let parts = scenario.parts();
-        let lacks_commands = scenario.scopes().iter().any(|scope| !scope.variant.has_processes())
-            || parts.iter().any(|part| {
-                part.section.system.is_none() && part.section.commands().next().is_none()
-            });
+        let parts = scenario.topology().parts();
+        let lacks_commands =
+            scenario.topology().scopes().iter().any(|scope| !scope.variant.has_processes())
+                || parts.iter().any(|part| {
+                    part.section.system.is_none() && part.section.commands().next().is_none()
+                });
         let is_composed = !system.kinds.is_empty()
             || parts.iter().any(|part| part.section.system.is_some() || part.hosts.len() > 1);
 
@@ -135,7 +136,8 @@ impl Backend for RealBackend {
             small_disk::is_filled(scenario, *host)
                 || (scenario.random.is_some() && scenario.variant().tolerates("disk-full", *host))
         };
-        let hosts = scenario.nodes().map(Endpoint::Node).chain(scenario.services());
+        let hosts =
+            scenario.topology().nodes().map(Endpoint::Node).chain(scenario.topology().services());
         small_disk::size(scenario)
             .saturating_mul(hosts.map(Target::from).filter(may_fill).count() as u64)
     }

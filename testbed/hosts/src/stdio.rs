@@ -143,8 +143,8 @@ impl Backend for Stdio {
             return Some(format!("it has more than {NODES_MAX} nodes"));
         }
 
-        let groups = groups::count(scenario);
-        if !usize::from(nodes).is_multiple_of(groups) {
+        let groups = scenario.topology().replica_sets().count;
+        if !nodes.is_multiple_of(groups) {
             return Some(format!("{nodes} nodes do not make {groups} groups of equal size"));
         }
         course::unsupported(scenario).map(str::to_owned)

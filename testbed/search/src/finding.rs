@@ -165,7 +165,8 @@ impl Test {
 }
 
 fn log_failures(scenario: &Scenario) -> Vec<String> {
-    let patterns = scenario.scopes().into_iter().flat_map(|scope| &scope.variant.log_failures);
+    let patterns =
+        scenario.topology().scopes().into_iter().flat_map(|scope| &scope.variant.log_failures);
     patterns.map(ToString::to_string).collect()
 }
 

@@ -385,7 +385,7 @@ impl Shrinker<'_> {
             .history
             .iter()
             .filter(|event| event.kind == EventKind::Invoke)
-            .filter(|event| self.best.is_of_workload(event.process))
+            .filter(|event| self.best.sessions().is_of_workload(event.process))
             .count()
     }
 

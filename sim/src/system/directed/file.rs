@@ -87,7 +87,7 @@ pub(in crate::system) fn read(text: &str, scenario: &mut Scenario) -> Located<()
         let why = "is all that happens in a directed run; remove the faults and the script";
         return Err((first, Problem::contradiction("step", why)));
     }
-    if scenario.shards() != 1 {
+    if scenario.topology().shards() != 1 {
         let why = "needs a cluster of one shard; write shards = 1";
         return Err((first, Problem::contradiction("step", why)));
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use testbed::error::Error;
-use testbed::spec::scenario::search_path;
+use testbed::installed::search_path;
 use testbed::spec::system::NodeCommand;
 use testbed::workload::templates::Templates;
 

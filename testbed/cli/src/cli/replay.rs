@@ -203,7 +203,7 @@ impl ReplayResult<'_> {
             inside::print_stacks(stacks, &dir);
         }
         if result.data.is_some() {
-            for node in scenario.nodes() {
+            for node in scenario.topology().nodes() {
                 print_path(&format!("Files of n{node}"), &dir.join(format!("data/n{node}")));
             }
             print_path("Logs", &dir.join("logs"));
@@ -228,7 +228,7 @@ fn outcome(scenario: &Scenario, report: &SeedReport) -> Outcome {
     let mut outcome = Outcome::AsExpected;
     for (check, verdict) in &report.verdicts {
         // `test` marks the checks that Maelstrom lacks in this way, unless it has `--strict`.
-        if check.is_strict() && scenario.expected(*check) == Expectation::Any {
+        if check.is_strict() && scenario.promises().expected(*check) == Expectation::Any {
             continue;
         }
 

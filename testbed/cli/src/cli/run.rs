@@ -287,7 +287,7 @@ fn run_with_progress(
     let reports = run_all(backend, batches, config, &|scenario, report| {
         bar.inc(1);
         let mut violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
-        if violated.any(|(check, _)| scenario.expected(*check) == Expectation::Holds)
+        if violated.any(|(check, _)| scenario.promises().expected(*check) == Expectation::Holds)
             || report.failures.iter().any(Failure::is_of_command)
         {
             violation.get_or_init(|| run_dir::replay_command(scenario, report.seed));

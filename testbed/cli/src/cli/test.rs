@@ -185,7 +185,7 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     let mut text = scenario::text(&flags, &system.base().client().capabilities(&flags.workload))?;
     let tested = SystemUnderTest { workload: own_workload.clone(), ..SystemUnderTest::new(system) };
     let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?;
-    text += &scenario::expectations(&flags, &scenario.checks())?;
+    text += &scenario::expectations(&flags, &scenario.checks().all())?;
     if flags.nemesis.iter().any(|fault| !fault.affects(&scenario)) {
         eprintln!("note: a single node has no links, so network faults have no effect");
     }

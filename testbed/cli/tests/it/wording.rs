@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use testbed::spec::scenario::{DiskFault, Endpoint, FaultKind, Scenario, ShortTarget, Target};
+use testbed::wording::Wording;
 
 use crate::sut;
 
@@ -21,7 +22,7 @@ fn scenario(system: &str, fault: &str) -> Scenario {
 /// The sentences of the first fault: in a summary, at its start, and at its end.
 fn sentences(scenario: &Scenario) -> String {
     let hosts = [
-        (Target::All, scenario.nodes()),
+        (Target::All, scenario.topology().nodes()),
         (Target::Caller, 1..=1),
         (Target::Any, 2..=2),
         (Target::Writer(0), 1..=1),
@@ -32,12 +33,12 @@ fn sentences(scenario: &Scenario) -> String {
         (Target::Short(ShortTarget::Minority), 4..=5),
     ];
     let hosts = hosts.map(|(target, ids)| (target, ids.map(Endpoint::Node).collect()));
-    let fired = scenario.wording().with(hosts);
+    let fired = Wording::new(scenario.topology()).with(hosts);
 
     let scheduled = &scenario.faults[0];
     format!(
         "    {}\n    begins: {}\n    is over: {}\n",
-        scenario.wording().timed(scheduled),
+        Wording::new(scenario.topology()).timed(scheduled),
         fired.scheduled(scheduled),
         fired.condition(&scheduled.fault)
     )

@@ -107,7 +107,7 @@ impl RunRecorder {
         let shared = Shared::new(
             scenario.workload.clone(),
             scenario.client_capabilities(),
-            scenario.shards() > 1,
+            scenario.topology().shards() > 1,
         );
         let record = Self {
             origin: cluster.now(),

@@ -242,7 +242,7 @@ impl Session {
 
         // With this step, no two sessions ever use the same process number.
         if completion.kind == EventKind::Info {
-            self.client_id.process += self.scenario.sessions();
+            self.client_id.process += self.scenario.sessions().count();
         }
         completion
     }

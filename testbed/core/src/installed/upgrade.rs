@@ -3,88 +3,59 @@
 
 use std::path::Path;
 
-use super::fill_in;
+use super::{NotInstalled, search_path, version};
 use crate::problem::Problem;
-use crate::spec::scenario::change::{Parameters, assignments};
-use crate::spec::scenario::{Scenario, search_path};
+use crate::spec::scenario::{Parameters, Scenario, Topology, Upgrade, assignments};
 
-impl Scenario {
-    /// Checks that an upgrade is given, and that restarts can bring it about.
-    pub(crate) fn check_upgrade(&self) -> Result<(), Problem> {
-        let upgrade = self.upgrade();
-        if upgrade.is_empty() {
-            return Err(Problem::invalid(
-                "no upgrade is given; add --upgrade NAME=VALUE, such as --upgrade \
-                 program=/path/to/new/server, or [upgrade] to the system file",
+/// Checks that this machine has the programs that hosts need with these values.
+pub(crate) fn check_change(topology: Topology<'_>, values: &Parameters) -> Result<(), Problem> {
+    let refuse =
+        |why| Err(Problem::Invalid(format!("cannot change to {}: {why}", assignments(values))));
+    if let Some(Err(missing)) = version_with(topology, values) {
+        return refuse(missing.to_string());
+    }
+
+    // Most system files have no `[install]`, but their old commands show which words are files.
+    let upgrade = Upgrade { topology };
+    for host in topology.hosts() {
+        let dir = topology.scope_of(host).dir();
+        let old = upgrade.commands_with(host, &Parameters::new());
+        let new = upgrade.commands_with(host, values);
+        if let Some(file) = old.iter().zip(&new).find_map(|(old, new)| missing_file(old, new, dir))
+        {
+            return refuse(format!(
+                "{file} does not exist; correct the value (commands run in {})",
+                dir.display()
             ));
         }
+    }
+    Ok(())
+}
 
-        for name in upgrade.keys() {
-            if let Some(why) = self.why_fixed(name) {
-                return Err(Problem::Invalid(format!("the upgrade has {name}, which {why}")));
-            }
-        }
-        if self.upgraded_hosts().is_empty() {
-            return Err(Problem::Invalid(format!(
-                "the upgrade changes nothing, since the cluster starts with {}; give the old \
-                 values with --set, and the new ones with --upgrade",
-                assignments(&upgrade)
-            )));
-        }
-        Ok(())
+/// A sentence with the new values and any change of the version, if there is an upgrade.
+#[must_use]
+pub fn describe_upgrade(scenario: &Scenario) -> Option<String> {
+    if !scenario.may_upgrade() {
+        return None;
     }
 
-    /// Checks that this machine has the programs that hosts need with these values.
-    pub(crate) fn check_installed_with(&self, values: &Parameters) -> Result<(), Problem> {
-        let new = self.starting_with(values);
-        let refuse =
-            |why| Err(Problem::Invalid(format!("cannot change to {}: {why}", assignments(values))));
-        if let Some(Err(missing)) = new.installed_version() {
-            return refuse(missing.to_string());
-        }
+    let topology = scenario.topology();
+    let values = scenario.upgrade().values();
+    let versions = match (version(topology), version_with(topology, &values)) {
+        (Some(Ok(old)), Some(Ok(new))) if old != new => format!(", from \"{old}\" to \"{new}\""),
+        _ => String::new(),
+    };
+    Some(format!("the upgrade sets {}{versions}", assignments(&values)))
+}
 
-        // Most system files have no `[install]`, but their old commands show which words are files.
-        for host in self.services_and_nodes() {
-            let scope = self.scope_of(host);
-            let dir = scope.dir();
-            let missing = self.commands(host).into_iter().find_map(|command| {
-                let old = fill_in(scope, command, &Parameters::new());
-                missing_file(&old, &fill_in(scope, command, values), dir)
-            });
-            if let Some(file) = missing {
-                return refuse(format!(
-                    "{file} does not exist; correct the value (commands run in {})",
-                    dir.display()
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    /// A sentence with the new values and any change of the version, if there is an upgrade.
-    #[must_use]
-    pub fn describe_upgrade(&self) -> Option<String> {
-        if !self.may_upgrade() {
-            return None;
-        }
-
-        let upgrade = self.upgrade();
-        let versions =
-            match (self.installed_version(), self.starting_with(&upgrade).installed_version()) {
-                (Some(Ok(old)), Some(Ok(new))) if old != new => {
-                    format!(", from \"{old}\" to \"{new}\"")
-                }
-                _ => String::new(),
-            };
-        Some(format!("the upgrade sets {}{versions}", assignments(&upgrade)))
-    }
-
-    /// The same scenario with these values from the start.
-    fn starting_with(&self, values: &Parameters) -> Self {
-        let mut scenario = self.clone();
-        scenario.cluster.parameters.extend(values.clone());
-        scenario
-    }
+/// The versions in a cluster that has these values from the start.
+fn version_with(
+    topology: Topology<'_>,
+    values: &Parameters,
+) -> Option<Result<String, NotInstalled>> {
+    let mut cluster = topology.cluster.clone();
+    cluster.parameters.extend(values.clone());
+    version(Topology { cluster: &cluster, ..topology })
 }
 
 /// A word of the new command that names nothing, where the old one names a file or a program.

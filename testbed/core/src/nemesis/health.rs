@@ -65,7 +65,7 @@ impl Nemesis {
             if let ResolvedFault::Machine(node, MachineFault::Clone) = *fault
                 && health.down.remove(&node)
             {
-                for service in self.scenario.services() {
+                for service in self.scenario.topology().services() {
                     health.cut.insert((node, service));
                 }
             }
@@ -104,11 +104,11 @@ impl Health {
                 if let Some(service) = &rule.isolates
                     && let Some(target) = target
                 {
-                    let hosts = scenario.hosts_of(service.get_ref());
+                    let hosts = scenario.topology().hosts_of(service.get_ref());
                     self.cut.extend(hosts.into_iter().map(|host| (target, host)));
                 }
                 if let Some(service) = &rule.disables {
-                    self.down.extend(scenario.hosts_of(service.get_ref()));
+                    self.down.extend(scenario.topology().hosts_of(service.get_ref()));
                 }
             }
             ResolvedFault::Machine(host, fault) if fault.degrades(host.node().is_none(), SLOW) => {
@@ -140,8 +140,9 @@ impl Health {
     }
 
     fn into_event(self, scenario: &Scenario) -> NodeEventKind {
-        let lacks_service =
-            |&node: &u64| scenario.services().any(|service| self.is_without(node, service));
+        let lacks_service = |&node: &u64| {
+            scenario.topology().services().any(|service| self.is_without(node, service))
+        };
         let lacks_clients = |&node: &u64| self.is_without(node, Endpoint::Clients);
         let between_nodes = |(from, to): &(Endpoint, Endpoint)| Some((from.node()?, to.node()?));
 
@@ -149,8 +150,8 @@ impl Health {
             down: self.down.iter().filter_map(|process| process.node()).collect(),
             cut: self.cut.iter().filter_map(between_nodes).collect(),
             grace_ns: LINK_GRACE_NS,
-            without_coordination: Some(scenario.nodes().filter(lacks_service).collect()),
-            without_clients: Some(scenario.nodes().filter(lacks_clients).collect()),
+            without_coordination: Some(scenario.topology().nodes().filter(lacks_service).collect()),
+            without_clients: Some(scenario.topology().nodes().filter(lacks_clients).collect()),
             slow_disks: self.slow_disks.into_iter().filter_map(Endpoint::node).collect(),
             slow_links: self.slow_links.iter().filter_map(between_nodes).collect(),
             lossy_links: self.lossy_links.iter().filter_map(between_nodes).collect(),

@@ -55,7 +55,7 @@ impl Nemesis {
             }
         }
 
-        for kind in self.scenario.scope().kinds() {
+        for kind in self.scenario.topology().scope().kinds() {
             if kind.hosts.iter().all(|node| lost.contains(node)) {
                 return Err(format!("no node of the kind {} would be left", kind.name));
             }

@@ -48,7 +48,7 @@ impl Nemesis {
                 let timeout = HumanDuration(timeout);
                 let what = format!("{service} is not ready {timeout} after the last fault: {why}");
                 let must_answer =
-                    self.scenario.must_recover() && !active.damaged.contains(&service);
+                    self.scenario.promises().must_recover() && !active.damaged.contains(&service);
                 return must_answer.then_some(FaultResult::NotRecovered(what));
             }
             drop(active);

@@ -9,7 +9,8 @@ use rand::seq::SliceRandom as _;
 use crate::cluster::{Connection, Endpoint, Reached, ResolvedPoint, Roles, Shard};
 use crate::name::Name;
 use crate::seed::stream;
-use crate::spec::scenario::{Fault, Group, Pick, Point, Scenario, Target, Wording};
+use crate::spec::scenario::{Fault, Group, Pick, Point, Scenario, Target};
+use crate::wording::Wording;
 
 /// Endpoints that the targets of one fault stand for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,8 +44,8 @@ impl ResolvedTargets {
     ) -> Option<Self> {
         let mut rng = stream(seed, "roles", fault_index as u64);
         let mut targets = Self {
-            nodes: scenario.nodes().map(Endpoint::Node).collect(),
-            services: scenario.services().collect(),
+            nodes: scenario.topology().nodes().map(Endpoint::Node).collect(),
+            services: scenario.topology().services().collect(),
             ..Self::default()
         };
 
@@ -55,7 +56,7 @@ impl ResolvedTargets {
             targets.members.insert(*shard, members);
         }
 
-        for mut part in scenario.parts() {
+        for mut part in scenario.topology().parts() {
             part.hosts.shuffle(&mut stream(
                 seed,
                 &format!("roles {}", part.name),
@@ -160,8 +161,7 @@ impl ResolvedTargets {
 
     /// The words for the fault, with the names of its hosts.
     pub(super) fn wording<'a>(&self, scenario: &'a Scenario) -> Wording<'a> {
-        scenario
-            .wording()
+        Wording::new(scenario.topology())
             .with(self.endpoints.clone())
             .with(self.watched.clone())
             .with_receiver(self.receiver)

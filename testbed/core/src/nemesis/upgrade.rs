@@ -37,7 +37,9 @@ impl Nemesis {
         let after = pending
             .iter()
             .filter_map(|index| self.scenario.faults[*index].change.as_ref())
-            .fold(before.clone(), |values, change| self.scenario.changed(host, &values, change));
+            .fold(before.clone(), |values, change| {
+                self.scenario.upgrade().changed(host, &values, change)
+            });
         if after == before {
             return;
         }

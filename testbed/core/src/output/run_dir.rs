@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use crate::cluster::{messages, wire};
 use crate::error::Error;
+use crate::installed;
 use crate::name::Name;
 use crate::run::backend::Backend;
 use crate::run::redaction::Redaction;
@@ -68,8 +69,8 @@ pub fn lock(out: &Path, scenario: &Scenario) -> Result<fs::File, Error> {
 /// The checker's options for the history of a scenario.
 pub(crate) fn checker_options(scenario: &Scenario) -> Options {
     let model = scenario.workload.kind.model();
-    let claims = scenario.claims();
-    let checks = scenario.checks();
+    let claims = scenario.checks().claims();
+    let checks = scenario.checks().all();
 
     let mut options = Options { model, ..Options::default() };
     if model.is_none() {
@@ -225,7 +226,7 @@ pub fn fill(
     let with_seed = Scenario { seed: Some(report.seed), ..scenario.clone() };
     fs::write(dir.join("scenario.toml"), with_seed.to_toml())?;
 
-    for scope in scenario.scopes() {
+    for scope in scenario.topology().scopes() {
         if let Some(text) = &scope.system.text {
             fs::write(dir.join(scope.saved_name()), text)?;
         }
@@ -270,7 +271,7 @@ fn write_records(dir: &Path, scenario: &Scenario, result: &RunResult) -> io::Res
     let path = dir.join("messages.jsonl");
     if keeps_traffic(result) {
         let mut messages = result.wire.messages();
-        wire::rename_clients(&mut messages, &result.history, scenario.sessions());
+        wire::rename_clients(&mut messages, &result.history, scenario.sessions().count());
         return write_lines(&path, &messages);
     }
 
@@ -365,7 +366,9 @@ impl Counts {
         let count = |kind| {
             history
                 .iter()
-                .filter(|event| event.kind == kind && scenario.is_of_workload(event.process))
+                .filter(|event| {
+                    event.kind == kind && scenario.sessions().is_of_workload(event.process)
+                })
                 .count()
         };
 
@@ -397,14 +400,14 @@ impl<'a> VerdictFile<'a> {
     ) -> Self {
         let entry = |(guarantee, verdict): &'a (Check, checker::Verdict)| GuaranteeVerdict {
             guarantee: *guarantee,
-            expected: scenario.expected(*guarantee).word(),
+            expected: scenario.promises().expected(*guarantee).word(),
             verdict,
         };
 
-        let kinds = scenario.scope().kinds();
+        let kinds = scenario.topology().scope().kinds();
         Self {
             scenario: &scenario.id,
-            title: match scenario.describe_upgrade() {
+            title: match installed::describe_upgrade(scenario) {
                 Some(upgrade) => format!("{}; {upgrade}", scenario.title),
                 None => scenario.title.clone(),
             },
@@ -428,7 +431,7 @@ impl<'a> VerdictFile<'a> {
             failures: report.failures.iter().map(ToString::to_string).collect(),
             notes: report.notes.clone(),
             guarantees: report.verdicts.iter().map(entry).collect(),
-            not_checked: scenario.unchecked_promises(),
+            not_checked: scenario.checks().unchecked_promises(),
             longest_gap: report.longest_gap.as_ref(),
             replay: again.command(scenario, report.seed),
             shrink: (*again == Reproduction::Replayed)

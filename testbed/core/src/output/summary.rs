@@ -12,6 +12,7 @@ use checker::Gap;
 use serde::{Deserialize, Serialize};
 
 pub use self::tally::Tally;
+use crate::installed;
 use crate::name::Name;
 use crate::output::run_dir::{self, Reproduction};
 use crate::run::assertions::Assertions;
@@ -265,7 +266,7 @@ impl BatchSummary {
             stacks: shown.map(|report| report.stacks.clone()).unwrap_or_default(),
             notes: [
                 notes(shown.into_iter().chain(reports)),
-                Vec::from_iter(scenario.describe_upgrade()),
+                Vec::from_iter(installed::describe_upgrade(scenario)),
                 unmet_assertions(reports),
                 note_on_cost(reports),
                 Vec::from_iter(is_weak_pass.then(|| WEAK_PASS.to_owned())),
@@ -275,7 +276,7 @@ impl BatchSummary {
             is_row,
             pages,
             guarantees,
-            not_checked: scenario.unchecked_promises(),
+            not_checked: scenario.checks().unchecked_promises(),
             longest_gap: longest_gap(reports),
             failed,
         }
@@ -314,7 +315,7 @@ fn tallies(scenario: &Scenario, reports: &[SeedReport]) -> Vec<Tally> {
     };
 
     let tally = |check| Tally::new(check, scenario, reports);
-    scenario.checks().into_iter().filter(applies).map(tally).collect()
+    scenario.checks().all().into_iter().filter(applies).map(tally).collect()
 }
 
 fn failed_seeds(reports: &[SeedReport]) -> Vec<FailedSeed> {

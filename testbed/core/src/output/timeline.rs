@@ -22,6 +22,7 @@ use self::lines::Line;
 pub use self::near::events_near;
 use crate::cluster::messages::Message;
 use crate::fault_event::FaultEvent;
+use crate::installed;
 use crate::output::run_dir::replay_command;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::{Cost, Scenario};
@@ -210,7 +211,7 @@ impl TimelineWriter {
     fn head(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
         let text = &mut self.text;
         writeln!(text, "{}: {}", scenario.id, scenario.title)?;
-        if let Some(upgrade) = scenario.describe_upgrade() {
+        if let Some(upgrade) = installed::describe_upgrade(scenario) {
             writeln!(text, "{upgrade}")?;
         }
 
@@ -300,7 +301,7 @@ impl TimelineWriter {
         }
 
         for (guarantee, verdict) in &report.verdicts {
-            let expected = scenario.expected(*guarantee);
+            let expected = scenario.promises().expected(*guarantee);
             match verdict {
                 Verdict::Holds => writeln!(text, "{guarantee:<25} holds")?,
                 Verdict::Unknown(reason) => writeln!(text, "{guarantee:<25} UNKNOWN: {reason}")?,

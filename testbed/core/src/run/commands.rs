@@ -127,7 +127,8 @@ impl<'a> Commands<'a> {
         };
 
         let kills = self.kills.lock().iter().filter(|killed| **killed == session).count() as u64;
-        let client = ClientId { session, process: session + kills * self.scenario.sessions() };
+        let client =
+            ClientId { session, process: session + kills * self.scenario.sessions().count() };
         let invocation = Invocation::new(Function::RUN, None, shell_line(words).as_str());
         self.record.invoke(client, &invocation);
 
@@ -194,7 +195,7 @@ impl<'a> Commands<'a> {
             let what = format!("{shown} {why}{}", output.end());
             return failures.push(Failure::BadWorkload { what });
         }
-        if self.scenario.expected(Check::EXIT_CODE) != Expectation::Holds {
+        if self.scenario.promises().expected(Check::EXIT_CODE) != Expectation::Holds {
             return;
         }
 

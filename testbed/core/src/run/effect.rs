@@ -12,6 +12,7 @@ use super::result::Failure;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::nemesis::{FaultResult, Nemesis};
 use crate::spec::scenario::{FaultKind, Scenario, ScheduledFault};
+use crate::wording::Wording;
 
 /// The failures that follow from the results of all faults.
 pub(super) fn failures(
@@ -102,7 +103,7 @@ pub(super) fn without_traffic(
                 Duration::from_nanos(begin).as_secs_f64(),
                 Duration::from_nanos(end).as_secs_f64(),
             );
-            let what = scenario.wording().scheduled(scheduled);
+            let what = Wording::new(scenario.topology()).scheduled(scheduled);
             failures.push(Failure::NoEffect { fault, what, why });
         }
     }

@@ -128,7 +128,9 @@ impl FinalPhase<'_> {
 
             // The workload may have ended too soon to show that a fault has killed a stream.
             if failures.is_empty() {
-                watchers.retain(|watcher| self.is_intact(self.scenario.node_of(watcher.number())));
+                watchers.retain(|watcher| {
+                    self.is_intact(self.scenario.sessions().node_of(watcher.number()))
+                });
                 self.follow_streams(&mut watchers).await;
             }
             drop(watchers);
@@ -157,7 +159,7 @@ impl FinalPhase<'_> {
 
         failures.extend(self.ending.inspect(self.record, failures.is_empty()).await);
 
-        if failures.is_empty() && is_readable && self.scenario.checks_answers_again() {
+        if failures.is_empty() && is_readable && self.scenario.checks().has_answers_again() {
             failures.extend(self.revive(sessions).await);
         }
         failures
@@ -182,7 +184,7 @@ impl FinalPhase<'_> {
             return false;
         }
 
-        let patience = self.scenario.claims().recovery;
+        let patience = self.scenario.checks().claims().recovery;
         let streams = std::mem::take(sessions).into_iter().map(|mut session| {
             self.on_machine_of(session.number(), async move {
                 catch_up(&mut session, patience).await;
@@ -197,12 +199,12 @@ impl FinalPhase<'_> {
     /// node is always the last to be read.
     async fn sessions(&self) -> Vec<Session> {
         let mut numbers: Vec<u64> =
-            (self.scenario.workload.clients.into()..self.scenario.sessions()).collect();
+            (self.scenario.workload.clients.into()..self.scenario.sessions().count()).collect();
         let seed = self.scenario.seed_at(self.seed, self.record.now());
         numbers.shuffle(&mut stream(seed, "final reads", 0));
         if self.scenario.variant().serves() == Serves::All {
             let lost = self.record.lost();
-            numbers.retain(|session| !lost.contains(&self.scenario.node_of(*session)));
+            numbers.retain(|session| !lost.contains(&self.scenario.sessions().node_of(*session)));
         }
         if !self.damaged.is_empty() && self.scenario.variant().serves() == Serves::All {
             self.spare_damaged(&mut numbers).await;
@@ -226,7 +228,7 @@ impl FinalPhase<'_> {
     async fn spare_damaged(&self, sessions: &mut Vec<u64>) {
         let exited = self.cluster.exited().await;
         let should_serve = |session: &u64| {
-            let node = Endpoint::Node(self.scenario.node_of(*session));
+            let node = Endpoint::Node(self.scenario.sessions().node_of(*session));
             !(self.damaged.contains(&node) && exited.contains_key(&node))
         };
 
@@ -289,7 +291,7 @@ impl FinalPhase<'_> {
         probed: &[String],
     ) -> Result<(), Unreadable> {
         let workload = &self.scenario.workload;
-        let has_rounds = self.scenario.may_be_stale() && !workload.kind.is_eventual();
+        let has_rounds = self.scenario.promises().may_be_stale() && !workload.kind.is_eventual();
         let give_up_at = self.record.now() + workload.recovery_timeout;
         let mut agreement: Option<Agreement> = None;
 
@@ -340,6 +342,7 @@ impl FinalPhase<'_> {
         let judge = match self.scenario.workload.kind.data() {
             Data::Nothing => self
                 .scenario
+                .checks()
                 .judges()
                 .into_iter()
                 .find(|judge| judge.check == Guarantee::NoLostWrite),

@@ -3,6 +3,7 @@
 
 use super::backend::Backend;
 use crate::error::Error;
+use crate::installed;
 use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::spec::scenario::{Capability, Change, Fault, FaultKind, Need, Point, Random, Scenario};
@@ -158,15 +159,15 @@ fn check_targets(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error
 /// Checks that hosts can start with their new parameters, and that `--upgrade` is obeyed.
 fn check_changes(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error> {
     let changes: Vec<_> = scenario.faults.iter().flat_map(|scheduled| &scheduled.change).collect();
-    if (scenario.must_upgrade() || !changes.is_empty())
+    if (scenario.upgrade().is_required() || !changes.is_empty())
         && let Some(need) = Need::of_upgrades(&backend.capabilities())
     {
         return Err(refused_cluster(backend, scenario, need.to_string()));
     }
 
     let usage = |problem: Problem| Error::Usage(problem.to_string());
-    if scenario.must_upgrade() && !scenario.may_upgrade() {
-        scenario.check_upgrade().map_err(usage)?;
+    if scenario.upgrade().is_required() && !scenario.may_upgrade() {
+        scenario.upgrade().check().map_err(usage)?;
 
         // Shrinking may have shown that a failure needs no upgrade.
         if !scenario.seed.is_some_and(|seed| scenario.is_shrunk_for(seed)) {
@@ -179,12 +180,13 @@ fn check_changes(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error
     }
 
     if scenario.may_upgrade() {
-        scenario.check_upgrade().map_err(usage)?;
-        scenario.check_installed_with(&scenario.upgrade()).map_err(usage)?;
+        scenario.upgrade().check().map_err(usage)?;
+        installed::check_change(scenario.topology(), &scenario.upgrade().values())
+            .map_err(usage)?;
     }
     for change in changes {
         if let Change::Set(values) = change {
-            scenario.check_installed_with(values).map_err(usage)?;
+            installed::check_change(scenario.topology(), values).map_err(usage)?;
         }
     }
     Ok(())
@@ -232,7 +234,7 @@ fn fit_random(
 
 /// Checks that the workload gives a verdict on at least one promise of the system.
 fn check_promises(scenario: &Scenario) -> Result<(), Error> {
-    let Some(promises) = scenario.uncheckable_promises() else { return Ok(()) };
+    let Some(promises) = scenario.checks().uncheckable_promises() else { return Ok(()) };
 
     Err(Error::Usage(format!(
         "the workload {} of {} can check none of the promises of {}: {}; choose another with \
@@ -241,7 +243,7 @@ fn check_promises(scenario: &Scenario) -> Result<(), Error> {
         scenario.id,
         scenario.label(),
         listed(promises),
-        listed(scenario.judges().iter().map(|judge| judge.check)),
+        listed(scenario.checks().judges().iter().map(|judge| judge.check)),
     )))
 }
 
@@ -253,7 +255,8 @@ fn refused_cluster(backend: &dyn Backend, scenario: &Scenario, reason: String) -
 fn memory(scenario: &Scenario) -> u64 {
     let workload = &scenario.workload;
     let operations = workload.operations();
-    let members = if scenario.variant().events.is_some() { scenario.members() } else { 0 };
+    let members =
+        if scenario.variant().events.is_some() { scenario.topology().members() } else { 0 };
     let each = OPERATION_BYTES + EVENT_BYTES * f64::from(members);
     let elements = workload.kind.elements_read(workload, &scenario.client_capabilities());
     (operations * each + elements * ELEMENT_BYTES) as u64

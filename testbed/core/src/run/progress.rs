@@ -21,7 +21,10 @@ const FAILURES_MAX: usize = 10;
 pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]) -> Verdict {
     let faults = FaultPeriods::of(events);
     let of_workload = || {
-        history.operations().iter().filter(|operation| scenario.is_of_workload(operation.process()))
+        history
+            .operations()
+            .iter()
+            .filter(|operation| scenario.sessions().is_of_workload(operation.process()))
     };
     let has_written =
         of_workload().any(|operation| operation.is_ok() && !only_reads(scenario, operation));
@@ -59,7 +62,7 @@ pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]
         let why = format!("no {function} has succeeded in {attempts}; the last error is: {error}");
 
         // A scenario that expects nothing may leave a correct system no chance.
-        if is_broken && scenario.expected(PROGRESS) != Expectation::Any {
+        if is_broken && scenario.promises().expected(PROGRESS) != Expectation::Any {
             return Verdict::Violated(history.evidence(why, [last]));
         }
         verdict = Verdict::unknown(why);

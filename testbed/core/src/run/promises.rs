@@ -16,6 +16,7 @@ use crate::fault_event::FaultPeriods;
 use crate::run::result::Failure;
 use crate::spec::scenario::{Expectation, Fault, Scenario};
 use crate::units::nanoseconds;
+use crate::wording::Wording;
 
 /// Time in which the cluster recovers from an earlier fault, in nanoseconds.
 const RECOVERY_NS: u64 = 10_000_000_000;
@@ -30,7 +31,7 @@ pub(super) fn check(
     events: &[NodeEvent],
 ) -> Option<Failure> {
     let is_promising = scenario.variant().events.is_none()
-        || scenario.is_promised_by_name(Guarantee::Availability.into());
+        || scenario.promises().has_by_name(Guarantee::Availability.into());
     if !is_promising || scenario.faults.iter().any(|scheduled| scheduled.fault.is_command()) {
         return None;
     }
@@ -79,7 +80,7 @@ fn check_during(
 
     let has_shards = scenario.variant().sharding.is_some();
     let of_shard = if has_shards { format!(" of shard {shard}") } else { String::new() };
-    let during = scenario.wording().condition(fault);
+    let during = Wording::new(scenario.topology()).condition(fault);
     let what = format!("no {kind}{of_shard} succeeded during {during}");
     Some(Failure::BrokenPromise { what })
 }
@@ -90,7 +91,9 @@ pub(super) fn check_outages(
     gaps: &[Gap],
     events: &[NodeEvent],
 ) -> Option<Failure> {
-    if gaps.is_empty() || scenario.expected(Guarantee::Availability) != Expectation::Holds {
+    if gaps.is_empty()
+        || scenario.promises().expected(Guarantee::Availability) != Expectation::Holds
+    {
         return None;
     }
 
@@ -114,7 +117,7 @@ pub(super) fn check_outages(
         }
 
         let causes: Vec<String> =
-            causes.iter().map(|fault| scenario.wording().fault(fault)).collect();
+            causes.iter().map(|fault| Wording::new(scenario.topology()).fault(fault)).collect();
         let causes = if causes.is_empty() { "none".to_owned() } else { causes.join("; ") };
         let what = format!(
             "from {:.3} s on, clients waited {} ms for a write to shard {}, and the limit is {} ms \

@@ -62,7 +62,8 @@ fn has_recovered(scenario: &Scenario, record: &RunRecorder, healed_at: Duration)
     }
 
     let lost = record.lost();
-    let node_of = |event: &Event| scenario.node_of(event.process % scenario.sessions());
+    let node_of =
+        |event: &Event| scenario.sessions().node_of(event.process % scenario.sessions().count());
     record.with_history(|history| {
         let events: Vec<_> =
             history.iter().filter(|event| !lost.contains(&node_of(event))).collect();

@@ -211,8 +211,8 @@ fn vocabulary(scenario: &Scenario) -> String {
 
     let mut parts = vec![plain.to_toml(), scenario.id.clone(), scenario.label()];
     parts.push("splitbrain violated false".to_owned());
-    parts.extend(scenario.scopes().iter().filter_map(|scope| scope.system.text.clone()));
-    parts.extend(scenario.checks().iter().map(ToString::to_string));
+    parts.extend(scenario.topology().scopes().iter().filter_map(|scope| scope.system.text.clone()));
+    parts.extend(scenario.checks().all().iter().map(ToString::to_string));
     parts.join("\n")
 }
 

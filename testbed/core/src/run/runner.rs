@@ -21,6 +21,7 @@ use crate::spec::scenario::{Expectation, Scenario};
 use crate::workload::Check;
 use crate::workload::check::{RunRecord, UnknownReason};
 use crate::workload::limits::PROGRESS;
+use crate::{installed, wording};
 
 /// A scenario under one variant, with the seeds to run.
 #[derive(Clone, Debug)]
@@ -85,7 +86,7 @@ fn judge(
     // If the server is not installed, that says more than its failure to start.
     if let Some(Failure::NotReady { why }) = report.failures.first_mut()
         && backend.uses_installed_servers()
-        && let Some(Err(missing)) = scenario.installed_version()
+        && let Some(Err(missing)) = installed::version(scenario.topology())
     {
         *why = missing.to_string();
     }
@@ -119,9 +120,9 @@ fn hint_of_loss(scenario: &Scenario, report: &SeedReport, result: &RunResult) ->
         result.events.iter().filter_map(FaultEvent::of).any(|event| event.phase == Phase::Stays);
     let has_failed = !report.failures.is_empty()
         || report.verdicts.iter().any(|(check, verdict)| {
-            verdict.is_violated() && scenario.expected(*check) == Expectation::Holds
+            verdict.is_violated() && scenario.promises().expected(*check) == Expectation::Holds
         });
-    scenario.hint_of_loss().filter(|_| has_loss && has_failed).map(str::to_owned)
+    wording::hint_of_loss(scenario).filter(|_| has_loss && has_failed).map(str::to_owned)
 }
 
 /// Removes the verdicts that the failures of a run make meaningless.
@@ -153,14 +154,14 @@ fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
 fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Result<(), Failure> {
     let history = &History::from_events(&result.history)
         .map_err(|error| Failure::BadHistory { why: error.to_string() })?;
-    let judges = scenario.judges();
+    let judges = scenario.checks().judges();
     let events = &result.events;
     let recorded = RunRecord::new(history, events, &judges);
     let messages = result.traffic.map(|traffic| traffic.sent);
     let statistics = Statistics::new(scenario, history, messages, &result.printed);
 
     let mut verdicts = Vec::new();
-    for check in scenario.checks() {
+    for check in scenario.checks().all() {
         let verdict = match judges.iter().find(|judge| judge.check == check) {
             Some(judge) => judge.decide(&recorded).map_err(|undecided| match undecided {
                 UnknownReason::BadHistory(why) => Failure::BadHistory { why: why.to_string() },

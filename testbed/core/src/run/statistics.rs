@@ -195,7 +195,8 @@ fn has_stable_latencies(scenario: &Scenario) -> bool {
 /// is eventually consistent.
 fn of_workload<'h>(scenario: &Scenario, history: &'h History) -> Vec<&'h Operation> {
     let is_counted = |operation: &&Operation| {
-        scenario.workload.kind.is_eventual() || scenario.is_of_workload(operation.process())
+        scenario.workload.kind.is_eventual()
+            || scenario.sessions().is_of_workload(operation.process())
     };
     history.operations().iter().filter(is_counted).collect()
 }

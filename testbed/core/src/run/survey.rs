@@ -103,7 +103,7 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
     } else if scenario.is_application() {
         Vec::new() // Its nodes have no failovers to watch.
     } else {
-        scenario.nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect()
+        scenario.topology().nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect()
     };
 
     let mut first = Scenario { id: "survey".to_owned(), random: None, ..scenario.clone() };

@@ -27,7 +27,7 @@ pub(super) fn too_few(scenario: &Scenario, counts: Counts) -> Vec<Failure> {
     if reads + writes < workload.min_ok() {
         failures.push(Failure::TooFewOk { ok: reads + writes, min_ok: workload.min_ok() });
     }
-    if scenario.checks().contains(&PROGRESS) {
+    if scenario.checks().all().contains(&PROGRESS) {
         return failures; // That check says more.
     }
 

@@ -20,29 +20,28 @@ mod expect;
 mod fault;
 mod file;
 mod fork;
-mod installed;
 mod periodic;
 mod pick;
 mod point;
 mod profile;
+mod promises;
 mod random;
 mod redundancy;
 mod schedule;
 #[cfg(test)]
 mod schema;
-mod subject;
+mod sessions;
 pub mod suite;
 mod sut;
 mod target;
 mod topology;
 mod upgrade;
 mod validate;
-mod wording;
 mod write;
 
-use std::collections::BTreeMap;
-
+pub(crate) use self::change::assignments;
 pub use self::change::{Change, Parameters};
+pub use self::checks::Checks;
 pub use self::crash_state::CrashState;
 pub use self::endpoint::Endpoint;
 pub use self::error::ScenarioError;
@@ -58,25 +57,26 @@ pub use self::fault::machine::{Holds, MachineFault};
 pub use self::fault::table::FaultKind;
 pub use self::fault::{Action, Fault, LinkConditions};
 pub use self::fork::{Fork, Omitted};
-pub use self::installed::{NotInstalled, search_path};
 pub use self::periodic::{Periodic, PeriodicFault};
 pub use self::pick::Pick;
 pub use self::point::{Call, CallKind, Point, Side};
 pub use self::profile::{Cost, Profile, Transport};
+pub use self::promises::Promises;
 pub use self::random::{
     Baseline, Dimension, GeneratedFaults, Generator, Random, Rhythm, Step, StepFault, Survey,
 };
 pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
+pub use self::sessions::Sessions;
 pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, ShortTarget, Target};
-pub use self::topology::{Part, Scope};
-pub use self::wording::Wording;
+pub use self::topology::{Cluster, Part, ReplicaSets, Scope, Topology};
+pub use self::upgrade::Upgrade;
 use crate::name::Name;
-use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
+use crate::spec::system::{DiskModel, System, UNNAMED, Variant};
+use crate::workload::CommandLine;
 use crate::workload::limits::Limits;
 use crate::workload::settings::{ClientCapabilities, WorkloadSettings};
 use crate::workload::templates::Templates;
-use crate::workload::{CommandLine, Function};
 
 /// A valid scenario.
 #[derive(Clone, Debug, PartialEq)]
@@ -120,15 +120,6 @@ pub struct Scenario {
     pub expect: Expectations,
 }
 
-/// Cluster that a scenario starts.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Cluster {
-    /// Number of nodes. Those that no shard needs are idle.
-    pub nodes: u16,
-    /// The parameters that the scenario or `--set` states. The others have their defaults.
-    pub parameters: BTreeMap<String, toml::Value>,
-}
-
 impl Scenario {
     /// Converts the scenario to the text of a file. Reading that text gives an equal scenario.
     #[must_use]
@@ -152,19 +143,6 @@ impl Scenario {
     #[must_use]
     pub fn command(&self) -> Option<&CommandLine> {
         self.workload.kind.command()
-    }
-
-    /// Whether an operation of the system's client can show that a new cluster is ready. For a
-    /// command, that is one on a register.
-    #[must_use]
-    pub fn client_shows_readiness(&self) -> bool {
-        let system = self.variant();
-        let client = system.client();
-        let requests = self.client_capabilities();
-        let has_registers = requests.has(Function::READ)
-            && requests.has(Function::WRITE)
-            && (client.builtin.is_some() || system.workload.is_none());
-        system.has_client() && (self.command().is_none() || has_registers)
     }
 
     /// The test templates, if that command is a directory.
@@ -228,13 +206,6 @@ impl Scenario {
         })
     }
 
-    /// Value of a parameter of the system, if it has one.
-    #[must_use]
-    pub fn parameter(&self, name: &str) -> Option<&toml::Value> {
-        let default = || self.variant().parameters.get(name)?.default_value();
-        self.cluster.parameters.get(name).or_else(default)
-    }
-
     /// A fault of the scenario that its system does not claim to survive.
     #[must_use]
     pub fn untolerated(&self) -> Option<String> {
@@ -286,90 +257,58 @@ impl Scenario {
         self.seed == Some(seed) && self.workload.min_ok() == 0 && !self.profile().is_built_in
     }
 
-    /// A number in `systems/stdio.toml`, if the nodes are programs.
-    pub fn stdio_parameter(&self, parameter: &str) -> Option<i64> {
-        if self.profile().has_system_file {
-            return None;
+    /// The machines, and their parameters.
+    #[must_use]
+    pub fn topology(&self) -> Topology<'_> {
+        Topology { system: self.system(), variant: self.variant(), cluster: &self.cluster }
+    }
+
+    /// The sessions of the clients and of the final reads.
+    #[must_use]
+    pub fn sessions(&self) -> Sessions {
+        Sessions::new(self.topology(), self.workload.clients)
+    }
+
+    /// What must hold.
+    #[must_use]
+    pub fn promises(&self) -> Promises<'_> {
+        Promises {
+            variant: self.variant(),
+            workload: &self.workload.kind,
+            stated: self.expect.get(&self.variant),
         }
-        self.parameter(parameter)?.as_integer()
     }
 
-    /// Whether the nodes are programs that can share and keep state only through messages and their
-    /// data directories.
+    /// What is checked.
     #[must_use]
-    pub fn is_hermetic(&self) -> bool {
-        !self.profile().has_system_file && self.parameter("hermetic") == Some(&true.into())
+    pub fn checks(&self) -> Checks<'_> {
+        Checks {
+            promises: self.promises(),
+            workload: &self.workload,
+            faults: &self.faults,
+            limits: self.limits,
+            sessions: self.sessions(),
+            profile: self.profile(),
+        }
     }
 
-    /// Whether the nodes are programs in two groups.
-    pub fn has_groups(&self) -> bool {
-        self.stdio_parameter("groups") == Some(2)
-    }
-
-    /// The ids of the nodes.
+    /// What restarts can change.
     #[must_use]
-    pub fn nodes(&self) -> std::ops::RangeInclusive<u64> {
-        let first = self.stdio_parameter("first_node").unwrap_or(1).unsigned_abs();
-        first..=first + u64::from(self.cluster.nodes) - 1
+    pub fn upgrade(&self) -> Upgrade<'_> {
+        Upgrade { topology: self.topology() }
     }
 
-    /// Number of sessions: the clients, and one for the final reads at each node that should serve.
+    /// Whether a fault upgrades a host, or a seed may draw one that does.
     #[must_use]
-    pub fn sessions(&self) -> u64 {
-        let system = self.variant();
-        let serving = match system.serves() {
-            Serves::All => self.serving_nodes(),
-            Serves::Leader => 1,
-        };
-        u64::from(self.workload.clients) + u64::from(serving)
-    }
-
-    /// The id of the node that a session asks. Sessions are bound to the nodes in turn, except for
-    /// final ones that ask a leader.
-    pub(crate) fn node_of(&self, session: u64) -> u64 {
-        self.nodes().start() + session % u64::from(self.serving_nodes())
-    }
-
-    /// Whether a process of the history is a client of the workload, and not of the final checks.
-    pub fn is_of_workload(&self, process: u64) -> bool {
-        process % self.sessions() < u64::from(self.workload.clients)
+    pub fn may_upgrade(&self) -> bool {
+        let upgrades = |scheduled: &ScheduledFault| scheduled.change == Some(Change::Upgrade);
+        self.faults.iter().any(upgrades)
+            || self.random.as_ref().is_some_and(|limits| !self.drawn_changes(limits).is_empty())
     }
 
     /// What the system's client can do.
     #[must_use]
     pub fn client_capabilities(&self) -> ClientCapabilities {
         self.variant().client().capabilities(&self.workload.kind)
-    }
-
-    /// Value of a parameter that counts shards or members: at least 1.
-    fn count(&self, parameter: &str) -> u16 {
-        let count = self.parameter(parameter).and_then(toml::Value::as_integer).unwrap_or(1);
-        u16::try_from(count.max(1)).unwrap_or(u16::MAX)
-    }
-
-    /// Number of shards at the start. Without `sharding`, each group counts as one.
-    #[must_use]
-    pub fn shards(&self) -> u16 {
-        let system = self.variant();
-        match &system.sharding {
-            Some(sharding) => self.count(sharding.shards.get_ref()),
-            None => 1,
-        }
-    }
-
-    /// Number of members of a shard at the start.
-    #[must_use]
-    pub fn members(&self) -> u16 {
-        let system = self.variant();
-        match &system.sharding {
-            Some(sharding) => self.count(sharding.members.get_ref()),
-            None => self.cluster.nodes,
-        }
-    }
-
-    /// Number of shards if every idle node is used. Only an action adds shards.
-    #[must_use]
-    pub fn shards_max(&self) -> u16 {
-        self.shards().max(self.cluster.nodes / self.members())
     }
 }

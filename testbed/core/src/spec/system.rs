@@ -39,7 +39,7 @@ pub use self::probe::{Probe, Request, Role};
 pub use self::scratch::{InvalidScratch, Scratch};
 pub use self::template::Template;
 pub(crate) use self::validate::FaultNames;
-pub use self::workloads::{Promises, Workloads};
+pub use self::workloads::{PromiseLists, Workloads};
 use crate::name::Name;
 pub use crate::ordered_table::OrderedTable;
 use crate::problem::{LineError, Problem, choices, did_you_mean, listed};

@@ -4,17 +4,19 @@ use std::fmt;
 
 use checker::text::listed;
 
-use super::{Action, Fault, LinkConditions};
-use crate::spec::scenario::endpoint::Endpoint;
-use crate::spec::scenario::subject::{ALL_NODES, Subject};
+use super::subject::{ALL_NODES, Subject};
+use crate::spec::scenario::{
+    Action, BitFlipTarget, Change, ConnectionFault, DiskFault, Endpoint, Fault, Holds,
+    LinkConditions, MachineFault, assignments,
+};
 use crate::spec::system::text;
-use crate::units::HumanDuration;
+use crate::units::{HumanDuration, Offset};
 
 /// The other side of a partition, unless it is named.
-pub(in crate::spec::scenario) const OTHER_NODES: &str = "the other nodes";
+pub(super) const OTHER_NODES: &str = "the other nodes";
 
 /// What happens when the fault begins: "n1 is paused".
-pub(in crate::spec::scenario) fn beginning(fault: &Fault<Subject>) -> String {
+pub(super) fn beginning(fault: &Fault<Subject>) -> String {
     let passive =
         |hosts: &Subject, what: &str| format!("{hosts} {} {what}", hosts.agree("is", "are"));
 
@@ -47,16 +49,19 @@ pub(in crate::spec::scenario) fn beginning(fault: &Fault<Subject>) -> String {
         Fault::Restart(hosts) => passive(hosts, "killed and restarted"),
         Fault::Stop(hosts) => passive(hosts, "asked to stop"),
         Fault::Pause(hosts) => passive(hosts, "paused"),
-        Fault::Connections(hosts, fault) => fault.describe(hosts.as_ref()),
-        Fault::Machine(hosts, fault) => fault.describe(hosts),
-        Fault::Disk { node, fault } => fault.describe(node),
+        Fault::Connections(hosts, fault) => {
+            let verb = if hosts.is_some() { "are" } else { "is" };
+            format!("{} {verb} {}", connections(hosts.as_ref()), fault.participle())
+        }
+        Fault::Machine(hosts, fault) => machine_beginning(*fault, hosts),
+        Fault::Disk { node, fault } => disk_beginning(*fault, node),
         Fault::Action(action) => performed(action),
     }
 }
 
 /// What is over when the fault ends: "the pause of n1". It does not say that n1 resumes, since
 /// another fault may prevent that.
-pub(in crate::spec::scenario) fn condition(fault: &Fault<Subject>) -> String {
+pub(super) fn condition(fault: &Fault<Subject>) -> String {
     match fault {
         Fault::Isolate { group, .. } => format!("the isolation of {group}"),
         Fault::Split(_) | Fault::Bridge(_) | Fault::Ring(_) => "the partition".to_owned(),
@@ -71,8 +76,10 @@ pub(in crate::spec::scenario) fn condition(fault: &Fault<Subject>) -> String {
             format!("the downtime of {hosts}")
         }
         Fault::Pause(hosts) => format!("the pause of {hosts}"),
-        Fault::Connections(hosts, fault) => fault.condition(hosts.as_ref()),
-        Fault::Machine(hosts, fault) => format!("{} {hosts}", fault.condition()),
+        Fault::Connections(hosts, _) => {
+            format!("the {} of {}", fault.kind(), connections(hosts.as_ref()))
+        }
+        Fault::Machine(hosts, fault) => format!("{} {hosts}", machine_condition(*fault)),
         Fault::Disk { node, .. } => format!("the disk fault on {node}"),
         Fault::Action(Action { name, target: Some(hosts), .. }) => {
             format!("the action `{name}` on {hosts}")
@@ -144,6 +151,125 @@ fn performed(Action { name, rule, target, argument }: &Action<Subject>) -> Strin
         (Some(hosts), _) => format!("the action `{name}` runs on {hosts}"),
         (None, Some(argument)) => format!("the action `{name}` runs with `{argument}`"),
         (None, None) => format!("the action `{name}` runs"),
+    }
+}
+
+/// What happens when a fault of a machine begins.
+fn machine_beginning(fault: MachineFault, hosts: &Subject) -> String {
+    match fault {
+        MachineFault::Suspend => {
+            let clock_stops = hosts.agree("its clock stops", "their clocks stop");
+            format!("{hosts} {} suspended, and {clock_stops}", hosts.agree("is", "are"))
+        }
+        MachineFault::Clone => {
+            format!("a copy of {}, with its disk, runs beside it", hosts.one_by_one("each"))
+        }
+        MachineFault::Clock { offset, drift_ppm } => describe_clock(hosts, offset, drift_ppm),
+        MachineFault::SlowDisk(delay) => {
+            format!("each sync on {hosts} takes {} longer", HumanDuration(delay))
+        }
+        MachineFault::SlowThreads(Holds { one_in, delay }) => {
+            let delay = HumanDuration(delay);
+            let calls = match one_in {
+                1 => "every system call".to_owned(),
+                _ => format!("one in {one_in} system calls"),
+            };
+            format!("threads on {hosts} are held back for up to {delay} at {calls}")
+        }
+    }
+}
+
+fn describe_clock(hosts: &Subject, offset: Offset, drift_ppm: i64) -> String {
+    let percent = drift_ppm.unsigned_abs() as f64 / 1e4;
+    let run = match drift_ppm.signum() {
+        0 => "run at their normal speed".to_owned(),
+        1 => format!("run {percent}% fast"),
+        _ => format!("run {percent}% slow"),
+    };
+    if offset.nanos == 0 {
+        return format!("the clocks of {hosts} {run}");
+    }
+
+    let jump = format!(
+        "the wall {} of {hosts} {} {} by {}",
+        hosts.agree("clock", "clocks"),
+        hosts.agree("jumps", "jump"),
+        if offset.nanos < 0 { "back" } else { "forward" },
+        HumanDuration(offset.length()),
+    );
+    match drift_ppm {
+        0 => jump,
+        _ => format!("{jump}, and all {} clocks {run}", hosts.agree("its", "their")),
+    }
+}
+
+/// What is over when a fault of a machine ends. The names of the hosts follow.
+fn machine_condition(fault: MachineFault) -> &'static str {
+    match fault {
+        MachineFault::Suspend => "the suspension of",
+        MachineFault::Clone => "the duplication of",
+        MachineFault::Clock { .. } => "the clock fault on",
+        MachineFault::SlowDisk(_) => "the delay of syncs on",
+        MachineFault::SlowThreads(_) => "the delay of threads on",
+    }
+}
+
+/// What happens when a fault of a disk begins.
+fn disk_beginning(fault: DiskFault, hosts: &Subject) -> String {
+    let is = hosts.agree("is", "are");
+    let disk_is = format!("the {} of {hosts} {is}", hosts.agree("disk", "disks"));
+    let loses_power = format!("{hosts} {} power", hosts.agree("loses", "lose"));
+
+    match fault {
+        DiskFault::FailedFsync => format!("the next sync on {} fails", hosts.one_by_one("each")),
+        DiskFault::Full => format!("{disk_is} full"),
+        DiskFault::LowSpace => format!("{disk_is} nearly full"),
+        DiskFault::LostWrites => {
+            format!("syncs on {hosts} make nothing durable, and later the power fails")
+        }
+        DiskFault::TornTail => format!("{loses_power} during a write to the log"),
+        DiskFault::PowerLossInCheckpoint => format!("{loses_power} during a checkpoint"),
+        DiskFault::PowerLossInSnapshot => format!("{loses_power} while receiving a snapshot"),
+        DiskFault::BitFlip(target) => {
+            let part = match target {
+                BitFlipTarget::Sealed => "in an older file of the log",
+                BitFlipTarget::Tail => "at the end of the log",
+                BitFlipTarget::Engine => "in the engine's files",
+            };
+            format!("{loses_power}, and a bit flips {part}")
+        }
+        DiskFault::BitFlipIn(files) => {
+            format!("{hosts} {is} killed, and a bit flips in a file matching `{files}`")
+        }
+        DiskFault::Replaced => {
+            format!("{disk_is} replaced by {}", hosts.agree("an empty one", "empty ones"))
+        }
+        DiskFault::OldCopy(age) => {
+            let age = HumanDuration(age);
+            format!("{disk_is} replaced by {} that {is} {age} old", hosts.agree("a copy", "copies"))
+        }
+    }
+}
+
+fn connections(hosts: Option<&Subject>) -> String {
+    hosts.map_or("one connection".to_owned(), |hosts| format!("the open connections of {hosts}"))
+}
+
+/// The words that follow those of a fault that changes parameters.
+pub(super) fn purpose(change: &Change) -> String {
+    match change {
+        Change::Upgrade => "for an upgrade".to_owned(),
+        Change::Rollback => "for a rollback".to_owned(),
+        Change::Set(values) => format!("for a change to {}", assignments(values)),
+    }
+}
+
+impl ConnectionFault {
+    pub(crate) fn participle(self) -> &'static str {
+        match self {
+            Self::Reset => "reset",
+            Self::Hold => "held up",
+        }
     }
 }
 

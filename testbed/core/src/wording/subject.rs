@@ -4,7 +4,7 @@ use std::fmt;
 
 use checker::text::listed;
 
-use super::endpoint::Endpoint;
+use crate::spec::scenario::Endpoint;
 
 /// The words for the target `all`. Those for a whole shard begin with them.
 pub(super) const ALL_NODES: &str = "all nodes";

@@ -67,7 +67,7 @@ impl ServerCluster {
     /// Asks all nodes at the same time whether they lead.
     pub(super) async fn ask_all(&self, source: ClaimSource) {
         let Some(Role::Probe(probe)) = self.layout.system().roles.get("leader") else { return };
-        let scope = self.layout.scenario().scope();
+        let scope = self.layout.scenario().topology().scope();
 
         let ask = |host| async move {
             let output = self.prober().ask(probe, &[], host, ANSWER_TIMEOUT).await;

@@ -75,7 +75,7 @@ fn environment(layout: &Layout) -> Vec<(String, String)> {
     };
     if !scenario.system().is_empty() {
         add("node", &Vec::from_iter(layout.nodes()));
-        for part in scenario.parts() {
+        for part in scenario.topology().parts() {
             add(&part.name, &part.hosts);
         }
         for host in layout.hosts() {

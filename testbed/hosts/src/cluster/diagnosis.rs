@@ -47,7 +47,8 @@ pub(super) fn of_silent(
 /// What the summary of a process that has exited lacks. Another process may have taken its port.
 pub(super) fn of_exited(hosts: &dyn Hosts, host: Endpoint) -> String {
     let mut text = own_logs(hosts, host);
-    if let Some(kind) = host.node().and_then(|_| hosts.layout().scenario().part_of(host)) {
+    if let Some(kind) = host.node().and_then(|_| hosts.layout().scenario().topology().part_of(host))
+    {
         text += &format!("\n{host} is of the kind {}", kind.name);
     }
     if let Some(listeners) = hosts.listeners(host).filter(|listeners| !listeners.is_empty()) {

@@ -13,7 +13,9 @@ use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
 use testbed::run::result::{ClaimSource, Failure, RunResult};
 use testbed::run::{Ending, Run};
+use testbed::spec::scenario::Scenario;
 use testbed::spec::system::{Probe, Role, Serves, Template};
+use testbed::workload::Function;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -30,7 +32,7 @@ use crate::host::{Hosts, assertions, data};
 /// Waits until the probe `ready` succeeds, or else an operation through each node that should
 /// serve.
 pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result<(), Error> {
-    let scope = prober.layout.scenario().scope();
+    let scope = prober.layout.scenario().topology().scope();
     prober.wait_for_kinds(scope).await?;
 
     match &prober.layout.system().probe.ready {
@@ -39,7 +41,7 @@ pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result
             prober.wait(Some(ready), || prober.is_ready(ready, hosts.clone())).await
         }
         None if prober.layout.scenario().system().is_empty() => Ok(()),
-        None if !prober.layout.scenario().client_shows_readiness() => {
+        None if !client_shows_readiness(prober.layout.scenario()) => {
             let since = Instant::now();
             prober.wait(None, || command::listens(&**prober.hosts, since)).await
         }
@@ -48,6 +50,18 @@ pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result
             prober.wait(None, || serves(prober.hosts, &alarm, &waiting)).await
         }
     }
+}
+
+/// Whether an operation of the system's client can show that a new cluster is ready. For a
+/// command, that is one on a register.
+fn client_shows_readiness(scenario: &Scenario) -> bool {
+    let system = scenario.variant();
+    let client = system.client();
+    let requests = scenario.client_capabilities();
+    let has_registers = requests.has(Function::READ)
+        && requests.has(Function::WRITE)
+        && (client.builtin.is_some() || system.workload.is_none());
+    system.has_client() && (scenario.command().is_none() || has_registers)
 }
 
 /// Tries an operation through each node that has served none yet. They need not succeed at the same
@@ -73,7 +87,7 @@ async fn serves(
     failed.retain(|(_, completion)| completion.kind != EventKind::Ok);
 
     // If followers refuse, one answer speaks for all nodes.
-    let has_answer = failed.len() < scenario.serving_nodes().into();
+    let has_answer = failed.len() < scenario.topology().serving_nodes().into();
     if has_answer && layout.system().client().serves == Some(Serves::Leader) {
         failed.clear();
     }
@@ -204,7 +218,7 @@ impl ServerCluster {
 
         // A server in the background answers its probes, and would then count as crashed. So would
         // a worker or a service whose program is missing, if nothing has waited for it.
-        let serving = layout.scenario().scope().serving();
+        let serving = layout.scenario().topology().scope().serving();
         for (host, state) in self.hosts.states() {
             if let Some(how) =
                 state.ended.filter(|_| state.has_detached || !serving.contains(&host))
@@ -272,7 +286,7 @@ impl ServerCluster {
         probe: Option<&Probe>,
     ) -> (Vec<NodeEvent>, Option<Failure>) {
         let Some(probe) = probe else { return (Vec::new(), None) };
-        let scope = self.layout().scenario().scope();
+        let scope = self.layout().scenario().topology().scope();
         let mut hosts = Layout::hosts_of_probe(scope, probe, scope.serving());
         hosts.retain(|host| !host.node().is_some_and(|node| self.state().lost.contains(&node)));
         let outputs =

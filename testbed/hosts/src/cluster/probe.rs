@@ -259,8 +259,8 @@ impl Prober<'_> {
         }
 
         self.layout.note_given_files(Endpoint::Clients);
-        self.start_nodes(self.layout.scenario().scope()).await?;
-        self.bootstrap(self.layout.scenario().scope()).await
+        self.start_nodes(self.layout.scenario().topology().scope()).await?;
+        self.bootstrap(self.layout.scenario().topology().scope()).await
     }
 
     /// Starts hosts for the first time.

@@ -82,7 +82,7 @@ impl Backoff {
 impl ServerCluster {
     /// The present roles, as far as these targets need them.
     pub(super) async fn find_roles(&self, wanted: &[Target]) -> Roles {
-        let scope = self.layout.scenario().scope();
+        let scope = self.layout.scenario().topology().scope();
         let system = scope.variant;
         let mut roles = Roles { shards: self.shards(scope), ..Roles::default() };
 
@@ -116,7 +116,7 @@ impl ServerCluster {
         role: Name,
         shard: u16,
     ) -> Option<BTreeSet<u64>> {
-        let scope = self.layout.scenario().included(&service)?;
+        let scope = self.layout.scenario().topology().included(&service)?;
         if role != Pick::LEADER && role != Pick::FOLLOWER {
             return self.holders_for_fault(scope, &role, shard).await;
         }
@@ -215,7 +215,7 @@ impl ServerCluster {
 
     /// The node that has the role `leader` of the system file.
     pub(super) async fn leader(&self) -> Result<u64, NotYet> {
-        let leaders = self.holders(self.layout.scenario().scope(), "leader", 0).await?;
+        let leaders = self.holders(self.layout.scenario().topology().scope(), "leader", 0).await?;
         Ok(*leaders.first().expect("a role that is not vacant has a node"))
     }
 

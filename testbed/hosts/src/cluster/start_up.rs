@@ -48,7 +48,7 @@ impl ServerCluster {
         }
 
         // Nothing says that `bootstrap` can be repeated after it has done half of its work.
-        let scopes = self.layout.scenario().scopes();
+        let scopes = self.layout.scenario().topology().scopes();
         let starts_by_itself = scopes.iter().all(|scope| scope.variant.bootstrap.is_none());
         match error {
             Error::Exited { host, how } => Failure::NodeStopped { node: host, why: how },

@@ -105,10 +105,11 @@ impl Launch {
 
     fn of_node(layout: &Layout, host: Endpoint, mut node: NodeCommand) -> io::Result<Self> {
         node.environment.push((DATA_DIR.to_owned(), layout.seen_dir(host).display().to_string()));
-        if layout.scenario().has_groups() {
+        let sets = layout.scenario().topology().replica_sets();
+        if sets.count > 1 {
             let names: Vec<String> = layout.nodes().map(|node| node.to_string()).collect();
-            let halves = serde_json::json!(names.split_at(names.len() / 2));
-            node.environment.push((GROUPS.to_owned(), halves.to_string()));
+            let groups = serde_json::json!(Vec::from_iter(names.chunks(sets.size.into())));
+            node.environment.push((GROUPS.to_owned(), groups.to_string()));
         }
 
         let log = File::open("/dev/null")?;

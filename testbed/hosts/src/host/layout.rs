@@ -23,8 +23,9 @@ use checker::text::quoted;
 use nix::unistd::getuid;
 use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
+use testbed::installed::search_path;
 use testbed::run::assertions::Assertions;
-use testbed::spec::scenario::{Parameters, Scenario, Scope, search_path};
+use testbed::spec::scenario::{Parameters, Scenario, Scope};
 use testbed::spec::system::{NodeCommand, PartSection, Probe, Template, Variant};
 
 use super::data::Listing;
@@ -95,7 +96,7 @@ impl Layout {
         let seen_at = sandbox.dir().to_owned();
         let mut layout = Self::mounted(scenario, sandbox, seen_at, subnet, seed)?;
 
-        for scope in layout.scenario.scopes() {
+        for scope in layout.scenario.topology().scopes() {
             if let Some(name) = scope.user().filter(|_| getuid().is_root()) {
                 let sandbox = layout.sandbox.dir();
                 let user = User::admit(name, sandbox, &sandbox.join(shared_dir(scope)))?;
@@ -114,7 +115,7 @@ impl Layout {
         seed: u64,
     ) -> Result<Self, Error> {
         let layout = Self {
-            services: scenario.services().collect(),
+            services: scenario.topology().services().collect(),
             scenario,
             subnet,
             seed,
@@ -132,7 +133,7 @@ impl Layout {
     /// Creates the directories that are missing.
     pub(crate) fn create_dirs(&self) -> Result<(), Error> {
         let data = self.hosts().map(|host| self.data(host));
-        let shared = self.scenario.scopes().into_iter().map(shared_dir);
+        let shared = self.scenario.topology().scopes().into_iter().map(shared_dir);
         for dir in data.chain(shared.map(|dir| self.sandbox.dir().join(dir))) {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unusable(&dir))?;
         }
@@ -149,12 +150,12 @@ impl Layout {
 
     /// The file whose commands a host runs.
     pub(crate) fn scope(&self, host: Endpoint) -> Scope<'_> {
-        self.scenario.scope_of(host)
+        self.scenario.topology().scope_of(host)
     }
 
     /// The entry of a host's kind or service in that file, if it has one.
     pub(crate) fn section(&self, host: Endpoint) -> Option<&PartSection> {
-        self.scenario.section_of(host)
+        self.scenario.topology().section_of(host)
     }
 
     /// That file, if the host is one of its nodes.
@@ -178,7 +179,7 @@ impl Layout {
     }
 
     pub(crate) fn nodes(&self) -> impl Iterator<Item = Endpoint> + Clone + use<> {
-        self.scenario.nodes().map(Endpoint::Node)
+        self.scenario.topology().nodes().map(Endpoint::Node)
     }
 
     pub(crate) fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
@@ -382,7 +383,8 @@ impl Layout {
 
     /// Whether the `setup` of a host may rely on running services.
     pub(crate) fn is_set_up_late(&self, host: Endpoint) -> bool {
-        let Some(service) = host.service().and_then(|name| self.scenario.part(&name)) else {
+        let Some(service) = host.service().and_then(|name| self.scenario.topology().part(&name))
+        else {
             return true;
         };
         !service.dependencies().is_empty()
@@ -390,7 +392,7 @@ impl Layout {
 
     /// The `files` of a host by their paths. Those of its kind come before those of all nodes.
     pub(crate) fn files(&self, host: Endpoint) -> impl Iterator<Item = (&str, &Template)> {
-        self.scenario.files_of(host)
+        self.scenario.topology().files_of(host)
     }
 
     /// Writes the missing files of all hosts.

@@ -25,9 +25,9 @@ const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 /// and the scripts that it names.
 pub(crate) fn sources(layout: &Layout, working_dir: &Path) -> Vec<Vec<u8>> {
     let mut sources = Vec::new();
-    for scope in layout.scenario().scopes() {
+    for scope in layout.scenario().topology().scopes() {
         let values = scope.variant.parameters.names().filter_map(|name| scope.parameter(name));
-        let upgrade = layout.scenario().upgrade();
+        let upgrade = layout.scenario().upgrade().values();
         let texts =
             values.chain(upgrade.values().map(text)).chain(scope.system.text.clone()).collect();
         if scope.dir() == layout.working_dir() {

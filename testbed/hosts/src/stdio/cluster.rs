@@ -143,7 +143,8 @@ impl Cluster for StdioCluster {
         let mut router = self.hosts.router_now();
         let now = router.now;
         let leader = router.groups.current_leader();
-        let any = stream(router.seed, "any", nanoseconds(now)).random_range(self.scenario.nodes());
+        let any = stream(router.seed, "any", nanoseconds(now))
+            .random_range(self.scenario.topology().nodes());
 
         let groups = &mut router.groups;
         let mut holder = |name: Name| {
@@ -163,13 +164,13 @@ impl Cluster for StdioCluster {
             _ => None,
         });
 
-        let members = self.scenario.nodes().collect();
+        let members = self.scenario.topology().nodes().collect();
         Roles { shards: [(0, Shard { leader, members })].into(), named: named.collect() }
     }
 
     /// The sessions are bound to the nodes in turn. So are those of the final reads.
     fn client(&self, session: u64) -> Box<dyn Client> {
-        let node = self.scenario.nodes().start() + session % u64::from(self.scenario.cluster.nodes);
+        let node = self.scenario.sessions().node_of(session);
         Box::new(Session { hosts: self.hosts.clone(), client: session, node })
     }
 

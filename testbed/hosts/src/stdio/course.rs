@@ -15,7 +15,6 @@ use testbed::units::HumanDuration;
 use testbed::workload::protocol::field;
 use tokio::time::{sleep, timeout};
 
-use super::groups;
 use super::hosts::RoutedHosts;
 use super::session::Session;
 use crate::host::Hosts as _;
@@ -40,7 +39,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Reason why the moves of a scenario are impossible, if they are.
 pub(super) fn unsupported(scenario: &Scenario) -> Option<&'static str> {
     match scenario.actions().count() {
-        1.. if groups::count(scenario) != 2 => Some("`move` needs `groups = 2` in [cluster]"),
+        1.. if scenario.topology().replica_sets().count != 2 => {
+            Some("`move` needs `groups = 2` in [cluster]")
+        }
         2.. => Some("the keys can move only once"),
         _ => None,
     }
@@ -62,7 +63,8 @@ impl Actions for Operator {
         let targets = hosts.router.lock().groups.members(TARGET).to_vec();
         let first = actions[0].target.and_then(Endpoint::node).expect("it takes one node");
 
-        let lost_for = hosts.layout().scenario().parameter("move_replies_lost").map(text);
+        let lost_for =
+            hosts.layout().scenario().topology().parameter("move_replies_lost").map(text);
         let lost_for = lost_for.unwrap_or_default().parse::<HumanDuration>().unwrap_or_default().0;
         let lost_until = nemesis.record().now() + lost_for;
 

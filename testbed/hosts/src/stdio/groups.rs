@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use testbed::spec::scenario::Scenario;
-
 /// The roles that stay with their nodes for a whole run, so that a scenario can follow these
 /// through several elections: a leader, and then the other members of its group by their ids.
 pub(super) const FIRST_ROLES: [&str; 5] =
@@ -30,11 +28,6 @@ struct Group {
     /// The node that has last reported to lead, unless it has stepped down since.
     leader: Option<u64>,
     highest_term: u64,
-}
-
-/// Number of groups in a scenario.
-pub(super) fn count(scenario: &Scenario) -> usize {
-    scenario.stdio_parameter("groups").unwrap_or(1).unsigned_abs() as usize
 }
 
 impl Groups {

@@ -66,7 +66,7 @@ impl RoutedHosts {
 
     /// The client that sends the requests of actions. The one before it sends `init`.
     pub(super) fn operator(&self) -> u64 {
-        self.layout().scenario().sessions() + 1
+        self.layout().scenario().sessions().count() + 1
     }
 
     /// The addresses that a fault of a link affects. The client that sends `init` is not among
@@ -75,7 +75,7 @@ impl RoutedHosts {
         if let Some(id) = host.node() {
             return vec![Address::Node(id)];
         }
-        let sessions = 0..self.layout().scenario().sessions();
+        let sessions = 0..self.layout().scenario().sessions().count();
         sessions.chain([self.operator()]).map(Address::Client).collect()
     }
 

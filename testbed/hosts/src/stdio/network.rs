@@ -95,7 +95,7 @@ pub(super) struct Network {
 
 impl Network {
     pub(super) fn new(scenario: &Scenario, is_virtual: bool, seed: u64) -> Self {
-        let parameter = |name| scenario.parameter(name).map(text).unwrap_or_default();
+        let parameter = |name| scenario.topology().parameter(name).map(text).unwrap_or_default();
         let mean = parameter("latency").parse::<HumanDuration>().unwrap_or_default().0;
         let latency = match parameter("latency_dist").as_str() {
             "uniform" => Latency::Uniform(mean),

@@ -25,7 +25,7 @@ use tokio::sync::SetOnce;
 use self::delivery::InFlight;
 use super::Stdio;
 use super::fatal::Fatal;
-use super::groups::{self, Groups};
+use super::groups::Groups;
 use super::network::{Address, Network, Packet};
 use super::port::Port;
 use super::routing::Requests;
@@ -66,14 +66,17 @@ impl Router {
             ports: BTreeMap::new(),
             network: Network::new(&scenario, backend.is_virtual, seed),
             clients: BTreeMap::new(),
-            groups: Groups::new(scenario.nodes(), groups::count(&scenario)),
+            groups: Groups::new(
+                scenario.topology().nodes(),
+                scenario.topology().replica_sets().count.into(),
+            ),
             transcript: Transcript::default(),
             events: Vec::new(),
             failure: Arc::default(),
             services: Services::new(seed),
             in_flight: InFlight::default(),
             reply_bytes: 0,
-            is_hermetic: scenario.is_hermetic(),
+            is_hermetic: scenario.topology().is_hermetic(),
             scenario,
             backend,
         }
@@ -148,12 +151,14 @@ impl Router {
 
     /// The requests that set a node up: `init`, and `topology` if the workload has one.
     fn setup_requests(&self, id: u64) -> VecDeque<serde_json::Value> {
-        let names: Vec<String> = self.scenario.nodes().map(|id| format!("n{id}")).collect();
+        let names: Vec<String> =
+            self.scenario.topology().nodes().map(|id| format!("n{id}")).collect();
         let init = json!({ "type": "init", "node_id": format!("n{id}"), "node_ids": names });
         let mut requests = VecDeque::from([init]);
 
         if self.scenario.workload.kind.needs_topology() {
-            let shape = self.scenario.parameter("topology").map(text).unwrap_or_default();
+            let shape =
+                self.scenario.topology().parameter("topology").map(text).unwrap_or_default();
             requests.push_back(json!({ "type": "topology", "topology": topology(&shape, &names) }));
         }
         requests
@@ -165,7 +170,7 @@ impl Router {
         port.stalls.setup = Duration::ZERO;
         let Some(request) = port.setup.front_mut() else { return self.in_flight.release(id) };
 
-        let client = self.scenario.sessions();
+        let client = self.scenario.sessions().count();
         let requests = self.clients.entry(client).or_default();
         requests.last += 1;
         request["msg_id"] = requests.last.into();

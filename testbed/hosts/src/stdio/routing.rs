@@ -174,7 +174,7 @@ pub(super) fn interpret<'l>(
 
     let known = |name: &str| {
         Address::parse(name).filter(|address| match address {
-            Address::Node(id) => scenario.nodes().contains(id),
+            Address::Node(id) => scenario.topology().nodes().contains(id),
             Address::Client(id) => clients.contains_key(id),
             Address::Service(_) => true,
         })
@@ -198,9 +198,11 @@ pub(super) fn interpret<'l>(
 
     match dest {
         None if envelope.dest == RUNNER => report(&parse_body(body)?),
-        None => Err(LineError::NoSuchDest { nodes: scenario.nodes() }),
+        None => Err(LineError::NoSuchDest { nodes: scenario.topology().nodes() }),
         Some(Address::Client(client)) => Ok(Message::ToClient { client, body }),
-        Some(Address::Service(_)) if scenario.parameter("services") == Some(&false.into()) => {
+        Some(Address::Service(_))
+            if scenario.topology().parameter("services") == Some(&false.into()) =>
+        {
             Err(LineError::NoServices)
         }
         Some(dest) => {

@@ -49,7 +49,7 @@ impl RoutedHosts {
         let scenario = self.layout().scenario();
         let init_timeout = INIT_TIMEOUT.max(Duration::from_secs(scenario.cluster.nodes.into()));
 
-        for id in scenario.nodes() {
+        for id in scenario.topology().nodes() {
             let node = Endpoint::Node(id);
             if self.hardware().is_some_and(|hardware| hardware.is_slowed_down(node)) {
                 continue;
@@ -67,15 +67,15 @@ impl RoutedHosts {
 
     fn check_directories(&self) {
         let scenario = self.layout().scenario();
-        let limit = scenario.parameter("max_dir_size").map(text).unwrap_or_default();
+        let limit = scenario.topology().parameter("max_dir_size").map(text).unwrap_or_default();
         let Ok(limit) = limit.parse::<ByteSize>() else { return };
 
-        for id in scenario.nodes() {
+        for id in scenario.topology().nodes() {
             match size(&self.layout().dir(Endpoint::Node(id))) {
                 Ok(bytes) if bytes > limit.0 => {
                     self.router_now().fail(id, Fatal::LargeDir { limit });
                 }
-                Err(error) if scenario.is_hermetic() => {
+                Err(error) if scenario.topology().is_hermetic() => {
                     self.router_now().fail(id, Fatal::UnreadableDir(error));
                 }
                 _ => {}

@@ -87,7 +87,7 @@ fn cpus_of(layout: &Layout, seed: u64, host: Endpoint, machine: usize) -> u8 {
 fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     let root = layout.dir(node);
     let data = layout.data(node);
-    if layout.scenario().is_hermetic() {
+    if layout.scenario().topology().is_hermetic() {
         return NodeDirs { root, data, exempt: Vec::new() };
     }
 
@@ -276,7 +276,7 @@ impl Hosts for Machines {
         self.host(host).servers.clear(); // Dropping a program kills it.
 
         // The machine boots again, so that only its disk keeps anything. The page cache stays.
-        if self.layout.scenario().is_hermetic() {
+        if self.layout.scenario().topology().is_hermetic() {
             let machine = self.host(host).machine;
             self.driver.get().change().power_off(machine);
         }

@@ -110,7 +110,7 @@ async fn run_cluster<C: Phases>(
     let mut inputs =
         Inputs { command: view.command_line, environment: view.environment, ..Inputs::default() };
     inputs.files.extend(done.into_iter().flat_map(|done| done.opened));
-    for part in layout.scenario().parts() {
+    for part in layout.scenario().topology().parts() {
         inputs.files.extend(part.schema());
     }
     add_records(backend, &machines, inputs, &mut result);

@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::getuid;
-use testbed::spec::scenario::{Scope, search_path};
+use testbed::installed::search_path;
+use testbed::spec::scenario::Scope;
 use testbed::spec::system::NodeCommand;
 use tracer::{Command, Config, Isolation, MOUNT_POINT, User};
 
@@ -75,7 +76,7 @@ impl View {
         }
 
         // All machines have one user. A server only needs that it is not root.
-        let name = layout.scenario().scopes().into_iter().find_map(Scope::user);
+        let name = layout.scenario().topology().scopes().into_iter().find_map(Scope::user);
         let name = name.filter(|_| getuid().is_root());
         let account = name.map(user::account).transpose()?.map(|user| Account {
             name: user.name,
@@ -115,7 +116,7 @@ impl View {
 
     /// Completes the config of a tracer.
     pub(super) fn config(&self, layout: &Layout, rest: Config) -> Config {
-        let is_hermetic = layout.scenario().is_hermetic();
+        let is_hermetic = layout.scenario().topology().is_hermetic();
         Config {
             directory: layout.sandbox().dir().to_owned(),
             name: SANDBOX_NAME.to_owned(),

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use checker::text::quoted;
 use serde::{Deserialize, Serialize};
+use testbed::installed;
 
 use testbed::run::backend::Backend;
 use testbed::run::redaction::Redaction;
@@ -125,7 +126,8 @@ impl Versions {
             .chain(&named)
             .filter_map(|path| Some((redaction.text(&normalized(path)), hash_of_file(path)?)));
 
-        let server = backend.uses_installed_servers().then(|| scenario.installed_version()?.ok());
+        let server =
+            backend.uses_installed_servers().then(|| installed::version(scenario.topology())?.ok());
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         Self {
             splitbrain: env!("CARGO_PKG_VERSION").to_owned(),

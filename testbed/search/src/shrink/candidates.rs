@@ -231,7 +231,7 @@ fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
     smaller.cluster.nodes = smaller.cluster.nodes.checked_sub(count).filter(|nodes| *nodes > 0)?;
 
     // The other nodes would change their groups, or no longer fit the config of the servers.
-    if scenario.has_groups() || scenario.profile().has_system_file {
+    if scenario.topology().replica_sets().count > 1 || scenario.profile().has_system_file {
         return None;
     }
 
@@ -244,11 +244,13 @@ fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
     }
 
     // The user has said what the whole cluster can lose, and not what a smaller one can.
-    if scenario.stated_can_lose().is_some() && scenario.faults.iter().any(ScheduledFault::is_loss) {
+    if scenario.topology().stated_can_lose().is_some()
+        && scenario.faults.iter().any(ScheduledFault::is_loss)
+    {
         return None;
     }
 
-    let last = u16::try_from(*smaller.nodes().end()).ok()?;
+    let last = u16::try_from(*smaller.topology().nodes().end()).ok()?;
     for scheduled in &mut smaller.faults {
         scheduled.fault = scheduled.fault.clone().map(|mut group| {
             group.0.retain(|target| !matches!(target, Target::Node(id) if *id > last));
@@ -301,7 +303,7 @@ pub(super) fn only_shard(scenario: &Scenario, result: &RunResult, shard: u16) ->
     if let Some(sharding) = &scenario.variant().sharding {
         smaller.cluster.parameters.insert(sharding.shards.get_ref().clone(), 1.into());
     }
-    smaller.cluster.nodes = scenario.members();
+    smaller.cluster.nodes = scenario.topology().members();
 
     let is_of_shard =
         |step: &Step| result.shard_of(&step.key).is_none_or(|owner| owner == u32::from(shard));
@@ -334,7 +336,8 @@ pub(super) fn only_shard(scenario: &Scenario, result: &RunResult, shard: u16) ->
 /// Removes idle nodes.
 pub(super) fn without_idle(scenario: &Scenario) -> Scenario {
     let mut smaller = scenario.clone();
-    smaller.cluster.nodes = scenario.shards().saturating_mul(scenario.members());
+    smaller.cluster.nodes =
+        scenario.topology().shards().saturating_mul(scenario.topology().members());
     smaller
 }
 
@@ -380,7 +383,7 @@ pub(super) fn one_client_per_node(scenario: &Scenario) -> Scenario {
     let mut smaller = renumbered(scenario, Renumber::ClientsAndKeys);
     let script = &mut smaller.workload.script;
     for (step, original) in script.iter_mut().zip(&scenario.workload.script) {
-        step.client = original.client % u32::from(scenario.serving_nodes());
+        step.client = original.client % u32::from(scenario.topology().serving_nodes());
     }
 
     smaller.workload.clients = script.iter().map(|step| step.client + 1).max().unwrap_or(1);

@@ -196,7 +196,8 @@ fn length(scheduled: &ScheduledFault, scenario: &Scenario) -> Duration {
 /// Shifts the nodes that a fault names. Another seed gives their parts to other nodes, and each
 /// gets its turn in this way.
 fn rotated(scheduled: &ScheduledFault, by: usize, scenario: &Scenario) -> ScheduledFault {
-    let nodes: Vec<_> = scenario.nodes().flat_map(u16::try_from).map(Target::Node).collect();
+    let nodes: Vec<_> =
+        scenario.topology().nodes().flat_map(u16::try_from).map(Target::Node).collect();
     let rotate = |target: Target| match nodes.iter().position(|node| *node == target) {
         Some(index) => nodes[(index + by) % nodes.len()],
         None => target,

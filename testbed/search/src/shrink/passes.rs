@@ -321,8 +321,8 @@ impl Shrinker<'_> {
             return;
         }
 
-        if self.best.shards() > 1 {
-            self.first_of(0..self.best.shards(), |shrinker, shard| {
+        if self.best.topology().shards() > 1 {
+            self.first_of(0..self.best.topology().shards(), |shrinker, shard| {
                 candidates::only_shard(&shrinker.best, &shrinker.result, shard)
             });
         }

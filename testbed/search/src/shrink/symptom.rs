@@ -36,7 +36,7 @@ impl Symptom {
         }
 
         let is_unknown = |check: &Check| report.verdict(*check).is_some_and(Verdict::is_unknown);
-        scenario.checks().into_iter().find(is_unknown).map(Self::Unknown)
+        scenario.checks().all().into_iter().find(is_unknown).map(Self::Unknown)
     }
 
     /// The violation or the failure of a run that has this [name](Self::name).
@@ -130,18 +130,18 @@ impl Symptom {
 
 /// The violated check that says most about a run.
 fn main_violation(scenario: &Scenario, report: &SeedReport) -> Option<Check> {
-    let mut violated = scenario.checks();
+    let mut violated = scenario.checks().all();
     violated.retain(|check| report.verdict(*check).is_some_and(Verdict::is_violated));
 
     // Without a file of promises, only the scenario says what the user looks for.
     let profile = scenario.profile();
     if !profile.has_system_file {
-        violated.retain(|check| scenario.expected(*check) != Expectation::Any);
+        violated.retain(|check| scenario.promises().expected(*check) != Expectation::Any);
     }
 
     let has_events = scenario.variant().events.is_some();
     violated.into_iter().min_by_key(|&check| {
-        let expected = scenario.expected(check);
+        let expected = scenario.promises().expected(check);
         let preferences = [
             // To a user, a broken promise matters most.
             !profile.is_built_in && expected == Expectation::Holds,

@@ -46,12 +46,13 @@ impl Coverage {
 
         self.targets.extend(scenario.drawn_services().filter_map(name));
         self.targets.extend(scenario.drawn_roles().iter().map(ToString::to_string));
-        for id in scenario.nodes().filter(|_| scenario.can_lose() > 0) {
+        for id in scenario.topology().nodes().filter(|_| scenario.can_lose() > 0) {
             self.was_lost.entry(Endpoint::Node(id).to_string()).or_default();
         }
-        if scenario.members() > 1 {
+        if scenario.topology().members() > 1 {
             self.can_lose = Some(scenario.can_lose());
-            self.targets.extend(scenario.nodes().map(|id| Endpoint::Node(id).to_string()));
+            self.targets
+                .extend(scenario.topology().nodes().map(|id| Endpoint::Node(id).to_string()));
             if system.always_shows_leader() {
                 self.targets.extend(
                     [Target::Writer(0), Target::Replica(0, 0)].into_iter().filter_map(name),

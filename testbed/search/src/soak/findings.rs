@@ -12,6 +12,8 @@ use checker::maelstrom::Promise;
 use checker::text::{counted, quoted};
 use clap::ValueEnum;
 use parking_lot::Mutex;
+use testbed::wording;
+use testbed::wording::Wording;
 
 use super::dir::{self, Repeat};
 use super::tally::{FailureGroup, Tally};
@@ -59,7 +61,7 @@ pub(crate) enum Outcome {
 
 impl Outcome {
     pub(crate) fn of(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Self {
-        let must_hold = |check: &Check| scenario.expected(*check) == Expectation::Holds;
+        let must_hold = |check: &Check| scenario.promises().expected(*check) == Expectation::Holds;
         let with = |is_wanted: fn(&Verdict) -> bool| {
             report
                 .verdicts
@@ -408,7 +410,7 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
 
     let mut lines = vec![shrunk.why.clone(), size];
     for scheduled in faults.iter().take(LISTED_MAX) {
-        lines.push(format!("  {}", shrunk.scenario.wording().timed(scheduled)));
+        lines.push(format!("  {}", Wording::new(shrunk.scenario.topology()).timed(scheduled)));
     }
     if faults.len() > LISTED_MAX {
         lines.push("  …".to_owned());
@@ -418,6 +420,6 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
     {
         lines.push(format!("  crash state: {state}"));
     }
-    lines.extend(shrunk.scenario.hint_of_loss().map(|hint| format!("note: {hint}")));
+    lines.extend(wording::hint_of_loss(&shrunk.scenario).map(|hint| format!("note: {hint}")));
     lines
 }

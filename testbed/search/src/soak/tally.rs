@@ -182,7 +182,7 @@ impl Tally {
         self.tested += Duration::from_nanos(result.history.last().map_or(0, |event| event.time));
         for event in &result.history {
             // A function that never succeeds gets an entry too, which `doubt` looks for.
-            if trial.scenario.is_of_workload(event.process) {
+            if trial.scenario.sessions().is_of_workload(event.process) {
                 let ok = self.operations.entry(format!("{prefix}{}", event.f)).or_default();
                 *ok += u64::from(event.kind == EventKind::Ok);
             }
@@ -205,7 +205,7 @@ impl Tally {
 
         self.coverage.add(&fired(&trial.scenario, &result.events), &result.events);
         self.leader_changes += leader_changes(&result.events);
-        if trial.scenario.services().next().is_none() {
+        if trial.scenario.topology().services().next().is_none() {
             let writes = result.calls.kinds().map(|kind| kind.call == Call::Write).max();
             self.writes_files = self.writes_files.max(writes);
         }

@@ -12,9 +12,11 @@ use hosts::stdio::Stdio;
 use hosts::traced::Virtual;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use testbed::installed;
+use testbed::installed::search_path;
 use testbed::run::backend::Backend as _;
 use testbed::run::stacks;
-use testbed::spec::scenario::{Capability, Scenario, search_path};
+use testbed::spec::scenario::{Capability, Scenario};
 
 use crate::cli::print;
 
@@ -171,7 +173,7 @@ fn check_gdb() -> anyhow::Result<()> {
 pub(super) fn system(scenario: &Scenario) -> Diagnosis {
     const NO_COMMAND: &str = "to check its own programs, add [install] to its file";
 
-    match scenario.installed_version() {
+    match installed::version(scenario.topology()) {
         // With services, only the whole error says whose program is missing.
         Some(Err(missing)) if scenario.system().file().is_some() => Status::No.because(missing),
         Some(Err(missing)) if !scenario.system().settings.is_empty() => Status::No.because(missing),

@@ -140,10 +140,9 @@ impl<'a> Plan<'a> {
                 );
             }
 
-            let promises_nothing = scenario
-                .checks()
-                .into_iter()
-                .all(|check| check.is_required() || scenario.expected(check) == Expectation::Any);
+            let promises_nothing = scenario.checks().all().into_iter().all(|check| {
+                check.is_required() || scenario.promises().expected(check) == Expectation::Any
+            });
             if promises_nothing {
                 eprintln!(
                     "note: {label} promises nothing for the workload {}, so a violation does not \

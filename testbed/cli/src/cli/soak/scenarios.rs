@@ -52,7 +52,9 @@ pub(super) fn choose(
             [name] => read(name)?,
             _ => return Err(usage("--crash-points takes one scenario; name one")),
         };
-        if crash_points.iter().any(|scenario| scenario.must_upgrade() && scenario.random.is_some())
+        if crash_points
+            .iter()
+            .any(|scenario| scenario.upgrade().is_required() && scenario.random.is_some())
         {
             return Err(usage("--crash-points with --upgrade needs a scenario; name one"));
         }
@@ -88,8 +90,8 @@ pub(super) fn choose(
     );
 
     // Crash points would test only the old version.
-    let has_points =
-        backend.capabilities().contains(&Capability::SystemCalls) && !random[0].must_upgrade();
+    let has_points = backend.capabilities().contains(&Capability::SystemCalls)
+        && !random[0].upgrade().is_required();
     Ok(SoakScenarios { scenarios, crash_points: if has_points { random } else { Vec::new() } })
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use testbed::spec::scenario::search_path;
+use testbed::installed::search_path;
 use testbed::spec::system::Template;
 
 use super::container::Container;

@@ -138,14 +138,14 @@ struct Shard {
 
 impl State {
     fn new(scenario: &Scenario, flaw: Flaw) -> Self {
-        let n = u64::from(scenario.members());
+        let n = u64::from(scenario.topology().members());
         let shard = |shard: u32| {
             let first = u64::from(shard) * n;
             let members: Vec<u64> = (first + 1..=first + n).collect();
             Shard { writer: members[0], members, runs: vec![(1, 1, 1)], values: BTreeMap::new() }
         };
 
-        let shards = 0..u32::from(scenario.shards());
+        let shards = 0..u32::from(scenario.topology().shards());
         let mut state = Self {
             next_index: 0,
             events: Vec::new(),
@@ -401,7 +401,7 @@ impl Actions for FakeCluster {
 #[async_trait]
 impl Ending for FakeCluster {
     async fn settle(&self, _record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure> {
-        let shards = 0..u32::from(self.scenario.shards());
+        let shards = 0..u32::from(self.scenario.topology().shards());
         Ok(shards.map(|shard| (shard, format!("probe-{shard}"))).collect())
     }
 
@@ -481,7 +481,7 @@ impl FakeClient {
 
         // The shard follows from the first digit of the key.
         let id = key.chars().find_map(|character| character.to_digit(10))?
-            % u32::from(self.cluster.scenario.shards());
+            % u32::from(self.cluster.scenario.topology().shards());
         let mut state = self.cluster.state();
         state.operations += 1;
         let number = state.operations;

@@ -79,7 +79,7 @@ impl Tally {
             _ => None,
         };
 
-        let expected = scenario.expected(guarantee);
+        let expected = scenario.promises().expected(guarantee);
         let has_enough_seeds = reports.len() >= SEEDS_TO_SHOW_VIOLATION;
         let outcome = match expected {
             Expectation::Holds if !violated.is_empty() => Outcome::NotAsExpected,

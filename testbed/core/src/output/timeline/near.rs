@@ -39,7 +39,7 @@ pub fn events_near(
     }
 
     let mut traffic = result.wire.messages();
-    wire::rename_clients(&mut traffic, &result.history, scenario.sessions());
+    wire::rename_clients(&mut traffic, &result.history, scenario.sessions().count());
     let messages = if result.messages.is_empty() { &traffic } else { &result.messages };
     for line in lines::of_run(result, messages, &BTreeSet::new()) {
         add(line.time, line.actor, &line.what);

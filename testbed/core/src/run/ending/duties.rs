@@ -35,7 +35,7 @@ pub(super) struct Duty {
 pub(super) fn open(scenario: &Scenario, history: &History, faults: &FaultPeriods) -> Vec<Duty> {
     // Without faults, `progress` decides about a function that has never worked. A soak and its
     // shrunk files often waive that check.
-    let expects_progress = scenario.expected(PROGRESS) != Expectation::Any;
+    let expects_progress = scenario.promises().expected(PROGRESS) != Expectation::Any;
     let is_baseline = faults.0.is_empty() && expects_progress;
     let calm_until = faults.0.values().map(|period| period.start).min().unwrap_or(u64::MAX);
     let healed_at = faults.end().unwrap_or(0);
@@ -99,8 +99,8 @@ impl<'a> Calls<'a> {
     fn by_node(&self, is_wanted: impl Fn(&Operation) -> bool) -> BTreeMap<u64, Vec<&'a Operation>> {
         let mut by_node: BTreeMap<u64, Vec<_>> = BTreeMap::new();
         for &call in self.all.iter().filter(|call| is_wanted(call)) {
-            let session = call.process() % self.scenario.sessions();
-            by_node.entry(self.scenario.node_of(session)).or_default().push(call);
+            let session = call.process() % self.scenario.sessions().count();
+            by_node.entry(self.scenario.sessions().node_of(session)).or_default().push(call);
         }
         by_node
     }

@@ -135,7 +135,7 @@ async fn draw(
     scenario: Arc<Scenario>,
     findings: Arc<Mutex<Findings>>,
 ) -> Option<Stuck> {
-    let node = scenario.node_of(session.number());
+    let node = scenario.sessions().node_of(session.number());
     let is_own = |duty: &Duty| duty.node.is_none_or(|wanted| wanted == node);
     let has_work = || findings.lock().open.iter().any(is_own);
 

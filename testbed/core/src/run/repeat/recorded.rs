@@ -125,7 +125,7 @@ fn changed_inputs(
     if saved(file) != table(scenario.to_toml()) {
         changes.push("the scenario or its flags".to_owned());
     }
-    for scope in scenario.scopes() {
+    for scope in scenario.topology().scopes() {
         let present = scope.system.text.clone().and_then(table);
         if saved(&file.with_file_name(scope.saved_name())) != present {
             let of_service = scope.service.map(|service| format!(" of {service}"));

@@ -261,7 +261,7 @@ impl Failure {
     /// Whether it is about a cluster that has stayed stuck, and is reported as the verdict on
     /// `answers_again`.
     pub(crate) fn decides_answers_again(&self, scenario: &Scenario) -> bool {
-        self.is_of_stuck_cluster() && scenario.checks_answers_again()
+        self.is_of_stuck_cluster() && scenario.checks().has_answers_again()
     }
 
     pub(crate) fn is_of_stuck_cluster(&self) -> bool {

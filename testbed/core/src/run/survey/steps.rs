@@ -68,7 +68,7 @@ fn target(scenario: &Scenario, party: &Party) -> Option<Target> {
         Party::Node(_) => Target::All,
         Party::Client { .. } => Target::Clients,
         Party::Service(name) => {
-            scenario.services().find(|host| host.to_string() == *name)?.with_peers()
+            scenario.topology().services().find(|host| host.to_string() == *name)?.with_peers()
         }
     })
 }

@@ -42,18 +42,9 @@ impl Change {
             Self::Set(values) => values.clone().into(),
         }
     }
-
-    /// The words that follow those of its fault.
-    pub(super) fn purpose(&self) -> String {
-        match self {
-            Self::Upgrade => "for an upgrade".to_owned(),
-            Self::Rollback => "for a rollback".to_owned(),
-            Self::Set(values) => format!("for a change to {}", assignments(values)),
-        }
-    }
 }
 
 /// "a=1 and b=2".
-pub(super) fn assignments(values: &Parameters) -> String {
+pub(crate) fn assignments(values: &Parameters) -> String {
     listed(values.iter().map(|(name, value)| format!("{name}={}", text(value))))
 }

@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use checker::Guarantee;
-use checker::maelstrom::Promise;
 use strum::{Display, EnumString, IntoStaticStr};
 
-use super::Scenario;
 use crate::name::Name;
 use crate::workload::Check;
 
@@ -36,33 +33,3 @@ impl Expectation {
 
 /// Expectations that a scenario states, by the name of the variant. No table is empty.
 pub type Expectations = BTreeMap<Name, BTreeMap<Check, Expectation>>;
-
-impl Scenario {
-    /// Expected verdict of a check. Unless the scenario states one, it must hold if the system
-    /// promises it.
-    #[must_use]
-    pub fn expected(&self, check: impl Into<Check>) -> Expectation {
-        let check = check.into();
-        let stated = self.expect.get(&self.variant);
-        if let Some(expected) = stated.and_then(|stated| stated.get(&check)) {
-            return *expected;
-        }
-
-        // A violation that the scenario allows may bring others with it.
-        let is_excused = stated
-            .into_iter()
-            .flatten()
-            .any(|(other, expected)| *expected != Expectation::Holds && other.excuses(check));
-        if self.is_promised(check) && !is_excused { Expectation::Holds } else { Expectation::Any }
-    }
-
-    /// Whether a run fails if the cluster does not serve again after the last fault.
-    #[must_use]
-    pub fn must_recover(&self) -> bool {
-        let check = match self.variant().events {
-            Some(_) => Check::from(Guarantee::Recovery),
-            None => Promise::AnswersAgain.into(),
-        };
-        self.expected(check) == Expectation::Holds
-    }
-}

@@ -1,4 +1,4 @@
-//! Faults. `fault/table.rs` has the facts about each kind, and `fault/sentence.rs` its words.
+//! Faults. `fault/table.rs` has the facts about each kind, and [`crate::wording`] its words.
 //!
 //! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the
 //! nemesis resolves it to [`ResolvedFault`](crate::cluster::ResolvedFault)s for the backend.
@@ -10,7 +10,6 @@ pub(super) mod lookup;
 pub(super) mod machine;
 pub(super) mod read;
 mod row;
-pub(super) mod sentence;
 pub(super) mod table;
 
 use std::fmt;

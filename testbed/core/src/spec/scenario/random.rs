@@ -183,8 +183,8 @@ impl Scenario {
 
     /// Whether a target is a service that runs one of the shipped systems, or a part of one.
     pub fn is_shipped_service(&self, target: Target) -> bool {
-        let mut hosts = self.services().filter(|host| host.with_peers() == target);
-        hosts.any(|host| self.scope_of(host).system.dir.is_none())
+        let mut hosts = self.topology().services().filter(|host| host.with_peers() == target);
+        hosts.any(|host| self.topology().scope_of(host).system.dir.is_none())
     }
 
     /// The services that drawn faults may hit.
@@ -196,7 +196,7 @@ impl Scenario {
 
     /// The roles of the system file at which drawn faults aim, besides the leader.
     pub fn drawn_roles(&self) -> Vec<Name> {
-        let has_own = self.profile().has_system_file && self.members() > 1;
+        let has_own = self.profile().has_system_file && self.topology().members() > 1;
         let roles = self.variant().roles.names();
         roles.filter(|role| has_own && *role != "leader").map(Name::new).collect()
     }
@@ -325,7 +325,7 @@ impl Scenario {
 
         let mut known = names(self.drawable_kinds(), &DiskFault::drawable());
         if kinds.iter().any(|kind| kind == UPGRADE || kind == ROLLBACK) {
-            self.check_upgrade()?;
+            self.upgrade().check()?;
         }
         known.extend([UPGRADE, ROLLBACK].map(str::to_owned));
 

@@ -81,7 +81,7 @@ pub trait SystemHooks: Sync {
     /// Describes the cluster in a sentence, for the head of a timeline.
     fn describe(&self, scenario: &Scenario) -> String {
         let nodes = checker::text::counted(scenario.cluster.nodes.into(), "node");
-        let kinds = scenario.scope().kinds();
+        let kinds = scenario.topology().scope().kinds();
         if kinds.is_empty() {
             return format!("{nodes} of {}", scenario.system().name);
         }

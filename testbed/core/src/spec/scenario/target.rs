@@ -144,8 +144,8 @@ impl Target {
             return why_no_pick(scenario, part, pick);
         }
 
-        let shards = scenario.shards_max();
-        let members = scenario.members();
+        let shards = scenario.topology().shards_max();
+        let members = scenario.topology().members();
         let nodes = scenario.cluster.nodes;
         let sharding = scenario.variant().sharding.as_ref();
         let part = if sharding.is_some() { "shard" } else { "cluster" };
@@ -175,8 +175,8 @@ impl Target {
             Self::Minority(_) if members < 3 => {
                 format!("a majority of {members} is the whole {part}")
             }
-            Self::Node(id) if !scenario.nodes().contains(&id.into()) => {
-                let (first, last) = scenario.nodes().into_inner();
+            Self::Node(id) if !scenario.topology().nodes().contains(&id.into()) => {
+                let (first, last) = scenario.topology().nodes().into_inner();
                 format!("the nodes are node({first}) to node({last})")
             }
             Self::Idle(_) if nodes <= members || sharding.is_none() => {
@@ -229,7 +229,7 @@ impl Target {
     /// As [`is_single`](Self::is_single), given the sizes of the kinds and services of a scenario.
     pub(super) fn is_single_in(self, scenario: &Scenario) -> bool {
         match self.of_part() {
-            Some((part, pick)) => pick.count(scenario.hosts_of(&part).len()) == 1,
+            Some((part, pick)) => pick.count(scenario.topology().hosts_of(&part).len()) == 1,
             None => self.is_single(),
         }
     }
@@ -237,7 +237,7 @@ impl Target {
 
 /// The reason why a kind or a service cannot have the hosts that a target picks.
 fn why_no_pick(scenario: &Scenario, name: Name, pick: Pick) -> Option<String> {
-    let Some(part) = scenario.part(&name) else {
+    let Some(part) = scenario.topology().part(&name) else {
         return Some("this variant has no such service".to_owned());
     };
     let hosts = part.hosts.len();

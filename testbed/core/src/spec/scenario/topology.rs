@@ -9,24 +9,54 @@
 //! ```
 //!
 //! A [`Part`] is a named set of hosts. A [`Scope`] is one use of a system file, in which its
-//! placeholders have their values. Both are views of a scenario, and keep no state.
+//! placeholders have their values. Both are views of a [`Topology`], and keep no state.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use super::Scenario;
 use super::endpoint::Endpoint;
 use super::pick::Pick;
 use super::target::Target;
 use crate::name::Name;
 use crate::spec::system::{
-    NESTING, OrderedTable, PartSection, SERVICE_HOSTS_MAX, System, Template, Variant, nested_name,
-    text,
+    CAN_LOSE, NESTING, OrderedTable, PartSection, SERVICE_HOSTS_MAX, System, Template, Variant,
+    nested_name, text,
 };
+
+/// Cluster that a scenario starts.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Cluster {
+    /// Number of nodes. Those that no shard needs are idle.
+    pub nodes: u16,
+    /// The parameters that the scenario or `--set` states. The others have their defaults.
+    pub parameters: BTreeMap<String, toml::Value>,
+}
+
+/// The machines of a cluster, and the parameters with which they start.
+#[derive(Clone, Copy, Debug)]
+pub struct Topology<'a> {
+    /// The system under test.
+    pub system: &'a System,
+    /// The variant that runs.
+    pub variant: &'a Variant,
+    /// Its size and its parameters.
+    pub cluster: &'a Cluster,
+}
+
+/// A division of the nodes into sets of equal size, whose members keep the same data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaSets {
+    /// Number of sets at the start.
+    pub count: u16,
+    /// Number of nodes in each.
+    pub size: u16,
+}
 
 /// One use of a system file: as the system under test, or as a service.
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
-    scenario: &'a Scenario,
+    topology: Topology<'a>,
     /// The service that it is. `None` for the system under test.
     pub service: Option<Name>,
     /// Its system.
@@ -50,34 +80,34 @@ pub struct Part<'a> {
     pub hosts: Vec<Endpoint>,
 }
 
-impl Scenario {
+impl<'a> Topology<'a> {
     /// The file of the system under test.
     #[must_use]
-    pub fn scope(&self) -> Scope<'_> {
-        Scope { scenario: self, service: None, system: self.system(), variant: self.variant() }
+    pub fn scope(self) -> Scope<'a> {
+        Scope { topology: self, service: None, system: self.system, variant: self.variant }
     }
 
     /// That file, and then those of all services that are systems.
     #[must_use]
-    pub fn scopes(&self) -> Vec<Scope<'_>> {
+    pub fn scopes(self) -> Vec<Scope<'a>> {
         let services = self.scope().all_services();
         [self.scope()].into_iter().chain(services.iter().filter_map(Part::included)).collect()
     }
 
     /// The file whose commands a host runs.
     #[must_use]
-    pub fn scope_of(&self, host: Endpoint) -> Scope<'_> {
+    pub fn scope_of(self, host: Endpoint) -> Scope<'a> {
         let Some(service) = host.service() else { return self.scope() };
         self.included(&service).unwrap_or_else(|| self.scope_with(&service))
     }
 
     /// The system that a service is, if it is one.
     #[must_use]
-    pub fn included(&self, service: &str) -> Option<Scope<'_>> {
-        let included = self.variant().service_named(service)?.included.as_ref()?;
+    pub fn included(self, service: &str) -> Option<Scope<'a>> {
+        let included = self.variant.service_named(service)?.included.as_ref()?;
         let service = Some(Name::new(service));
         Some(Scope {
-            scenario: self,
+            topology: self,
             service,
             system: &included.system,
             variant: included.variant(),
@@ -85,38 +115,38 @@ impl Scenario {
     }
 
     /// The file that has the entry of a service.
-    fn scope_with(&self, service: &str) -> Scope<'_> {
+    fn scope_with(self, service: &str) -> Scope<'a> {
         let outer = service.rsplit_once(NESTING).and_then(|(outer, _)| self.included(outer));
         outer.unwrap_or_else(|| self.scope())
     }
 
     /// The kinds of node, and all services.
     #[must_use]
-    pub fn parts(&self) -> Vec<Part<'_>> {
+    pub fn parts(self) -> Vec<Part<'a>> {
         [self.scope().kinds(), self.scope().all_services()].concat()
     }
 
     /// The one of these that has a name.
     #[must_use]
-    pub fn part(&self, name: &str) -> Option<Part<'_>> {
+    pub fn part(self, name: &str) -> Option<Part<'a>> {
         self.parts().into_iter().find(|part| part.name == name)
     }
 
     /// The kind of a node, or the service of another host.
     #[must_use]
-    pub fn part_of(&self, host: Endpoint) -> Option<Part<'_>> {
+    pub fn part_of(self, host: Endpoint) -> Option<Part<'a>> {
         self.parts().into_iter().find(|part| part.hosts.contains(&host))
     }
 
     /// The entry of a host's kind or service, in the file whose commands it runs.
     #[must_use]
-    pub fn section_of(&self, host: Endpoint) -> Option<&PartSection> {
+    pub fn section_of(self, host: Endpoint) -> Option<&'a PartSection> {
         let mut parts = self.scope_of(host).parts().into_iter();
         parts.find(|part| part.hosts.contains(&host)).map(|part| part.section)
     }
 
     /// The `files` of a host. Those of its kind replace those of all nodes that have the same path.
-    pub fn files_of(&self, host: Endpoint) -> impl Iterator<Item = (&str, &Template)> {
+    pub fn files_of(self, host: Endpoint) -> impl Iterator<Item = (&'a str, &'a Template)> {
         let scope = self.scope_of(host);
         let own = self.section_of(host).map(|section| &section.files);
         let common = scope.variant.files.entries().filter(move |(path, _)| {
@@ -127,19 +157,19 @@ impl Scenario {
 
     /// The hosts of a kind or a service.
     #[must_use]
-    pub fn hosts_of(&self, part: &str) -> Vec<Endpoint> {
+    pub fn hosts_of(self, part: &str) -> Vec<Endpoint> {
         self.part(part).map(|part| part.hosts).unwrap_or_default()
     }
 
     /// The hosts of all services.
-    pub fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
+    pub fn services(self) -> impl Iterator<Item = Endpoint> + use<> {
         let services = self.scope().all_services();
         Vec::from_iter(services.into_iter().flat_map(|service| service.hosts)).into_iter()
     }
 
     /// Number of the nodes that clients use. They come first.
     #[must_use]
-    pub fn serving_nodes(&self) -> u16 {
+    pub fn serving_nodes(self) -> u16 {
         let scope = self.scope();
         match scope.kind_sections().first() {
             Some((name, section)) => scope.stated_size(name, section).unwrap_or(1),
@@ -147,13 +177,74 @@ impl Scenario {
         }
     }
 
-    /// The name of a host, with the kind of a node: `n3 (worker)`.
+    /// The ids of the nodes.
     #[must_use]
-    pub fn title_of(&self, host: Endpoint) -> String {
-        match host.node().and_then(|_| self.part_of(host)) {
-            Some(kind) => format!("{host} ({})", kind.name),
-            None => host.to_string(),
+    pub fn nodes(self) -> RangeInclusive<u64> {
+        let first = self.stdio_parameter("first_node").unwrap_or(1).unsigned_abs();
+        first..=first + u64::from(self.cluster.nodes) - 1
+    }
+
+    /// All hosts, in the order in which they start: the services, and then the nodes.
+    pub fn hosts(self) -> impl Iterator<Item = Endpoint> + use<> {
+        self.services().chain(self.nodes().map(Endpoint::Node))
+    }
+
+    /// Number of shards at the start. A system without `sharding` is one shard.
+    #[must_use]
+    pub fn shards(self) -> u16 {
+        self.scope().shards()
+    }
+
+    /// Number of members of a shard at the start.
+    #[must_use]
+    pub fn members(self) -> u16 {
+        self.scope().shard_size().unwrap_or(self.cluster.nodes)
+    }
+
+    /// Number of shards if every idle node is used. Only an action adds shards.
+    #[must_use]
+    pub fn shards_max(self) -> u16 {
+        self.shards().max(self.cluster.nodes / self.members())
+    }
+
+    /// The sets of nodes that each have a leader: the shards, or the `groups` of nodes on pipes.
+    #[must_use]
+    pub fn replica_sets(self) -> ReplicaSets {
+        match self.stdio_parameter("groups").and_then(|count| u16::try_from(count).ok()) {
+            Some(count) => ReplicaSets { count, size: self.cluster.nodes / count },
+            None => ReplicaSets { count: self.shards(), size: self.members() },
         }
+    }
+
+    /// The `can_lose` of `--set`, of the scenario or of the system file.
+    #[must_use]
+    pub fn stated_can_lose(self) -> Option<u16> {
+        let of_file = self.variant.can_lose.as_ref().map(|count| *count.get_ref());
+        self.count(CAN_LOSE).or(of_file)
+    }
+
+    /// Value of a parameter of the system, if it has one.
+    #[must_use]
+    pub fn parameter(self, name: &str) -> Option<&'a toml::Value> {
+        let default = || self.variant.parameters.get(name)?.default_value();
+        self.cluster.parameters.get(name).or_else(default)
+    }
+
+    /// Value of a parameter that counts nodes.
+    pub(super) fn count(self, parameter: &str) -> Option<u16> {
+        self.parameter(parameter)?.as_integer()?.try_into().ok()
+    }
+
+    /// A number in `systems/stdio.toml`, if the nodes are programs.
+    pub(super) fn stdio_parameter(self, parameter: &str) -> Option<i64> {
+        self.system.node_command.as_ref().and(self.parameter(parameter)?.as_integer())
+    }
+
+    /// Whether the nodes are programs that can share and keep state only through messages and their
+    /// data directories.
+    #[must_use]
+    pub fn is_hermetic(self) -> bool {
+        self.system.node_command.is_some() && self.parameter("hermetic") == Some(&true.into())
     }
 }
 
@@ -161,7 +252,7 @@ impl<'a> Scope<'a> {
     /// The file that includes this one, and the entry with which it does.
     fn inclusion(self) -> Option<(Self, &'a PartSection)> {
         let service = self.service?;
-        Some((self.scenario.scope_with(&service), self.scenario.variant().service_named(&service)?))
+        Some((self.topology.scope_with(&service), self.topology.variant.service_named(&service)?))
     }
 
     /// The directory in which its commands run. A shipped system has that of the including file.
@@ -205,15 +296,15 @@ impl<'a> Scope<'a> {
         value: impl Fn(Self, &str) -> Option<String>,
     ) -> Option<String> {
         let setting = self.setting(name);
-        if let Some(stated) = self.scenario.cluster.parameters.get(&setting) {
+        if let Some(stated) = self.topology.cluster.parameters.get(&setting) {
             return Some(text(stated));
         }
 
-        let mut scope = self.scenario.scope();
+        let mut scope = self.topology.scope();
         let mut rest = setting.as_str();
         while let Some((service, inner)) = rest.split_once('.')
             && let Some(section) = scope.variant.services.get(service)
-            && let Some(included) = self.scenario.included(&scope.full_name(service))
+            && let Some(included) = self.topology.included(&scope.full_name(service))
         {
             // An unset placeholder leaves the parameter to the next file.
             if let Some(argument) = section.argument(inner)
@@ -254,8 +345,13 @@ impl<'a> Scope<'a> {
 
     /// Number of the nodes that its shards need.
     pub(super) fn nodes_of_shards(self) -> Option<u16> {
+        Some(self.shards().saturating_mul(self.shard_size()?))
+    }
+
+    /// Number of members of a shard, if it has `sharding`.
+    fn shard_size(self) -> Option<u16> {
         let sharding = self.variant.sharding.as_ref()?;
-        Some(self.shards().saturating_mul(self.number(sharding.members.get_ref()).unwrap_or(1)))
+        Some(self.number(sharding.members.get_ref()).unwrap_or(1))
     }
 
     /// Number of its nodes unless another is stated.
@@ -270,7 +366,7 @@ impl<'a> Scope<'a> {
 
     /// Number of the hosts of one of its services.
     fn size_of(self, name: &str, section: &PartSection) -> u16 {
-        let of_system = || Some(self.scenario.included(&self.full_name(name))?.default_size());
+        let of_system = || Some(self.topology.included(&self.full_name(name))?.default_size());
         self.stated_size(name, section).or_else(of_system).unwrap_or(1)
     }
 
@@ -278,8 +374,8 @@ impl<'a> Scope<'a> {
     #[must_use]
     pub fn nodes(self) -> Vec<Endpoint> {
         match self.service {
-            Some(service) => self.scenario.hosts_of(&service),
-            None => self.scenario.nodes().map(Endpoint::Node).collect(),
+            Some(service) => self.topology.hosts_of(&service),
+            None => self.topology.nodes().map(Endpoint::Node).collect(),
         }
     }
 
@@ -345,7 +441,7 @@ impl<'a> Part<'a> {
     /// The system that it is, if it is one.
     #[must_use]
     pub fn included(&self) -> Option<Scope<'a>> {
-        self.section.included.as_ref().and(self.scope.scenario.included(&self.name))
+        self.section.included.as_ref().and(self.scope.topology.included(&self.name))
     }
 
     /// The path of its `schema`.
@@ -373,7 +469,7 @@ impl<'a> Part<'a> {
     /// What it needs of its file, and what that file needs as a service.
     fn outer_dependencies(&self) -> Vec<Name> {
         let stated = self.scope.variant.dependencies(self.own_name);
-        let outer = self.scope.service.and_then(|service| self.scope.scenario.part(&service));
+        let outer = self.scope.service.and_then(|service| self.scope.topology.part(&service));
 
         let inherited = outer.iter().flat_map(Self::outer_dependencies);
         stated.into_iter().map(|name| self.scope.full_name(name)).chain(inherited).collect()

@@ -3,39 +3,32 @@
 //! The new values come from `--upgrade` or from the system file, since they usually name a program.
 //! A scenario only says which hosts get them, and when. It may also state values of its own, under
 //! the same rules as in `[cluster]`.
-//!
-//! | file | content |
-//! |---|---|
-//! | `rollout.rs` | the faults of `rolling`, and those that `random` adds |
-//! | `programs.rs` | whether the new programs are installed, and their versions |
 
-mod programs;
 pub(super) mod rollout;
 
-use super::{Change, Endpoint, Parameters, Scenario, ScheduledFault, Scope};
+use super::change::assignments;
+use super::{Change, Endpoint, Parameters, Scope, Topology};
+use crate::problem::Problem;
 use crate::spec::system::{Template, flattened, text};
 
-impl Scenario {
+/// The changes of parameters that the hosts of a cluster can undergo.
+pub struct Upgrade<'a> {
+    pub(crate) topology: Topology<'a>,
+}
+
+impl Upgrade<'_> {
     /// The new values of the upgrade. Empty if none is given.
     #[must_use]
-    pub fn upgrade(&self) -> Parameters {
-        let of_file = self.variant().upgrade.entries();
+    pub fn values(&self) -> Parameters {
+        let of_file = self.topology.variant.upgrade.entries();
         let of_file = of_file.flat_map(|(name, value)| flattened(name, value));
-        of_file.chain(self.system().upgrade.clone()).collect()
+        of_file.chain(self.topology.system.upgrade.clone()).collect()
     }
 
     /// Whether the command line asks for an upgrade. That of a system file is only one more fault.
     #[must_use]
-    pub fn must_upgrade(&self) -> bool {
-        !self.system().upgrade.is_empty()
-    }
-
-    /// Whether a fault upgrades a host, or a seed may draw one that does.
-    #[must_use]
-    pub fn may_upgrade(&self) -> bool {
-        let upgrades = |scheduled: &ScheduledFault| scheduled.change == Some(Change::Upgrade);
-        self.faults.iter().any(upgrades)
-            || self.random.as_ref().is_some_and(|limits| !self.drawn_changes(limits).is_empty())
+    pub fn is_required(&self) -> bool {
+        !self.topology.system.upgrade.is_empty()
     }
 
     /// The parameters in which a host differs from its first start, after one more change. Those
@@ -44,7 +37,7 @@ impl Scenario {
     pub fn changed(&self, host: Endpoint, before: &Parameters, change: &Change) -> Parameters {
         let mut after = before.clone();
         match change {
-            Change::Upgrade => after.extend(self.upgrade()),
+            Change::Upgrade => after.extend(self.values()),
             Change::Rollback => after.clear(),
             Change::Set(values) => after.extend(values.clone()),
         }
@@ -54,8 +47,8 @@ impl Scenario {
     }
 
     /// The hosts that the upgrade changes, the services first.
-    pub(crate) fn upgraded_hosts(&self) -> Vec<Endpoint> {
-        self.services_and_nodes().filter(|host| !self.upgrade_of(*host).is_empty()).collect()
+    pub(crate) fn hosts(&self) -> Vec<Endpoint> {
+        self.topology.hosts().filter(|host| !self.upgrade_of(*host).is_empty()).collect()
     }
 
     fn upgrade_of(&self, host: Endpoint) -> Parameters {
@@ -64,7 +57,7 @@ impl Scenario {
 
     /// Why no restart can change a parameter, as the rest of a sentence that begins with its name.
     pub(crate) fn why_fixed(&self, name: &str) -> Option<&'static str> {
-        let sharding = self.variant().sharding.iter();
+        let sharding = self.topology.variant.sharding.iter();
         let mut of_shape = sharding.flat_map(|sharding| [&sharding.shards, &sharding.members]);
         if of_shape.any(|parameter| parameter.get_ref() == name) {
             return Some("decides which nodes exist, so a restart cannot change it; remove it");
@@ -73,28 +66,56 @@ impl Scenario {
         let why = "is in no `run` or `files` of a node or a service, so a restart cannot change \
                    it; use it there, or remove it";
         let unlike_any = toml::Value::from("\0");
-        let is_used = self.services_and_nodes().any(|host| self.affects(host, name, &unlike_any));
+        let is_used = self.topology.hosts().any(|host| self.affects(host, name, &unlike_any));
         (!is_used).then_some(why)
     }
 
-    fn services_and_nodes(&self) -> impl Iterator<Item = Endpoint> + use<> {
-        self.services().chain(self.nodes().map(Endpoint::Node))
+    /// Checks that an upgrade is given, and that restarts can bring it about.
+    pub(crate) fn check(&self) -> Result<(), Problem> {
+        let upgrade = self.values();
+        if upgrade.is_empty() {
+            return Err(Problem::invalid(
+                "no upgrade is given; add --upgrade NAME=VALUE, such as --upgrade \
+                 program=/path/to/new/server, or [upgrade] to the system file",
+            ));
+        }
+
+        for name in upgrade.keys() {
+            if let Some(why) = self.why_fixed(name) {
+                return Err(Problem::Invalid(format!("the upgrade has {name}, which {why}")));
+            }
+        }
+        if self.hosts().is_empty() {
+            return Err(Problem::Invalid(format!(
+                "the upgrade changes nothing, since the cluster starts with {}; give the old \
+                 values with --set, and the new ones with --upgrade",
+                assignments(&upgrade)
+            )));
+        }
+        Ok(())
+    }
+
+    /// The commands of a host after these parameters have changed.
+    pub(crate) fn commands_with(&self, host: Endpoint, changed: &Parameters) -> Vec<String> {
+        let scope = self.topology.scope_of(host);
+        self.commands(host).into_iter().map(|command| fill_in(scope, command, changed)).collect()
     }
 
     /// Whether this value of a parameter gives a host other commands or files.
     fn affects(&self, host: Endpoint, name: &str, value: &toml::Value) -> bool {
-        let scope = self.scope_of(host);
+        let scope = self.topology.scope_of(host);
         let changed = Parameters::from([(name.to_owned(), value.clone())]);
 
-        let files = self.files_of(host).map(|(_, file)| file);
+        let files = self.topology.files_of(host).map(|(_, file)| file);
         let mut texts = self.commands(host).into_iter().chain(files);
         texts.any(|text| fill_in(scope, text, &changed) != fill_in(scope, text, &Parameters::new()))
     }
 
     /// The commands of the processes of a host.
     fn commands(&self, host: Endpoint) -> Vec<&Template> {
-        let section = self.section_of(host);
-        let processes = section.map_or(&self.scope_of(host).variant.process, |part| &part.process);
+        let section = self.topology.section_of(host);
+        let processes =
+            section.map_or(&self.topology.scope_of(host).variant.process, |part| &part.process);
 
         let single = section.and_then(|section| section.run.as_ref());
         single.into_iter().chain(processes.iter().map(|process| &process.run)).collect()

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::{
-    Client, OrderedTable, Parameter, PartSection, Probe, Promises, Role, Scratch, Template,
+    Client, OrderedTable, Parameter, PartSection, Probe, PromiseLists, Role, Scratch, Template,
     Workloads,
 };
 use crate::name::Name;
@@ -36,7 +36,7 @@ pub struct Description {
     #[serde(default)]
     pub log_failures: Vec<Pattern>,
     /// The checks that must hold unless a scenario says otherwise. Default: all.
-    pub promises: Option<Promises>,
+    pub promises: Option<PromiseLists>,
     /// The faults that the suite and `random` use. Default: those of networks and processes, and
     /// power losses.
     pub tolerates: Option<Vec<Spanned<String>>>,

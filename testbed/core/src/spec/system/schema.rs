@@ -10,7 +10,7 @@ use super::http::status::OUTCOMES;
 use super::http::{Meaning, Selector, Source, Statuses};
 use super::variants::SHARED;
 use super::{
-    Description, FaultNames, OrderedTable, Parameter, Probe, Promises, Role, Scratch, Template,
+    Description, FaultNames, OrderedTable, Parameter, Probe, PromiseLists, Role, Scratch, Template,
     Workloads, parameter, probe,
 };
 use crate::schema::generate::{generator, implement, matching, one_of, refine, root, scalar};
@@ -31,7 +31,7 @@ implement! {
         generator.subschema_for::<WorkloadKind>(),
         generator.subschema_for::<Vec<WorkloadKind>>(),
     ] }),
-    Promises => |generator| json!({ "anyOf": [
+    PromiseLists => |generator| json!({ "anyOf": [
         generator.subschema_for::<Vec<Check>>(),
         generator.subschema_for::<OrderedTable<Vec<Check>>>(),
     ] }),

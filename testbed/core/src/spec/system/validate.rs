@@ -6,7 +6,7 @@ use toml::Spanned;
 
 use super::template::OF_HOST;
 use super::{
-    ArgumentKind, Builtin, Client, Description, OrderedTable, Probe, Promises, Role, Serves,
+    ArgumentKind, Builtin, Client, Description, OrderedTable, Probe, PromiseLists, Role, Serves,
     Template, http,
 };
 use crate::name::Name;
@@ -269,7 +269,7 @@ fn scenario_defaults(system: &Description, faults: &FaultNames) -> Located<()> {
 
 /// Checks that the runner can observe what the promises and the final reads need.
 fn promises(system: &Description) -> Located<()> {
-    for promise in system.promises.iter().flat_map(Promises::all) {
+    for promise in system.promises.iter().flat_map(PromiseLists::all) {
         if promise.get_ref().needs_events() && system.events.is_none() {
             return invalid(promise.span(), system.needs_events(*promise.get_ref()));
         }

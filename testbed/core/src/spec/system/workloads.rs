@@ -25,7 +25,7 @@ pub enum Workloads {
 
 /// `promises`.
 #[derive(Debug)]
-pub enum Promises {
+pub enum PromiseLists {
     /// The same for all workloads.
     Common(Vec<Spanned<Check>>),
     /// By the name of the workload. One that is not listed promises everything.
@@ -33,7 +33,7 @@ pub enum Promises {
 }
 
 // An untagged enum would lose the positions, and the error of a misspelled check.
-impl<'de> Deserialize<'de> for Promises {
+impl<'de> Deserialize<'de> for PromiseLists {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(PromisesVisitor)
     }
@@ -42,22 +42,22 @@ impl<'de> Deserialize<'de> for Promises {
 struct PromisesVisitor;
 
 impl<'de> Visitor<'de> for PromisesVisitor {
-    type Value = Promises;
+    type Value = PromiseLists;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list of checks, or a table with such a list for each workload")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Promises, A::Error> {
-        Vec::deserialize(SeqAccessDeserializer::new(list)).map(Promises::Common)
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<PromiseLists, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(list)).map(PromiseLists::Common)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, table: A) -> Result<Promises, A::Error> {
-        OrderedTable::deserialize(MapAccessDeserializer::new(table)).map(Promises::ByWorkload)
+    fn visit_map<A: MapAccess<'de>>(self, table: A) -> Result<PromiseLists, A::Error> {
+        OrderedTable::deserialize(MapAccessDeserializer::new(table)).map(PromiseLists::ByWorkload)
     }
 }
 
-impl Promises {
+impl PromiseLists {
     /// The list that applies to a workload. Without one, everything is promised.
     pub(crate) fn of(&self, kind: &WorkloadKind) -> Option<&Vec<Spanned<Check>>> {
         match self {
@@ -150,7 +150,7 @@ impl Description {
             }
         }
 
-        if let Some(Promises::ByWorkload(lists)) = &self.promises {
+        if let Some(PromiseLists::ByWorkload(lists)) = &self.promises {
             for (name, _) in lists.iter() {
                 if self.built_in_workload(name)?.is_none() && !names.contains(&&**name.get_ref()) {
                     return Err(out_of_range(name, "the workload", listed(ALL)));

@@ -38,7 +38,7 @@ pub(crate) async fn rehearse(hosts: &Arc<dyn Hosts>, alarm: &Alarm) -> Result<()
     }
 
     let mut result = Ok(());
-    for node in layout.scenario().scope().serving() {
+    for node in layout.scenario().topology().scope().serving() {
         let mut client =
             HttpClient::new(hosts.clone(), workload.clients.into(), node, alarm.clone());
         let attempt = client.rehearse().await;

@@ -116,7 +116,7 @@ impl Placeholders<'_> {
             Ok(field.clone())
         } else if name == UUID {
             Ok(self.uuid.as_str().into())
-        } else if let Some(parameter) = self.layout.scenario().parameter(name) {
+        } else if let Some(parameter) = self.layout.scenario().topology().parameter(name) {
             Ok(serde_json::json!(parameter))
         } else if let Some(text) = self.of_node(name) {
             Ok(text.into())

@@ -63,7 +63,7 @@ impl ServerCluster {
         if let Some(service) = &action.rule.isolates
             && let Some(target) = action.target
         {
-            for service in self.layout().scenario().hosts_of(service.get_ref()) {
+            for service in self.layout().scenario().topology().hosts_of(service.get_ref()) {
                 cuts.push(ResolvedFault::Cut { from: target, to: service });
                 cuts.push(ResolvedFault::Cut { from: service, to: target });
             }
@@ -122,7 +122,7 @@ impl ServerCluster {
         };
 
         // Without a target, any member gives the action of a service its placeholders.
-        let member = rule.service.map(|service| layout.scenario().hosts_of(&service)[0]);
+        let member = rule.service.map(|service| layout.scenario().topology().hosts_of(&service)[0]);
         let host = action.target.or(member).unwrap_or(Endpoint::Clients);
 
         // Each fault and each target has its own stream of seeds.

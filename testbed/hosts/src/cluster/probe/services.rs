@@ -20,7 +20,7 @@ impl Prober<'_> {
             self.set_up(self.layout.services().filter(|host| !is_late(host))).await?;
         }
 
-        let services = self.layout.scenario().scope().all_services();
+        let services = self.layout.scenario().topology().scope().all_services();
         for round in rounds(services, |service, other| service.dependencies().contains(&other.name))
         {
             for service in &round {

@@ -87,7 +87,7 @@ impl Layout {
         };
 
         // An included file keeps the names that it has when it is tested alone.
-        for scope in [self.scenario.scope(), self.scope(at)] {
+        for scope in [self.scenario.topology().scope(), self.scope(at)] {
             for node in scope.nodes() {
                 define(Endpoint::Node(node.number()).to_string(), node);
             }

@@ -242,7 +242,7 @@ impl Router {
     /// `init`, and need not expect that of an earlier one.
     fn has_receiver(&self, id: u64, packet: &Packet) -> bool {
         let Some(port) = self.ports.get(&id) else { return false };
-        let is_setup = packet.from == Address::Client(self.scenario.sessions());
+        let is_setup = packet.from == Address::Client(self.scenario.sessions().count());
         !is_setup || port.setup.front().map(ToString::to_string).as_deref() == Some(&*packet.body)
     }
 
@@ -250,7 +250,7 @@ impl Router {
     fn deliver(&mut self, id: u64, packet: &Packet, write: &mut WriteInput<'_>) {
         let Packet { from, src, dest, ref body, .. } = *packet;
         self.in_flight.delivered += 1;
-        let is_setup = from == Address::Client(self.scenario.sessions());
+        let is_setup = from == Address::Client(self.scenario.sessions().count());
         let Some(port) = self.ports.get_mut(&id) else { return };
         port.delivered += 1;
 

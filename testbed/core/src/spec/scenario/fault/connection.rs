@@ -6,7 +6,6 @@ use toml::Spanned;
 use super::read::{Field, WrittenFault};
 use crate::problem::{Located, contradiction};
 use crate::spec::scenario::file::fault::Names;
-use crate::spec::scenario::subject::Subject;
 use crate::spec::scenario::{Fault, FaultKind, Scenario, Target};
 
 /// What happens to a connection.
@@ -41,26 +40,4 @@ impl ConnectionFault {
         let hosts = (!is_of_point).then(|| names.into_inner());
         Ok(Spanned::new(span, Fault::Connections(hosts, self)))
     }
-
-    /// What happens when the fault begins.
-    pub(super) fn describe(self, hosts: Option<&Subject>) -> String {
-        let verb = if hosts.is_some() { "are" } else { "is" };
-        format!("{} {verb} {}", connections(hosts), self.participle())
-    }
-
-    /// What is over when the fault ends.
-    pub(super) fn condition(self, hosts: Option<&Subject>) -> String {
-        format!("the {} of {}", self.kind(), connections(hosts))
-    }
-
-    pub(crate) fn participle(self) -> &'static str {
-        match self {
-            Self::Reset => "reset",
-            Self::Hold => "held up",
-        }
-    }
-}
-
-fn connections(hosts: Option<&Subject>) -> String {
-    hosts.map_or("one connection".to_owned(), |hosts| format!("the open connections of {hosts}"))
 }

@@ -31,7 +31,6 @@ use arrayvec::ArrayString;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::problem::{did_you_mean, listed};
-use crate::spec::scenario::subject::Subject;
 use crate::units::HumanDuration;
 
 /// Default age of an `old-copy`.
@@ -190,46 +189,6 @@ impl DiskFault {
     #[must_use]
     pub fn replaces_data(self) -> bool {
         matches!(self, Self::Replaced | Self::OldCopy(_))
-    }
-
-    /// What happens when the fault begins.
-    pub(super) fn describe(self, hosts: &Subject) -> String {
-        let is = hosts.agree("is", "are");
-        let disk_is = format!("the {} of {hosts} {is}", hosts.agree("disk", "disks"));
-        let loses_power = format!("{hosts} {} power", hosts.agree("loses", "lose"));
-
-        match self {
-            Self::FailedFsync => format!("the next sync on {} fails", hosts.one_by_one("each")),
-            Self::Full => format!("{disk_is} full"),
-            Self::LowSpace => format!("{disk_is} nearly full"),
-            Self::LostWrites => {
-                format!("syncs on {hosts} make nothing durable, and later the power fails")
-            }
-            Self::TornTail => format!("{loses_power} during a write to the log"),
-            Self::PowerLossInCheckpoint => format!("{loses_power} during a checkpoint"),
-            Self::PowerLossInSnapshot => format!("{loses_power} while receiving a snapshot"),
-            Self::BitFlip(target) => {
-                let part = match target {
-                    BitFlipTarget::Sealed => "in an older file of the log",
-                    BitFlipTarget::Tail => "at the end of the log",
-                    BitFlipTarget::Engine => "in the engine's files",
-                };
-                format!("{loses_power}, and a bit flips {part}")
-            }
-            Self::BitFlipIn(files) => {
-                format!("{hosts} {is} killed, and a bit flips in a file matching `{files}`")
-            }
-            Self::Replaced => {
-                format!("{disk_is} replaced by {}", hosts.agree("an empty one", "empty ones"))
-            }
-            Self::OldCopy(age) => {
-                let age = HumanDuration(age);
-                format!(
-                    "{disk_is} replaced by {} that {is} {age} old",
-                    hosts.agree("a copy", "copies")
-                )
-            }
-        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! Faults that change a machine while they last: their values, their fields, their text, and what
-//! they mean for the health of the cluster. They reach a backend as they are.
+//! Faults that change a machine while they last: their values, their fields, and what they mean
+//! for the health of the cluster. They reach a backend as they are.
 
 use std::time::Duration;
 
@@ -11,7 +11,6 @@ use super::read::WrittenFault;
 use crate::problem::{Located, Problem};
 use crate::spec::scenario::file::fault::Names;
 use crate::spec::scenario::file::inline;
-use crate::spec::scenario::subject::Subject;
 use crate::spec::scenario::{Fault, FaultKind, Generator};
 use crate::units::{HumanDuration, Offset};
 
@@ -88,42 +87,6 @@ impl MachineFault {
         }
     }
 
-    /// What happens when the fault begins.
-    pub(super) fn describe(self, hosts: &Subject) -> String {
-        match self {
-            Self::Suspend => {
-                let clock_stops = hosts.agree("its clock stops", "their clocks stop");
-                format!("{hosts} {} suspended, and {clock_stops}", hosts.agree("is", "are"))
-            }
-            Self::Clone => {
-                format!("a copy of {}, with its disk, runs beside it", hosts.one_by_one("each"))
-            }
-            Self::Clock { offset, drift_ppm } => describe_clock(hosts, offset, drift_ppm),
-            Self::SlowDisk(delay) => {
-                format!("each sync on {hosts} takes {} longer", HumanDuration(delay))
-            }
-            Self::SlowThreads(Holds { one_in, delay }) => {
-                let delay = HumanDuration(delay);
-                let calls = match one_in {
-                    1 => "every system call".to_owned(),
-                    _ => format!("one in {one_in} system calls"),
-                };
-                format!("threads on {hosts} are held back for up to {delay} at {calls}")
-            }
-        }
-    }
-
-    /// What is over when the fault ends. The names of the hosts follow.
-    pub(super) fn condition(self) -> &'static str {
-        match self {
-            Self::Suspend => "the suspension of",
-            Self::Clone => "the duplication of",
-            Self::Clock { .. } => "the clock fault on",
-            Self::SlowDisk(_) => "the delay of syncs on",
-            Self::SlowThreads(_) => "the delay of threads on",
-        }
-    }
-
     /// Value of the fault's field in a file.
     pub(crate) fn to_toml(self, node: Names) -> String {
         match self {
@@ -134,30 +97,6 @@ impl MachineFault {
                 inline(&SlowThreads { node, one_in, delay: HumanDuration(delay) })
             }
         }
-    }
-}
-
-fn describe_clock(hosts: &Subject, offset: Offset, drift_ppm: i64) -> String {
-    let percent = drift_ppm.unsigned_abs() as f64 / 1e4;
-    let run = match drift_ppm.signum() {
-        0 => "run at their normal speed".to_owned(),
-        1 => format!("run {percent}% fast"),
-        _ => format!("run {percent}% slow"),
-    };
-    if offset.nanos == 0 {
-        return format!("the clocks of {hosts} {run}");
-    }
-
-    let jump = format!(
-        "the wall {} of {hosts} {} {} by {}",
-        hosts.agree("clock", "clocks"),
-        hosts.agree("jumps", "jump"),
-        if offset.nanos < 0 { "back" } else { "forward" },
-        HumanDuration(offset.length()),
-    );
-    match drift_ppm {
-        0 => jump,
-        _ => format!("{jump}, and all {} clocks {run}", hosts.agree("its", "their")),
     }
 }
 

@@ -156,7 +156,7 @@ impl<'a> Generator<'a> {
     /// A cut of some links, in one direction or in both.
     pub(crate) fn partition(&mut self) -> Fault {
         let shard = self.shard();
-        let members = self.scenario.members();
+        let members = self.scenario.topology().members();
         let service = self.service.map(Target::Service);
 
         // Without a service, a cut around all nodes would cut nothing.
@@ -230,7 +230,7 @@ impl<'a> Generator<'a> {
 
     /// A shard.
     pub fn shard(&mut self) -> u16 {
-        self.rng.random_range(0..self.scenario.shards())
+        self.rng.random_range(0..self.scenario.topology().shards())
     }
 
     /// Usually nodes, sometimes the service.
@@ -264,8 +264,8 @@ impl<'a> Generator<'a> {
 
     fn target(&mut self) -> Target {
         let shard = self.shard();
-        let members = self.scenario.members();
-        let (first, last) = self.scenario.nodes().into_inner();
+        let members = self.scenario.topology().members();
+        let (first, last) = self.scenario.topology().nodes().into_inner();
 
         // The leader gets a third of the draws. A target that cannot exist becomes any member.
         let target = match self.rng.random_range(0..12) {

@@ -19,7 +19,9 @@ pub(in crate::spec::scenario) fn aim(
     seed: u64,
 ) {
     let mut rng = stream(seed, "members", 0);
-    for service in scenario.scope().all_services().iter().filter(|part| part.hosts.len() > 1) {
+    for service in
+        scenario.topology().scope().all_services().iter().filter(|part| part.hosts.len() > 1)
+    {
         for scheduled in &mut *faults {
             if scheduled.fault.targets().contains(&service.target().into()) {
                 narrow(scheduled, service, &mut rng);

@@ -65,11 +65,11 @@ pub(super) fn draw_for_steps(scenario: &mut Scenario, limits: &Random, rng: &mut
 
 fn nodes(scenario: &mut Scenario, rng: &mut StdRng) {
     // A smaller cluster need not survive the loss of as many nodes.
-    let may_be_smaller = scenario.stated_can_lose().unwrap_or(0) == 0;
+    let may_be_smaller = scenario.topology().stated_can_lose().unwrap_or(0) == 0;
 
     if let Some(size) = scenario.variant().sizes.choose(rng)
         && !scenario.system().settings.contains_key("nodes")
-        && !scenario.has_groups()
+        && scenario.topology().replica_sets().count == 1
         && (*size.get_ref() >= scenario.cluster.nodes || may_be_smaller)
     {
         scenario.cluster.nodes = *size.get_ref();
@@ -148,7 +148,7 @@ fn contention(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
 
     // A client that writes to a node that is cut off waits, and sees no stale value meanwhile.
     if obeys(scenario, Setting::Readers) && rng.random_ratio(1, 3) {
-        scenario.workload.readers = scenario.serving_nodes().into();
+        scenario.workload.readers = scenario.topology().serving_nodes().into();
         scenario.workload.clients =
             (scenario.workload.clients + scenario.workload.readers).min(1000);
     }

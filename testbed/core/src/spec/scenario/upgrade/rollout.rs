@@ -37,7 +37,7 @@ impl Rolling {
         let interval = interval.unwrap_or(INTERVAL + scenario.variant().settle.0);
         let mut rolling = Self { faults: Vec::new(), end: LEAD_IN };
 
-        for (host, change) in steps(&scenario.upgraded_hosts(), rolls_back) {
+        for (host, change) in steps(&scenario.upgrade().hosts(), rolls_back) {
             rolling.faults.push(ScheduledFault {
                 start: Start::At(rolling.end),
                 point: None,
@@ -65,10 +65,10 @@ impl Scenario {
     /// The names of the changes that `random` may draw.
     pub(crate) fn drawn_changes(&self, limits: &Random) -> Vec<&'static str> {
         let is_listed = |name| Some(limits.kinds.as_ref()?.iter().any(|kind| kind == name));
-        let is_wanted = self.must_upgrade()
+        let is_wanted = self.upgrade().is_required()
             || is_listed(UPGRADE) != Some(false)
             || is_listed(ROLLBACK) == Some(true);
-        let hosts = self.upgraded_hosts();
+        let hosts = self.upgrade().hosts();
         if hosts.is_empty() || !is_wanted || limits.without_upgrades {
             return Vec::new();
         }
@@ -91,7 +91,7 @@ pub(in crate::spec::scenario) fn draw(
     rng: &mut StdRng,
 ) {
     let changes = scenario.drawn_changes(limits);
-    let is_needed = scenario.must_upgrade() || faults.is_empty();
+    let is_needed = scenario.upgrade().is_required() || faults.is_empty();
     let is_spared = faults.iter().any(ScheduledFault::is_loss) || rng.random();
     if changes.is_empty() || (is_spared && !is_needed) {
         return;
@@ -101,7 +101,7 @@ pub(in crate::spec::scenario) fn draw(
     faults.retain(|scheduled| !scheduled.is_loss());
 
     // Some rollouts stop halfway, so that both versions meet the remaining faults.
-    let mut hosts = scenario.upgraded_hosts();
+    let mut hosts = scenario.upgrade().hosts();
     hosts.shuffle(rng);
     if rng.random_ratio(1, 3) {
         hosts.truncate(rng.random_range(1..=hosts.len()));

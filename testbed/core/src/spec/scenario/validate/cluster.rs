@@ -30,16 +30,16 @@ pub(super) fn read(
     let stated = scenario.cluster.parameters.remove("nodes");
     scenario.cluster.nodes = nodes(scenario, stated).map_err(|problem| locate("nodes", problem))?;
 
-    for scope in scenario.scopes() {
+    for scope in scenario.topology().scopes() {
         check_service(scope).map_err(|(name, problem)| locate(&name, problem))?;
     }
-    if scenario.services().count() > SERVICE_HOSTS_MAX.into() {
+    if scenario.topology().services().count() > SERVICE_HOSTS_MAX.into() {
         let why = format!("the services have more than {SERVICE_HOSTS_MAX} nodes; use fewer");
         return Err((table_at, Problem::Invalid(why)));
     }
 
-    let most = i64::from(scenario.members()) - 1;
-    if let Some(stated) = scenario.parameter(CAN_LOSE)
+    let most = i64::from(scenario.topology().members()) - 1;
+    if let Some(stated) = scenario.topology().parameter(CAN_LOSE)
         && !stated.as_integer().is_some_and(|count| (0..=most).contains(&count))
     {
         return Err(locate(CAN_LOSE, Problem::range(CAN_LOSE, stated, format!("0 to {most}"))));
@@ -82,8 +82,8 @@ fn set(scenario: &mut Scenario, name: &str, value: &Value) -> Result<(), Problem
 fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
     let system = scenario.system().base();
 
-    let of_shards = scenario.scope().nodes_of_shards();
-    let mut nodes = scenario.scope().default_size();
+    let of_shards = scenario.topology().scope().nodes_of_shards();
+    let mut nodes = scenario.topology().scope().default_size();
 
     if let Some(kind) = system.kinds.names().next()
         && stated.as_ref().is_some_and(|stated| stated.as_integer() != Some(nodes.into()))

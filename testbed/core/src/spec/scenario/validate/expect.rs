@@ -108,7 +108,7 @@ fn applies(
     is_replaced: bool,
 ) -> Result<bool, Problem> {
     let kind = &scenario.workload.kind;
-    let checks = scenario.checks();
+    let checks = scenario.checks().all();
 
     if *kind == WorkloadKind::REGISTER
         && let Some(guarantee) = check.guarantee()

@@ -23,7 +23,7 @@ pub(super) fn rolling(
         let allowed = format!("more than {}", HumanDuration(DOWNTIME));
         return Err((span, Problem::range("interval", interval, allowed)));
     }
-    scenario.check_upgrade().map_err(|problem| (span.clone(), problem))?;
+    scenario.upgrade().check().map_err(|problem| (span.clone(), problem))?;
 
     let rolling = Rolling::of(scenario, interval.map(|interval| interval.0), rollback);
     if rolling.end > HOUR {
@@ -54,7 +54,9 @@ pub(super) fn change(
     }
 
     match written {
-        Value::String(word) if word == "new" => scenario.check_upgrade().map(|()| Change::Upgrade),
+        Value::String(word) if word == "new" => {
+            scenario.upgrade().check().map(|()| Change::Upgrade)
+        }
         Value::String(word) if word == "old" => Ok(Change::Rollback),
         Value::Table(values) if !values.is_empty() => {
             let values: Parameters =
@@ -71,5 +73,5 @@ pub(super) fn change(
 fn check_value(scenario: &Scenario, name: &str, value: &Value) -> Result<(), Problem> {
     scenario.variant().changeable(name)?.check(name, value)?;
     trust::check_change(scenario.system(), name, value)?;
-    scenario.why_fixed(name).map_or(Ok(()), |why| Err(Problem::contradiction(name, why)))
+    scenario.upgrade().why_fixed(name).map_or(Ok(()), |why| Err(Problem::contradiction(name, why)))
 }

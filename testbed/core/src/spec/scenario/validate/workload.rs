@@ -252,7 +252,7 @@ fn settings(
         time_in(&written.deadline, "deadline", MILLISECOND..=MINUTE)?.unwrap_or(default.deadline);
 
     // Files of version 0.2 have two of the settings in [cluster].
-    let of_cluster = |name| u32::try_from(scenario.stdio_parameter(name)?).ok();
+    let of_cluster = |name| u32::try_from(scenario.topology().stdio_parameter(name)?).ok();
 
     Ok(WorkloadSettings {
         kind: kind.clone(),
@@ -401,7 +401,7 @@ fn availability_timeout(scenario: &Scenario, deadline: Duration) -> Duration {
 fn failure_detection(scenario: &Scenario) -> Option<Duration> {
     let template = scenario.variant().failure_detection.as_ref()?;
     let HumanDuration(time) =
-        template.render(|name| scenario.parameter(name).map(text)).parse().ok()?;
+        template.render(|name| scenario.topology().parameter(name).map(text)).parse().ok()?;
     Some(time)
 }
 

@@ -36,7 +36,7 @@ impl Composer<'_> {
 
         let mut losses = Vec::new();
         let mut cuts = Vec::new();
-        for shard in 0..scenario.shards() {
+        for shard in 0..scenario.topology().shards() {
             for (number, target) in (0..).zip(self.victims(victim, shard)) {
                 let delay = self.generator.rng.random_range(0..=turn / 2);
                 let at = earliest_ms + 2 * quarter + number * turn + delay;
@@ -69,9 +69,9 @@ impl Composer<'_> {
         }
 
         // A primary that does not report itself is mostly the first node.
-        let size = usize::from(scenario.members());
+        let size = usize::from(scenario.topology().members());
         let mut members: Vec<u64> =
-            scenario.nodes().skip(usize::from(shard) * size).take(size).collect();
+            scenario.topology().nodes().skip(usize::from(shard) * size).take(size).collect();
         if let Victim::InTurn(turn) = victim {
             if !knows_leaders {
                 members.remove(0); // It is lost as the leader.

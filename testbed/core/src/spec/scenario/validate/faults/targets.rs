@@ -69,7 +69,8 @@ pub(super) fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Prob
                 return Err(Problem::contradiction(&action.name, why));
             }
 
-            let hits_services = scenario.services().any(|service| can_hit(&service.into()));
+            let hits_services =
+                scenario.topology().services().any(|service| can_hit(&service.into()));
             let hosts = if hits_services { "nodes and services" } else { "nodes" };
             let message = format!("{target} is not a node, and this fault hits {hosts} only");
             return Err(Problem::Invalid(message));
@@ -121,11 +122,11 @@ fn check_split(groups: &[Group]) -> Result<(), Problem> {
 
 /// Refuses a ring that cuts no link.
 fn check_ring(scenario: &Scenario, group: &Group) -> Result<(), Problem> {
-    let members = usize::from(scenario.members());
+    let members = usize::from(scenario.topology().members());
     let majority = members / 2 + 1;
     let count = |target: &Target| match target.in_full() {
         Target::All => usize::from(scenario.cluster.nodes),
-        Target::Kind(kind, pick) => pick.count(scenario.hosts_of(&kind).len()),
+        Target::Kind(kind, pick) => pick.count(scenario.topology().hosts_of(&kind).len()),
         Target::Shard(_) => members,
         Target::Majority(_) => majority,
         Target::Minority(_) => members - majority,
