@@ -44,7 +44,8 @@ use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::seed::stream;
 use testbed::spec::scenario::{
-    Action, Capability, DiskFault, Expectation, LinkConditions, MachineFault, Scenario, Target,
+    Action, Capability, DiskFault, Expectation, LinkConditions, MachineFault, Pick, Scenario,
+    Target,
 };
 use testbed::units::HumanDuration;
 use testbed::workload::Client;
@@ -344,8 +345,8 @@ impl testbed::cluster::Cluster for SimCluster {
 
         // The only named role is the elector: the node that holds the shard's election lock.
         let elector = |target: &Target| {
-            let Target::Role(_, shard) = target else { return None };
-            let shard = ShardId(shard.unwrap_or(0).into());
+            let Target::Of(part, Pick::Role(_)) = target else { return None };
+            let shard = ShardId(part.shard().into());
             self.recorder.configuration(shard)?;
             let holder = self.coordination.holder_of(&shard_lock(shard))?;
             Some((*target, [holder.0].into()))

@@ -17,8 +17,8 @@ use kv_testbed::data::DataShape;
 use testbed::name::Name;
 use testbed::problem::{Located, Problem};
 use testbed::spec::scenario::{
-    BitFlipTarget, DiskFault, Fault, FaultKind, MachineFault, Random, Scenario, ScheduledFault,
-    SystemHooks, SystemUnderTest, Target,
+    BitFlipTarget, DiskFault, Fault, FaultKind, MachineFault, PartId, Pick, Random, Scenario,
+    ScheduledFault, SystemHooks, SystemUnderTest, Target,
 };
 use testbed::spec::system::{SHIPPED, System, text};
 use testbed::units::{ByteSize, HumanDuration};
@@ -171,7 +171,8 @@ impl SystemHooks for StoreHooks {
 
     fn check_fault(&self, scenario: &Scenario, scheduled: &ScheduledFault) -> Result<(), Problem> {
         let mut targets = scheduled.fault.targets().into_iter().flat_map(|group| group.0);
-        if let Some(elector) = targets.find(|target| matches!(target, Target::Role(ELECTOR, _)))
+        if let Some(elector) =
+            targets.find(|target| matches!(target, Target::Of(_, Pick::Role(ELECTOR))))
             && scenario.topology().members() < 2
         {
             let message =
@@ -235,7 +236,8 @@ impl SystemHooks for StoreHooks {
         let mut targets = fault.targets().into_iter().flat_map(|group| group.0);
         matches!(fault.kind(), FaultKind::Partition | FaultKind::Network)
             || (has_operator(scenario)
-                && targets.any(|target| matches!(target, Target::Minority(_))))
+                && targets
+                    .any(|target| matches!(target, Target::Of(PartId::Shard(_), Pick::Minority))))
             || (needs_checkpoints(fault) && !is_fenced(scenario))
     }
 

@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 pub use self::command::{QuietRequest, RunningCommand};
 pub use self::fault::{Connection, ResolvedFault, Unsupported};
 pub use crate::spec::scenario::Endpoint;
-use crate::spec::scenario::{DiskFault, Parameters, Point, Target};
+use crate::spec::scenario::{DiskFault, Parameters, Pick, Point, Target};
 use crate::workload::Client;
 
 /// Maximum time to wait for a process that was asked to stop.
@@ -167,7 +167,7 @@ pub struct Reached {
 pub struct Roles {
     /// The shards that exist. A system without shards is shard 0.
     pub shards: BTreeMap<u16, Shard>,
-    /// The nodes that have a [`Target::Role`], and the numbers of the members that have a role in
+    /// The nodes that have a [`Pick::Role`], and the numbers of the members that have a role in
     /// a service. A vacant role has no entry.
     pub named: BTreeMap<Target, BTreeSet<u64>>,
 }
@@ -179,4 +179,18 @@ pub struct Shard {
     pub leader: Option<u64>,
     /// The members, the leader included.
     pub members: BTreeSet<u64>,
+}
+
+impl Shard {
+    /// Its leader, or one of its followers. `None` while no member leads, and for any other pick.
+    #[must_use]
+    pub fn holder(&self, pick: Pick) -> Option<u64> {
+        let leader = self.leader?;
+        let mut followers = self.members.iter().copied().filter(|member| *member != leader);
+        match pick {
+            Pick::Leader => Some(leader),
+            Pick::Follower(index) => followers.nth(index.into()),
+            _ => None,
+        }
+    }
 }

@@ -54,7 +54,7 @@ use crate::cluster::record::RunRecorder;
 use crate::cluster::{Cluster, Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint};
 use crate::fault_event::Phase;
 use crate::spec::scenario::{
-    Action, End, Fault, Omitted, Point, Scenario, ScheduledFault, Start, Target,
+    Action, End, Fault, Omitted, PartId, Pick, Point, Scenario, ScheduledFault, Start, Target,
 };
 use crate::units::nanoseconds;
 use crate::wording::Wording;
@@ -354,7 +354,9 @@ impl Nemesis {
     /// Resolves the targets of a fault. Waits while a role is vacant.
     async fn targets(&self, index: usize) -> ResolvedTargets {
         let wanted = wanted(&self.scenario.faults[index]);
-        let has_role = wanted.iter().any(|target| matches!(target, Target::Role(..)));
+        let has_role = wanted.iter().any(|target| {
+            matches!(target, Target::Of(PartId::Nodes | PartId::Shard(_), Pick::Role(_)))
+        });
         let poll_interval = if has_role { ROLE_POLL_INTERVAL } else { POLL_INTERVAL };
         let due = self.record.now();
         let mut was_vacant = false;

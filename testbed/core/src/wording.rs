@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::sentence::OTHER_NODES;
 use self::subject::{ALL_NODES, Subject};
 use crate::spec::scenario::{
-    Call, End, Endpoint, Fault, Group, Part, Pick, Point, Scenario, ScheduledFault, Start, Target,
-    Topology,
+    Call, End, Endpoint, Fault, Group, PartId, Pick, Point, Scenario, ScheduledFault, Start,
+    Target, Topology,
 };
 use crate::spec::system::LEADER_OR_ANY;
 use crate::units::HumanDuration;
@@ -33,12 +33,12 @@ impl<'a> Wording<'a> {
     pub fn new(topology: Topology<'a>) -> Self {
         let mut hosts = BTreeMap::new();
         if topology.cluster.nodes == 1 {
-            for target in [Target::All, Target::Any] {
+            for target in [Target::ALL, Target::ANY] {
                 hosts.insert(target, topology.nodes().map(Endpoint::Node).collect());
             }
         }
         for part in topology.parts() {
-            hosts.insert(part.target(), part.hosts.into_iter().collect());
+            hosts.insert(Target::from(&part), part.hosts.into_iter().collect());
         }
         Self { topology, hosts, receiver: None }
     }
@@ -122,16 +122,14 @@ impl<'a> Wording<'a> {
 
     /// The roles among these targets that can be vacant: "the leader or a follower".
     pub(crate) fn roles(&self, targets: &[Target]) -> String {
-        let is_always_there = |target: &Target| match target.of_part() {
-            Some((_, pick)) => !matches!(pick, Pick::Role(..)),
-            None => matches!(
-                target,
-                Target::All | Target::Any | Target::Caller | Target::Node(_) | Target::Clients
-            ),
+        let may_be_vacant = |target: &Target| match target.in_full() {
+            Target::Of(PartId::Shard(_), _) | Target::Idle(_) => true,
+            Target::Of(_, pick) => pick.is_role(),
+            Target::Caller | Target::Node(_) | Target::Clients => false,
         };
         let mut roles: BTreeSet<Target> = targets.iter().copied().collect();
-        if !roles.iter().all(is_always_there) {
-            roles.retain(|target| !is_always_there(target));
+        if roles.iter().any(may_be_vacant) {
+            roles.retain(may_be_vacant);
         }
         Vec::from_iter(roles.into_iter().map(|role| self.role(role).to_string())).join(" or ")
     }
@@ -215,8 +213,10 @@ impl<'a> Wording<'a> {
     fn includes(&self, whole: &Group, part: &Group) -> bool {
         let known = self.known_hosts(whole);
         part.0.iter().all(|target| {
-            (target.is_node() && whole.0.contains(&Target::All))
-                || target.service().is_some_and(|name| whole.0.contains(&Target::Service(name)))
+            (target.is_node() && whole.0.contains(&Target::ALL))
+                || target
+                    .service()
+                    .is_some_and(|name| whole.0.contains(&Target::whole_service(name)))
                 || self.hosts.get(target).is_some_and(|hosts| hosts.is_subset(&known))
         })
     }
@@ -228,16 +228,18 @@ impl<'a> Wording<'a> {
     /// The side of a cut that is opposite `this`. By default it has all other nodes and services.
     fn other_side(&self, named: Option<&Group>, this: &Group) -> Subject {
         let services = self.topology.scope().all_services();
-        let all = [Target::All].into_iter().chain(services.iter().map(Part::target));
+        let all = [Target::ALL].into_iter().chain(services.iter().map(Target::from));
         let mut targets = named.map_or_else(|| all.collect(), |group| group.0.clone());
         targets.retain(|target| !this.0.contains(target));
 
         let has_node = this.0.iter().any(|target| target.is_node());
         let mut taken = self.known_hosts(this);
         Subject::all_of(targets.into_iter().flat_map(|target| match target {
-            Target::All if has_node && self.topology.cluster.nodes == 1 => Vec::new(),
-            Target::All if has_node => vec![Subject::plural(OTHER_NODES)],
-            Target::Service(name) if this.0.iter().any(|own| own.service() == Some(name)) => {
+            Target::ALL if has_node && self.topology.cluster.nodes == 1 => Vec::new(),
+            Target::ALL if has_node => vec![Subject::plural(OTHER_NODES)],
+            Target::Of(PartId::Service(name), Pick::All)
+                if this.0.iter().any(|own| own.service() == Some(name)) =>
+            {
                 vec![Subject::plural(format!("the other members of {name}"))]
             }
             _ => self.target(target, &mut taken),
@@ -255,9 +257,7 @@ impl<'a> Wording<'a> {
         let hosts: Vec<_> = hosts.iter().copied().filter(|host| taken.insert(*host)).collect();
 
         // Any other target says no more than the names do.
-        let is_role = target.needs_leader()
-            || matches!(target, Target::Members(_, Pick::Role(..)))
-            || matches!(target, Target::Role(name, _) if name != LEADER_OR_ANY);
+        let is_role = matches!(target, Target::Of(_, pick) if pick.is_role() && pick != Pick::Role(LEADER_OR_ANY));
         match hosts[..] {
             [host] if is_role => vec![Subject::from(host).in_role(&self.role(target))],
             _ => hosts.into_iter().map(|host| self.host(host)).collect(),
@@ -272,67 +272,52 @@ impl<'a> Wording<'a> {
         }
     }
 
-    /// The words for some hosts of a kind or a service.
-    fn pick(&self, part: &str, pick: Pick) -> Subject {
+    /// The words for some hosts of a part.
+    fn pick(&self, part: PartId, pick: Pick) -> Subject {
+        let is_shard = matches!(part, PartId::Shard(_)) && self.topology.variant.sharding.is_some();
+        let leader = if is_shard { "writer" } else { "leader" };
+        let follower = if is_shard { "replica" } else { "follower" };
+        let of = match part {
+            PartId::Shard(shard) if is_shard => format!(" of shard {shard}"),
+            PartId::Nodes | PartId::Shard(_) => String::new(),
+            PartId::Kind(name) | PartId::Service(name) => format!(" of {name}"),
+            PartId::ServiceShard(name, shard) => format!(" of shard {shard} of {name}"),
+        };
+
         match pick {
-            Pick::All => Subject::plural(format!("{ALL_NODES} of {part}")),
-            Pick::Any => Subject::singular(format!("a random node of {part}")),
+            Pick::All => Subject::plural(format!("{ALL_NODES}{of}")),
+            Pick::Any => Subject::singular(format!("a random node{of}")),
             Pick::Majority | Pick::Minority => {
-                Subject::plural(format!("a {pick} of the nodes of {part}"))
+                Subject::plural(format!("a {pick} of the nodes{of}"))
             }
-            Pick::Node(number) => match self.topology.hosts_of(part).get(usize::from(number) - 1) {
-                Some(host) => self.host(*host),
-                None => Subject::singular(format!("node {number} of {part}")),
-            },
-            Pick::Role(role, group) => {
-                let article = if role == Pick::FOLLOWER { "a" } else { "the" };
-                let role = role.replace('_', " ");
-                let group = if group > 0 { format!("group {group} of ") } else { String::new() };
-                Subject::singular(format!("{article} {role} of {group}{part}"))
+            Pick::Node(number) => {
+                let hosts = part.name().map(|name| self.topology.hosts_of(&name));
+                match hosts.unwrap_or_default().get(usize::from(number) - 1) {
+                    Some(host) => self.host(*host),
+                    None => Subject::singular(format!("node {number}{of}")),
+                }
             }
+            Pick::Leader => Subject::singular(format!("the {leader}{of}")),
+            Pick::Follower(0) => Subject::singular(format!("a {follower}{of}")),
+            Pick::Follower(index) => {
+                Subject::singular(format!("the {} {follower}{of}", ordinal(u32::from(index) + 1)))
+            }
+            Pick::Role(LEADER_OR_ANY) => {
+                Subject::singular("the leader (or any node, if none leads)")
+            }
+            Pick::Role(name) => Subject::singular(format!("the {}{of}", name.replace('_', " "))),
         }
     }
 
     /// The words for a target whose hosts are not known.
     fn role(&self, target: Target) -> Subject {
-        let system = self.topology.variant;
-        let has_shards = system.sharding.is_some();
-        let (leader, follower) =
-            if has_shards { ("writer", "replica") } else { ("leader", "follower") };
-        let of =
-            |number: u16| if has_shards { format!(" of shard {number}") } else { String::new() };
-
         match target.in_full() {
-            Target::Short(_) => unreachable!("it stands for another target"),
-            Target::Writer(shard) => Subject::singular(format!("the {leader}{}", of(shard))),
-            Target::Replica(shard, 0) => Subject::singular(format!("a {follower}{}", of(shard))),
-            Target::Replica(shard, index) => {
-                let nth = ordinal(u32::from(index) + 1);
-                Subject::singular(format!("the {nth} {follower}{}", of(shard)))
-            }
-            Target::Role(name, _) if name == LEADER_OR_ANY => {
-                Subject::singular("the leader (or any node, if none leads)".to_owned())
-            }
-            Target::Role(name, shard) => {
-                let name = name.replace('_', " ");
-                Subject::singular(format!("the {name}{}", shard.map(of).unwrap_or_default()))
-            }
-            Target::Shard(shard) => Subject::plural(format!("{ALL_NODES}{}", of(shard))),
-            Target::Majority(shard) => {
-                Subject::plural(format!("a majority of the nodes{}", of(shard)))
-            }
-            Target::Minority(shard) => {
-                Subject::plural(format!("a minority of the nodes{}", of(shard)))
-            }
-            Target::AnyOf(shard) => Subject::singular(format!("a random node{}", of(shard))),
-            Target::Any => Subject::singular("a random node"),
-            Target::Caller => Subject::singular("the node that makes the call"),
+            Target::Of(PartId::Service(name), Pick::All) => Endpoint::Service(name).into(),
+            Target::Of(part, pick) => self.pick(part, pick),
+            Target::Node(id) => self.host(Endpoint::Node(id.into())),
             Target::Idle(1) => Subject::singular("an idle node"),
             Target::Idle(count) => Subject::plural(format!("{count} idle nodes")),
-            Target::All => Subject::plural(ALL_NODES),
-            Target::Node(id) => self.host(Endpoint::Node(id.into())),
-            Target::Kind(part, pick) | Target::Members(part, pick) => self.pick(&part, pick),
-            Target::Service(name) => Endpoint::Service(name).into(),
+            Target::Caller => Subject::singular("the node that makes the call"),
             Target::Clients => Endpoint::Clients.into(),
         }
     }

@@ -10,7 +10,7 @@ use kv_core::{SLOT_COUNT, SlotRange};
 use kv_testbed::order::{AdminAction, Resharding};
 use rand::Rng as _;
 
-use testbed::spec::scenario::{End, Fault, Group, ScheduledFault, Start, Target};
+use testbed::spec::scenario::{End, Fault, Group, Pick, ScheduledFault, Start, Target};
 use testbed::units::HumanDuration;
 
 use super::{FaultDraw, NEAR_MS, SECOND_MS};
@@ -170,6 +170,10 @@ impl FaultDraw<'_> {
     fn several_nodes(&mut self) -> Group {
         let shard = self.common.shard();
         let is_all = self.common.rng.random_bool(0.4);
-        Group(vec![if is_all { Target::Shard(shard) } else { Target::Majority(shard) }])
+        Group(vec![if is_all {
+            Target::shard(shard, Pick::All)
+        } else {
+            Target::shard(shard, Pick::Majority)
+        }])
     }
 }

@@ -10,7 +10,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use testbed::spec::scenario::{
-    DiskFault, End, Fault, Group, LinkConditions, MachineFault, ScheduledFault, Start, Target,
+    DiskFault, End, Fault, Group, LinkConditions, MachineFault, Pick, ScheduledFault, Start, Target,
 };
 use testbed::units::{Bandwidth, ByteSize};
 
@@ -180,7 +180,10 @@ impl FaultDraw<'_> {
             (self.move_all(source, target), self.members(target))
         } else {
             let idle = (self.shards * self.shard_size + 1..=self.nodes).map(Target::Node);
-            (action::on("replace_member", Group(vec![Target::AnyOf(source)])), idle.collect())
+            (
+                action::on("replace_member", Group(vec![Target::shard(source, Pick::Any)])),
+                idle.collect(),
+            )
         };
         let mut faults = vec![self.command_at(at, command)];
 
@@ -271,21 +274,21 @@ impl FaultDraw<'_> {
     fn second_fault(&mut self, step: Step) -> Vec<ScheduledFault> {
         let at = self.common.rng.random_range(4 * SECOND_MS..self.latest_ms / 2);
         let (shard, other) = self.two_shards();
-        let writer = Target::Writer(shard);
+        let writer = Target::shard(shard, Pick::Leader);
         let member = *self.members(shard).choose(self.common.rng).expect("a shard has members");
-        let mut victims = vec![writer, writer, Target::Shard(shard)];
+        let mut victims = vec![writer, writer, Target::shard(shard, Pick::All)];
         let mut faults = Vec::new();
 
         let moments = match step {
             Step::Election => {
                 let kill = Fault::Kill(Group(vec![writer]));
                 faults.push(self.optional(at_ms(at), kill, self.latest_ms / 2 - SECOND_MS));
-                victims.push(Target::Role(ELECTOR, Some(shard)));
+                victims.push(Target::shard(shard, Pick::Role(ELECTOR)));
                 vec![when("election(S) started", shard), when("writer(S) elected", shard)]
             }
             Step::Rollback => {
                 let cut =
-                    Fault::OneWay { from: Group(vec![Target::All]), to: Some(Group(vec![writer])) };
+                    Fault::OneWay { from: Group(vec![Target::ALL]), to: Some(Group(vec![writer])) };
                 faults.push(self.optional(at_ms(at), cut, 2 * millis(self.timing.commit_timeout)));
                 vec![when("writer(S) rolled back", shard)]
             }
@@ -314,7 +317,7 @@ impl FaultDraw<'_> {
             Step::Move => {
                 let command = self.move_all(other, shard);
                 faults.push(self.command_at(at, command));
-                victims.extend([Target::Writer(other); 2]);
+                victims.extend([Target::shard(other, Pick::Leader); 2]);
                 vec![
                     when("slots(S) importing", shard),
                     when("slots(S) frozen", other),
@@ -328,7 +331,7 @@ impl FaultDraw<'_> {
         if self.common.rng.random_bool(0.5) {
             let delay = Duration::from_millis(self.common.rng.random_range(10..=50));
             faults.push(during(
-                Fault::Machine(Group(vec![Target::All]), MachineFault::SlowDisk(delay)),
+                Fault::Machine(Group(vec![Target::ALL]), MachineFault::SlowDisk(delay)),
                 at,
                 self.latest_ms,
             ));
@@ -370,7 +373,7 @@ impl FaultDraw<'_> {
             3 => Fault::Pause(nodes),
             _ => Fault::Isolate {
                 group: nodes,
-                from: Some(Group(vec![Target::Service(COORDINATION)])),
+                from: Some(Group(vec![Target::whole_service(COORDINATION)])),
             },
         }
     }

@@ -101,7 +101,7 @@ fn faults_at_steps_are_valid_and_tolerated() {
     site.write("jobs.toml", JOBS);
     let sut = crate::sut(site.path("jobs.toml").to_str().unwrap());
     let db = Target::parse(&sut.system, "db").unwrap();
-    let links = [(Target::Clients, Target::All), (Target::All, db), (Target::Clients, db)];
+    let links = [(Target::Clients, Target::ALL), (Target::ALL, db), (Target::Clients, db)];
     let steps = links.map(|(from, to)| Step { from, to, request: None, count: 9 }).to_vec();
 
     for name in ["random", "lost-reply", "connection-reset", "held-request", "worker-killed"] {

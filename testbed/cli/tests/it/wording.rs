@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use testbed::spec::scenario::{DiskFault, Endpoint, FaultKind, Scenario, ShortTarget, Target};
+use testbed::spec::scenario::{DiskFault, Endpoint, FaultKind, Pick, Scenario, Target};
 use testbed::wording::Wording;
 
 use crate::sut;
@@ -22,15 +22,15 @@ fn scenario(system: &str, fault: &str) -> Scenario {
 /// The sentences of the first fault: in a summary, at its start, and at its end.
 fn sentences(scenario: &Scenario) -> String {
     let hosts = [
-        (Target::All, scenario.topology().nodes()),
+        (Target::ALL, scenario.topology().nodes()),
         (Target::Caller, 1..=1),
-        (Target::Any, 2..=2),
-        (Target::Writer(0), 1..=1),
-        (Target::Shard(0), 1..=3),
-        (Target::Short(ShortTarget::Leader), 1..=1),
-        (Target::Short(ShortTarget::Follower), 2..=2),
-        (Target::Short(ShortTarget::Majority), 1..=3),
-        (Target::Short(ShortTarget::Minority), 4..=5),
+        (Target::ANY, 2..=2),
+        (Target::shard(0, Pick::Leader), 1..=1),
+        (Target::shard(0, Pick::All), 1..=3),
+        (Target::nodes(Pick::Leader), 1..=1),
+        (Target::nodes(Pick::Follower(0)), 2..=2),
+        (Target::nodes(Pick::Majority), 1..=3),
+        (Target::nodes(Pick::Minority), 4..=5),
     ];
     let hosts = hosts.map(|(target, ids)| (target, ids.map(Endpoint::Node).collect()));
     let fired = Wording::new(scenario.topology()).with(hosts);

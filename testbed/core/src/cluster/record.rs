@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::name::Name;
-use crate::spec::scenario::{CountUnit, Scenario, Start, Target, Trigger};
+use crate::spec::scenario::{CountUnit, PartId, Pick, Scenario, Start, Target, Trigger};
 use crate::units::nanoseconds;
 use crate::workload::protocol::Message as Request;
 use crate::workload::{Completion, Function, Invocation, Shared};
@@ -321,7 +321,10 @@ impl RunRecorder {
     /// now.
     pub async fn has_seen(&self, trigger: &Trigger) -> bool {
         if let Some(role) = &trigger.rule.role {
-            let role = Target::Role(Name::new(role), trigger.shard);
+            let role = Target::Of(
+                trigger.shard.map_or(PartId::Nodes, PartId::Shard),
+                Pick::Role(Name::new(role)),
+            );
             return self.cluster.roles(&[role]).await.named.contains_key(&role);
         }
 

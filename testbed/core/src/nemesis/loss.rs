@@ -49,7 +49,7 @@ impl Nemesis {
         }
 
         let most = usize::from(self.scenario.can_lose());
-        for members in targets.members.values() {
+        for members in targets.shards() {
             if members.iter().filter(|member| lost.contains(member)).count() > most {
                 return Err(self.too_many_losses());
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::targets::ResolvedTargets;
 use crate::cluster::{Endpoint, ResolvedFault};
-use crate::spec::scenario::{Action, DiskFault, Fault, Group, LinkConditions};
+use crate::spec::scenario::{Action, DiskFault, Fault, Group, LinkConditions, PartId};
 
 /// One direction of a link: its sender and its receiver.
 type Link = (Endpoint, Endpoint);
@@ -169,10 +169,11 @@ fn split(groups: &[BTreeSet<Endpoint>]) -> Vec<Link> {
 fn bridge(bridge: &BTreeSet<Endpoint>, targets: &ResolvedTargets) -> Vec<Link> {
     // A member of a replicated service is a bridge between its peers.
     let services: BTreeSet<_> = bridge.iter().filter_map(|host| host.service()).collect();
-    let mut divided: Vec<_> = services.iter().map(|name| &targets.parts[name]).collect();
+    let mut divided: Vec<_> =
+        services.iter().map(|name| &targets.parts[&PartId::Service(*name)]).collect();
     divided.retain(|members| members.len() > 1);
     if divided.is_empty() {
-        divided.extend(targets.members.values());
+        divided.extend(targets.shards());
     }
 
     let mut sides = [BTreeSet::new(), BTreeSet::new()];

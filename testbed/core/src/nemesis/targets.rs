@@ -7,9 +7,8 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
 use crate::cluster::{Connection, Endpoint, Reached, ResolvedPoint, Roles, Shard};
-use crate::name::Name;
 use crate::seed::stream;
-use crate::spec::scenario::{Fault, Group, Pick, Point, Scenario, Target};
+use crate::spec::scenario::{Fault, Group, PartId, Pick, Point, Scenario, Target};
 use crate::wording::Wording;
 
 /// Endpoints that the targets of one fault stand for.
@@ -18,8 +17,7 @@ pub(super) struct ResolvedTargets {
     endpoints: BTreeMap<Target, BTreeSet<Endpoint>>,
     /// The targets that only the point of the fault names, once it has been reached.
     watched: BTreeMap<Target, BTreeSet<Endpoint>>,
-    /// Members of every shard, in an order drawn from the seed.
-    pub(super) members: BTreeMap<u16, Vec<Endpoint>>,
+
     /// All nodes, in an order drawn from the seed.
     pub(super) nodes: Vec<Endpoint>,
     /// The hosts of all services.
@@ -28,8 +26,8 @@ pub(super) struct ResolvedTargets {
     pub(super) connections: Vec<Connection>,
     /// The receiver of the message at the point.
     receiver: Option<Endpoint>,
-    /// The hosts of each kind and each service, in an order drawn from the seed.
-    pub(super) parts: BTreeMap<Name, Vec<Endpoint>>,
+    /// The hosts of each shard, kind and service, in an order drawn from the seed.
+    pub(super) parts: BTreeMap<PartId, Vec<Endpoint>>,
 }
 
 impl ResolvedTargets {
@@ -53,7 +51,7 @@ impl ResolvedTargets {
             // The order is drawn from the seed: the first half and one more are the majority.
             let mut members: Vec<Endpoint> = members.iter().copied().map(Endpoint::Node).collect();
             members.shuffle(&mut rng);
-            targets.members.insert(*shard, members);
+            targets.parts.insert(PartId::Shard(*shard), members);
         }
 
         for mut part in scenario.topology().parts() {
@@ -62,7 +60,7 @@ impl ResolvedTargets {
                 &format!("roles {}", part.name),
                 fault_index as u64,
             ));
-            targets.parts.insert(part.name, part.hosts);
+            targets.parts.insert(part.id(), part.hosts);
         }
 
         // A target that is named twice is drawn once, so that both mean the same nodes.
@@ -84,50 +82,51 @@ impl ResolvedTargets {
         roles: &Roles,
         rng: &mut StdRng,
     ) -> Option<BTreeSet<Endpoint>> {
-        let node = |id| BTreeSet::from([Endpoint::Node(id)]);
         let all = |nodes: &[Endpoint]| nodes.iter().copied().collect();
 
         Some(match target.in_full() {
-            Target::Short(_) => unreachable!("it stands for another target"),
-            Target::Writer(shard) => node(roles.shards.get(&shard)?.leader?),
-            Target::Replica(shard, index) => {
-                let Shard { leader, members } = roles.shards.get(&shard)?;
-                let writer = (*leader)?;
-                let mut replicas = members.iter().filter(|member| **member != writer);
-                node(*replicas.nth(usize::from(index))?)
-            }
-            Target::Role(..) => {
-                roles.named.get(&target)?.iter().copied().map(Endpoint::Node).collect()
-            }
-            Target::Shard(shard) => all(self.members.get(&shard)?),
-            Target::Majority(shard) => {
-                let members = self.members.get(&shard)?;
-                all(&members[..members.len() / 2 + 1])
-            }
-            Target::Minority(shard) => {
-                let members = self.members.get(&shard)?;
-                all(&members[members.len() / 2 + 1..])
-            }
-            Target::AnyOf(shard) => all(self.members.get(&shard)?.get(..1)?),
-            Target::Any => {
+            Target::ALL => all(&self.nodes),
+            Target::ANY => {
                 let number = rng.random_range(1..=self.nodes.len() as u64);
                 [self.nodes[number as usize - 1]].into()
             }
+            Target::Of(_, pick) if pick.is_role() => self.holders(target, roles)?,
+            Target::Of(part, pick) => all(picked(self.parts.get(&part)?, pick)?),
             Target::Caller => BTreeSet::new(), // It is known only at the point.
-            Target::Node(id) => node(u64::from(id)),
+            Target::Node(id) => [Endpoint::Node(id.into())].into(),
             Target::Idle(count) => {
                 let mut idle = self.nodes.clone();
-                idle.retain(|node| !self.members.values().any(|members| members.contains(node)));
+                idle.retain(|node| !self.shards().any(|members| members.contains(node)));
                 idle.shuffle(rng);
                 all(idle.get(..usize::from(count))?)
             }
-            Target::All => all(&self.nodes),
-            Target::Service(name) => all(self.parts.get(&name)?),
-            Target::Kind(name, pick) | Target::Members(name, pick) => {
-                picked(self.parts.get(&name)?, pick, roles.named.get(&target))?
-            }
             Target::Clients => [Endpoint::Clients].into(),
         })
+    }
+
+    /// The hosts that have the role of a target, or `None` if it is vacant.
+    fn holders(&self, target: Target, roles: &Roles) -> Option<BTreeSet<Endpoint>> {
+        let numbers = match target.in_full() {
+            Target::Of(PartId::Shard(shard), pick) if target.needs_leader() => {
+                [roles.shards.get(&shard)?.holder(pick)?].into()
+            }
+            _ => roles.named.get(&target)?.clone(),
+        };
+        let Some(service) = target.service() else {
+            return Some(numbers.into_iter().map(Endpoint::Node).collect());
+        };
+
+        let hosts = self.parts.get(&PartId::Service(service))?.iter().copied();
+        let holders: BTreeSet<_> = hosts.filter(|host| numbers.contains(&host.number())).collect();
+        (!holders.is_empty()).then_some(holders)
+    }
+
+    /// The members of each shard.
+    pub(super) fn shards(&self) -> impl Iterator<Item = &Vec<Endpoint>> {
+        self.parts
+            .iter()
+            .filter(|(part, _)| matches!(part, PartId::Shard(_)))
+            .map(|(_, members)| members)
     }
 
     /// Resolves the point of a fault.
@@ -181,31 +180,29 @@ impl ResolvedTargets {
     pub(super) fn roles(&self) -> impl Iterator<Item = (String, &BTreeSet<Endpoint>)> {
         self.endpoints
             .iter()
-            .filter(|(target, _)| !matches!(target, Target::Service(_) | Target::Clients))
+            .filter(|(target, _)| {
+                !matches!(target, Target::Of(PartId::Service(_), Pick::All) | Target::Clients)
+            })
             .filter(|(_, hosts)| !hosts.is_empty())
             .map(|(target, hosts)| (target.to_string(), hosts))
     }
 }
 
-/// Picks from the shuffled hosts of a part. `holders` has the numbers of those with the role.
-fn picked(
-    hosts: &[Endpoint],
-    pick: Pick,
-    holders: Option<&BTreeSet<u64>>,
-) -> Option<BTreeSet<Endpoint>> {
-    let first = hosts.iter().map(|host| host.number()).min()?;
+/// Picks from the shuffled hosts of a part. Their order says nothing about roles.
+fn picked(hosts: &[Endpoint], pick: Pick) -> Option<&[Endpoint]> {
     let majority = hosts.len() / 2 + 1;
-    let is_picked = |(place, host): &(usize, Endpoint)| match pick {
-        Pick::All => true,
-        Pick::Any => *place == 0,
-        Pick::Majority => *place < majority,
-        Pick::Minority => *place >= majority,
-        Pick::Node(number) => host.number() - first + 1 == u64::from(number),
-        Pick::Role(..) => holders.is_some_and(|holders| holders.contains(&host.number())),
-    };
-
-    let picked = hosts.iter().copied().enumerate().filter(is_picked).map(|(_, host)| host);
-    Some(BTreeSet::from_iter(picked)).filter(|picked| !picked.is_empty())
+    match pick {
+        Pick::All => Some(hosts),
+        Pick::Any => hosts.get(..1),
+        Pick::Majority => hosts.get(..majority),
+        Pick::Minority => hosts.get(majority..),
+        Pick::Node(number) => {
+            let first = hosts.iter().map(|host| host.number()).min()?;
+            let host = hosts.iter().find(|host| host.number() - first + 1 == u64::from(number));
+            host.map(std::slice::from_ref)
+        }
+        Pick::Leader | Pick::Follower(_) | Pick::Role(_) => None,
+    }
 }
 
 #[cfg(test)]
@@ -236,11 +233,11 @@ pub(super) mod tests {
         assert_eq!(found, targets(&scenario));
 
         let nodes = |target| found.endpoints(&Group(vec![target]));
-        assert_eq!(nodes(Target::Replica(1, 1)), [Endpoint::Node(6)].into());
-        assert_eq!(nodes(Target::AnyOf(0)).len(), 1);
+        assert_eq!(nodes(Target::shard(1, Pick::Follower(1))), [Endpoint::Node(6)].into());
+        assert_eq!(nodes(Target::shard(0, Pick::Any)).len(), 1);
 
-        let majority = nodes(Target::Majority(1));
-        let minority = nodes(Target::Minority(1));
+        let majority = nodes(Target::shard(1, Pick::Majority));
+        let minority = nodes(Target::shard(1, Pick::Minority));
         assert_eq!((majority.len(), minority.len()), (2, 1));
         assert!(majority.is_disjoint(&minority));
     }

@@ -25,7 +25,7 @@ use super::result::RunResult;
 use crate::cluster::Endpoint;
 use crate::cluster::calls::CallRecord;
 use crate::spec::scenario::{
-    Call, CallKind, Capability, End, Fault, Random, Scenario, ScheduledFault, Start, Survey,
+    Call, CallKind, Capability, End, Fault, Pick, Random, Scenario, ScheduledFault, Start, Survey,
     Target, Transport,
 };
 
@@ -81,7 +81,7 @@ pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a S
         Survey {
             steps,
             of_services: of_services.collect(),
-            ..observe(&first, &result, Target::All)
+            ..observe(&first, &result, Target::ALL)
         }
     }))
 }
@@ -99,7 +99,7 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
     let victims = if scenario.cluster.nodes == 1 {
         Vec::new()
     } else if scenario.variant().always_shows_leader() {
-        vec![Target::Writer(0)]
+        vec![Target::shard(0, Pick::Leader)]
     } else if scenario.is_application() {
         Vec::new() // Its nodes have no failovers to watch.
     } else {

@@ -58,7 +58,7 @@ pub use self::fault::table::FaultKind;
 pub use self::fault::{Action, Fault, LinkConditions};
 pub use self::fork::{Fork, Omitted};
 pub use self::periodic::{Periodic, PeriodicFault};
-pub use self::pick::Pick;
+pub use self::pick::{PartId, Pick};
 pub use self::point::{Call, CallKind, Point, Side};
 pub use self::profile::{Cost, Profile, Transport};
 pub use self::promises::Promises;
@@ -68,7 +68,7 @@ pub use self::random::{
 pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::sessions::Sessions;
 pub use self::sut::{SystemHooks, SystemUnderTest};
-pub use self::target::{Group, ShortTarget, Target};
+pub use self::target::{Group, Target};
 pub use self::topology::{Cluster, Part, ReplicaSets, Scope, Topology};
 pub use self::upgrade::Upgrade;
 use crate::name::Name;
@@ -232,7 +232,7 @@ impl Scenario {
                 targets.retain(|target| target.service().is_some());
             }
             if targets.is_empty() {
-                targets.push(Target::All);
+                targets.push(Target::ALL);
             }
 
             targets.retain(|target| !self.variant().tolerates(&name, *target));

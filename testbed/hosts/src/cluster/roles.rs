@@ -95,39 +95,34 @@ impl ServerCluster {
         }
 
         for &target in wanted {
-            let holders = match target {
-                Target::Role(name, shard) => {
-                    self.holders_for_fault(scope, &name, shard.unwrap_or(0)).await
-                }
-                Target::Members(service, Pick::Role(name, shard)) => {
-                    self.members_with_role(service, name, shard).await
-                }
-                _ => None,
-            };
+            let holders = self.named_holders(target).await;
             roles.named.extend(holders.map(|holders| (target, holders)));
         }
         roles
     }
 
-    /// The numbers of the members of a service that have a role.
-    async fn members_with_role(
-        &self,
-        service: Name,
-        role: Name,
-        shard: u16,
-    ) -> Option<BTreeSet<u64>> {
-        let scope = self.layout.scenario().topology().included(&service)?;
-        if role != Pick::LEADER && role != Pick::FOLLOWER {
-            return self.holders_for_fault(scope, &role, shard).await;
+    /// The numbers of the hosts that have the role of a target, unless the shards of the nodes
+    /// show it.
+    async fn named_holders(&self, target: Target) -> Option<BTreeSet<u64>> {
+        let Target::Of(part, pick) = target else { return None };
+        if !pick.is_role() || target.needs_leader() {
+            return None;
         }
 
-        let Shard { leader, members } = self.shards(scope).remove(&shard)?;
-        let leader = match scope.variant.roles.get(&Pick::LEADER) {
-            Some(_) => *self.holders_for_fault(scope, &Pick::LEADER, shard).await?.first()?,
-            None => leader?,
+        let topology = self.layout.scenario().topology();
+        let scope = match target.service() {
+            Some(service) => topology.included(&service)?,
+            None => topology.scope(),
         };
-        let follower = members.into_iter().find(|member| *member != leader);
-        Some([if role == Pick::LEADER { leader } else { follower? }].into())
+        if let Pick::Role(name) = pick {
+            return self.holders_for_fault(scope, &name, part.shard()).await;
+        }
+
+        let mut shard = self.shards(scope).remove(&part.shard())?;
+        if scope.variant.roles.get("leader").is_some() {
+            shard.leader = self.holders_for_fault(scope, "leader", part.shard()).await?.pop_first();
+        }
+        Some([shard.holder(pick)?].into())
     }
 
     /// What is known of the roles in a file.

@@ -17,7 +17,7 @@ use testbed::name::Name;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::seed::stream;
-use testbed::spec::scenario::{DiskFault, Scenario, Target};
+use testbed::spec::scenario::{DiskFault, Pick, Scenario, Target};
 use testbed::spec::system::LEADER_OR_ANY;
 use testbed::units::nanoseconds;
 use testbed::workload::Client;
@@ -160,7 +160,7 @@ impl Cluster for StdioCluster {
             }
         };
         let named = wanted.iter().filter_map(|target| match target {
-            Target::Role(name, _) => Some((*target, BTreeSet::from([holder(*name)?]))),
+            Target::Of(_, Pick::Role(name)) => Some((*target, BTreeSet::from([holder(*name)?]))),
             _ => None,
         });
 

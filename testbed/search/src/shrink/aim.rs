@@ -8,9 +8,7 @@ use super::{Shrinker, candidates, fresh};
 use testbed::cluster::Endpoint;
 use testbed::cluster::calls::CallRecord;
 use testbed::fault_event::FaultEvent;
-use testbed::spec::scenario::{
-    Call, End, Group, Point, ScheduledFault, ShortTarget, Side, Start, Target,
-};
+use testbed::spec::scenario::{Call, End, Group, Pick, Point, ScheduledFault, Side, Start, Target};
 
 /// Number of calls on each side of a crash that may stand for its moment.
 const NEIGHBOURS: usize = 2;
@@ -25,8 +23,10 @@ impl Shrinker<'_> {
             return;
         }
 
-        let mut roles = [ShortTarget::Leader, ShortTarget::Follower].map(Target::Short).to_vec();
-        roles.extend(self.best.drawn_roles().into_iter().map(|role| Target::Role(role, None)));
+        let mut roles = [Pick::Leader, Pick::Follower(0)].map(Target::nodes).to_vec();
+        roles.extend(
+            self.best.drawn_roles().into_iter().map(|role| Target::nodes(Pick::Role(role))),
+        );
 
         for index in 0..self.best.faults.len() {
             for named in self.best.faults[index].fault.targets() {

@@ -10,7 +10,9 @@ use checker::{Event, EventKind, Verdict, Witness};
 
 use testbed::fault_event::FaultEvent;
 use testbed::run::result::{RunResult, SeedReport};
-use testbed::spec::scenario::{End, FaultKind, Group, Scenario, ScheduledFault, Start, Target};
+use testbed::spec::scenario::{
+    End, FaultKind, Group, PartId, Pick, Scenario, ScheduledFault, Start, Target,
+};
 use testbed::workload::Function;
 use testbed::workload::limits::PROGRESS;
 use testbed::workload::script::Step;
@@ -120,9 +122,14 @@ pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
 
 /// The nodes that were drawn for a target when its fault began. A role stays as it is.
 fn resolved(target: Target, event: FaultEvent<'_>) -> Vec<Target> {
-    use Target::{Any, AnyOf, Idle, Majority, Minority};
-
-    let is_drawn = matches!(target.in_full(), Any | AnyOf(_) | Idle(_) | Majority(_) | Minority(_));
+    let is_drawn = matches!(
+        target,
+        Target::Idle(_)
+            | Target::Of(
+                PartId::Nodes | PartId::Shard(_),
+                Pick::Any | Pick::Majority | Pick::Minority
+            )
+    );
     match event.nodes_of(&target.to_string()) {
         Some(nodes) if is_drawn => {
             nodes.into_iter().flat_map(u16::try_from).map(Target::Node).collect()

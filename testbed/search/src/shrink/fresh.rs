@@ -72,7 +72,7 @@ pub(super) fn crash_of_all(scenario: &Scenario) -> Option<Scenario> {
         scenario.faults.iter().map(|scheduled| &scheduled.fault).filter(|fault| is_crash(fault));
     let harshest = crashes.max_by_key(|fault| fault.cuts_power())?;
     let fault = harshest.clone().map(|group| {
-        if group.0.iter().all(|target| target.is_node()) { Target::All.into() } else { group }
+        if group.0.iter().all(|target| target.is_node()) { Target::ALL.into() } else { group }
     });
 
     // The nodes stay down, so that no later write covers a loss.

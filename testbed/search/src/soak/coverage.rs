@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use testbed::cluster::Endpoint;
 use testbed::fault_event::{FaultEvent, Phase};
 use testbed::problem::listed;
-use testbed::spec::scenario::{DEFAULT_FAULTS, Scenario, ScheduledFault, Target};
+use testbed::spec::scenario::{DEFAULT_FAULTS, Pick, Scenario, ScheduledFault, Target};
 
 /// The part of a tally from which the summary says what was never drawn.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,9 @@ impl Coverage {
                 .extend(scenario.topology().nodes().map(|id| Endpoint::Node(id).to_string()));
             if system.always_shows_leader() {
                 self.targets.extend(
-                    [Target::Writer(0), Target::Replica(0, 0)].into_iter().filter_map(name),
+                    [Target::shard(0, Pick::Leader), Target::shard(0, Pick::Follower(0))]
+                        .into_iter()
+                        .filter_map(name),
                 );
             }
         }
@@ -109,12 +111,7 @@ impl Coverage {
 
 /// The name of a role in any shard, or of a service.
 fn name(target: Target) -> Option<String> {
-    match target.in_full() {
-        Target::Writer(_) => Some("leader".to_owned()),
-        Target::Replica(..) => Some("follower".to_owned()),
-        Target::Role(name, _) | Target::Service(name) | Target::Members(name, _) => {
-            Some(name.to_string())
-        }
-        _ => None,
-    }
+    let Target::Of(_, pick) = target else { return None };
+    let service = target.service().map(|name| name.to_string());
+    service.or_else(|| pick.is_role().then(|| pick.to_string()))
 }

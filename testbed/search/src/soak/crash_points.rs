@@ -141,7 +141,7 @@ impl<'a> CrashPoints<'a> {
 
     /// Whether the runs that list points are worth their time.
     fn may_have_any(&self, survey: &Survey) -> bool {
-        let mut all = survey.of_services.iter().chain([(&Target::All, survey)]);
+        let mut all = survey.of_services.iter().chain([(&Target::ALL, survey)]);
         !self.is_beside_steps()
             || all.any(|(hosts, seen)| {
                 seen.calls.iter().any(|kind| self.is_wanted(*hosts, kind.call))

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use testbed::spec::scenario::{
-    BitFlipTarget, DiskFault, Fault, Group, LinkConditions, MachineFault, ScheduledFault, Target,
+    BitFlipTarget, DiskFault, Fault, Group, LinkConditions, MachineFault, Pick, ScheduledFault,
+    Target,
 };
 
 use super::{FaultDraw, SECOND_MS, at_ms, during, when};
@@ -71,7 +72,7 @@ impl FaultDraw<'_> {
         let (shard, other) = self.two_shards();
         let members = self.members(shard);
         let member = self.common.one_of(&members);
-        let writer = Target::Writer(shard);
+        let writer = Target::shard(shard, Pick::Leader);
 
         let only = |target| Group(vec![target]);
         let disk = |target, fault| Fault::Disk { node: only(target), fault };
@@ -119,8 +120,8 @@ impl FaultDraw<'_> {
             Setback::TrimmedOutbox => vec![during(Fault::Pause(only(member)), SECOND_MS, 2 * at)],
             Setback::InterruptedMove => {
                 let cut = Fault::Isolate {
-                    group: only(Target::Shard(other)),
-                    from: Some(only(Target::Shard(shard))),
+                    group: only(Target::shard(other, Pick::All)),
+                    from: Some(only(Target::shard(shard, Pick::All))),
                 };
                 vec![
                     during(late_toward(writer), at, at + SECOND_MS),
@@ -137,7 +138,7 @@ impl FaultDraw<'_> {
                 let backup = toml::Table::from_iter([("backup".to_owned(), age.into())]);
                 vec![
                     during(
-                        Fault::Machine(only(Target::All), MachineFault::SlowDisk(delay / 8)),
+                        Fault::Machine(only(Target::ALL), MachineFault::SlowDisk(delay / 8)),
                         at,
                         end,
                     ),
@@ -151,7 +152,7 @@ impl FaultDraw<'_> {
             }
             Setback::DisksLostAfterMove => vec![
                 self.command_at(3 * SECOND_MS, self.move_all(shard, other)),
-                during(action::on(&LOST_DISKS, only(Target::Shard(shard))), at, soon),
+                during(action::on(&LOST_DISKS, only(Target::shard(shard, Pick::All))), at, soon),
                 self.optional(when("election(S) started", shard), Fault::Kill(only(member)), 300),
             ],
             Setback::AbandonedDisk => {
@@ -160,7 +161,7 @@ impl FaultDraw<'_> {
                 vec![
                     during(copy, 2 * SECOND_MS, 14 * SECOND_MS),
                     during(
-                        action::on(&LOST_DISKS, only(Target::Shard(shard))),
+                        action::on(&LOST_DISKS, only(Target::shard(shard, Pick::All))),
                         3 * SECOND_MS,
                         4 * SECOND_MS,
                     ),

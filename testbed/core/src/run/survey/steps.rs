@@ -65,7 +65,7 @@ pub(super) fn find(scenario: &Scenario, wire: &Wire, period: &Range<Duration>) -
 
 fn target(scenario: &Scenario, party: &Party) -> Option<Target> {
     Some(match party {
-        Party::Node(_) => Target::All,
+        Party::Node(_) => Target::ALL,
         Party::Client { .. } => Target::Clients,
         Party::Service(name) => {
             scenario.topology().services().find(|host| host.to_string() == *name)?.with_peers()

@@ -5,8 +5,6 @@ use std::fmt;
 use rand::rngs::StdRng;
 use serde::{Serialize, Serializer};
 
-use super::pick::Pick;
-use super::target::Target;
 use crate::name::Name;
 use crate::seed::stream;
 use crate::spec::system::{nested_name, split_member};
@@ -40,7 +38,8 @@ impl Endpoint {
     /// The service to which it belongs.
     #[must_use]
     pub fn service(self) -> Option<Name> {
-        Target::from(self).service()
+        let Self::Service(host) = self else { return None };
+        Some(split_member(&host).map_or(host, |(service, _)| Name::new(service)))
     }
 
     /// The id of a node, or the number of a host in its service. The clients have 0.
@@ -53,34 +52,12 @@ impl Endpoint {
         }
     }
 
-    /// `all` for a node, and the whole service for a member.
-    #[must_use]
-    pub fn with_peers(self) -> Target {
-        match self {
-            Self::Node(_) => Target::All,
-            _ => self.service().map_or(Target::Clients, Target::Service),
-        }
-    }
-
     /// Its own random stream for a purpose. `index` distinguishes several of one endpoint.
     #[must_use]
     pub fn stream(self, seed: u64, purpose: &str, index: u64) -> StdRng {
         match self {
             Self::Node(id) => stream(seed, purpose, index * 1000 + id),
             Self::Service(_) | Self::Clients => stream(seed, &format!("{purpose} {self}"), index),
-        }
-    }
-}
-
-impl From<Endpoint> for Target {
-    fn from(endpoint: Endpoint) -> Self {
-        match endpoint {
-            Endpoint::Node(id) => Self::Node(id as u16),
-            Endpoint::Service(name) => match split_member(&name) {
-                Some((service, number)) => Self::Members(Name::new(service), Pick::Node(number)),
-                None => Self::Service(name),
-            },
-            Endpoint::Clients => Self::Clients,
         }
     }
 }

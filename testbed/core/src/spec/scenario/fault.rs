@@ -21,7 +21,7 @@ use self::disk::DiskFault;
 use self::machine::MachineFault;
 use self::table::FaultKind;
 use super::Scenario;
-use super::target::{Group, Target};
+use super::target::Group;
 use crate::name::Name;
 use crate::spec::system::{ActionRule, System};
 use crate::units::Bandwidth;
@@ -269,8 +269,9 @@ impl Fault {
     #[must_use]
     pub fn kills_optional_service(&self, scenario: &Scenario) -> bool {
         let Self::Kill(group) = self else { return false };
-        let [Target::Service(name) | Target::Members(name, _)] = group.0[..] else { return false };
+        let [target] = group.0[..] else { return false };
 
-        scenario.variant().services.get(&name).is_some_and(|service| service.optional)
+        let service = target.service().and_then(|name| scenario.variant().services.get(&name));
+        service.is_some_and(|service| service.optional)
     }
 }

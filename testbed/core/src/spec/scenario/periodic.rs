@@ -185,7 +185,7 @@ impl Periodic {
         let mut actions = Vec::new();
         for recurring in &self.faults {
             if let PeriodicFault::Action(name) = *recurring {
-                let target = Some(Target::Any.into());
+                let target = Some(Target::ANY.into());
                 actions.push(Action { target, ..Action::of(scenario.system(), &name) });
             }
         }

@@ -110,7 +110,7 @@ impl CallKind {
     pub fn point(&self, side: Side, nth: u32) -> Point {
         let Self { call, pattern } = self;
         let matching = if pattern.is_empty() { None } else { pattern.clone().try_into().ok() };
-        Point { matching, ..Point::new(side, *call, nth, Target::All.into()) }
+        Point { matching, ..Point::new(side, *call, nth, Target::ALL.into()) }
     }
 }
 

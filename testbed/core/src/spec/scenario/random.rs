@@ -191,7 +191,7 @@ impl Scenario {
     pub fn drawn_services(&self) -> impl Iterator<Item = Target> + use<> {
         let has_machines = !self.sut.hooks.models_services();
         let names = self.variant().service_names().into_iter().filter(move |_| has_machines);
-        names.map(|name| Target::Service(Name::new(&name)))
+        names.map(|name| Target::whole_service(Name::new(&name)))
     }
 
     /// The roles of the system file at which drawn faults aim, besides the leader.
@@ -203,7 +203,7 @@ impl Scenario {
 
     /// All nodes as one target, and then each of those services.
     pub fn drawn_targets(&self) -> impl Iterator<Item = Target> + use<> {
-        [Target::All].into_iter().chain(self.drawn_services())
+        [Target::ALL].into_iter().chain(self.drawn_services())
     }
 
     /// Whether the target is a service whose own `tolerates` lacks a fault. It is spared even if

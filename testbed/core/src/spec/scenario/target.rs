@@ -6,69 +6,52 @@
 
 use std::fmt;
 
-use strum::{Display, EnumString};
-
-use super::Scenario;
-use super::pick::Pick;
+use super::endpoint::Endpoint;
+use super::pick::{PartId, Pick};
+use super::topology::{Part, Topology};
 use crate::name::Name;
 use crate::problem::{Problem, did_you_mean, listed};
 use crate::spec::system::{System, split_member};
 
-/// A role, a node, a service or the clients.
+/// What a fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
-    /// The leader of the shard.
-    Writer(u16),
-    /// The other members of the shard in the order of their ids, counted from 0.
-    Replica(u16, u16),
-    /// A role of the system file, in a shard or without one.
-    Role(Name, Option<u16>),
-    /// Every member of the shard.
-    Shard(u16),
-    /// More than half of the shard's members, drawn from the seed.
-    Majority(u16),
-    /// The members that are not in the `majority` of the same fault.
-    Minority(u16),
-    /// One member of the shard, drawn from the seed.
-    AnyOf(u16),
-    /// `leader`, `follower`, `majority` or `minority`: that target of shard 0.
-    Short(ShortTarget),
-
-    /// One node of the cluster, drawn from the seed.
-    Any,
-    /// The node that has reached the point of the fault.
-    Caller,
+    /// Some hosts of a part.
+    Of(PartId, Pick),
     /// The node of that id.
     Node(u16),
     /// Nodes that belong to no shard, drawn from the seed: this many.
     Idle(u16),
-    /// Every node, without services and clients.
-    All,
-    /// Nodes of a kind.
-    Kind(Name, Pick),
-    /// All hosts of a service.
-    Service(Name),
-    /// Some of them.
-    Members(Name, Pick),
+    /// The node that has reached the point of the fault.
+    Caller,
     /// The machines of the clients.
     Clients,
 }
 
-/// A target that is written without a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumString)]
-#[strum(serialize_all = "lowercase")]
-pub enum ShortTarget {
-    /// `replica(0, 0)`.
-    Follower,
-    /// `writer(0)`.
-    Leader,
-    /// `majority(0)`.
-    Majority,
-    /// `minority(0)`.
-    Minority,
-}
-
 impl Target {
+    /// Every node, without services and clients.
+    pub const ALL: Self = Self::nodes(Pick::All);
+    /// One node of the cluster, drawn from the seed.
+    pub const ANY: Self = Self::nodes(Pick::Any);
+
+    /// A target that is written without a part, such as `leader`.
+    #[must_use]
+    pub const fn nodes(pick: Pick) -> Self {
+        Self::Of(PartId::Nodes, pick)
+    }
+
+    /// Some members of a shard.
+    #[must_use]
+    pub const fn shard(shard: u16, pick: Pick) -> Self {
+        Self::Of(PartId::Shard(shard), pick)
+    }
+
+    /// All hosts of a service.
+    #[must_use]
+    pub const fn whole_service(name: Name) -> Self {
+        Self::Of(PartId::Service(name), Pick::All)
+    }
+
     /// Finds the target of a system that a text names.
     ///
     /// # Errors
@@ -101,53 +84,46 @@ impl Target {
     #[must_use]
     pub fn in_full(self) -> Self {
         match self {
-            Self::Short(ShortTarget::Leader) => Self::Writer(0),
-            Self::Short(ShortTarget::Follower) => Self::Replica(0, 0),
-            Self::Short(ShortTarget::Majority) => Self::Majority(0),
-            Self::Short(ShortTarget::Minority) => Self::Minority(0),
-
+            Self::Of(PartId::Nodes, Pick::All | Pick::Any | Pick::Role(_)) => self,
+            Self::Of(PartId::Nodes, pick) => Self::shard(0, pick),
             _ => self,
         }
     }
 
-    /// Whether the leader must be known to resolve the target.
+    /// Whether the leader of the nodes must be known to resolve the target.
     #[must_use]
     pub fn needs_leader(self) -> bool {
-        matches!(self.in_full(), Self::Writer(_) | Self::Replica(..))
+        matches!(self.in_full(), Self::Of(PartId::Shard(_), Pick::Leader | Pick::Follower(_)))
     }
 
     /// The number of the target's shard, if it names one.
     pub fn shard_mut(&mut self) -> Option<&mut u16> {
         match self {
-            Self::Writer(shard)
-            | Self::Replica(shard, _)
-            | Self::Role(_, Some(shard))
-            | Self::Shard(shard)
-            | Self::Majority(shard)
-            | Self::Minority(shard)
-            | Self::AnyOf(shard) => Some(shard),
+            Self::Of(PartId::Shard(shard), _) => Some(shard),
             _ => None,
         }
     }
 
-    /// Checks that the target can exist in the cluster of a scenario.
-    pub(super) fn check(self, scenario: &Scenario) -> Result<(), Problem> {
-        match self.in_full().why_impossible(scenario) {
+    /// Checks that the target can exist in a cluster.
+    pub(super) fn check(self, topology: Topology<'_>) -> Result<(), Problem> {
+        match self.in_full().why_impossible(topology) {
             Some(why) => Err(Problem::Invalid(format!("{self} cannot exist: {why}"))),
             None => Ok(()),
         }
     }
 
     /// The reason why a target in its full form cannot exist, in the terms of the system.
-    fn why_impossible(mut self, scenario: &Scenario) -> Option<String> {
-        if let Some((part, pick)) = self.of_part() {
-            return why_no_pick(scenario, part, pick);
+    fn why_impossible(mut self, topology: Topology<'_>) -> Option<String> {
+        if let Self::Of(part, pick) = self
+            && let Some(name) = part.name()
+        {
+            return why_no_pick(topology, name, part.shard(), pick);
         }
 
-        let shards = scenario.topology().shards_max();
-        let members = scenario.topology().members();
-        let nodes = scenario.cluster.nodes;
-        let sharding = scenario.variant().sharding.as_ref();
+        let shards = topology.shards_max();
+        let members = topology.members();
+        let nodes = topology.cluster.nodes;
+        let sharding = topology.variant.sharding.as_ref();
         let part = if sharding.is_some() { "shard" } else { "cluster" };
 
         if self.shard_mut().is_some_and(|shard| *shard >= shards) {
@@ -159,7 +135,7 @@ impl Target {
         }
 
         Some(match self {
-            Self::Replica(_, index) if index >= members - 1 => {
+            Self::Of(_, Pick::Follower(index)) if index >= members - 1 => {
                 let Some(sharding) = sharding else {
                     let followers = checker::text::counted(usize::from(members - 1), "follower");
                     return Some(format!("with nodes {nodes} the {part} has {followers}"));
@@ -172,11 +148,11 @@ impl Target {
                 };
                 format!("with {} {members} a shard has {replicas}", sharding.members.get_ref())
             }
-            Self::Minority(_) if members < 3 => {
+            Self::Of(_, Pick::Minority) if members < 3 => {
                 format!("a majority of {members} is the whole {part}")
             }
-            Self::Node(id) if !scenario.topology().nodes().contains(&id.into()) => {
-                let (first, last) = scenario.topology().nodes().into_inner();
+            Self::Node(id) if !topology.nodes().contains(&id.into()) => {
+                let (first, last) = topology.nodes().into_inner();
                 format!("the nodes are node({first}) to node({last})")
             }
             Self::Idle(_) if nodes <= members || sharding.is_none() => {
@@ -193,64 +169,56 @@ impl Target {
     /// clients have no links between them. A role of the system file counts as one node.
     #[must_use]
     pub fn is_single(&self) -> bool {
-        match self.in_full() {
+        match *self {
             Self::Idle(count) => count == 1,
-            Self::Kind(_, pick) | Self::Members(_, pick) => pick.is_single(),
-            Self::Shard(_) | Self::Majority(_) | Self::Minority(_) | Self::All => false,
-            _ => true,
+            Self::Of(PartId::Service(_), Pick::All) => true,
+            Self::Of(_, pick) => pick.is_single(),
+            Self::Node(_) | Self::Caller | Self::Clients => true,
         }
     }
 
     /// Whether the target consists of nodes only.
     #[must_use]
     pub fn is_node(self) -> bool {
-        !matches!(self, Self::Service(_) | Self::Members(..) | Self::Clients)
+        self.service().is_none() && self != Self::Clients
     }
 
     /// The service whose hosts it names.
     #[must_use]
     pub fn service(self) -> Option<Name> {
         match self {
-            Self::Service(name) | Self::Members(name, _) => Some(name),
-            _ => None,
-        }
-    }
-
-    /// The kind or the service that it names, and which of its hosts.
-    #[must_use]
-    pub fn of_part(self) -> Option<(Name, Pick)> {
-        match self {
-            Self::Service(name) => Some((name, Pick::All)),
-            Self::Kind(name, pick) | Self::Members(name, pick) => Some((name, pick)),
+            Self::Of(PartId::Service(name) | PartId::ServiceShard(name, _), _) => Some(name),
             _ => None,
         }
     }
 
     /// As [`is_single`](Self::is_single), given the sizes of the kinds and services of a scenario.
-    pub(super) fn is_single_in(self, scenario: &Scenario) -> bool {
-        match self.of_part() {
-            Some((part, pick)) => pick.count(scenario.topology().hosts_of(&part).len()) == 1,
-            None => self.is_single(),
+    pub(super) fn is_single_in(self, topology: Topology<'_>) -> bool {
+        match self {
+            Self::Of(part, pick) if let Some(name) = part.name() => {
+                pick.count(topology.hosts_of(&name).len()) == 1
+            }
+            _ => self.is_single(),
         }
     }
 }
 
 /// The reason why a kind or a service cannot have the hosts that a target picks.
-fn why_no_pick(scenario: &Scenario, name: Name, pick: Pick) -> Option<String> {
-    let Some(part) = scenario.topology().part(&name) else {
+fn why_no_pick(topology: Topology<'_>, name: Name, shard: u16, pick: Pick) -> Option<String> {
+    let Some(part) = topology.part(&name) else {
         return Some("this variant has no such service".to_owned());
     };
     let hosts = part.hosts.len();
-    let groups = part.included().map_or(1, |scope| scope.shards());
+    let shards = part.included().map_or(1, |scope| scope.shards());
 
     let is_too_small = match pick {
-        Pick::Role(role, _) if !Pick::roles(part.section).contains(&role) => {
+        _ if pick.is_role() && !Pick::roles(part.section).contains(&pick) => {
             return Some(format!("{name} has no such role in this variant"));
         }
-        Pick::Role(_, group) if group >= groups => {
-            return Some(format!("the last group of {name} is {}", groups - 1));
+        _ if shard >= shards => {
+            return Some(format!("the last shard of {name} is {}", shards - 1));
         }
-        Pick::Role(role, _) => role == Pick::FOLLOWER && hosts <= groups.into(),
+        Pick::Follower(_) => hosts <= shards.into(),
         Pick::Node(number) => !(1..=hosts).contains(&number.into()),
         _ => pick.count(hosts) == 0,
     };
@@ -281,7 +249,7 @@ pub(super) fn allowed(system: &System) -> String {
 
         let part = base.kinds.get(&name).or(base.service_named(&name));
         if let Some(part) = part.filter(|part| part.nodes.is_some() || part.system.is_some()) {
-            let mut picks: Vec<_> = Pick::roles(part).iter().map(Name::to_string).collect();
+            let mut picks: Vec<_> = Pick::roles(part).iter().map(Pick::to_string).collect();
             picks.push("any|majority|minority|node(N)".to_owned());
             of_parts.push(format!("{name}.{{{}}}", picks.join("|")));
         }
@@ -300,12 +268,20 @@ fn parse_of_part(system: &System, text: &str, numbers: &[u16]) -> Option<Target>
     }
 
     let (name, word) = text.split_once('.').unwrap_or((text, "all"));
-    if let Some(kind) = base.kinds.get(name) {
-        return Some(Target::Kind(Name::new(name), Pick::parse(kind, word, numbers)?));
-    }
-    Some(match Pick::parse(base.service_named(name)?, word, numbers)? {
-        Pick::All => Target::Service(Name::new(name)),
-        pick => Target::Members(Name::new(name), pick),
+    let (part, section) = match base.kinds.get(name) {
+        Some(kind) => (PartId::Kind(Name::new(name)), kind),
+        None => {
+            let service = base.service_named(name)?;
+            (PartId::Service(Name::new(name)), service)
+        }
+    };
+
+    let role = Pick::roles(section).into_iter().find(|role| role.to_string() == word);
+    Some(match (word, numbers) {
+        ("node", [number]) => Target::Of(part, Pick::Node(*number)),
+        (_, []) => Target::Of(part, Pick::parse(word).or(role)?),
+        (_, [shard]) => Target::Of(PartId::in_service(Name::new(name), *shard), role?),
+        _ => return None,
     })
 }
 
@@ -326,48 +302,80 @@ fn parse(system: &System, text: &str) -> Option<Target> {
     if numbers.len() < 2
         && let Some(role) = own_roles(system).find(|name| *name == role)
     {
-        return Some(Target::Role(Name::new(role), numbers.first().copied()));
+        let part = numbers.first().copied().map_or(PartId::Nodes, PartId::Shard);
+        return Some(Target::Of(part, Pick::Role(Name::new(role))));
     }
 
     Some(match (role, numbers.as_slice()) {
-        ("writer", [shard]) => Target::Writer(*shard),
-        ("replica", [shard, index]) => Target::Replica(*shard, *index),
-        ("shard", [shard]) => Target::Shard(*shard),
-        ("majority", [shard]) => Target::Majority(*shard),
-        ("minority", [shard]) => Target::Minority(*shard),
-        ("any", [shard]) => Target::AnyOf(*shard),
+        ("writer", [shard]) => Target::shard(*shard, Pick::Leader),
+        ("replica", [shard, index]) => Target::shard(*shard, Pick::Follower(*index)),
+        ("shard", [shard]) => Target::shard(*shard, Pick::All),
+        ("majority", [shard]) => Target::shard(*shard, Pick::Majority),
+        ("minority", [shard]) => Target::shard(*shard, Pick::Minority),
+        ("any", [shard]) => Target::shard(*shard, Pick::Any),
         ("caller", []) => Target::Caller,
-        ("any", []) => Target::Any,
+        ("leader", []) => Target::nodes(Pick::Leader),
+        ("follower", []) => Target::nodes(Pick::Follower(0)),
         ("node", [id]) => Target::Node(*id),
         ("idle", [count]) => Target::Idle(*count),
-        ("all", []) => Target::All,
         ("clients", []) => Target::Clients,
-        (_, []) if let Ok(short) = role.parse() => Target::Short(short),
+        (_, []) if let Some(pick) = Pick::parse(role) => Target::nodes(pick),
         _ => parse_of_part(system, role, &numbers)?,
     })
+}
+
+impl From<Endpoint> for Target {
+    fn from(endpoint: Endpoint) -> Self {
+        match endpoint {
+            Endpoint::Node(id) => Self::Node(id as u16),
+            Endpoint::Service(name) => match split_member(&name) {
+                Some((service, number)) => {
+                    Self::Of(PartId::Service(Name::new(service)), Pick::Node(number))
+                }
+                None => Self::whole_service(name),
+            },
+            Endpoint::Clients => Self::Clients,
+        }
+    }
+}
+
+impl From<&Part<'_>> for Target {
+    fn from(part: &Part<'_>) -> Self {
+        Self::Of(part.id(), Pick::All)
+    }
+}
+
+impl Endpoint {
+    /// `all` for a node, and the whole service for a member.
+    #[must_use]
+    pub fn with_peers(self) -> Target {
+        match self {
+            Self::Node(_) => Target::ALL,
+            _ => self.service().map_or(Target::Clients, Target::whole_service),
+        }
+    }
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Writer(shard) => write!(f, "writer({shard})"),
-            Self::Replica(shard, index) => write!(f, "replica({shard}, {index})"),
-            Self::Role(name, Some(shard)) => write!(f, "{name}({shard})"),
-            Self::Role(name, None) | Self::Service(name) | Self::Kind(name, Pick::All) => {
-                f.write_str(name)
+            Self::Of(PartId::Nodes, pick) => pick.fmt(f),
+            Self::Of(PartId::Shard(shard), pick) => match pick {
+                Pick::Leader => write!(f, "writer({shard})"),
+                Pick::Follower(index) => write!(f, "replica({shard}, {index})"),
+                Pick::All => write!(f, "shard({shard})"),
+                _ => write!(f, "{pick}({shard})"),
+            },
+            Self::Of(PartId::Kind(name) | PartId::Service(name), pick) => match pick {
+                Pick::All => f.write_str(name),
+                _ => write!(f, "{name}.{pick}"),
+            },
+            Self::Of(PartId::ServiceShard(name, shard), pick) => {
+                write!(f, "{name}.{pick}({shard})")
             }
-            Self::Kind(name, pick) | Self::Members(name, pick) => write!(f, "{name}.{pick}"),
-            Self::Short(name) => write!(f, "{name}"),
-
-            Self::Shard(shard) => write!(f, "shard({shard})"),
-            Self::Majority(shard) => write!(f, "majority({shard})"),
-            Self::Minority(shard) => write!(f, "minority({shard})"),
-            Self::AnyOf(shard) => write!(f, "any({shard})"),
             Self::Caller => f.write_str("caller"),
-            Self::Any => f.write_str("any"),
             Self::Node(id) => write!(f, "node({id})"),
             Self::Idle(count) => write!(f, "idle({count})"),
-            Self::All => f.write_str("all"),
             Self::Clients => f.write_str("clients"),
         }
     }
@@ -407,7 +415,7 @@ mod tests {
         for text in all.split(';') {
             assert_eq!(Target::parse(&kv, text).unwrap().to_string(), text);
         }
-        assert_eq!(Target::parse(&kv, "replica(0,1)"), Ok(Target::Replica(0, 1)));
+        assert_eq!(Target::parse(&kv, "replica(0,1)"), Ok(Target::shard(0, Pick::Follower(1))));
     }
 
     #[test]
@@ -424,7 +432,8 @@ mod tests {
     #[test]
     fn targets_exist_only_within_the_cluster() {
         let scenario = SystemUnderTest::new(kv()).parse("x", "x.toml", "name = \"x\"").unwrap();
-        let check = |text: &str| Target::parse(scenario.system(), text).unwrap().check(&scenario);
+        let check =
+            |text: &str| Target::parse(scenario.system(), text).unwrap().check(scenario.topology());
         for text in ["writer(1)", "replica(1,1)", "node(6)", "minority(0)", "clients"] {
             assert_eq!(check(text), Ok(()), "{text}");
         }

@@ -16,8 +16,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use super::endpoint::Endpoint;
-use super::pick::Pick;
-use super::target::Target;
+use super::pick::PartId;
 use crate::name::Name;
 use crate::spec::system::{
     CAN_LOSE, NESTING, OrderedTable, PartSection, SERVICE_HOSTS_MAX, System, Template, Variant,
@@ -450,13 +449,10 @@ impl<'a> Part<'a> {
         Some(self.scope.dir().join(self.section.schema.as_ref()?.get_ref()))
     }
 
-    /// The target of all its hosts.
+    /// Its name in targets.
     #[must_use]
-    pub fn target(&self) -> Target {
-        match self.hosts[0] {
-            Endpoint::Node(_) => Target::Kind(self.name, Pick::All),
-            host => host.with_peers(),
-        }
+    pub fn id(&self) -> PartId {
+        self.hosts[0].service().map_or(PartId::Kind(self.name), PartId::Service)
     }
 
     /// The services that must be ready before this service starts.

@@ -31,7 +31,6 @@ use arrayvec::ArrayString;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::problem::{did_you_mean, listed};
-use crate::units::HumanDuration;
 
 /// Default age of an `old-copy`.
 pub(super) const COPY_AGE: Duration = Duration::from_secs(2);

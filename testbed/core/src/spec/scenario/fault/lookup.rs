@@ -88,8 +88,8 @@ impl Description {
     fn tolerance(&self, fault: &str, target: Target) -> Tolerance {
         let Some(path) = target.service() else { return Tolerance::AsNodes };
         let (name, within) = match path.split_once(NESTING) {
-            Some((name, inner)) => (name, Target::Service(Name::new(inner))),
-            None => (path.as_str(), Target::All),
+            Some((name, inner)) => (name, Target::whole_service(Name::new(inner))),
+            None => (path.as_str(), Target::ALL),
         };
         let Some(service) = self.services.get(name) else { return Tolerance::AsNodes };
 

@@ -17,8 +17,8 @@ use super::{GeneratedFaults, Random, members, services, steps};
 use crate::seed::{one_of, stream};
 use crate::spec::scenario::upgrade::rollout;
 use crate::spec::scenario::{
-    CallKind, CrashState, End, Fault, FaultKind, Group, Holds, MachineFault, Pick, Point, Scenario,
-    ScheduledFault, Side, Start, Target,
+    CallKind, CrashState, End, Fault, FaultKind, Group, Holds, MachineFault, PartId, Pick, Point,
+    Scenario, ScheduledFault, Side, Start, Target,
 };
 use crate::units::millis;
 
@@ -234,10 +234,10 @@ fn point(baseline: &Baseline, victim: Target, rng: &mut StdRng) -> Option<Point>
 /// Aims a fault at nodes that are known at once. The command could be over before a probe has found
 /// a role. Links to the command fail, too: only that loses a reply.
 fn at_nodes(fault: Fault, has_caller: bool, scenario: &Scenario, rng: &mut StdRng) -> Fault {
-    let node = Group::from(if has_caller { Target::Caller } else { Target::Any });
+    let node = Group::from(if has_caller { Target::Caller } else { Target::ANY });
     let has_peers =
         scenario.cluster.nodes > 1 && !scenario.is_application() && rng.random_bool(0.5);
-    let peers = Group::from(if has_peers { Target::All } else { Target::Clients });
+    let peers = Group::from(if has_peers { Target::ALL } else { Target::Clients });
 
     match fault {
         Fault::Network { conditions, .. } => {
@@ -248,7 +248,7 @@ fn at_nodes(fault: Fault, has_caller: bool, scenario: &Scenario, rng: &mut StdRn
             Fault::Isolate { group: node, from: Some(peers) }
         }
         // Replicas hide what one node loses, unless they fail with it.
-        _ if fault.cuts_power() && rng.random_bool(0.5) => fault.map(|_| Target::All.into()),
+        _ if fault.cuts_power() && rng.random_bool(0.5) => fault.map(|_| Target::ALL.into()),
         _ => fault.map(|_| node.clone()),
     }
 }
@@ -259,7 +259,12 @@ fn at_members(scheduled: &ScheduledFault, scenario: &Scenario, rng: &mut StdRng)
     members::aim(std::slice::from_mut(&mut narrowed), scenario, rng.random());
 
     let without_role = |target| match target {
-        Target::Members(service, Pick::Role(..)) => Target::Members(service, Pick::Any),
+        Target::Of(_, pick)
+            if pick.is_role()
+                && let Some(service) = target.service() =>
+        {
+            Target::Of(PartId::Service(service), Pick::Any)
+        }
         other => other,
     };
     narrowed.fault.map(|group| Group(group.0.into_iter().map(without_role).collect()))

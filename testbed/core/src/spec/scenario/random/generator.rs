@@ -14,7 +14,7 @@ pub use self::timing::Rhythm;
 use super::Random;
 use crate::name::Name;
 use crate::spec::scenario::{
-    Action, DiskFault, Fault, FaultKind, Group, Holds, LinkConditions, Scenario, ShortTarget,
+    Action, DiskFault, Fault, FaultKind, Group, Holds, LinkConditions, PartId, Pick, Scenario,
     Target, Transport,
 };
 use crate::spec::system::{ArgumentKind, LEADER_OR_ANY};
@@ -130,7 +130,7 @@ impl<'a> Generator<'a> {
                 ..LinkConditions::default()
             },
             from: self.rng.random_bool(0.5).then(|| self.group()),
-            to: self.rng.random_bool(0.5).then(|| Target::All.into()),
+            to: self.rng.random_bool(0.5).then(|| Target::ALL.into()),
         }
     }
 
@@ -157,28 +157,32 @@ impl<'a> Generator<'a> {
     pub(crate) fn partition(&mut self) -> Fault {
         let shard = self.shard();
         let members = self.scenario.topology().members();
-        let service = self.service.map(Target::Service);
+        let service = self.service.map(Target::whole_service);
 
         // Without a service, a cut around all nodes would cut nothing.
         let group = if service.is_some() { self.group() } else { self.one_node() };
 
         // A shape that the cluster is too small for falls through to a simpler one.
         match (self.rng.random_range(0..8), service) {
-            (5, _) if members > 3 => Fault::Ring(self.translate(Target::Shard(shard)).into()),
-            (5 | 6, Some(_)) if self.scenario.cluster.nodes > 3 => Fault::Ring(Target::All.into()),
+            (5, _) if members > 3 => {
+                Fault::Ring(self.translate(Target::shard(shard, Pick::All)).into())
+            }
+            (5 | 6, Some(_)) if self.scenario.cluster.nodes > 3 => Fault::Ring(Target::ALL.into()),
             (4..=6, Some(_)) => Fault::Bridge(group),
             (4, None) if members > 2 => Fault::Bridge(group),
 
             (2, _) | (6, None) if members > 2 => {
-                let majority = self.translate(Target::Majority(shard));
-                let minority = [self.translate(Target::Minority(shard))].into_iter().chain(service);
+                let majority = self.translate(Target::shard(shard, Pick::Majority));
+                let minority = [self.translate(Target::shard(shard, Pick::Minority))]
+                    .into_iter()
+                    .chain(service);
                 Fault::Split(vec![majority.into(), Group(minority.collect())])
             }
             (2 | 3, _) => self.one_way(group),
 
             (1, Some(service)) => Fault::Isolate { group, from: Some(service.into()) },
             (7, Some(_)) => {
-                let from = Group(vec![Target::Shard(shard), Target::Clients]);
+                let from = Group(vec![Target::shard(shard, Pick::All), Target::Clients]);
                 Fault::Isolate { group, from: Some(from) }
             }
             _ => Fault::Isolate { group, from: None },
@@ -187,11 +191,11 @@ impl<'a> Generator<'a> {
 
     /// The loss of all messages from a group, or to it.
     pub(crate) fn one_way(&mut self, group: Group) -> Fault {
-        let service = self.service.map(Target::Service);
+        let service = self.service.map(Target::whole_service);
         let others = match (self.rng.random_range(0..3), service) {
             (0, Some(service)) => Group(vec![service]),
-            (1, Some(service)) => Group(vec![Target::All, service]),
-            _ => Group(vec![Target::All]),
+            (1, Some(service)) => Group(vec![Target::ALL, service]),
+            _ => Group(vec![Target::ALL]),
         };
 
         if self.rng.random_bool(0.5) {
@@ -236,7 +240,7 @@ impl<'a> Generator<'a> {
     /// Usually nodes, sometimes the service.
     pub(crate) fn process(&mut self) -> Group {
         match self.service {
-            Some(service) if self.rng.random_bool(0.15) => Target::Service(service).into(),
+            Some(service) if self.rng.random_bool(0.15) => Target::whole_service(service).into(),
             _ => self.group(),
         }
     }
@@ -269,19 +273,21 @@ impl<'a> Generator<'a> {
 
         // The leader gets a third of the draws. A target that cannot exist becomes any member.
         let target = match self.rng.random_range(0..12) {
-            0..=3 => Target::Writer(shard),
-            4 | 5 if members > 1 => Target::Replica(shard, self.rng.random_range(0..members - 1)),
-            6 => Target::Shard(shard),
-            7 => Target::Majority(shard),
+            0..=3 => Target::shard(shard, Pick::Leader),
+            4 | 5 if members > 1 => {
+                Target::shard(shard, Pick::Follower(self.rng.random_range(0..members - 1)))
+            }
+            6 => Target::shard(shard, Pick::All),
+            7 => Target::shard(shard, Pick::Majority),
             8 => Target::Node(self.rng.random_range(first as u16..=last as u16)),
             9 if members > 1
                 && let Some(role) = self.role =>
             {
-                Target::Role(role, Some(shard))
+                Target::shard(shard, Pick::Role(role))
             }
-            10 if members > 2 => Target::Minority(shard),
-            11 => Target::Any,
-            _ => Target::AnyOf(shard),
+            10 if members > 2 => Target::shard(shard, Pick::Minority),
+            11 => Target::ANY,
+            _ => Target::shard(shard, Pick::Any),
         };
         self.translate(target)
     }
@@ -291,17 +297,14 @@ impl<'a> Generator<'a> {
         let system = self.scenario.variant();
 
         match target {
-            Target::Writer(_) if system.may_hide_leader() => Target::Role(LEADER_OR_ANY, None),
-            _ if target.needs_leader() && !system.always_shows_leader() => Target::Any,
+            Target::Of(PartId::Shard(_), Pick::Leader) if system.may_hide_leader() => {
+                Target::nodes(Pick::Role(LEADER_OR_ANY))
+            }
+            _ if target.needs_leader() && !system.always_shows_leader() => Target::ANY,
             _ if system.sharding.is_some() => target,
 
-            Target::Writer(_) => Target::Short(ShortTarget::Leader),
-            Target::Replica(..) => Target::Short(ShortTarget::Follower),
-            Target::Majority(_) => Target::Short(ShortTarget::Majority),
-            Target::Minority(_) => Target::Short(ShortTarget::Minority),
-            Target::Shard(_) => Target::All,
-            Target::AnyOf(_) => Target::Any,
-            Target::Role(name, _) => Target::Role(name, None),
+            Target::Of(PartId::Shard(_), Pick::Follower(_)) => Target::nodes(Pick::Follower(0)),
+            Target::Of(PartId::Shard(_), pick) => Target::nodes(pick),
             _ => target,
         }
     }

@@ -7,7 +7,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use crate::seed::{one_of, stream};
-use crate::spec::scenario::{Fault, Group, Part, Pick, Scenario, ScheduledFault, Target};
+use crate::spec::scenario::{Fault, Group, Part, PartId, Pick, Scenario, ScheduledFault, Target};
 
 /// Share of the faults of a service's links that hit those between its members.
 const INTERNAL_SHARE: f64 = 0.5;
@@ -23,7 +23,7 @@ pub(in crate::spec::scenario) fn aim(
         scenario.topology().scope().all_services().iter().filter(|part| part.hosts.len() > 1)
     {
         for scheduled in &mut *faults {
-            if scheduled.fault.targets().contains(&service.target().into()) {
+            if scheduled.fault.targets().contains(&Target::from(service).into()) {
                 narrow(scheduled, service, &mut rng);
             }
         }
@@ -31,13 +31,13 @@ pub(in crate::spec::scenario) fn aim(
 }
 
 fn narrow(scheduled: &mut ScheduledFault, service: &Part<'_>, rng: &mut StdRng) {
-    let whole = Group::from(service.target());
-    let one = Group::from(Target::Members(service.name, one_member(service, rng)));
-    let majority = Group::from(Target::Members(service.name, Pick::Majority));
+    let whole = Group::from(Target::from(service));
+    let one = Group::from(one_member(service, rng));
+    let majority = Group::from(Target::Of(PartId::Service(service.name), Pick::Majority));
 
     let kind = scheduled.fault.kind();
     let may_divide =
-        service.included().is_none_or(|inner| inner.variant.tolerates(kind.name(), Target::All));
+        service.included().is_none_or(|inner| inner.variant.tolerates(kind.name(), Target::ALL));
     let is_internal = may_divide && rng.random_bool(INTERNAL_SHARE);
     let with_hit = |hit: &Group| {
         scheduled.fault.clone().map(|group| if group == whole { hit.clone() } else { group })
@@ -73,20 +73,22 @@ fn narrow(scheduled: &mut ScheduledFault, service: &Part<'_>, rng: &mut StdRng) 
     scheduled.fault = fault;
 }
 
-/// A pick of one member. The leader gets about half of the draws.
-fn one_member(service: &Part<'_>, rng: &mut StdRng) -> Pick {
-    let Some(inner) = service.included() else { return Pick::Any };
-    let group = rng.random_range(0..inner.shards());
+/// One member. The leader gets about half of the draws.
+fn one_member(service: &Part<'_>, rng: &mut StdRng) -> Target {
+    let any = Target::Of(service.id(), Pick::Any);
+    let Some(inner) = service.included() else { return any };
+    let shard = rng.random_range(0..inner.shards());
     let has_followers = service.hosts.len() > inner.shards().into();
 
-    let mut picks = vec![Pick::Any];
+    let mut picks = vec![any];
     for role in Pick::roles(service.section) {
         let weight = match role {
-            Pick::LEADER => 2,
-            Pick::FOLLOWER => usize::from(has_followers),
+            Pick::Leader => 2,
+            Pick::Follower(_) => usize::from(has_followers),
             _ => 1,
         };
-        picks.extend(std::iter::repeat_n(Pick::Role(role, group), weight));
+        let target = Target::Of(PartId::in_service(service.name, shard), role);
+        picks.extend(std::iter::repeat_n(target, weight));
     }
     one_of(&picks, rng)
 }

@@ -29,7 +29,7 @@ pub(super) fn aims(scenario: &Scenario, limits: &Random, seed: u64) -> Vec<Aim> 
     let services: Vec<Target> = scenario.drawn_services().filter(can_fail).collect();
 
     let at_nodes =
-        |is_shared| Aim { target: Target::All, style: Style::of(seed, scenario), is_shared };
+        |is_shared| Aim { target: Target::ALL, style: Style::of(seed, scenario), is_shared };
     let at_service = |is_shared| {
         // Each service has a style before any has the next.
         let round = (seed / 3) as usize;
@@ -40,10 +40,10 @@ pub(super) fn aims(scenario: &Scenario, limits: &Random, seed: u64) -> Vec<Aim> 
     match seed % 3 {
         _ if services.is_empty() => vec![at_nodes(false)],
         // A system may need its services to replace a node, so they stay up for a loss.
-        _ if matches!(Style::of(seed, scenario), Style::Loss(_)) && can_fail(&Target::All) => {
+        _ if matches!(Style::of(seed, scenario), Style::Loss(_)) && can_fail(&Target::ALL) => {
             vec![at_nodes(false)]
         }
-        0 if can_fail(&Target::All) => vec![at_nodes(false)],
+        0 if can_fail(&Target::ALL) => vec![at_nodes(false)],
         2 if limits.faults > 1 => vec![at_service(true), at_nodes(true)],
         _ => vec![at_service(false)],
     }
@@ -84,7 +84,7 @@ pub(in crate::spec::scenario) fn redirect(
 /// The other ends of some links of a service: one node, or all that may use the service.
 fn peers(service: Target, scenario: &Scenario, rng: &mut StdRng) -> Group {
     if scenario.cluster.nodes > 1 && rng.random_bool(0.5) {
-        return Target::Any.into();
+        return Target::ANY.into();
     }
     let mut peers: Vec<_> = scenario.drawn_targets().filter(|peer| *peer != service).collect();
 

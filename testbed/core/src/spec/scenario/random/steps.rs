@@ -128,7 +128,7 @@ impl Step {
         let mut owners: Vec<_> = scenario.drawn_services().collect();
         owners.retain(|service| [self.from, self.to].contains(service));
         if owners.is_empty() {
-            owners.push(Target::All);
+            owners.push(Target::ALL);
         }
         owners.into_iter().all(|owner| scenario.kinds_at(limits, owner).contains(&kind))
     }
@@ -150,9 +150,9 @@ fn caller_among(hosts: Target) -> Target {
 
 /// The steps that any application may have. Faults at them fire only if it does.
 fn assumed_steps(scenario: &Scenario) -> Vec<Step> {
-    let links = scenario.drawn_services().map(|service| (Target::All, service));
+    let links = scenario.drawn_services().map(|service| (Target::ALL, service));
     links
-        .chain([(Target::Clients, Target::All)])
+        .chain([(Target::Clients, Target::ALL)])
         .map(|(from, to)| Step { from, to, request: None, count: 1 })
         .collect()
 }
@@ -426,12 +426,12 @@ impl StepComposer<'_> {
 
     /// Steps the wall clocks of single nodes, which then disagree for the rest of the run.
     fn clock_steps(&mut self, window: Range<u64>) -> Vec<ScheduledFault> {
-        if !self.allows(FaultKind::Clock, Target::All) || self.generator.rng.random_ratio(1, 4) {
+        if !self.allows(FaultKind::Clock, Target::ALL) || self.generator.rng.random_ratio(1, 4) {
             return Vec::new();
         }
 
         let step = |_| {
-            let fault = self.generator.fault(FaultKind::Clock).map(|_| Target::Any.into());
+            let fault = self.generator.fault(FaultKind::Clock).map(|_| Target::ANY.into());
             let at = self.generator.rng.random_range(window.start..=window.end);
             between(fault, at, at + 1)
         };

@@ -17,8 +17,8 @@ use super::generator::Generator;
 use super::generator::timing::{Rhythm, SECOND_MS, between, is_certain};
 use crate::spec::scenario::FaultKind::{self, Disk, Kill, Partition, Pause, PowerLoss, Restart};
 use crate::spec::scenario::{
-    CallKind, Fault, Group, LinkConditions, MachineFault, Point, Scenario, ScheduledFault, Side,
-    Target, Transport,
+    CallKind, Fault, Group, LinkConditions, MachineFault, Pick, Point, Scenario, ScheduledFault,
+    Side, Target, Transport,
 };
 use crate::units::millis;
 
@@ -160,7 +160,7 @@ impl Composer<'_> {
         let kind = self.kind(wanted);
         let takes_several = !matches!(kind, Partition | FaultKind::Action(_));
         let group =
-            Group::from(if takes_several || target.is_single() { target } else { Target::Any });
+            Group::from(if takes_several || target.is_single() { target } else { Target::ANY });
 
         match self.generator.fault(kind) {
             Fault::Network { conditions, .. } => {
@@ -185,7 +185,8 @@ impl Composer<'_> {
         }
 
         let shard = self.generator.shard();
-        let fault = self.fault(wanted, self.generator.translate(Target::Writer(shard)));
+        let fault =
+            self.fault(wanted, self.generator.translate(Target::shard(shard, Pick::Leader)));
         self.generator.burst(&fault, rhythm)
     }
 
@@ -248,11 +249,11 @@ impl Composer<'_> {
         let has_points = !self.survey.calls.is_empty();
         let is_single = self.generator.rng.random_ratio(1, 4);
         let target = if !is_single {
-            Target::All
+            Target::ALL
         } else if has_points {
             Target::Caller
         } else {
-            Target::Any
+            Target::ANY
         };
         let fault =
             self.fault(&[PowerLoss, PowerLoss, PowerLoss, PowerLoss, Restart, Disk], target);
@@ -302,7 +303,7 @@ impl Composer<'_> {
 
         let mut kill = ScheduledFault { point: Some(first), ..crash.clone() };
         if self.allowed.contains(&Kill) && !crash.fault.is_instantaneous() {
-            kill.fault = Fault::Kill(crash.fault.targets().pop().unwrap_or(Target::Any.into()));
+            kill.fault = Fault::Kill(crash.fault.targets().pop().unwrap_or(Target::ANY.into()));
         }
         [kill, ScheduledFault { point: Some(second), ..crash }]
     }
@@ -310,7 +311,7 @@ impl Composer<'_> {
     /// A crash of all nodes at the end. Only a restart shows whether the files have what the memory
     /// had.
     fn last_crash(&mut self) -> Part {
-        let fault = self.fault(&[PowerLoss, PowerLoss, Restart], Target::All);
+        let fault = self.fault(&[PowerLoss, PowerLoss, Restart], Target::ALL);
         vec![between(fault, self.generator.latest_ms - 200, self.generator.latest_ms)]
     }
 
@@ -424,12 +425,12 @@ impl Composer<'_> {
 
     fn slow_disk(&mut self) -> Part {
         let delay = self.generator.timeout_times(&[0.01, 0.03, 0.06]);
-        self.throughout(Fault::Machine(Target::All.into(), MachineFault::SlowDisk(delay)))
+        self.throughout(Fault::Machine(Target::ALL.into(), MachineFault::SlowDisk(delay)))
     }
 
     fn slow_threads(&mut self) -> Part {
         let holds = self.generator.holds();
-        self.throughout(Fault::Machine(Target::All.into(), MachineFault::SlowThreads(holds)))
+        self.throughout(Fault::Machine(Target::ALL.into(), MachineFault::SlowThreads(holds)))
     }
 
     /// A fault that slows everything, and so widens the windows that others must hit.

@@ -12,7 +12,7 @@ use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::fault::read::Field;
 use crate::spec::scenario::file::fault::{self as file, FaultFields, Until};
 use crate::spec::scenario::{
-    Call, ConnectionFault, DiskFault, End, Fault, Group, Pick, Point, Scenario, ScheduledFault,
+    Call, ConnectionFault, DiskFault, End, Fault, Group, PartId, Point, Scenario, ScheduledFault,
     Side, Start, Target,
 };
 
@@ -95,9 +95,12 @@ fn check_start_up(scheduled: &ScheduledFault) -> Result<(), Problem> {
 
     // No role is taken yet, and the services start before the nodes.
     let named = || hit.0.iter().chain(&point.node.0).filter(|target| **target != Target::Caller);
-    let is_role = |target: &Target| matches!(target, Target::Members(_, Pick::Role(..)));
+    let is_role = |target: &Target| matches!(target, Target::Of(_, pick) if pick.is_role());
     if named().all(|target| {
-        matches!(target, Target::All | Target::Any | Target::Node(_) | Target::Kind(..))
+        matches!(
+            *target,
+            Target::ALL | Target::ANY | Target::Node(_) | Target::Of(PartId::Kind(_), _)
+        )
     }) || named().all(|target| target.service().is_some() && !is_role(target))
     {
         return Ok(());
@@ -156,8 +159,8 @@ fn point(
         Some(names) => {
             targets::group(scenario, names).map_err(|problem| (point.span(), problem))?
         }
-        None if hits_caller => Target::All.into(),
-        None => fault.targets().into_iter().next().unwrap_or(Target::All.into()),
+        None if hits_caller => Target::ALL.into(),
+        None => fault.targets().into_iter().next().unwrap_or(Target::ALL.into()),
     };
     let may_watch_clients = scenario.command().is_some() && !hits_caller;
     let watches_clients = node.0.contains(&Target::Clients);
@@ -191,6 +194,6 @@ fn point(
         let why = format!("has `to` or `reply_to`, but a {call} is no message; use \"send\"");
         return refuse(Problem::contradiction("point", why));
     }
-    point.targets().try_for_each(|target| target.check(scenario)).map_err(at_point)?;
+    point.targets().try_for_each(|target| target.check(scenario.topology())).map_err(at_point)?;
     Ok(Some(point))
 }

@@ -10,7 +10,9 @@ use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 
 use super::Generator;
-use crate::spec::scenario::{Cost, End, Fault, FaultKind, ScheduledFault, Start, Target};
+use crate::spec::scenario::{
+    Cost, End, Fault, FaultKind, PartId, Pick, ScheduledFault, Start, Target,
+};
 use crate::spec::system::LEADER_OR_ANY;
 use crate::units::millis;
 
@@ -45,7 +47,7 @@ pub struct Rhythm {
 /// Whether a fault can fire in a healthy cluster without waiting for anything but its time.
 pub(crate) fn is_certain(scheduled: &ScheduledFault) -> bool {
     let fault = &scheduled.fault;
-    let always_exists = fault.targets().contains(&Target::Role(LEADER_OR_ANY, None).into());
+    let always_exists = fault.targets().contains(&Target::nodes(Pick::Role(LEADER_OR_ANY)).into());
     scheduled.point.is_none()
         && !matches!(fault, Fault::Disk { .. } | Fault::Connections(..))
         && (always_exists || finds_targets(fault, true))
@@ -54,7 +56,8 @@ pub(crate) fn is_certain(scheduled: &ScheduledFault) -> bool {
 /// Whether a fault is sure to find its targets when it is due.
 fn finds_targets(fault: &Fault, has_leaders: bool) -> bool {
     let may_be_vacant = |target: Target| {
-        matches!(target, Target::Role(..)) || (target.needs_leader() && !has_leaders)
+        matches!(target, Target::Of(PartId::Nodes | PartId::Shard(_), Pick::Role(_)))
+            || (target.needs_leader() && !has_leaders)
     };
 
     // A disk fault waits for the next use of the disk, which may come too late.

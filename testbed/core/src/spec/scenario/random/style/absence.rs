@@ -5,7 +5,7 @@ use rand::seq::IteratorRandom as _;
 
 use super::{Composer, Generator, Part, between};
 use crate::spec::scenario::FaultKind::{Kill, Partition, Pause, PowerLoss, Restart, Stop};
-use crate::spec::scenario::{End, Fault, ScheduledFault, Target};
+use crate::spec::scenario::{End, Fault, PartId, Pick, ScheduledFault, Target};
 use crate::units::millis;
 
 /// The nodes that a run loses.
@@ -62,10 +62,10 @@ impl Composer<'_> {
         let count = usize::from(scenario.can_lose());
         let knows_leaders = self.survey.knows_leaders || scenario.variant().always_shows_leader();
         if victim == Victim::Leader && knows_leaders {
-            return vec![self.generator.translate(Target::Writer(shard)); count];
+            return vec![self.generator.translate(Target::shard(shard, Pick::Leader)); count];
         }
         if scenario.variant().sharding.is_some() {
-            return vec![Target::AnyOf(shard); count];
+            return vec![Target::shard(shard, Pick::Any); count];
         }
 
         // A primary that does not report itself is mostly the first node.
@@ -89,7 +89,8 @@ impl Composer<'_> {
         let at = loss_ms.saturating_sub(lead_ms).max(self.generator.earliest_ms);
 
         // Each fault draws its own `any`.
-        let is_possible = self.allowed.contains(&Partition) && !matches!(target, Target::AnyOf(_));
+        let is_possible = self.allowed.contains(&Partition)
+            && !matches!(target, Target::Of(PartId::Shard(_), Pick::Any));
         let cut = Fault::Isolate { group: target.into(), from: None };
         (is_possible && self.generator.rng.random_bool(0.5)).then(|| between(cut, at, loss_ms + 1))
     }
@@ -105,14 +106,16 @@ impl Composer<'_> {
         let returns = leaves + 3 * fifth;
 
         let shard = self.generator.shard();
-        let target = self.generator.one_of(&[Target::Writer(shard), Target::AnyOf(shard)]);
+        let target = self
+            .generator
+            .one_of(&[Target::shard(shard, Pick::Leader), Target::shard(shard, Pick::Any)]);
         let away = self.fault(&[Kill, PowerLoss, Partition], self.generator.translate(target));
         let mut faults = vec![between(away, leaves, returns)];
 
         let down_ms = fifth.min(200);
         for at in [leaves + self.generator.one_of(&[1, fifth]), returns - down_ms] {
             let crash =
-                self.fault(&[PowerLoss, PowerLoss, PowerLoss, Kill, Restart, Stop], Target::All);
+                self.fault(&[PowerLoss, PowerLoss, PowerLoss, Kill, Restart, Stop], Target::ALL);
             faults.push(between(crash, at, at + down_ms));
         }
         faults

@@ -2,7 +2,7 @@
 
 use crate::problem::{Problem, listed};
 use crate::spec::scenario::file::fault::Names;
-use crate::spec::scenario::{Action, Fault, FaultKind, Group, Scenario, Target, target};
+use crate::spec::scenario::{Action, Fault, FaultKind, Group, PartId, Scenario, Target, target};
 use crate::spec::system::ArgumentKind;
 
 /// Minimum size of a ring. In a smaller one, each node still reaches all others.
@@ -20,7 +20,7 @@ pub(super) fn read(scenario: &Scenario, fault: Fault<Names>) -> Result<Fault, Pr
     check_types(scenario, &fault)?;
     check_effect(scenario, &fault)?;
     for target in fault.targets().into_iter().flat_map(|group| group.0) {
-        target.check(scenario)?;
+        target.check(scenario.topology())?;
     }
     Ok(fault)
 }
@@ -82,7 +82,10 @@ pub(super) fn check_types(scenario: &Scenario, fault: &Fault) -> Result<(), Prob
 /// Refuses a fault that is impossible, or has no effect, for any assignment of its roles.
 fn check_effect(scenario: &Scenario, fault: &Fault) -> Result<(), Problem> {
     let is_single = |group: &Group| {
-        group.0.iter().all(|target| *target == group.0[0] && target.is_single_in(scenario))
+        group
+            .0
+            .iter()
+            .all(|target| *target == group.0[0] && target.is_single_in(scenario.topology()))
     };
 
     match fault {
@@ -123,13 +126,13 @@ fn check_split(groups: &[Group]) -> Result<(), Problem> {
 /// Refuses a ring that cuts no link.
 fn check_ring(scenario: &Scenario, group: &Group) -> Result<(), Problem> {
     let members = usize::from(scenario.topology().members());
-    let majority = members / 2 + 1;
+
     let count = |target: &Target| match target.in_full() {
-        Target::All => usize::from(scenario.cluster.nodes),
-        Target::Kind(kind, pick) => pick.count(scenario.topology().hosts_of(&kind).len()),
-        Target::Shard(_) => members,
-        Target::Majority(_) => majority,
-        Target::Minority(_) => members - majority,
+        Target::ALL => usize::from(scenario.cluster.nodes),
+        Target::Of(PartId::Kind(kind), pick) => {
+            pick.count(scenario.topology().hosts_of(&kind).len())
+        }
+        Target::Of(PartId::Shard(_), pick) => pick.count(members),
         _ => 1,
     };
 
@@ -151,7 +154,8 @@ fn check_action(scenario: &Scenario, action: &Action) -> Result<(), Problem> {
         return Err(Problem::contradiction(&action.name, why));
     }
 
-    let is_one = |group: &Group| matches!(group.0[..], [one] if one.is_single_in(scenario));
+    let is_one =
+        |group: &Group| matches!(group.0[..], [one] if one.is_single_in(scenario.topology()));
     if action.rule.takes == ArgumentKind::Node && !action.target.as_ref().is_some_and(is_one) {
         return Err(Problem::contradiction(&action.name, "takes one member at a time; name one"));
     }

@@ -8,7 +8,9 @@ use crate::name::Name;
 use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::file::fault::{FaultFields, Until};
 use crate::spec::scenario::validate::exercise;
-use crate::spec::scenario::{End, Fault, Scenario, ScheduledFault, Start, Target, Trigger};
+use crate::spec::scenario::{
+    End, Fault, PartId, Pick, Scenario, ScheduledFault, Start, Target, Trigger,
+};
 use crate::units::HumanDuration;
 use crate::workload::settings::WorkloadSettings;
 
@@ -55,7 +57,7 @@ pub(super) fn start(scenario: &Scenario, written: &FaultFields, table_at: Span) 
 /// Reads a trigger. Its shard must exist, and its role must be possible as a target.
 fn trigger(scenario: &Scenario, text: &str) -> Result<Trigger, Problem> {
     let trigger = Trigger::parse(scenario.system(), text)?;
-    Target::Writer(trigger.shard.unwrap_or(0)).check(scenario)?;
+    Target::shard(trigger.shard.unwrap_or(0), Pick::Leader).check(scenario.topology())?;
 
     // The hooks check only whole faults, so they get one that targets the role.
     if let Some(role) = &trigger.rule.role {
@@ -64,7 +66,13 @@ fn trigger(scenario: &Scenario, text: &str) -> Result<Trigger, Problem> {
             point: None,
             change: None,
             start_by: None,
-            fault: Fault::Kill(Target::Role(Name::new(role), trigger.shard).into()),
+            fault: Fault::Kill(
+                Target::Of(
+                    trigger.shard.map_or(PartId::Nodes, PartId::Shard),
+                    Pick::Role(Name::new(role)),
+                )
+                .into(),
+            ),
             end: End::WithTheWorkload,
         };
         scenario.sut.hooks.check_fault(scenario, &kill)?;
