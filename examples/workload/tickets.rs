@@ -10,7 +10,7 @@ use splitbrain::workload::check::{Claims, Judge};
 use splitbrain::workload::protocol::{Message, integer};
 use splitbrain::workload::settings::ClientCapabilities;
 use splitbrain::workload::{Check, Function, Generator, Invocation, Shared, Workload};
-use splitbrain::{Outcome, Test};
+use splitbrain::{Test, TestError};
 
 const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/workload/tickets.py");
 
@@ -70,16 +70,18 @@ fn unique_tickets(history: &History) -> Verdict {
 
 #[test]
 #[ignore = "needs virtual time"]
-fn tickets_survive_a_power_loss_only_with_a_sync() -> Result<(), Box<dyn std::error::Error>> {
-    let run = |arguments| {
-        let test = Test::of_node("python3", arguments)?.set("nodes", "1")?;
-        test.workload(Tickets).run("power-loss", 1..=3)
+fn tickets_survive_a_power_loss_only_with_a_sync() -> Result<(), TestError> {
+    let check = |arguments| {
+        let test = Test::node("python3", arguments).set("nodes", 1).workload(Tickets);
+        test.scenario("power-loss").seeds(1..=3).check()
     };
 
-    let synced = run(&[NODE])?;
-    assert_eq!(synced.outcome, Outcome::AsExpected, "{}", synced.text());
+    check(&[NODE])?;
 
-    let lazy = run(&[NODE, "--lazy"])?;
-    assert!(lazy.text().contains("handed out twice"), "{}", lazy.text());
+    let lazy = check(&[NODE, "--lazy"]).expect_err("a power loss takes the last ticket back");
+    assert!(
+        lazy.report().is_some_and(|report| report.failed_checks.contains("unique_tickets")),
+        "{lazy}"
+    );
     Ok(())
 }

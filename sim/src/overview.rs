@@ -13,8 +13,9 @@ use kv_core::Fencing;
 use search::batch::{RunnerConfig, run_all};
 use splitbrain::cli::{Simulator, names, print, write_pages};
 use testbed::error::Error;
+use testbed::judge::{Judge, Outcome};
 use testbed::output::matrix::Matrix;
-use testbed::output::summary::{Outcome, Summary};
+use testbed::output::report::Report;
 use testbed::output::{run_dir, timeline};
 use testbed::run::backend::Backend;
 use testbed::run::result::SeedReport;
@@ -53,7 +54,7 @@ impl Simulator for Store {
         }
     }
 
-    fn overview(&self, batches: &[Batch], config: &RunnerConfig) -> Result<Outcome, Error> {
+    fn overview(&self, batches: &[Batch], config: &RunnerConfig) -> Result<Report, Error> {
         run(batches, config, &SimBackend)
     }
 
@@ -76,16 +77,16 @@ fn run(
     all_batches: &[Batch],
     config: &RunnerConfig,
     backend: &dyn Backend,
-) -> Result<Outcome, Error> {
+) -> Result<Report, Error> {
     let scenarios: Vec<&[Batch]> =
         all_batches.chunk_by(|one, next| one.scenario.id == next.scenario.id).collect();
-    let mut total = Summary { outcome: Outcome::AsExpected, batches: Vec::new() };
+    let mut summaries = Vec::new();
     let mut example = None;
 
     eprint!("Running {} fault scenarios against our store:", scenarios.len());
     for (index, batches) in scenarios.iter().enumerate() {
         let reports = run_all(backend, batches, config, &|_, _| {})?;
-        let summary = Summary::new(batches, &reports, &config.again);
+        let summary = Report::of_runs(batches, &reports, &config.again);
 
         for ((batch, reports), summary) in batches.iter().zip(&reports).zip(&summary.batches) {
             remove_runs_without_page(config, batch, reports, &summary.pages)?;
@@ -97,12 +98,12 @@ fn run(
         }
         write_pages(backend, config, batches, &summary)?;
 
-        total.outcome = total.outcome.max(summary.outcome);
-        total.batches.extend(summary.batches);
+        summaries.extend(summary.batches);
         show_progress(index + 1, scenarios.len());
     }
     eprintln!("\n");
 
+    let total = Report::of_batches(summaries);
     print(&Tally::of(&total.batches).to_string());
     print(&example.unwrap_or_default());
     if let Some(out) = &config.out {
@@ -110,7 +111,7 @@ fn run(
         print(&format!("\nEvery scenario, with diagrams: {}\n", index.display()));
     }
     print(&format!("Every guarantee, over 100 seeds: {} --matrix\n", names::simulator()));
-    Ok(total.outcome)
+    Ok(total)
 }
 
 /// Adds each tenth to the line of progress. That reads well in a terminal and in a log.
@@ -134,15 +135,15 @@ fn demo(backend: &dyn Backend) -> Result<Outcome, Error> {
 
         let fenced = Arc::new(scenario.under("epoch"));
         let (report, _) = run_seed(backend, &fenced, seed);
-        let is_safe = report.failures.is_empty() && !loses_a_write(&report);
+        let is_safe = Judge::of(&fenced).run(&report).outcome == Outcome::Pass;
         let fenced = if is_safe { "no acknowledged write is lost" } else { "A WRITE IS LOST, TOO" };
 
         print(&format!("{}\nThe same faults with fencing: {fenced}.\n", text.trim_start()));
-        return Ok(if is_safe { Outcome::AsExpected } else { Outcome::NotAsExpected });
+        return Ok(if is_safe { Outcome::Pass } else { Outcome::Fail });
     }
 
     print("no write was lost in any run\n");
-    Ok(Outcome::NotAsExpected)
+    Ok(Outcome::Fail)
 }
 
 fn loses_a_write(report: &SeedReport) -> bool {

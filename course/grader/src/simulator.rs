@@ -41,7 +41,10 @@ pub(crate) fn summary(
     fencing: &str,
 ) -> anyhow::Result<Result<Value, Refused>> {
     let ended = run(programs, &[scenario], seeds, fencing)?;
-    Ok(serde_json::from_str(&ended.text).map_err(|_| Refused::new(&[scenario])))
+    let report = serde_json::from_str::<Value>(&ended.text).ok();
+    Ok(report
+        .filter(|report| report["outcome"] != "error")
+        .ok_or_else(|| Refused::new(&[scenario])))
 }
 
 /// Searches for a run that fails under the fenced protocol, within a budget of seeds for each
@@ -94,10 +97,15 @@ fn search_beyond(
     Ok(None)
 }
 
-/// Describes the first run that was not as expected. Within a run, a failure comes before a
+/// Whether a report, or a part of one, has an outcome with the exit code 0.
+pub(crate) fn is_success(result: &Value) -> bool {
+    result["outcome"] == "pass" || result["outcome"] == "known_failure"
+}
+
+/// Describes the first run that has not succeeded. Within a run, a failure comes before a
 /// guarantee, since it names the cause.
 fn first_failure(summary: &Value) -> Option<String> {
-    let is_unexpected = |result: &&Value| result["outcome"] != "as_expected";
+    let is_unexpected = |result: &&Value| !is_success(result);
     let batch = summary["batches"].as_array()?.iter().find(is_unexpected)?;
 
     let mut failures = Vec::new();

@@ -5,7 +5,7 @@ use std::fmt;
 use checker::Guarantee;
 use checker::text::counted;
 use kv_core::Fencing;
-use testbed::output::summary::{BatchSummary, Outcome};
+use testbed::output::summary::BatchSummary;
 
 /// Maximum number of unexpected results that are listed. The page of the runs has all.
 const SURPRISES_MAX: usize = 4;
@@ -38,7 +38,7 @@ impl Tally {
 
     /// Adds the runs of one scenario under one protocol.
     fn add(&mut self, batch: &BatchSummary) {
-        if batch.outcome != Outcome::AsExpected {
+        if !batch.judgement.outcome.is_success() {
             self.surprises.push(batch.clone());
         }
 
@@ -57,7 +57,7 @@ impl Tally {
     }
 
     fn write_surprises(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "FAILED: {} not as expected.", counted(self.surprises.len(), "result"))?;
+        writeln!(f, "FAILED: {} did not pass.", counted(self.surprises.len(), "result"))?;
 
         for batch in self.surprises.iter().take(SURPRISES_MAX) {
             let reason = batch.reason().unwrap_or_default();
@@ -82,7 +82,7 @@ impl fmt::Display for Tally {
             "With fencing, the store kept its promises in all {fenced_runs} runs.\n\
              Without fencing, it broke them in {violating} of {unfenced_scenarios} scenarios, and \
              lost acknowledged writes in {losing}.\n\
-             Both results are as expected. Fencing makes the replicas refuse a writer that was \
+             These are known failures. Fencing makes the replicas refuse a writer that was \
              replaced."
         )?;
 

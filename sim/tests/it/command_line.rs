@@ -261,7 +261,7 @@ fn short_scenario_needs_fewer_operations() {
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stdout));
 }
 
-/// Regression: `run` ignored `[expect.none]` and printed "as expected", and `shrink` found nothing.
+/// Regression: `run` ignored `[expect.none]` and passed, and `shrink` found nothing.
 #[test]
 #[ignore = "long"]
 fn example_of_the_docs_works_as_printed() {

@@ -66,7 +66,11 @@ fn merging_joins_failures_of_one_form() {
     assert_eq!(kinds[0]["example"]["form"], "c0 set k0");
 
     let table = sim(&["merge", dirs[0], dirs[1]]);
-    assert_eq!(text(&table.stdout).lines().count(), 6, "the table, and the path of the page");
+    assert_eq!(
+        text(&table.stdout).lines().count(),
+        8,
+        "the table, the outcome, and the path of the page"
+    );
 }
 
 /// Merges the directories, and returns the number of findings of each kind. Writes the result to
@@ -231,8 +235,9 @@ fn a_shrunk_file_fails_by_itself() {
     assert_eq!(again.status.code(), Some(0), "{}", text(&again.stderr));
 
     let timeline = sim(&["replay", name, "--around", "verdict"]);
-    assert_eq!(timeline.status.code(), Some(1));
+    assert_eq!(timeline.status.code(), Some(0));
     let timeline = text(&timeline.stdout);
+    assert!(timeline.contains("KNOWN FAILURE"), "{timeline}");
     assert!(timeline.contains("\n>>") && !timeline.contains('\u{1b}'), "{timeline}");
 
     for nothing in [
@@ -268,7 +273,7 @@ fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
     assert!(stdout.starts_with(&format!("soak: seeds from {seed}, slice 0/1")), "{stdout}");
     assert!(stdout.contains("\n1 run in 00:0"), "{stdout}");
     assert!(stdout.contains(&format!(" 1 found, seed {seed}\n")), "{stdout}");
-    assert!(stdout.contains(&format!("\nkept in {}/found\n", dir.display())));
+    assert!(stdout.contains(&format!("kept in {}/found\n", dir.display())));
 
     let first = fs::read_dir(dir.join("found")).unwrap().next().unwrap();
     let first = first.unwrap().path();

@@ -68,7 +68,10 @@ fn suite_is_as_expected(flags: &[&str]) -> Vec<serde_json::Value> {
     let summary: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
 
     let batches = summary["batches"].as_array().unwrap();
-    let wrong: Vec<_> = batches.iter().filter(|batch| batch["outcome"] != "as_expected").collect();
+    let wrong: Vec<_> = batches
+        .iter()
+        .filter(|batch| batch["outcome"] != "pass" && batch["outcome"] != "known_failure")
+        .collect();
     assert!(wrong.is_empty() && !batches.is_empty(), "{wrong:#?}");
     batches.clone()
 }
@@ -227,12 +230,13 @@ fn replay_matches_the_saved_run() {
         .output()
         .unwrap();
     let by_file = Command::new(env!("CARGO_BIN_EXE_sim")).args(["replay", &kept]).output().unwrap();
-    assert_eq!(by_name.status.code(), Some(1), "{}", text(&by_name));
+    assert_eq!(by_name.status.code(), Some(0), "{}", text(&by_name));
+    assert!(text(&by_name).contains("KNOWN FAILURE"));
 
     let timeline = |output: &Output| {
         let text = text(output);
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        lines[1..lines.len() - 1].to_vec() // The first and the last line name the scenario.
+        lines[1..lines.len() - 2].to_vec() // The title and the command name the scenario.
     };
     assert_eq!(timeline(&by_name), timeline(&by_file));
 

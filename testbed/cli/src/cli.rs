@@ -1,8 +1,6 @@
 //! The command line of `splitbrain`, and of a program that adds a [`Simulator`] to it.
 //!
-//! Results go to stdout, progress and errors to stderr. Exit codes: 0 as expected, 1 not as
-//! expected, 2 usage error, unreadable input or a system that does not start, 3 a guarantee that
-//! must hold could not be checked.
+//! Results go to stdout, progress and errors to stderr. The exit code is that of an [`Outcome`].
 
 mod backend;
 #[cfg(not(madsim))]
@@ -14,7 +12,6 @@ mod help;
 mod history;
 #[cfg(not(madsim))]
 mod init;
-mod junit;
 pub mod names;
 #[cfg(not(madsim))]
 mod native;
@@ -25,6 +22,7 @@ mod project;
 #[cfg(not(madsim))]
 mod repeats;
 mod replay;
+mod report;
 mod run;
 mod seeds;
 mod selection;
@@ -47,7 +45,8 @@ use search::batch::RunnerConfig;
 use serde_json::json;
 use testbed::error::Error;
 use testbed::installed;
-use testbed::output::summary::Outcome;
+use testbed::judge::Outcome;
+use testbed::output::report::Report;
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
 use testbed::run::runner::Batch;
@@ -55,6 +54,8 @@ use testbed::spec::scenario::suite::{self, Suite};
 use testbed::spec::scenario::{SystemHooks, SystemUnderTest};
 use testbed::spec::system::{SHIPPED, System};
 
+#[cfg(not(madsim))]
+pub(crate) use self::run::library::report_of;
 pub use self::run::write_pages;
 
 /// A backend in virtual time, with the one system that it runs.
@@ -75,7 +76,7 @@ pub trait Simulator: Sync {
     ///
     /// # Errors
     /// If a file cannot be written.
-    fn overview(&self, batches: &[Batch], config: &RunnerConfig) -> Result<Outcome, Error>;
+    fn overview(&self, batches: &[Batch], config: &RunnerConfig) -> Result<Report, Error>;
 
     /// Prints the output of `demo`.
     ///
@@ -100,11 +101,8 @@ struct Arguments {
     command: Option<Command>,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 all results are as expected, 1 a result is not, 2 usage \
-                          error, unreadable input or a system that does not start, 3 a required \
-                          guarantee could not be checked.";
-const SOAK_EXIT_CODES: &str = "Exit codes: 0 no failure found, 1 a failure found, 2 usage error \
-                               or unreadable input, 3 too little was tested.";
+const EXIT_CODES: &str = "Exit codes: 0 PASS or KNOWN FAILURE, 1 FAIL, 2 usage error, unreadable \
+                          input or a system that does not start, 3 INCONCLUSIVE.";
 
 #[derive(Subcommand)]
 enum Command {
@@ -151,12 +149,7 @@ enum Command {
     /// Replay one seed, and print its timeline, verdicts and evidence
     ///
     /// Example: splitbrain replay leader-isolated --system redis --seed 3 --around verdict
-    #[command(
-        after_help = "Exit codes: 0 every guarantee holds or the run was stopped on request, 1 a \
-                      guarantee is violated or the run failed, 2 usage error, unreadable input \
-                      or a system that does not start, 3 a guarantee could not be checked, or \
-                      nothing failed in a replay that has diverged from its record."
-    )]
+    #[command(after_help = EXIT_CODES)]
     Replay(replay::ReplayFlags),
     /// Reduce a failing run to a small scenario, and save a finding
     ///
@@ -169,15 +162,15 @@ enum Command {
     /// Search for failures until stopped, and shrink each one
     ///
     /// Example: splitbrain soak --bin ./raft.py -w lin-kv --for 2m
-    #[command(after_help = SOAK_EXIT_CODES)]
+    #[command(after_help = EXIT_CODES)]
     Soak(soak::SoakFlags),
     /// Merge the findings of several soaks, grouped by type of failure
-    #[command(after_help = SOAK_EXIT_CODES)]
+    #[command(after_help = EXIT_CODES)]
     Merge(soak::MergeFlags),
 }
 
 /// Exit code for a usage error, unreadable input or a system that does not start.
-const EXIT_USAGE: u8 = 2;
+const EXIT_USAGE: u8 = Outcome::Error.exit_code();
 
 /// Runs the program and returns its exit code.
 #[must_use]
@@ -303,9 +296,19 @@ fn runs_dir() -> PathBuf {
 /// Whether some output was lost. The command still writes its files, and then exits with 2.
 static STDOUT_FAILED: AtomicBool = AtomicBool::new(false);
 
-/// Prints to stdout, and reports the first write that fails. A reader that stops early, such as
-/// `head`, is not an error.
+/// Whether stdout is reserved for the report as JSON.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Prints to stdout, unless `--json` has reserved that for the report.
 pub fn print(text: &str) {
+    if !IS_JSON.load(Ordering::Relaxed) {
+        write_stdout(text);
+    }
+}
+
+/// Writes to stdout, and reports the first write that fails. A reader that stops early, such as
+/// `head`, is not an error.
+fn write_stdout(text: &str) {
     let mut out = io::stdout().lock();
     if let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush())
         && error.kind() != io::ErrorKind::BrokenPipe

@@ -14,7 +14,10 @@ mod test;
 
 pub use checker;
 pub use rand;
+pub use testbed::error::Error;
+pub use testbed::judge::{Judgement, Outcome};
+pub use testbed::output::report::{Case, Report};
 pub use testbed::workload;
 
 #[cfg(not(madsim))]
-pub use self::test::{Outcome, Summary, Test};
+pub use self::test::{Test, TestError};

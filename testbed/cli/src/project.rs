@@ -200,7 +200,7 @@ pub(crate) struct Part {
     /// The earlier stage whose scenario it repeats, if any.
     from_stage: Option<u8>,
     points: u32,
-    /// Number of its runs. All must be as expected.
+    /// Number of its runs. All must succeed.
     seeds: u64,
     /// Whether the later parts count only if it passes. A store without replicas would pass most.
     #[serde(default)]

@@ -1,132 +1,169 @@
-//! Runs scenarios from a `#[test]`, in virtual time.
+//! Runs scenarios and findings from a `#[test]`, in virtual time.
 
-use std::path::PathBuf;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::path::Path;
 use std::sync::Arc;
 
-use hosts::stdio::Stdio;
-use hosts::traced::Virtual;
-use search::batch::{RunnerConfig, cores, run_all};
 use testbed::error::Error;
-use testbed::output::run_dir::Reproduction;
-pub use testbed::output::summary::{Outcome, Summary};
-use testbed::run::backend::Backend;
-use testbed::run::fit::{MEMORY_LIMIT, fit};
-use testbed::run::runner::Batch;
-use testbed::spec::scenario::SystemUnderTest;
-use testbed::spec::system::{NodeCommand, System};
+use testbed::judge::Outcome;
+use testbed::output::report::Report;
 use testbed::workload::{Workload, WorkloadKind};
 
-use crate::cli::write_pages;
+use crate::cli::report_of;
 
-/// A system and a workload, as `splitbrain run` takes them. `examples/workload/tickets.rs` is an
-/// example.
+/// What `splitbrain run` does, with the same defaults, as a Rust test.
+///
+/// ```no_run
+/// use splitbrain::{Test, TestError};
+///
+/// fn writes_survive_a_power_loss() -> Result<(), TestError> {
+///     Test::system("mine.toml").scenario("power-loss").seeds(1..=20).check()?;
+///     Ok(())
+/// }
+/// ```
 ///
 /// A built-in client runs as a process, so it needs the program `splitbrain` in `PATH`.
+#[derive(Clone, Debug)]
+#[must_use = "a test runs nothing until `check` is called"]
 pub struct Test {
-    system: System,
+    /// The scenarios, or the directory of the findings.
+    named: Vec<String>,
+    flags: Vec<OsString>,
+    /// The arguments of the node, or the command.
+    words: Vec<OsString>,
     workload: Option<WorkloadKind>,
-    out: Option<PathBuf>,
+    allows_known_failures: bool,
+}
+
+/// Why a [`Test`] has not passed. `Debug` prints the same text as `Display`, since that is how a
+/// `#[test]` shows its error.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum TestError {
+    /// The runs have ended with another outcome than a pass.
+    #[error("the test has not passed\n{0}")]
+    NotPassed(Box<Report>),
+    /// A file or a setting is wrong, there is no seed, or virtual time is unavailable.
+    #[error(transparent)]
+    NotRun(#[from] Error),
+}
+
+impl TestError {
+    /// The report, if there were runs.
+    #[must_use]
+    pub fn report(&self) -> Option<&Report> {
+        match self {
+            Self::NotPassed(report) => Some(report),
+            Self::NotRun(_) => None,
+        }
+    }
+}
+
+impl fmt::Debug for TestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 impl Test {
-    /// A test of a shipped system, or of a system file.
-    ///
-    /// # Errors
-    /// If the file is missing or invalid.
-    pub fn of_system(name_or_file: &str) -> Result<Self, Error> {
-        Ok(Self::of(System::find(name_or_file)?))
+    /// A test of a shipped system or of a system file. `NAME:VARIANT` selects a variant.
+    pub fn system(name_or_file: impl AsRef<Path>) -> Self {
+        Self::new().flag("system", name_or_file.as_ref())
     }
 
     /// A test of nodes that communicate over stdin and stdout.
-    ///
-    /// # Errors
-    /// If the program cannot be run.
-    pub fn of_node(name: &str, arguments: &[&str]) -> Result<Self, Error> {
-        let program = NodeCommand {
-            path: NodeCommand::locate(name)?,
-            arguments: arguments.iter().map(ToString::to_string).collect(),
-            environment: Vec::new(),
-            is_sandboxed: false,
-        };
-        Ok(Self::of(System::of_node_command(name, program)))
+    pub fn node(program: impl AsRef<Path>, arguments: &[&str]) -> Self {
+        let words = arguments.iter().map(OsString::from).collect();
+        Self { words, ..Self::new() }.flag("bin", program.as_ref())
     }
 
-    fn of(system: System) -> Self {
-        Self { system, workload: None, out: None }
+    /// The regression tests of all findings in a directory, each with its recorded system.
+    pub fn findings(dir: impl AsRef<Path>) -> Self {
+        Self::new().scenario(dir)
+    }
+
+    fn new() -> Self {
+        Self {
+            named: Vec::new(),
+            flags: Vec::new(),
+            words: Vec::new(),
+            workload: None,
+            allows_known_failures: false,
+        }
+    }
+
+    fn flag(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
+        let mut flag = OsString::from(format!("--{name}="));
+        flag.push(value);
+        self.flags.push(flag);
+        self
+    }
+
+    /// Adds a shipped scenario or a scenario file. Without any, the common suite runs.
+    pub fn scenario(mut self, name_or_file: impl AsRef<Path>) -> Self {
+        self.named.push(name_or_file.as_ref().display().to_string());
+        self
+    }
+
+    /// Runs each scenario with these seeds. The same seed gives the same run.
+    pub fn seeds(self, seeds: RangeInclusive<u64>) -> Self {
+        self.flag("seeds", format!("{}..{}", seeds.start(), seeds.end()))
+    }
+
+    /// Runs up to this many seeds at the same time. The default is one for each core.
+    pub fn jobs(self, jobs: usize) -> Self {
+        self.flag("jobs", jobs.to_string())
     }
 
     /// Sets a parameter of the system, or `nodes`.
-    ///
-    /// # Errors
-    /// If the system has no such parameter, or the value is not allowed.
-    pub fn set(mut self, name: &str, value: &str) -> Result<Self, Error> {
-        self.system.set(name, value)?;
-        Ok(self)
+    pub fn set(self, name: &str, value: impl fmt::Display) -> Self {
+        self.flag("set", format!("{name}={value}"))
     }
 
-    /// Declares files that hold no data, as `--scratch` does.
-    ///
-    /// # Errors
-    /// If the pattern is invalid.
-    pub fn scratch(mut self, pattern: &str) -> Result<Self, Error> {
-        let pattern = pattern.parse().map_err(|error| Error::Usage(format!("{error}")))?;
-        self.system.add_scratch(&[pattern]);
-        Ok(self)
+    /// Declares files of a [node](Self::node) that hold no data, such as `*.pid`.
+    pub fn scratch(self, pattern: &str) -> Self {
+        self.flag("scratch", pattern)
     }
 
-    /// Replaces the workload of the scenario.
-    #[must_use]
+    /// Replaces the workload of the scenarios.
     pub fn workload(self, workload: impl Workload + 'static) -> Self {
         Self { workload: Some(WorkloadKind::Custom(Arc::new(workload))), ..self }
     }
 
-    /// Keeps the runs in a directory, with pages for those that fail.
-    #[must_use]
-    pub fn out(self, dir: impl Into<PathBuf>) -> Self {
-        Self { out: Some(dir.into()), ..self }
+    /// Runs a command, such as `pytest tests/`, as the workload of a [system](Self::system).
+    ///
+    /// # Panics
+    /// If the test is of a node, which has no network for a command.
+    pub fn command(self, program: &str, arguments: &[&str]) -> Self {
+        let has_node = self.flags.iter().any(|flag| flag.as_encoded_bytes().starts_with(b"--bin="));
+        assert!(!has_node, "a command needs Test::system");
+        Self { words: [program].iter().chain(arguments).map(OsString::from).collect(), ..self }
     }
 
-    /// Runs a shipped scenario or a scenario file with each seed, on all cores. The same seed gives
-    /// the same run.
+    /// Keeps the runs that fail in a directory, with their pages. By default, no run is kept.
+    pub fn out(self, dir: impl AsRef<Path>) -> Self {
+        self.flag("out", dir.as_ref())
+    }
+
+    /// Accepts violations that the system file or the scenario declares, as the command line does.
+    pub fn allow_known_failures(self) -> Self {
+        Self { allows_known_failures: true, ..self }
+    }
+
+    /// Runs the test, and returns its report if it has passed.
     ///
     /// # Errors
-    /// If the scenario does not fit the system, there is no seed, or virtual time is unavailable.
-    pub fn run(
-        self,
-        scenario: &str,
-        seeds: impl IntoIterator<Item = u64>,
-    ) -> Result<Summary, Error> {
-        let seeds = Vec::from_iter(seeds);
-        if seeds.is_empty() {
-            return Err(Error::Usage("the test has no seed; name one".to_owned()));
+    /// If anything is violated, a run is inconclusive, or the test cannot run.
+    pub fn check(self) -> Result<Report, TestError> {
+        let arguments = [self.flags, vec!["--".into()], self.words].concat();
+        let report = report_of(&self.named, &arguments, self.workload)?;
+
+        match report.outcome {
+            Outcome::Pass => Ok(report),
+            Outcome::KnownFailure if self.allows_known_failures => Ok(report),
+            _ => Err(TestError::NotPassed(Box::new(report))),
         }
-
-        let backend: Box<dyn Backend> = if self.system.node_command.is_some() {
-            Stdio::probe_virtual_time()?;
-            Box::new(Stdio { is_virtual: true, ..Stdio::default() })
-        } else {
-            Virtual::probe()?;
-            Box::new(Virtual::default())
-        };
-
-        let sut = SystemUnderTest { workload: self.workload, ..SystemUnderTest::new(self.system) };
-        let scenario = fit(&*backend, sut.find(scenario)?, MEMORY_LIMIT)?;
-        let batches = [Batch { scenario: Arc::new(scenario), seeds }];
-        let config = RunnerConfig {
-            jobs: cores(),
-            out: self.out,
-            keep_all: true,
-            again: Reproduction::Replayed,
-        };
-
-        let reports = run_all(&*backend, &batches, &config, &|_, _| {})?;
-        let mut summary = Summary::new(&batches, &reports, &config.again);
-        write_pages(&*backend, &config, &batches, &summary)?;
-
-        // The command line does not know a workload that is written in Rust.
-        if sut.workload.is_some() {
-            summary.batches[0].replay = None;
-        }
-        Ok(summary)
     }
 }

@@ -30,13 +30,15 @@
 //! | [`cluster`] | a running system, as the runner sees it, and the record of a run |
 //! | [`nemesis`] | when faults begin and end |
 //! | [`run`] | one run, from the first operation to its verdicts |
-//! | [`output`] | summaries, timelines, pages, and the directory of a run |
+//! | [`judge`] | the outcome of a run and of a command, and its exit code |
+//! | [`output`] | the report, timelines, pages, and the directory of a run |
 
 pub mod cluster;
 pub mod error;
 pub mod fault_event;
 pub mod installed;
 pub mod interrupt;
+pub mod judge;
 pub mod name;
 pub mod nemesis;
 mod ordered_table;

@@ -2,6 +2,7 @@
 
 pub mod link;
 pub mod matrix;
+pub mod report;
 pub mod run_dir;
 pub mod summary;
 pub mod timeline;

@@ -20,16 +20,15 @@ use std::time::Duration;
 use checker::text::{counted, listed};
 use rand::Rng as _;
 use report::bisection::{Bisection, ForkOutcome, Rise};
+use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
 
 use self::curve::{Curve, Sample};
 use crate::second_run;
-use crate::shrink::Symptom;
 use testbed::error::Error;
 use testbed::output::run_dir::command;
 use testbed::output::timeline;
 use testbed::run::backend::Backend;
 use testbed::run::repeat;
-use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::seed::stream;
 use testbed::spec::scenario::{Fork, Omitted, Scenario};

@@ -19,14 +19,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use testbed::run::result::{SeedReport, Symptom};
 
 pub use self::read::{SavedFinding, dir_of, discover};
 pub use self::subject::{Subject, Versions};
 pub use self::write::{Draft, Evidence, check_replaceable};
 use crate::rate::Rate;
-use crate::shrink::Symptom;
 use testbed::run::repeat::hash;
-use testbed::run::result::SeedReport;
 use testbed::spec::scenario::Scenario;
 use testbed::spec::system::DiskModel;
 

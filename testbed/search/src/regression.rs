@@ -10,15 +10,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use parking_lot::Mutex;
+use testbed::judge::{Judge, Judgement, Outcome, Sought};
+use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
 
 use crate::finding::Manifest;
 use crate::second_run;
-use crate::shrink::Symptom;
-use crate::soak::{Keep, Outcome};
 use testbed::error::Error;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
-use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_seed};
 use testbed::spec::scenario::{Scenario, ScheduledFault};
 use testbed::workload::Check;
@@ -47,6 +46,8 @@ pub struct Regression<'a> {
 /// The result of a regression test.
 #[derive(Default)]
 pub struct TestResult {
+    /// The judgement on each run.
+    pub runs: Vec<Judgement>,
     /// Number of new seeds that have passed, and could have shown the bug.
     pub passes: u32,
     /// The numbers of those that could not, by the reason.
@@ -92,7 +93,9 @@ impl Regression<'_> {
     fn run_until_failure(&self) -> Result<TestResult, Error> {
         let mut test = TestResult::default();
         for scenario in &self.recorded {
-            if let SeedResult::Failed(run) = self.run_one(scenario, scenario.seed.unwrap_or(0))? {
+            let (judgement, result) = self.run_one(scenario, scenario.seed.unwrap_or(0))?;
+            test.runs.push(judgement);
+            if let SeedResult::Failed(run) = result {
                 return Ok(TestResult { failure: Some(run), ..test });
             }
         }
@@ -122,7 +125,7 @@ impl Regression<'_> {
         let worker = || {
             while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
                 let result = self.run_one(&self.scenario, seed);
-                if matches!(result, Err(_) | Ok(SeedResult::Failed(_))) {
+                if matches!(result, Err(_) | Ok((_, SeedResult::Failed(_)))) {
                     next.store(seeds.len(), Ordering::Relaxed); // The others stop, too.
                 }
                 results.lock().insert(seed, result);
@@ -135,7 +138,9 @@ impl Regression<'_> {
         });
 
         for result in results.into_inner().into_values() {
-            match result? {
+            let (judgement, result) = result?;
+            test.runs.push(judgement);
+            match result {
                 SeedResult::Passed => test.passes += 1,
                 SeedResult::Uncounted(why) => *test.uncounted.entry(why).or_default() += 1,
                 SeedResult::Failed(run) => {
@@ -147,30 +152,35 @@ impl Regression<'_> {
         Ok(())
     }
 
-    fn run_one(&self, scenario: &Arc<Scenario>, seed: u64) -> Result<SeedResult, Error> {
+    fn run_one(
+        &self,
+        scenario: &Arc<Scenario>,
+        seed: u64,
+    ) -> Result<(Judgement, SeedResult), Error> {
         let (report, result) = run_seed(self.backend, scenario, seed);
         check_not_aborted(&report)?;
         (self.progress)();
 
-        // The recorded failure counts even if the system does not promise its absence.
-        let mut symptom = Symptom::named(&self.manifest.finding.what, &report);
-        if symptom.is_none() {
-            check_set_up(scenario, &report)?;
-            symptom = match Outcome::of(Keep::Unexpected, scenario, &report) {
-                Outcome::Passed => None,
-                Outcome::Failed(mut all) if all[0].can_shrink() => Some(all.remove(0)),
-                // Even in the simulator, a shrunk scenario may be vacuous with another seed.
-                Outcome::Failed(all) => return Ok(SeedResult::Uncounted(all[0].name())),
-                Outcome::Inconclusive(doubt) => return Ok(SeedResult::Uncounted(doubt.name())),
-            };
-        }
+        let recorded = &self.manifest.finding.what;
+        let judge = Judge::of(scenario).seeking(Sought::Recorded(recorded));
+        let judgement = judge.run(&report);
+        let first_cause = || judge.causes(&report).remove(0);
 
-        let Some(symptom) = symptom else {
-            let gap = self.gap(scenario, &report, &result);
-            return Ok(gap.map_or(SeedResult::Passed, SeedResult::Uncounted));
+        let seed_result = match judgement.outcome {
+            Outcome::Pass | Outcome::KnownFailure => self
+                .gap(scenario, &report, &result)
+                .map_or(SeedResult::Passed, SeedResult::Uncounted),
+            Outcome::Inconclusive | Outcome::Error => {
+                check_set_up(scenario, &report)?;
+                SeedResult::Uncounted(first_cause().name())
+            }
+            Outcome::Fail => {
+                let symptom = Symptom::named(recorded, &report).unwrap_or_else(first_cause);
+                let scenario = scenario.clone();
+                SeedResult::Failed(Box::new(FailedRun { scenario, symptom, report, result }))
+            }
         };
-        let scenario = scenario.clone();
-        Ok(SeedResult::Failed(Box::new(FailedRun { scenario, symptom, report, result })))
+        Ok((judgement, seed_result))
     }
 
     /// Why a run that has passed could not have shown the bug, if that is so.

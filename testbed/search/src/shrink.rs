@@ -35,20 +35,20 @@ use std::sync::Arc;
 use checker::EventKind;
 use checker::maelstrom::Promise;
 use rand::Rng as _;
+use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::spec::scenario::{Cost, Expectation, Origin, Scenario};
 
 pub use self::ddmin::minimise;
 pub use self::shrunk::{Lasting, ShrinkResult, Size};
-pub use self::symptom::Symptom;
+pub use self::symptom::main_symptom;
 use crate::rate::Rate;
 use crate::second_run;
 use testbed::error::Error;
 use testbed::output::run_dir::command;
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_seed};
 use testbed::run::survey;
 use testbed::seed::stream;
-use testbed::spec::scenario::{Cost, Expectation, Scenario};
 use testbed::workload::Check;
 use testbed::workload::settings::Setting;
 
@@ -140,7 +140,7 @@ pub fn shrink(
 
     let shown = match options.symptom.clone() {
         Some(symptom) => symptom.why(&report).is_some().then_some(symptom),
-        None => Symptom::of(scenario, &report),
+        None => main_symptom(scenario, &report),
     };
     let symptom = shown.ok_or_else(|| nothing_to_shrink(scenario, seed, &options))?;
     confirm(backend, scenario, seed, &result)?;
@@ -148,7 +148,7 @@ pub fn shrink(
     // The file of a user's programs keeps its expectations: it fails until their bug is fixed.
     let mut best = scenario.clone();
     if scenario.profile().is_built_in {
-        best.expect = symptom.expected(scenario.variant);
+        best.expect = symptom::expectations(&symptom, scenario.variant);
     }
     best.workload.stated_min_ok = Some(0); // Fewer operations are the goal.
 
@@ -399,6 +399,7 @@ impl Shrinker<'_> {
 
         let mut scenario = self.best;
         scenario.seed = Some(self.seed);
+        scenario.origin = Some(Origin::Shrunk);
 
         // A file of the simulator expects its symptom, and so allows whatever else its run
         // violates. That of a user becomes a regression test, in which every promise must count.

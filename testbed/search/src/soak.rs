@@ -7,21 +7,21 @@
 //! | file | content |
 //! |---|---|
 //! | `trials.rs`, `crash_points.rs` | which run comes next |
-//! | `findings.rs` | which runs have failed, which of them alike, and their files |
+//! | `findings.rs` | which runs have failed alike, and their files |
 //! | `stricter.rs` | what fails only under a stricter disk model |
-//! | `tally.rs`, `behaviour.rs` | what has been tested |
-//! | `summary.rs` | the same for the terminal |
-//! | `report.rs` | the same for the page, the index and JUnit |
+//! | `tally.rs` | what has been tested |
+//! | `summary.rs` | the same in words |
+//! | `report.rs`, `page.rs` | the report of a soak, and its page |
 //! | `dir.rs`, `merge.rs` | the directory of a soak; those of several machines |
 //!
 //! Every file appears only when it is complete, so a soak may be killed at any time.
 
-mod behaviour;
 mod coverage;
 mod crash_points;
 mod dir;
 mod findings;
 mod merge;
+mod page;
 mod report;
 mod stricter;
 mod summary;
@@ -35,13 +35,14 @@ use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use testbed::judge::Outcome;
 
 pub use self::dir::{open, resume, tallies};
 pub use self::findings::Keep;
-pub(crate) use self::findings::Outcome;
 use self::findings::Triage;
-pub use self::merge::{Kind, merge, stricter_failures, table, write_joined};
-pub use self::report::{Entry, Report, Stage};
+pub use self::merge::{Kind, merge, table, write_joined};
+pub use self::page::write_page;
+pub use self::report::{interim_report, merged_report, report};
 pub use self::tally::{FailureGroup, StricterFailure, Tally};
 use self::trials::Trials;
 pub use super::finding::Finding;
@@ -220,7 +221,7 @@ impl Soak<'_> {
             return check_not_aborted(&report);
         }
 
-        // A system that does not start is an error only in the first run, and later the outcome of
+        // A system that does not start ends the soak only in the first run, and later just
         // one trial. With crash points, the first run was the one that listed them.
         let has_points = self.tally.lock().crash_points > 0;
         if !has_points && self.tally.lock().runs_like(&trial.scenario) == 0 {
@@ -229,15 +230,21 @@ impl Soak<'_> {
 
         let Self { backend, plan, control, tally, .. } = self;
         let triage = Triage { backend: *backend, plan, control: *control, tally, trial };
-        match Outcome::of(plan.keep, &trial.scenario, &report) {
-            Outcome::Passed => triage.try_stricter_models(&result)?,
-            Outcome::Inconclusive(symptom) => triage.note_inconclusive(&symptom, &report)?,
-            Outcome::Failed(symptoms) => triage.keep(&symptoms, &report, &result)?,
+        let judgement = plan.keep.judge(&trial.scenario, &report).run(&report);
+        match judgement.outcome {
+            Outcome::Pass | Outcome::KnownFailure => triage.try_stricter_models(&result)?,
+            Outcome::Inconclusive | Outcome::Error => triage.note_inconclusive(&report)?,
+            Outcome::Fail => triage.keep(&report, &result)?,
         }
 
         let mut tally = tally.lock();
         tally.elapsed = self.earlier + control.elapsed();
         tally.add(trial, &result);
+        if judgement.outcome == Outcome::KnownFailure {
+            for check in judgement.failed_checks {
+                *tally.known.entry(check).or_default() += 1;
+            }
+        }
         if !backend.is_real_time() && !trial.scenario.profile().is_built_in {
             tally.disk_models.insert(trial.scenario.disk_model());
         }
@@ -265,7 +272,7 @@ mod tests {
 
     /// Regression: `merge` passed a soak that a broken workload had ended after some good runs.
     #[test]
-    fn saved_tally_is_in_doubt_after_an_error_but_not_after_ctrl_c() {
+    fn saved_tally_passes_after_ctrl_c_but_not_after_an_error() {
         let out = tempfile::tempdir().unwrap();
         let plan = Plan {
             scenarios: Vec::new(),
@@ -278,13 +285,13 @@ mod tests {
             commit: "abc".to_owned(),
         };
         let good_runs = Tally { runs: 3, ..Tally::default() };
-        let saved_doubt = || tallies(out.path()).unwrap()[0].doubt();
+        let saved_outcome = || tallies(out.path()).unwrap()[0].counts().judge().outcome;
 
         assert!(finish(&plan, good_runs.clone(), Some(Error::Interrupted)).is_ok());
-        assert_eq!(saved_doubt(), None);
+        assert_eq!(saved_outcome(), Outcome::Pass);
 
         let broken = Error::Backend("the generator has failed".to_owned());
         assert!(finish(&plan, good_runs, Some(broken)).is_err());
-        assert!(saved_doubt().unwrap().contains("the generator has failed"));
+        assert_eq!(saved_outcome(), Outcome::Error);
     }
 }

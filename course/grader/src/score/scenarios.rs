@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{Credit, Failure, Solution};
 use crate::files::{entries, is_toml, read_toml};
 use crate::lab::{BugsCheck, ScenarioCheck};
-use crate::simulator::{finds_bug, summary};
+use crate::simulator::{finds_bug, is_success, summary};
 
 /// Share of the runs that must violate the guarantee for a full score. A few runs always differ.
 const ENOUGH: f64 = 0.85;
@@ -91,7 +91,7 @@ pub(super) fn hunt(solution: &Solution<'_>, check: &BugsCheck) -> anyhow::Result
     for path in &paths {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let why = match summary(solution.programs, path, 1..=*seeds, "epoch")? {
-            Ok(summary) if summary["outcome"] == "as_expected" => {
+            Ok(summary) if is_success(&summary) => {
                 sound.push(path.clone());
                 continue;
             }

@@ -21,12 +21,13 @@ use checker::{
     Analysis, Error, History, Verdict, analysis::NamedVerdict, format, node_events, text::printable,
 };
 use clap::ValueEnum;
-use testbed::output::summary::Outcome;
+use testbed::judge::Outcome;
+use testbed::output::report::{Case, Report};
 
 pub(super) use self::flags::Command;
 use self::flags::{Format, Input, flag};
 use self::watchdog::watch;
-use super::junit::{Case, Junit};
+use super::report::Junit;
 use super::{EXIT_USAGE, print};
 
 pub(super) fn run(command: Command) -> ExitCode {
@@ -90,9 +91,9 @@ impl Results<'_> {
             Some(format!("{} {}", found.guarantee, found.checked.verdict))
         };
         let (outcome, reason) = match (first(Verdict::is_violated), first(Verdict::is_unknown)) {
-            (Some(reason), _) => (Outcome::NotAsExpected, reason),
-            (None, Some(reason)) => (Outcome::Unknown, reason),
-            (None, None) => (Outcome::AsExpected, String::new()),
+            (Some(reason), _) => (Outcome::Fail, reason),
+            (None, Some(reason)) => (Outcome::Inconclusive, reason),
+            (None, None) => (Outcome::Pass, String::new()),
         };
         self.add_case(name, outcome, reason, text);
     }
@@ -106,22 +107,23 @@ impl Results<'_> {
 
     fn add_error(&mut self, name: &str, error: &anyhow::Error) {
         failed(error);
-        self.add_case(name, Outcome::Broken, format!("{error:#}"), format!("{error:#}"));
+        self.add_case(name, Outcome::Error, format!("{error:#}"), format!("{error:#}"));
     }
 
     fn add_case(&mut self, name: &str, outcome: Outcome, reason: String, output: String) {
         let class = "check".to_owned();
         let name = name.to_owned();
-        self.cases.push(Case { class, name, outcome: Some(outcome), reason, output });
+        let judgement = Some(outcome.into());
+        self.cases.push(Case { class, name, judgement, reason, title: output, ..Case::default() });
     }
 
     /// Writes the JUnit report, and returns the exit code.
     fn finish(&self) -> anyhow::Result<u8> {
-        self.junit.write(&self.cases)?;
+        self.junit.write(&Report::of_cases(self.cases.clone()))?;
 
-        let worst = [Outcome::Broken, Outcome::NotAsExpected, Outcome::Unknown]
+        let worst = [Outcome::Error, Outcome::Fail, Outcome::Inconclusive]
             .into_iter()
-            .find(|outcome| self.cases.iter().any(|case| case.outcome == Some(*outcome)));
+            .find(|outcome| self.cases.iter().any(|case| case.outcome() == Some(*outcome)));
         Ok(worst.map_or(0, Outcome::exit_code))
     }
 }
@@ -203,7 +205,7 @@ fn write_report(
         let verdicts = with_unknown_rest(options.interim.verdicts(), reason);
         eprint!("{}", output::unfinished_text(&history.display().to_string(), &verdicts));
         eprintln!("error: no report was written");
-        Outcome::Unknown.exit_code()
+        Outcome::Inconclusive.exit_code()
     };
 
     options.limits.progress.set(format!("reading {}", history.display()));

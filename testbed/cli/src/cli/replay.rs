@@ -12,22 +12,25 @@ use std::sync::Arc;
 use checker::text::quoted;
 use clap::Args;
 use testbed::error::Error;
+use testbed::judge::{Judge, Outcome, Replay, Sought};
+use testbed::output::report::Report;
 use testbed::output::run_dir::{self, Reproduction};
-use testbed::output::summary::Outcome;
 use testbed::output::timeline::{self, Focus};
+use testbed::problem::listed;
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
-use testbed::run::result::{Failure, RunResult, SeedReport};
-use testbed::run::runner::{check_not_aborted, check_started, run_seed};
+use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::run::{stacks, survey};
-use testbed::spec::scenario::{Expectation, Scenario};
+use testbed::spec::scenario::Scenario;
 
 use self::bisect::BisectFlags;
 use self::record::Record;
 use super::backend::{Inspection, repeatable};
 use super::finding::Source;
+use super::report::ReportFlags;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
-use super::{EXIT_USAGE, Host, exit_code, names, print, program, runs_dir};
+use super::{Host, names, print, program, runs_dir};
 
 /// Flags of `replay`.
 #[derive(Debug, Args)]
@@ -54,6 +57,8 @@ pub(super) struct ReplayFlags {
     #[arg(long, hide = cfg!(madsim))]
     keep_data: bool,
     #[command(flatten)]
+    output: ReportFlags,
+    #[command(flatten)]
     inspection: Inspection,
     #[command(flatten)]
     bisection: BisectFlags,
@@ -65,6 +70,18 @@ pub(super) struct ReplayFlags {
 
 /// Runs one seed, prints its timeline, and saves what the flags ask for.
 pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
+    let out = flags.out.clone().unwrap_or_else(runs_dir);
+    flags.output.around(&out, || {
+        let report = replay(host, flags, out.clone())?;
+        print(report.conclusion().trim_start());
+
+        // A replay that only prints leaves no directory behind.
+        let has_dir = flags.out.is_some() || out.is_dir();
+        flags.output.finish(&report, has_dir.then_some(&out))
+    })
+}
+
+fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error> {
     let inspection = &flags.inspection;
     let keeps_data = flags.keep_data || inspection.until.is_some();
     let source = Source::open(host, &flags.scenario, &flags.selection)?;
@@ -82,11 +99,10 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
         };
         return Err(Error::WhichSeed { command });
     };
-    let scenario = Arc::new(fit(backend, scenario, flags.limit.bytes)?);
-    let scenario = survey::drawn(backend, &scenario, seed);
+    let written = Arc::new(fit(backend, scenario, flags.limit.bytes)?);
+    let scenario = survey::drawn(backend, &written, seed);
 
     // A path that cannot be written is reported before the run.
-    let out = flags.out.clone().unwrap_or_else(runs_dir);
     if keeps_data {
         fs::create_dir_all(&out)
             .map_err(|source| Error::Unwritable { path: out.clone(), source })?;
@@ -111,9 +127,17 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     let record = Record::compare(source.finding.as_ref(), &out, &scenario, &report, &result);
     let out = if record.has_diverged() { out.join("diverged") } else { out };
 
+    let mut judge = Judge::of(&written);
+    if let Some(saved) = &source.finding {
+        judge = judge.seeking(Sought::Recorded(&saved.manifest.finding.what));
+    }
+    let is_stopped = result.stopped_at.is_some();
+    let judgement =
+        judge.replay(&report, Replay { is_stopped, has_diverged: record.has_diverged() });
+
     // If a recorded failure has not repeated, the record says why there is nothing to bisect.
-    let of_run = outcome(&scenario, &report);
-    if flags.bisection.bisect && record.outcome(of_run) == of_run {
+    let is_weak = judgement != judge.run(&report);
+    if flags.bisection.bisect && !is_weak {
         flags.bisection.run(backend, source.finding.as_ref(), &scenario, &report, &mut result)?;
     }
 
@@ -126,21 +150,21 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     }
 
     replayed
-        .print(&record)
+        .print(&record.text(is_weak))
         .and_then(|()| replayed.save(backend, &out))
         .inspect_err(|_| result.discard_data())?;
 
-    // The timeline has shown the reason.
-    if check_started(&scenario, &report).is_err() {
-        return Ok(ExitCode::from(EXIT_USAGE));
-    }
-
-    let outcome = record.outcome(of_run);
     match inside::check_stopped(inspection.until.as_ref(), &result) {
-        Err(missed) if outcome == Outcome::NotAsExpected => eprintln!("note: {missed}"),
+        // The timeline has shown why the run has ended early.
+        Err(missed) if judgement.outcome >= Outcome::Error => eprintln!("note: {missed}"),
         checked => checked?,
     }
-    Ok(exit_code(outcome))
+
+    let mut headline = format!("Replayed seed {seed}");
+    if !judgement.failed_checks.is_empty() {
+        headline += &format!(": {}", listed(&judgement.failed_checks));
+    }
+    Ok(Report::new(judgement, headline))
 }
 
 /// A replay that has ended.
@@ -153,7 +177,7 @@ struct ReplayResult<'a> {
 
 impl ReplayResult<'_> {
     /// Prints the timeline, and how it compares with the recorded run.
-    fn print(&self, record: &Record) -> Result<(), Error> {
+    fn print(&self, comparison: &str) -> Result<(), Error> {
         let Self { flags, scenario, report, result } = *self;
         check_not_aborted(report)?;
 
@@ -166,7 +190,7 @@ impl ReplayResult<'_> {
             print(&timeline::colourize(timeline));
         }
 
-        print(&record.text(outcome(scenario, report)));
+        print(comparison);
         Ok(())
     }
 
@@ -214,30 +238,4 @@ impl ReplayResult<'_> {
         }
         Ok(())
     }
-}
-
-/// The outcome of a replay. Unlike in `run`, a violation counts even if the scenario expects it.
-fn outcome(scenario: &Scenario, report: &SeedReport) -> Outcome {
-    if !report.failures.is_empty() {
-        let has_passed = scenario.command().is_some()
-            && report.failures.iter().all(Failure::is_vacuous)
-            && !report.verdicts.iter().any(|(_, verdict)| verdict.is_violated());
-        return if has_passed { Outcome::Unknown } else { Outcome::NotAsExpected };
-    }
-
-    let mut outcome = Outcome::AsExpected;
-    for (check, verdict) in &report.verdicts {
-        // `test` marks the checks that Maelstrom lacks in this way, unless it has `--strict`.
-        if check.is_strict() && scenario.promises().expected(*check) == Expectation::Any {
-            continue;
-        }
-
-        if verdict.is_violated() {
-            return Outcome::NotAsExpected;
-        }
-        if verdict.is_unknown() {
-            outcome = Outcome::Unknown;
-        }
-    }
-    outcome
 }

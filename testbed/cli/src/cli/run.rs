@@ -3,6 +3,8 @@
 #[cfg(not(madsim))]
 pub(super) mod fallback;
 mod findings;
+#[cfg(not(madsim))]
+pub(super) mod library;
 pub(super) mod plan;
 
 use std::path::{Path, PathBuf};
@@ -14,24 +16,23 @@ use checker::text::counted;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use search::batch::{RunnerConfig, cores, run_all};
-use search::finding;
-use serde_json::json;
 use testbed::error::Error;
+use testbed::judge::{Judge, Outcome};
 use testbed::output::matrix::{Matrix, Row};
+use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
-use testbed::output::summary::{Outcome, Summary};
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, SeedReport};
+use testbed::run::result::Failure;
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{Cost, Expectation, suite};
 
 use self::plan::Plan;
 use super::backend::{Inspection, enter, repeatable};
-use super::junit::{Case, Junit};
+use super::report::ReportFlags;
 use super::seeds::Seeds;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
-use super::{Host, exit_code, print, runs_dir};
+use super::{Host, print, runs_dir};
 
 /// Flags of `run`.
 #[derive(Debug, Args)]
@@ -69,11 +70,8 @@ pub(super) struct RunFlags {
     /// Run up to N seeds in parallel [default: 1 in real time, otherwise one per core]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
-    /// Print the summary as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    pub(super) junit: Junit,
+    pub(super) report: ReportFlags,
     /// Also save the reproducible runs in which nothing failed
     #[arg(long)]
     keep_all: bool,
@@ -82,6 +80,13 @@ pub(super) struct RunFlags {
     pub(super) out: Option<PathBuf>,
     #[command(flatten)]
     limit: MemoryLimit,
+}
+
+impl RunFlags {
+    /// The directory of the runs.
+    pub(super) fn out_dir(&self) -> PathBuf {
+        self.out.clone().unwrap_or_else(runs_dir)
+    }
 }
 
 #[cfg(not(madsim))]
@@ -93,8 +98,11 @@ impl Flags {
 
 /// Runs the command `run`.
 pub(super) fn command(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
-    flags.run.junit.begin()?;
-    if named.iter().any(|argument| finding::dir_of(argument).is_some()) {
+    flags.run.report.around(&flags.run.out_dir(), || findings_or_scenarios(host, named, flags))
+}
+
+fn findings_or_scenarios(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
+    if findings::are_named(named) {
         return findings::run(host, named, flags);
     }
 
@@ -139,7 +147,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     run_on(&*repeatable(host, selection, &Inspection::default())?)
 }
 
-/// Performs the runs of a plan, prints their summary, and writes their pages.
+/// Performs the runs of a plan, prints their report, and writes their pages.
 fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
     if let Some(code) = enter(plan.backend)? {
         return Ok(code);
@@ -147,7 +155,7 @@ fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
     plan.print_notes();
     let Plan { flags, backend, is_suite, batches, left_out } = plan;
 
-    let root = flags.run.out.clone().unwrap_or_else(runs_dir);
+    let root = flags.run.out_dir();
     let unwritable = |source| Error::Unwritable { path: root.clone(), source };
     std::fs::create_dir_all(&root).map_err(unwritable)?;
 
@@ -162,38 +170,28 @@ fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
     }
     let config = runner_config(host, flags, backend, &batches, out);
 
-    let wants_details = flags.matrix
-        || flags.run.json
-        || flags.run.junit.is_requested()
-        || !flags.selection.variant.is_empty();
+    let wants_details =
+        flags.matrix || flags.run.report.is_for_program() || !flags.selection.variant.is_empty();
     if let Some(simulator) = host
         && is_suite
         && !wants_details
     {
-        return simulator.overview(&batches, &config).map(exit_code);
+        return flags.run.report.finish(&simulator.overview(&batches, &config)?, Some(&root));
     }
 
-    let summary = run_with_progress(backend, &batches, &config)?;
-    let mut matrix = Matrix::new(&summary, backend.name(), dir);
-
-    if flags.run.json {
-        print(&format!("{:#}\n", json!(summary)));
-    } else if flags.matrix || (is_suite && host.is_some()) {
-        print(&format!("{}\n{}", summary.text(), matrix.text()));
-    } else {
-        print(&summary.text());
+    let mut report = run_with_progress(backend, &batches, &config)?;
+    let mut matrix = Matrix::new(&report, backend.name(), dir);
+    print(&report.to_string());
+    if flags.matrix || (is_suite && host.is_some()) {
+        print(&format!("\n{}", matrix.text()));
     }
 
-    let cases = test_cases(&summary, &left_out);
-    let first = write_pages(backend, &config, &batches, &summary)?;
+    report.cases.extend(left_out.iter().map(skipped));
     matrix.rows.extend(left_out);
-    let index = matrix.write(&root)?;
-    flags.run.junit.write(&cases)?;
 
-    if !flags.run.json {
-        print_pages(&summary, &index, first.as_deref());
-    }
-    Ok(exit_code(summary.outcome))
+    let first = write_pages(backend, &config, &batches, &report)?;
+    print_pages(&report, &matrix.write(&root)?, first.as_deref());
+    flags.run.report.finish(&report, Some(&root))
 }
 
 /// How many runs go on at once, and which are saved in `out`.
@@ -221,9 +219,9 @@ fn runner_config(
 }
 
 /// Prints the paths of the page of all runs, and of the page to look at first.
-fn print_pages(summary: &Summary, index: &Path, first: Option<&Path>) {
+fn print_pages(report: &Report, index: &Path, first: Option<&Path>) {
     if let Some(page) = first
-        && summary.is_one_run()
+        && matches!(&report.batches[..], [only] if only.seeds == 1)
     {
         print(&format!("    page: {}\n", page.display()));
         return;
@@ -235,30 +233,21 @@ fn print_pages(summary: &Summary, index: &Path, first: Option<&Path>) {
     }
 }
 
-/// The cases of the JUnit report.
-fn test_cases(summary: &Summary, left_out: &[Row]) -> Vec<Case> {
-    let ran = summary.batches.iter().map(|batch| Case {
-        class: batch.label.clone(),
-        name: batch.scenario.clone(),
-        outcome: Some(batch.outcome),
-        reason: batch.reason().unwrap_or_default(),
-        output: batch.text(),
-    });
-    let skipped = left_out.iter().map(|row| Case {
+/// The case of a scenario that was left out.
+fn skipped(row: &Row) -> Case {
+    Case {
         class: row.system.clone(),
         name: row.scenario.clone(),
-        outcome: None,
         reason: row.why.clone().unwrap_or_default(),
-        output: String::new(),
-    });
-    ran.chain(skipped).collect()
+        ..Case::default()
+    }
 }
 
 fn run_with_progress(
     backend: &dyn Backend,
     batches: &[Batch],
     config: &RunnerConfig,
-) -> Result<Summary, Error> {
+) -> Result<Report, Error> {
     let total: usize = batches.iter().map(|batch| batch.seeds.len()).sum();
     let bar = ProgressBar::new(total as u64); // On stderr, and only if it is a terminal.
     let style =
@@ -300,7 +289,7 @@ fn run_with_progress(
                 scenario.id,
                 scenario.label(),
                 report.seed,
-                brief_result(report)
+                Judge::of(scenario).run(report).outcome
             );
             bar.suspend(|| eprintln!("{line}"));
         }
@@ -313,21 +302,10 @@ fn run_with_progress(
             "{why}\nThere is no fallback, since another run has violated a guarantee: {replay}"
         )));
     }
-    Ok(Summary::new(batches, &reports?, &config.again))
+    Ok(Report::of_runs(batches, &reports?, &config.again))
 }
 
-/// The result of a run, for a line of progress.
-fn brief_result(report: &SeedReport) -> &'static str {
-    if !report.failures.is_empty() {
-        "failed"
-    } else if report.verdicts.iter().any(|(_, verdict)| verdict.is_violated()) {
-        "violated"
-    } else {
-        "no violation"
-    }
-}
-
-/// Writes the pages of the runs that the summary selects. Returns the one to look at first: of the
+/// Writes the pages of the runs that the report selects. Returns the one to look at first: of the
 /// batch with the worst outcome, and of these the first with a violation.
 ///
 /// # Errors
@@ -336,13 +314,13 @@ pub fn write_pages(
     backend: &dyn Backend,
     config: &RunnerConfig,
     batches: &[Batch],
-    summary: &Summary,
+    report: &Report,
 ) -> Result<Option<PathBuf>, Error> {
     let Some(out) = &config.out else { return Ok(None) };
 
     let mut first: Option<((Outcome, bool), PathBuf)> = None;
-    for (batch, summary) in batches.iter().zip(&summary.batches) {
-        let rank = (summary.outcome, summary.replay.is_some());
+    for (batch, summary) in batches.iter().zip(&report.batches) {
+        let rank = (summary.judgement.outcome, summary.replay.is_some());
         for (place, seed) in summary.pages.iter().enumerate() {
             // The page of a pass is not worth further replays.
             if summary.replay.is_some() {

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use search::finding::{self, Draft, Evidence, Finding, LASTING, ORIGINAL, SHRUNK};
-use search::shrink::{Lasting, Options, ShrinkResult, Symptom, shrink};
+use search::shrink::{Lasting, Options, ShrinkResult, main_symptom, shrink};
 use testbed::error::Error;
 use testbed::interrupt;
 use testbed::output::run_dir::write_file;
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
+use testbed::run::result::Symptom;
 use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::run::survey;
 use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario};
@@ -223,7 +224,7 @@ fn fails(
         Some(wanted) => {
             report.verdicts.iter().any(|(check, verdict)| *check == wanted && verdict.is_violated())
         }
-        None => Symptom::of(scenario, &report).is_some(),
+        None => main_symptom(scenario, &report).is_some(),
     }
 }
 

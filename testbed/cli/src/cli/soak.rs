@@ -1,6 +1,5 @@
 //! `soak` searches for failures, and `merge` joins the findings of several such searches.
 
-mod results;
 mod scenarios;
 mod terminal;
 
@@ -10,19 +9,19 @@ use std::str::FromStr;
 
 use checker::text::quoted;
 use clap::Args;
-use search::soak::{self, Keep, Plan, Report, Stage, Tally};
+use search::soak::{self, Keep, Plan, Tally};
 use serde_json::json;
 use testbed::error::Error;
+use testbed::output::report::Report;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{hash, hint};
 use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::System;
 use testbed::units::HumanDuration;
 
-use self::results::{publish, test_cases};
 use self::terminal::Terminal;
 use super::backend::{Inspection, enter, repeatable};
-use super::junit::Junit;
+use super::report::{Junit, ReportFlags};
 use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection};
 use super::{Host, exit_code, names, print, program, runs_dir, seeds};
 
@@ -81,11 +80,17 @@ pub(super) struct SoakFlags {
     #[arg(long, value_name = "ID")]
     commit: Option<String>,
     #[command(flatten)]
-    junit: Junit,
+    report: ReportFlags,
     #[command(flatten)]
     limit: MemoryLimit,
     #[command(flatten)]
     selection: Selection,
+}
+
+impl SoakFlags {
+    fn out_dir(&self) -> PathBuf {
+        self.out.clone().unwrap_or_else(|| runs_dir().join("soak"))
+    }
 }
 
 /// Flags of `merge`.
@@ -129,7 +134,10 @@ impl FromStr for Slice {
 
 /// Runs a soak and prints its findings.
 pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
-    flags.junit.begin()?;
+    flags.report.around(&flags.out_dir(), || select_and_run(host, flags))
+}
+
+fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     let output = OutputFlags { out: flags.out.clone(), keeps_data: false };
     let mut selected = flags.selection.system(host, &output)?;
     selected.sut.runs = None; // A replay finds its record in the finding.
@@ -185,7 +193,7 @@ fn run_on(
         runs_max: flags.runs,
         jobs: flags.jobs.map_or(jobs, usize::from),
         keep: flags.keep,
-        out: flags.out.clone().unwrap_or_else(|| runs_dir().join("soak")),
+        out: flags.out_dir(),
         commit: flags.commit.clone().unwrap_or_else(tested),
     };
     soak::open(&plan.out)?; // Before any output: a directory of another version is a usage error.
@@ -212,22 +220,22 @@ fn run_on(
     drop(terminal);
     let tally = ended.inspect_err(|error| {
         // The page must not keep an earlier outcome. This error matters more than another one.
-        if let Ok(saved) = soak::resume(&plan) {
-            let _ = publish(&Report::of_soak(&saved, &plan.out, Stage::Aborted(error)), &plan.out);
+        if let Ok(mut saved) = soak::resume(&plan) {
+            saved.error = Some(error.to_string());
+            let report = soak::report(&saved, &plan.out);
+            let _ = soak::write_page(&saved.name, &report, &plan.out, &runs_dir());
         }
     })?;
 
-    let summary = tally.summary(&plan.out);
-    print(&summary);
-    let report = Report::of_soak(&tally, &plan.out, Stage::Ended);
-    print(&line_about_page(&report, &plan.out));
-    flags.junit.write(&test_cases(&report, &summary))?;
-    Ok(exit_code(report.outcome()))
+    let report = soak::report(&tally, &plan.out);
+    print(&report.to_string());
+    print(&line_about_page(&tally.name, &report, &plan.out));
+    flags.report.finish(&report, Some(&plan.out))
 }
 
 /// Publishes the page, and returns the line that names it. Without a page, the outcome still holds.
-fn line_about_page(report: &Report, out: &Path) -> String {
-    match publish(report, out) {
+fn line_about_page(name: &str, report: &Report, out: &Path) -> String {
+    match soak::write_page(name, report, out, &runs_dir()) {
         Ok(page) => format!("Report: {}\n", quoted(&page.to_string_lossy())),
         Err(error) => {
             eprintln!("warning: there is no page: {error}");
@@ -297,36 +305,23 @@ pub(super) fn merge(host: Host, flags: &MergeFlags) -> Result<ExitCode, Error> {
         }
     };
 
-    let report = Report::of_merge(&flags.dirs, &kinds, program(host))?;
-    for doubt in &report.doubts {
-        eprintln!("inconclusive: {doubt}");
-    }
+    let report = soak::merged_report(&flags.dirs, &kinds, program(host))?;
+    let page = line_about_page("merged", &report, &flags.out.clone().unwrap_or_else(runs_dir));
 
-    let summary = if kinds.is_empty() {
-        format!("nothing was found in {}\n", report.counted_runs())
-    } else {
-        soak::table(&kinds)
-    };
+    // The table stands for the cases that have findings.
+    let others = report.cases.iter().filter(|case| case.finding.is_none());
+    let rest: String =
+        others.map(|case| format!("\n{case}")).chain([report.conclusion()]).collect();
     if flags.json {
         print(&format!("{:#}\n", json!(kinds)));
+        eprint!("{rest}");
     } else {
-        print(&summary);
+        let table = if kinds.is_empty() { String::new() } else { soak::table(&kinds) };
+        print(format!("{table}{rest}{page}").trim_start_matches('\n'));
     }
 
-    for failure in soak::stricter_failures(&flags.dirs)? {
-        if flags.json {
-            eprint!("{failure}");
-        } else {
-            print(&format!("\n{failure}"));
-        }
-    }
-
-    let page = line_about_page(&report, &flags.out.clone().unwrap_or_else(runs_dir));
-    if !flags.json {
-        print(&page);
-    }
-    flags.junit.write(&test_cases(&report, &summary))?;
-    Ok(exit_code(report.outcome()))
+    flags.junit.write(&report)?;
+    Ok(exit_code(report.outcome))
 }
 
 #[cfg(test)]

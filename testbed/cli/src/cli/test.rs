@@ -19,7 +19,6 @@ use testbed::workload::WorkloadKind;
 use self::jepsen::JepsenFlags;
 use super::program::ProgramFlags;
 use super::run::{self, RunFlags};
-use super::runs_dir;
 use super::seeds::{self, Seeds};
 use super::selection::Selection;
 
@@ -175,7 +174,10 @@ fn share(text: &str) -> Result<f64, &'static str> {
 
 /// Writes the scenario that the flags describe, and runs it.
 pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
-    flags.run.junit.begin()?;
+    flags.run.report.clone().around(&flags.run.out_dir(), || write_and_run(flags))
+}
+
+fn write_and_run(flags: Flags) -> Result<ExitCode, Error> {
     let system = flags.program.system(&flags.arguments)?.expect("--bin is required");
 
     // A scenario alone may not name a workload file, so the printed commands must, too.
@@ -192,7 +194,7 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
 
     // The name depends on the flags, so that the replay command of an earlier test stays valid.
     let name = format!("{}-{}.toml", scenario.workload.kind, &hash((&text, &flags.arguments))[..6]);
-    let path = flags.run.out.clone().unwrap_or_else(runs_dir).join(name);
+    let path = flags.run.out_dir().join(name);
     write_file(&path, &text)?;
 
     let mut run = flags.run;

@@ -10,13 +10,14 @@ use checker::maelstrom::Promise;
 use checker::text::shortened;
 use hosts::stdio::Stdio;
 use search::batch::{RunnerConfig, cores, run_all};
-use search::shrink::{Options, Symptom, shrink};
+use search::shrink::{Options, main_symptom, shrink};
 use serde::Serialize;
 use testbed::error::Error;
+use testbed::judge::Judge;
+use testbed::output::report::Report;
 use testbed::output::run_dir::{self, Reproduction};
-use testbed::output::summary::{Outcome, Summary};
 use testbed::run::fit::{MEMORY_LIMIT, fit};
-use testbed::run::result::{Failure, SeedReport};
+use testbed::run::result::{Failure, SeedReport, Symptom};
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::{FaultKind, Scenario, SystemUnderTest};
 use testbed::workload::{Check, WorkloadKind};
@@ -126,7 +127,7 @@ impl Scorer<'_> {
             (0..part.seeds).map(|offset| self.first_seed.wrapping_add(offset)).collect();
         for seeds in seeds.chunks(cores()) {
             for report in self.run(&scenario, seeds, None)? {
-                if summary(&scenario, &report).outcome != Outcome::AsExpected {
+                if !Judge::of(&scenario).run(&report).outcome.is_success() {
                     return Ok(Some(FailedRun { scenario, report }));
                 }
             }
@@ -218,7 +219,7 @@ impl Scorer<'_> {
         time: Duration,
     ) -> Result<(String, PathBuf), Error> {
         // Every run that is small enough misses a limit.
-        let symptom = Symptom::of(scenario, report)
+        let symptom = main_symptom(scenario, report)
             .filter(|symptom| !matches!(symptom, Symptom::Violated(check) if check.is_limit()));
 
         let mut text = String::new();
@@ -248,7 +249,7 @@ impl Scorer<'_> {
         let again = self.run(&scenario, &[seed], Some(self.out))?.remove(0);
         // The first report shows where a nondeterministic run diverged.
         let shown = if report.divergence.is_some() { report } else { &again };
-        text += &summary(&scenario, shown).text();
+        text += &summary(&scenario, shown).to_string();
         Ok((text, run_dir::write_page(self.out, &scenario, seed)?))
     }
 }
@@ -280,16 +281,16 @@ fn is_within_limits(scenario: &Scenario) -> bool {
 }
 
 /// The summary of a single run.
-fn summary(scenario: &Arc<Scenario>, report: &SeedReport) -> Summary {
+fn summary(scenario: &Arc<Scenario>, report: &SeedReport) -> Report {
     let batch = Batch { scenario: scenario.clone(), seeds: vec![report.seed] };
-    Summary::new(&[batch], &[vec![report.clone()]], &Reproduction::Replayed)
+    Report::of_runs(&[batch], &[vec![report.clone()]], &Reproduction::Replayed)
 }
 
 /// What is wrong with a run, in a line.
 fn reason(FailedRun { scenario, report }: &FailedRun) -> String {
     let summary = summary(scenario, report);
     let guarantees = &summary.batches[0].guarantees;
-    let unexpected = || guarantees.iter().filter(|row| row.outcome != Outcome::AsExpected);
+    let unexpected = || guarantees.iter().filter(|row| !row.outcome.is_success());
 
     let reason = if let Some(violated) = unexpected().find(|row| row.violated > 0) {
         format!("{} is violated: {}", violated.guarantee, violated.why.as_deref().unwrap_or(""))

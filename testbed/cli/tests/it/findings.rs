@@ -120,7 +120,7 @@ fn damaged_finding_gets_one_message_and_no_pass() {
     // Regression: these were passed over in silence.
     shell(&site, "cd tests; cp bug/shrunk.toml .x.toml; mkdir .y bug/z; touch .y/finding.json");
     site.write("tests/bug/z/finding.json", "");
-    site.line("run tests").assert(2, &["1 passed, 4 NOT TESTED"]);
+    site.line("run tests").assert(2, &["1 PASS, 4 ERROR"]);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 #![cfg(not(madsim))]
 
 mod action;
+mod api;
 mod backends;
 mod bisect;
 mod cases;

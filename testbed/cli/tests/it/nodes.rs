@@ -230,8 +230,7 @@ fn tutorial_finds_and_fixes_both_bugs() {
     // The hundred seeds run in batches, until one fails.
     let search = tests.next().unwrap();
     let batch = |first| site.line(&search.replace("1..100", &format!("{first}..{}", first + 9)));
-    let found =
-        (1..100).step_by(10).map(batch).find(|ended| ended.text.contains("NOT AS EXPECTED"));
+    let found = (1..100).step_by(10).map(batch).find(|ended| ended.code == 1);
     let found = found.expect("one of the seeds shows the race");
     found.assert(1, &["never returned"]);
     let replay = found.after("replay: ").to_owned();

@@ -105,7 +105,7 @@ impl Site {
         Ended { code: output.status.code().unwrap(), text }
     }
 
-    /// Runs scenarios, which must be as expected. Returns the batches of the summary.
+    /// Runs scenarios, which must succeed. Returns the batches of the summary.
     pub(crate) fn batches(&self, arguments: &[&str]) -> Vec<Value> {
         let output = self.command(&[&["run", "--json"], arguments].concat()).output().unwrap();
         let text = String::from_utf8([&*output.stdout, &output.stderr].concat()).unwrap();

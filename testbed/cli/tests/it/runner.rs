@@ -18,8 +18,9 @@ use checker::{EventKind, Guarantee, NodeEvent, NodeEventKind};
 use fake::{FakeBackend, Flaw};
 use search::batch::{RunnerConfig, run_all};
 use testbed::cluster::Endpoint::Node;
+use testbed::judge::Outcome;
+use testbed::output::report::Report;
 use testbed::output::run_dir::Reproduction;
-use testbed::output::summary::{Outcome, Summary};
 use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{Batch, run_seed};
@@ -44,13 +45,13 @@ fn run(flaw: Flaw, faults: &str) -> (SeedReport, RunResult) {
     run_seed(&FakeBackend(flaw), &scenario(faults), 7)
 }
 
-fn summary(flaw: Flaw, scenario: &Arc<Scenario>, seeds: u64) -> Summary {
+fn summary(flaw: Flaw, scenario: &Arc<Scenario>, seeds: u64) -> Report {
     let batch = Batch { scenario: scenario.clone(), seeds: (1..=seeds).collect() };
     let options =
         RunnerConfig { jobs: 2, out: None, keep_all: false, again: Reproduction::Replayed };
     let batches = [batch];
     let reports = run_all(&FakeBackend(flaw), &batches, &options, &|_, _| {}).unwrap();
-    Summary::new(&batches, &reports, &Reproduction::Replayed)
+    Report::of_runs(&batches, &reports, &Reproduction::Replayed)
 }
 
 /// The recorded begin or end of a fault. Its phase and its roles are in JSON.
@@ -112,8 +113,8 @@ fn a_backend_that_loses_writes_is_found_out() {
     assert!(violated.contains(&Guarantee::Linearizable.into()), "{violated:?}");
 
     let summary = summary(Flaw::LosesWrites, &scenario(""), 4);
-    assert_eq!(summary.outcome, Outcome::NotAsExpected);
-    let text = summary.text();
+    assert_eq!(summary.outcome, Outcome::Fail);
+    let text = summary.to_string();
     assert!(text.contains("linearizable is violated in 4 of 4 seeds: 1, 2, 3, 4\n"), "{text}");
     assert!(text.contains("seed 1: availability: ") && !text.contains("msgs-per-op"), "{text}");
     assert!(text.contains("replay: splitbrain replay test.toml --system kv --seed 1"), "{text}");
@@ -153,11 +154,11 @@ fn a_fault_that_never_fires_fails_the_run() {
 }
 
 #[test]
-fn unknown_verdict_is_not_as_expected() {
+fn unknown_verdict_is_inconclusive() {
     let summary = summary(Flaw::RecordsNothing, &scenario(""), 2);
-    assert_eq!(summary.outcome, Outcome::Unknown);
+    assert_eq!(summary.outcome, Outcome::Inconclusive);
     assert_eq!(summary.outcome.exit_code(), 3);
-    assert!(summary.text().contains("unknown in 2"), "{}", summary.text());
+    assert!(summary.to_string().contains("unknown in 2"), "{}", summary.to_string());
 }
 
 #[test]
@@ -177,7 +178,7 @@ fn a_panic_and_a_node_that_stops_are_reported_and_do_not_end_the_others() {
 
     let summary = summary(Flaw::Panics, &scenario(""), 5);
     assert_eq!(summary.batches[0].failed.len(), 5);
-    assert!(summary.text().contains("and 2 more seeds failed"), "{}", summary.text());
+    assert!(summary.to_string().contains("and 2 more seeds failed"), "{}", summary.to_string());
 }
 
 #[test]
@@ -300,7 +301,10 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
         };
         let reports =
             run_all(&FakeBackend(Flaw::LosesWrites), &batches, &options, &|_, _| {}).unwrap();
-        (Summary::new(&batches, &reports, &Reproduction::Replayed).text(), files(out.path()))
+        (
+            Report::of_runs(&batches, &reports, &Reproduction::Replayed).to_string(),
+            files(out.path()),
+        )
     };
 
     let (text, files) = outcome(1);

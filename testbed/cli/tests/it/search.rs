@@ -151,7 +151,7 @@ fn finds_the_bugs_of_raft() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn correct_programs_pass_and_the_summary_says_what_was_tested() {
-    let parts = ["virtual time", "at a system call", "crash points", "behaviours", "No failure"];
+    let parts = ["virtual time", "at a system call", "crash points", "No failure"];
     site().line(&format!("soak --start 1 --runs 4 {SERVER}")).assert(0, &parts);
 
     let ended = site().line("soak --start 1 --runs 7 --bin ./backup.py -w lin-kv");

@@ -74,11 +74,11 @@ fn page_index_and_junit_agree_with_each_exit_code() {
     assert_agree(&site, &merge("bad runs/soak --out all"), 1, "1 failure was found in 3 runs");
     assert!(read(&site, "junit.xml").contains("splitbrain run all/found/"));
     fs::remove_dir_all(site.path("bad/found")).unwrap();
-    assert_agree(&site, &merge("bad"), 3, "Inconclusive");
+    assert_agree(&site, &merge("bad"), 3, "Too little");
 
     site.write("x.toml", &format!("{SCENARIO}\n[[fault]]\nafter = '9 ok writes'\nkill = 'all'"));
-    assert_agree(&site, &soak(""), 3, "Inconclusive");
-    assert_agree(&site, &merge("runs/soak"), 3, "Inconclusive");
+    assert_agree(&site, &soak(""), 3, "Too little");
+    assert_agree(&site, &merge("runs/soak"), 3, "Too little");
 }
 
 #[test]
@@ -128,7 +128,6 @@ fn reader_gets_from_a_moved_index_to_the_run_of_a_failure() {
         for part in [MARKUP, "recurs in", "Test a fix", "ok operations", "not tested"] {
             assert!(text.contains(part), "no `{part}` in {text}");
         }
-        assert_eq!(browser.run("document.querySelector('.curve').getBBox().height > 100"), true);
         assert_eq!(browser.run("document.documentElement.scrollWidth <= innerWidth"), true);
 
         let run = browser.run("document.querySelector('.finding a').href");

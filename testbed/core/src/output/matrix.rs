@@ -13,8 +13,10 @@ use checker::Guarantee;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::judge::Outcome;
+use crate::output::report::Report;
 use crate::output::run_dir::write_file;
-use crate::output::summary::{BatchSummary, Outcome, Summary, Tally};
+use crate::output::summary::{BatchSummary, Tally};
 use crate::spec::scenario::Expectation;
 
 /// Results of several batches.
@@ -51,7 +53,7 @@ pub struct Row {
     pub backend: String,
     /// Directory of the runs, from that of the matrix.
     pub dir: PathBuf,
-    /// Comparison with what was expected. `None` if the scenario was left out.
+    /// Its outcome. `None` if the scenario was left out.
     pub outcome: Option<Outcome>,
     /// Why it was left out, or why its first failed run has failed.
     pub why: Option<String>,
@@ -109,23 +111,23 @@ const LEGEND: &str = "holds: in every seed. 3/100: violated in 3 of 100 seeds. \
                       unknown: never violated, but not shown in every seed.";
 
 impl Matrix {
-    /// Creates the matrix of a summary. `dir` is the directory of its runs, relative to that of the
+    /// Creates the matrix of a report. `dir` is the directory of its runs, relative to that of the
     /// matrix.
     #[must_use]
-    pub fn new(summary: &Summary, backend: &str, dir: &Path) -> Self {
+    pub fn new(report: &Report, backend: &str, dir: &Path) -> Self {
         let row = |batch: &BatchSummary| Row {
             scenario: batch.scenario.clone(),
             system: batch.label.clone(),
             backend: backend.to_owned(),
             dir: dir.join(&batch.dir),
-            outcome: Some(batch.outcome),
+            outcome: Some(batch.judgement.outcome),
             why: batch.failed.first().and_then(|failed| failed.why.first().cloned()),
             seeds: batch.seeds,
             failed: batch.failed.len(),
             pages: batch.pages.clone(),
             cells: batch.guarantees.iter().map(cell).collect(),
         };
-        Self { rows: summary.batches.iter().map(row).collect(), soaks: Vec::new() }
+        Self { rows: report.batches.iter().map(row).collect(), soaks: Vec::new() }
     }
 
     /// Returns the guarantees of registers as text.
@@ -260,7 +262,7 @@ mod tests {
 
     #[test]
     fn the_text_fits_and_its_columns_are_straight() {
-        let text = matrix("writer-cut-from-coordination", Outcome::AsExpected).text();
+        let text = matrix("writer-cut-from-coordination", Outcome::Pass).text();
         let lines: Vec<&str> = text.lines().collect();
         let [head, epoch, none, _legend] = lines[..] else {
             panic!("{text}");
@@ -277,11 +279,11 @@ mod tests {
         let out = tempfile::tempdir().expect("a temporary directory");
         let out = out.path();
         let odd = "a #1?";
-        matrix(odd, Outcome::AsExpected).write(out).expect("there is room");
+        matrix(odd, Outcome::Pass).write(out).expect("there is room");
         let page = out.join(odd).join("none/3");
         fs::create_dir_all(&page).expect("there is room");
         fs::write(page.join("report.html"), "").expect("there is room");
-        let index = matrix("wrong", Outcome::NotAsExpected).write(out).expect("there is room");
+        let index = matrix("wrong", Outcome::Fail).write(out).expect("there is room");
 
         let text = fs::read_to_string(out.join("matrix.json")).expect("it was written");
         let read: serde_json::Value = serde_json::from_str(&text).expect("it is JSON");

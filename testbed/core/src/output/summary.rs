@@ -1,5 +1,5 @@
-//! Summary of many runs: for each scenario and variant, every guarantee compared with the
-//! expected result.
+//! Summary of the seeds of one scenario under one variant: the verdicts of each check, and the
+//! runs to look at.
 
 mod tally;
 mod text;
@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use checker::Gap;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 pub use self::tally::Tally;
 use crate::installed;
+use crate::judge::{Judge, Judgement};
 use crate::name::Name;
 use crate::output::run_dir::{self, Reproduction};
 use crate::run::assertions::Assertions;
@@ -24,72 +25,9 @@ use crate::spec::scenario::{Cost, Expectation, Scenario};
 use crate::spec::system::DiskModel;
 use crate::workload::Check;
 
-/// Comparison with the expected results, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Outcome {
-    /// Everything is as the scenario expects.
-    AsExpected,
-    /// The verdict on a guarantee that must hold is unknown, or a run has tested too little.
-    Unknown,
-    /// A cluster did not start, or its client or a probe does not work.
-    Broken,
-    /// A guarantee that must hold was violated, one that must be violated held, or a run failed.
-    NotAsExpected,
-}
-
-impl Outcome {
-    /// The outcome of a run with this failure.
-    fn of_failure(failure: &Failure, scenario: &Scenario) -> Self {
-        // We wrote these scenarios, so even a vacuous run is our bug.
-        if scenario.profile().is_built_in {
-            return Self::NotAsExpected;
-        }
-
-        match failure {
-            Failure::NotReady { .. } | Failure::Broken { .. } | Failure::FaultFailed { .. } => {
-                Self::Broken
-            }
-            _ if failure.is_vacuous() => Self::Unknown,
-            _ => Self::NotAsExpected,
-        }
-    }
-
-    /// Returns the text for the summary.
-    #[must_use]
-    pub fn text(self) -> &'static str {
-        match self {
-            Self::AsExpected => "as expected",
-            Self::Unknown => "INCONCLUSIVE",
-            Self::Broken => "NOT TESTED",
-            Self::NotAsExpected => "NOT AS EXPECTED",
-        }
-    }
-
-    /// Returns the exit code of the program.
-    #[must_use]
-    pub fn exit_code(self) -> u8 {
-        match self {
-            Self::AsExpected => 0,
-            Self::NotAsExpected => 1,
-            Self::Broken => 2,
-            Self::Unknown => 3,
-        }
-    }
-}
-
 /// Why the pass of a shrunk file with its own seed is inconclusive.
-const WEAK_PASS: &str = "a file with a `seed` and `min_ok = 0` is taken for a shrunk failure, and \
-    nearly any change makes that one seed pass; run the whole finding, or add --seeds";
-
-/// Summary of all batches.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Summary {
-    /// Worst outcome of the batches.
-    pub outcome: Outcome,
-    /// Batches in the order in which they were given.
-    pub batches: Vec<BatchSummary>,
-}
+const WEAK_PASS: &str = "this file is that of a failure, and nearly any change makes that one seed \
+    pass; run the whole finding, or add --seeds";
 
 /// Summary of one scenario under one variant.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -118,8 +56,9 @@ pub struct BatchSummary {
     pub ok_min: u64,
     /// Mean of the acknowledged operations of a seed.
     pub ok_mean: f64,
-    /// Worst outcome of the guarantees and the failed seeds.
-    pub outcome: Outcome,
+    /// The outcome, and its causes.
+    #[serde(flatten)]
+    pub judgement: Judgement,
     /// Results of every guarantee.
     pub guarantees: Vec<Tally>,
     /// The promises of the system on which the workload gives no verdict.
@@ -173,20 +112,6 @@ pub struct FailedSeed {
     pub why: Vec<String>,
 }
 
-impl Summary {
-    /// Summarizes the reports of the batches.
-    #[must_use]
-    pub fn new(batches: &[Batch], reports: &[Vec<SeedReport>], again: &Reproduction) -> Self {
-        let batches: Vec<BatchSummary> = batches
-            .iter()
-            .zip(reports)
-            .map(|(batch, reports)| BatchSummary::new(batch, reports, again))
-            .collect();
-        let outcome = batches.iter().map(|batch| batch.outcome).max();
-        Self { outcome: outcome.unwrap_or(Outcome::AsExpected), batches }
-    }
-}
-
 /// The notes of the first report that has some, each with its seed.
 fn notes<'a>(mut reports: impl Iterator<Item = &'a SeedReport>) -> Vec<String> {
     let Some(report) = reports.find(|report| !report.notes.is_empty()) else {
@@ -211,7 +136,7 @@ fn note_on_cost(reports: &[SeedReport]) -> Vec<String> {
 }
 
 impl BatchSummary {
-    fn new(batch: &Batch, reports: &[SeedReport], again: &Reproduction) -> Self {
+    pub(super) fn new(batch: &Batch, reports: &[SeedReport], again: &Reproduction) -> Self {
         let scenario = &batch.scenario;
         let repeats = *again == Reproduction::Replayed;
         let is_row = scenario.profile().cost == Cost::Low;
@@ -219,16 +144,7 @@ impl BatchSummary {
 
         let mut guarantees = tallies(scenario, reports);
         let failed = failed_seeds(reports);
-        let outcome = reports
-            .iter()
-            .flat_map(|report| &report.failures)
-            .map(|failure| Outcome::of_failure(failure, scenario))
-            .chain(guarantees.iter().map(|tally| tally.outcome))
-            .fold(Outcome::AsExpected, Ord::max);
-
-        let is_weak_pass = outcome == Outcome::AsExpected
-            && only_seed.is_some_and(|seed| scenario.is_shrunk_for(seed))
-            && !reports.iter().any(SeedReport::is_worth_keeping);
+        let judge = Judge::of(scenario);
 
         let first = first_of_interest(&guarantees, &failed);
         let mut pages = representatives(reports, first);
@@ -257,7 +173,7 @@ impl BatchSummary {
             seeds: reports.len(),
             ok_min: oks.clone().min().unwrap_or(0),
             ok_mean: oks.sum::<u64>() as f64 / reports.len().max(1) as f64,
-            outcome: if is_weak_pass { Outcome::Unknown } else { outcome },
+            judgement: judge.batch(reports),
             replay: first
                 .filter(|_| divergence.is_none())
                 .map(|seed| again.command(scenario, seed)),
@@ -269,7 +185,7 @@ impl BatchSummary {
                 Vec::from_iter(installed::describe_upgrade(scenario)),
                 unmet_assertions(reports),
                 note_on_cost(reports),
-                Vec::from_iter(is_weak_pass.then(|| WEAK_PASS.to_owned())),
+                Vec::from_iter(judge.is_weak_pass(reports).then(|| WEAK_PASS.to_owned())),
             ]
             .concat(),
             only_seed,
@@ -282,10 +198,11 @@ impl BatchSummary {
         }
     }
 
-    /// Describes the first result that is not as expected.
+    /// Describes the first result that has kept the batch from succeeding.
     pub fn reason(&self) -> Option<String> {
-        if self.outcome != Outcome::AsExpected
-            && let Some(tally) = self.guarantees.iter().find(|tally| tally.outcome == self.outcome)
+        let outcome = self.judgement.outcome;
+        if !outcome.is_success()
+            && let Some(tally) = self.guarantees.iter().find(|tally| tally.outcome == outcome)
         {
             return Some(tally.reason());
         }

@@ -74,8 +74,8 @@ pub(super) fn without_traffic(
 ) -> Vec<Failure> {
     // Shrinking removes operations on purpose.
     let workload = &scenario.workload;
-    let is_shrunk = !workload.script.is_empty() || workload.min_ok() == 0;
-    if is_shrunk || scenario.profile().checks_node_state {
+    let may_be_idle = !workload.script.is_empty() || workload.min_ok() == 0;
+    if may_be_idle || scenario.profile().checks_node_state {
         return Vec::new();
     }
 

@@ -170,7 +170,7 @@ fn check_changes(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error
         scenario.upgrade().check().map_err(usage)?;
 
         // Shrinking may have shown that a failure needs no upgrade.
-        if !scenario.seed.is_some_and(|seed| scenario.is_shrunk_for(seed)) {
+        if scenario.origin.is_none() {
             return Err(Error::Usage(format!(
                 "{} upgrades nothing; run rolling-upgrade, add parameters = \"new\" to a restart, \
                  or remove --upgrade",

@@ -2,6 +2,7 @@
 
 mod failure;
 pub mod stacks;
+mod symptom;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -13,6 +14,7 @@ use serde::Serialize;
 
 pub use self::failure::Failure;
 use self::stacks::{Incidents, Stacks};
+pub use self::symptom::Symptom;
 use crate::cluster::calls::Calls;
 use crate::cluster::messages::{LogLine, Message};
 use crate::cluster::wire::Wire;

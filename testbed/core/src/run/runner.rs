@@ -55,7 +55,7 @@ pub(super) fn run_checked(
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(format!("{THREAD_PREFIX}{seed}"));
         let run = thread.spawn_scoped(scope, || {
-            let run = || judge(backend, scenario, seed, run());
+            let run = || checked(backend, scenario, seed, run());
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| panicked(seed))
         });
         let run = run.expect("the machine has room for one more thread");
@@ -63,7 +63,8 @@ pub(super) fn run_checked(
     })
 }
 
-fn judge(
+/// Adds the verdicts of all checks to the result of a run.
+fn checked(
     backend: &dyn Backend,
     scenario: &Scenario,
     seed: u64,
@@ -181,7 +182,7 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
     }
     report.verdicts = verdicts;
     report.statistics = scenario.command().is_none().then_some(statistics);
-    judge_stuck_cluster(scenario, history, report);
+    check_stuck_cluster(scenario, history, report);
 
     let gaps = checker::gaps(history, events);
     report.failures.extend(super::promises::check_outages(scenario, &gaps, events));
@@ -190,7 +191,7 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
 }
 
 /// Turns the failure of a cluster that has not recovered into the verdict on `answers_again`.
-fn judge_stuck_cluster(scenario: &Scenario, history: &History, report: &mut SeedReport) {
+fn check_stuck_cluster(scenario: &Scenario, history: &History, report: &mut SeedReport) {
     let is_stuck = |failure: &mut Failure| failure.decides_answers_again(scenario);
     let stuck: Vec<Failure> = report.failures.extract_if(.., is_stuck).collect();
     let Some(stuck) = stuck.first() else { return };
@@ -283,11 +284,11 @@ pub fn check_not_aborted(report: &SeedReport) -> Result<(), Error> {
     })
 }
 
-/// Fails if the cluster of a system file has not started. That is an error in the file or in the
+/// Fails if the user's cluster has not started. That is an error in its files or in the
 /// installation, and no finding of a test.
 pub fn check_started(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
     match report.failures.first() {
-        Some(failure @ Failure::NotReady { .. }) if scenario.system().text.is_some() => {
+        Some(failure @ Failure::NotReady { .. }) if !scenario.profile().is_built_in => {
             Err(Error::Backend(failure.reason()))
         }
         _ => Ok(()),

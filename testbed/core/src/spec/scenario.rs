@@ -20,6 +20,7 @@ mod expect;
 mod fault;
 mod file;
 mod fork;
+mod origin;
 mod periodic;
 mod pick;
 mod point;
@@ -57,6 +58,7 @@ pub use self::fault::machine::{Holds, MachineFault};
 pub use self::fault::table::FaultKind;
 pub use self::fault::{Action, Fault, LinkConditions};
 pub use self::fork::{Fork, Omitted};
+pub use self::origin::Origin;
 pub use self::periodic::{Periodic, PeriodicFault};
 pub use self::pick::{PartId, Pick};
 pub use self::point::{Call, CallKind, Point, Side};
@@ -93,6 +95,8 @@ pub struct Scenario {
     pub title: String,
     /// Default seed.
     pub seed: Option<u64>,
+    /// What has written the file, if that was because its seed has failed.
+    pub origin: Option<Origin>,
     /// Where the run departs from that of its seed. Only programs in virtual time follow it.
     pub fork: Option<Fork>,
     /// Limits for what each seed draws. If set, `faults` is still empty, and cluster and workload
@@ -248,13 +252,6 @@ impl Scenario {
     pub fn saved_as(&self, source: &str) -> Self {
         let sut = SystemUnderTest { rate_factor: None, disk_model: None, ..self.sut.clone() };
         Self { sut, source: source.to_owned(), ..self.clone() }
-    }
-
-    /// Whether it looks like the result of shrinking a failure of programs, and `seed` is the one
-    /// that has failed. Such a file has a seed, and requires no operation to succeed.
-    #[must_use]
-    pub fn is_shrunk_for(&self, seed: u64) -> bool {
-        self.seed == Some(seed) && self.workload.min_ok() == 0 && !self.profile().is_built_in
     }
 
     /// The machines, and their parameters.

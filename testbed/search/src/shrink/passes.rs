@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checker::Event;
+use testbed::run::result::Symptom;
 
 use super::candidates::{self, Renumber};
-use super::{Shrinker, Symptom, fresh, minimise};
+use super::{Shrinker, fresh, minimise};
 use testbed::spec::scenario::{Scenario, ScheduledFault, Start};
 use testbed::workload::WorkloadKind;
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use checker::text::counted;
+use testbed::run::result::{RunResult, SeedReport, Symptom};
 
-use super::Symptom;
 use crate::rate::Rate;
 use testbed::output::run_dir::command;
 use testbed::run::backend::Backend;
-use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::stacks;
 use testbed::spec::scenario::{Scenario, ScheduledFault};
 

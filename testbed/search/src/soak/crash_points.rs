@@ -20,10 +20,10 @@ use std::time::Duration;
 
 use self::crashes::{Crash, Stage, Tolerated};
 use self::steps::{Signature, Step};
-use super::findings::Outcome;
-use super::{Control, Keep, Plan, check_works};
+use super::{Control, Plan, check_works};
 use testbed::error::Error;
 use testbed::fault_event::FaultEvent;
+use testbed::judge::{Judge, Outcome};
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, run_seed};
@@ -220,7 +220,7 @@ impl<'a> CrashPoints<'a> {
     }
 
     fn add_if_failed(&mut self, base: &Arc<Scenario>, report: &SeedReport) {
-        if matches!(Outcome::of(Keep::Unexpected, base, report), Outcome::Failed(_)) {
+        if Judge::of(base).run(report).outcome == Outcome::Fail {
             self.entries.push(Entry { rank: Rank::default(), base: base.clone(), crash: None });
         }
     }

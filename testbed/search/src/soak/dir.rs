@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! version.json                         version of the program that wrote the directory
+//! report.json                          the report of the last soak
 //! tally-HASH.json                      what a soak has done; the hash stands for its arguments
 //! found/NAME-VARIANT-SEED-COMMIT/      a finding for each distinct failure
 //! repeats.jsonl                        a line for each further run with one of these failures
@@ -22,7 +23,7 @@ use testbed::output::run_dir::write_file;
 use testbed::run::repeat::hash;
 
 /// Version of the directory's layout. It changes with every change of a file in it.
-const FORMAT: u32 = 7;
+const FORMAT: u32 = 8;
 
 const REPEATS: &str = "repeats.jsonl";
 

@@ -1,4 +1,4 @@
-//! Decides which runs have failed, tells new failures from known ones, and keeps them.
+//! Tells new failures from those that the soak has seen, and keeps them.
 //!
 //! A failure is known if an earlier one has the same symptom, and needs no kind of fault that this
 //! run lacks. Only a new one is run again and shrunk, and becomes a finding.
@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use checker::Verdict;
-use checker::maelstrom::Promise;
 use checker::text::{counted, quoted};
 use clap::ValueEnum;
 use parking_lot::Mutex;
+use testbed::judge::{Judge, Outcome, Sought};
+use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::spec::scenario::{Origin, Scenario};
 use testbed::wording;
 use testbed::wording::Wording;
 
@@ -21,17 +22,14 @@ use super::{Control, Plan, Trial};
 use crate::finding::{Draft, Evidence, Finding, Subject};
 use crate::rate::Rate;
 use crate::second_run;
-use crate::shrink::{self, ShrinkResult, Symptom, shrink};
+use crate::shrink::{self, ShrinkResult, shrink};
 use testbed::error::Error;
 use testbed::output::run_dir::{self, command, replay_command};
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
 use testbed::run::redaction::{Redaction, from_shell};
-use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::run_seed;
-use testbed::spec::scenario::{Expectation, Scenario};
 use testbed::workload::Check;
-use testbed::workload::limits::PROGRESS;
 
 /// A new failure that cannot be replayed is tried with more seeds, until it has recurred
 /// [`RECURRENCES`] times.
@@ -50,89 +48,29 @@ pub enum Keep {
     Violated,
 }
 
-/// What a run means for the soak.
-pub(crate) enum Outcome {
-    Passed,
-    /// It has shown too little.
-    Inconclusive(Symptom),
-    /// Each assertion and each test that has failed, and the most telling of all other symptoms.
-    Failed(Vec<Symptom>),
-}
-
-impl Outcome {
-    pub(crate) fn of(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Self {
-        let must_hold = |check: &Check| scenario.promises().expected(*check) == Expectation::Holds;
-        let with = |is_wanted: fn(&Verdict) -> bool| {
-            report
-                .verdicts
-                .iter()
-                .filter(move |(_, verdict)| is_wanted(verdict))
-                .map(|(check, _)| *check)
-        };
-
-        // Broken promises come first, since only the first defect is kept.
-        let (mut violated, allowed): (Vec<_>, Vec<_>) =
-            with(Verdict::is_violated).partition(must_hold);
-        if keep == Keep::Violated {
-            violated.extend(allowed);
+impl Keep {
+    /// The judge of a run. A known failure is sought only if it would hide no broken promise.
+    pub(super) fn judge<'a>(self, scenario: &'a Scenario, report: &SeedReport) -> Judge<'a> {
+        let judge = Judge::of(scenario);
+        if self == Self::Violated && judge.run(report).outcome != Outcome::Fail {
+            return judge.seeking(Sought::AnyViolation);
         }
-
-        let mut failed = Vec::new();
-        if violated.contains(&Check::ASSERTIONS) {
-            violated.retain(|check| *check != Check::ASSERTIONS);
-            let messages = report.assertions.failed().map(|(message, _)| message.to_owned());
-            failed.extend(messages.map(Symptom::Asserted));
-        }
-
-        let symptoms = violated
-            .into_iter()
-            .map(Symptom::Violated)
-            .chain(report.failures.iter().cloned().map(Symptom::Failed))
-            .chain(with(Verdict::is_unknown).filter(must_hold).map(Symptom::Unknown));
-        let (defects, doubts): (Vec<_>, Vec<_>) =
-            symptoms.partition(|symptom| is_defect(symptom, scenario));
-        let is_test = |symptom: &Symptom| matches!(symptom, Symptom::Failed(failure) if failure.is_of_command());
-        let (tests, others): (Vec<_>, Vec<_>) = defects.into_iter().partition(is_test);
-        failed.extend(others.into_iter().take(1).chain(tests));
-
-        if !failed.is_empty() {
-            return Self::Failed(failed);
-        }
-        let doubt = doubts.iter().find(|doubt| is_serious(doubt)).or(doubts.first());
-        doubt.cloned().map_or(Self::Passed, Self::Inconclusive)
+        judge
     }
 }
 
-/// Whether the system is to blame for a symptom, and not the run.
-fn is_defect(symptom: &Symptom, scenario: &Scenario) -> bool {
-    match symptom {
-        // We wrote these scenarios, so even a vacuous run is our bug.
-        _ if scenario.profile().is_built_in => true,
-        // Faults may leave a correct system no time for some kind of operation.
-        Symptom::Violated(check) => *check != PROGRESS || scenario.faults.is_empty(),
+/// The causes of a failed run that may be different bugs: each assertion, each test, and the first
+/// of all others.
+fn distinct_causes(judge: Judge<'_>, report: &SeedReport) -> Vec<Symptom> {
+    let mut has_other = false;
+    let mut causes = judge.causes(report);
+    causes.retain(|symptom| match symptom {
         Symptom::Asserted(_) => true,
-        Symptom::Failed(failure) => !failure.is_vacuous(),
-        Symptom::Unknown(_) => false,
-    }
-}
-
-/// Whether a run is inconclusive for more than bad luck: a part of the test does not work, or the
-/// system may be stuck.
-fn is_serious(symptom: &Symptom) -> bool {
-    use Failure::{Broken, FaultFailed, NeedsRealTime, NoEffect, OutOfReach};
-    if let Symptom::Unknown(check) = symptom {
-        return *check == Check::from(Promise::AnswersAgain);
-    }
-    matches!(
-        symptom,
-        Symptom::Failed(
-            Broken { .. }
-                | FaultFailed { .. }
-                | NeedsRealTime { .. }
-                | NoEffect { .. }
-                | OutOfReach { .. }
-        )
-    )
+        Symptom::Violated(check) if *check == Check::ASSERTIONS => false,
+        Symptom::Failed(failure) if failure.is_of_command() => true,
+        _ => !std::mem::replace(&mut has_other, true),
+    });
+    causes
 }
 
 /// What further runs have shown about a new failure.
@@ -153,12 +91,12 @@ pub(super) struct Triage<'a> {
 }
 
 impl Triage<'_> {
-    /// Counts the run. The first one for each reason is saved.
-    pub(super) fn note_inconclusive(
-        &self,
-        symptom: &Symptom,
-        report: &SeedReport,
-    ) -> Result<(), Error> {
+    /// Counts a run that has shown nothing. The first one for each reason is saved.
+    pub(super) fn note_inconclusive(&self, report: &SeedReport) -> Result<(), Error> {
+        let judge = Judge::of(&self.trial.scenario);
+        let causes = judge.causes(report);
+        let symptom = causes.iter().find(|cause| judge.is_serious(cause)).unwrap_or(&causes[0]);
+
         let mut tally = self.tally.lock();
         if let Some(runs) = tally.workloads.get_mut(self.trial.scenario.workload.kind.name()) {
             runs.inconclusive += 1;
@@ -166,7 +104,8 @@ impl Triage<'_> {
 
         let runs = tally.inconclusive.entry(symptom.name()).or_default();
         runs.count += 1;
-        runs.is_serious = is_serious(symptom);
+        runs.is_serious = judge.is_serious(symptom);
+        runs.is_error = judge.symptom(symptom) == Outcome::Error;
 
         if runs.count == 1 {
             runs.lines = self.save_example("inconclusive", symptom, report)?;
@@ -183,8 +122,12 @@ impl Triage<'_> {
     ) -> Result<Vec<String>, Error> {
         let finding = self.finding(symptom, report);
         let path = self.plan.out.join(subdirectory).join(finding.dir_name() + ".toml");
-        let with_seed =
-            Scenario { seed: Some(self.trial.seed), ..Scenario::clone(&self.trial.scenario) };
+        let has_failed = Judge::of(&self.trial.scenario).symptom(symptom) == Outcome::Fail;
+        let with_seed = Scenario {
+            seed: Some(self.trial.seed),
+            origin: has_failed.then_some(Origin::Soak),
+            ..Scenario::clone(&self.trial.scenario)
+        };
         run_dir::write_file(&path, &with_seed.to_toml())?;
 
         // The page of the soak keeps these lines.
@@ -199,12 +142,10 @@ impl Triage<'_> {
     }
 
     /// Counts a failing run, and writes a finding if its failure is new.
-    pub(super) fn keep(
-        &self,
-        symptoms: &[Symptom],
-        report: &SeedReport,
-        result: &RunResult,
-    ) -> Result<(), Error> {
+    pub(super) fn keep(&self, report: &SeedReport, result: &RunResult) -> Result<(), Error> {
+        let judge = self.plan.keep.judge(&self.trial.scenario, report);
+        let symptoms = distinct_causes(judge, report);
+        let failed_checks = judge.run(report).failed_checks;
         let faults: BTreeSet<String> = fired(&self.trial.scenario, &result.events)
             .iter()
             .flat_map(|scheduled| scheduled.names())
@@ -237,6 +178,7 @@ impl Triage<'_> {
         if let (Some(index), None) = (known(symptom), begun) {
             let known = &mut tally.distinct[index];
             known.count += 1;
+            known.failed_checks.extend(failed_checks);
             return Repeat { run: name, finding: known.dir.clone() }.append(&self.plan.out);
         }
 
@@ -250,6 +192,7 @@ impl Triage<'_> {
             let lines = vec![why, format!("in {}", dir.display())];
             tally.distinct.push(FailureGroup {
                 what,
+                failed_checks,
                 workload: workload(symptom),
                 dir: name,
                 needs: None,
@@ -341,7 +284,7 @@ impl Triage<'_> {
     /// Shrinks the trial. Returns `None` if that is pointless, or if there is no time for it.
     fn shrink(&self, symptom: &Symptom) -> Result<Option<ShrinkResult>, Error> {
         let Trial { scenario, seed, .. } = self.trial;
-        if !symptom.can_shrink() || self.control.stops_shrinking() {
+        if symptom.is_vacuous() || self.control.stops_shrinking() {
             return Ok(None);
         }
 

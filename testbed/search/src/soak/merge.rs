@@ -68,7 +68,7 @@ pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
 ///
 /// # Errors
 /// If a tally is damaged.
-pub fn stricter_failures(dirs: &[PathBuf]) -> Result<Vec<StricterFailure>, SoakDirError> {
+pub(super) fn stricter_failures(dirs: &[PathBuf]) -> Result<Vec<StricterFailure>, SoakDirError> {
     let mut tallies = Vec::new();
     for dir in dirs {
         for tally in dir::tallies(dir)? {

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use rand::Rng as _;
+use testbed::judge::{Judge, Outcome};
 
-use super::findings::{Keep, Outcome, Triage};
+use super::findings::Triage;
 use super::tally::StricterFailure;
 use super::{Trial, dir};
-use crate::shrink::Symptom;
 use testbed::error::Error;
 use testbed::run::effect::fired;
 use testbed::run::result::{RunResult, SeedReport};
@@ -27,8 +27,6 @@ const REPEATED_ONE_IN: u32 = 4;
 /// A run that has failed with other disks than those of its trial.
 struct Failed {
     trial: Trial,
-    /// At least one.
-    symptoms: Vec<Symptom>,
     report: SeedReport,
     result: RunResult,
 }
@@ -76,7 +74,7 @@ impl Triage<'_> {
                 && let Some(real) = self.run_under(chosen, Some(CrashState::Nothing))?
             {
                 let triage = Triage { trial: &real.trial, ..*self };
-                return triage.keep(&real.symptoms, &real.report, &real.result);
+                return triage.keep(&real.report, &real.result);
             }
 
             // The mildest model that fails says most about the cause.
@@ -105,16 +103,16 @@ impl Triage<'_> {
         let (report, result) = run_seed(self.backend, &scenario, self.trial.seed);
         check_not_aborted(&report)?;
 
-        let Outcome::Failed(symptoms) = Outcome::of(Keep::Unexpected, &scenario, &report) else {
+        if Judge::of(&scenario).run(&report).outcome != Outcome::Fail {
             return Ok(None);
-        };
+        }
         let trial = Trial { scenario, ..*self.trial };
-        Ok(Some(Failed { trial, symptoms, report, result }))
+        Ok(Some(Failed { trial, report, result }))
     }
 
     /// Counts the run. The first one of each model and symptom is saved.
-    fn note_stricter(&self, Failed { trial, symptoms, report, .. }: &Failed) -> Result<(), Error> {
-        let symptom = &symptoms[0];
+    fn note_stricter(&self, Failed { trial, report, .. }: &Failed) -> Result<(), Error> {
+        let symptom = &Judge::of(&trial.scenario).causes(report)[0];
         let model = trial.scenario.disk_model();
         let what = symptom.name();
 

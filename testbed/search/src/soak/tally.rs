@@ -6,9 +6,9 @@ use std::time::Duration;
 use checker::text::counted;
 use checker::{EventKind, NodeEvent};
 use serde::{Deserialize, Serialize};
+use testbed::judge::{SoakCounts, WorkloadRuns};
 
 use super::Trial;
-use super::behaviour::Behaviour;
 use super::coverage::Coverage;
 use testbed::fault_event::FaultEvent;
 use testbed::run::assertions::Assertions;
@@ -19,12 +19,6 @@ use testbed::run::result::RunResult;
 use testbed::spec::scenario::{Call, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::workload::templates::{Templates, short_name};
-
-/// A soak passes only if at most one in this many runs is inconclusive.
-const INCONCLUSIVE_ONE_IN: u64 = 4;
-
-/// No other faults show what these do, so a soak that may draw them does not pass without them.
-const ESSENTIAL: [&str; 3] = ["power_loss", "partition", "upgrade"];
 
 /// The results of a soak so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,26 +83,19 @@ pub struct Tally {
     pub writes_files: Option<bool>,
     /// The programs' own assertions.
     pub assertions: Assertions,
-    /// The behaviour of the nodes.
-    pub behaviour: Behaviour,
 
     /// Number of runs that have failed.
     pub found: u64,
     /// Their failures, each once.
     pub distinct: Vec<FailureGroup>,
+    /// Number of runs with a known failure, for each violated check.
+    pub known: BTreeMap<String, u64>,
     /// What has failed only under a stricter disk model. It is not among those above.
     pub stricter: Vec<StricterFailure>,
     /// The runs that have shown too little, by the reason.
     pub inconclusive: BTreeMap<String, Inconclusive>,
     /// The error that has ended the soak, such as a workload program that does not work.
-    pub(super) error: Option<String>,
-}
-
-/// The runs of one workload.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct WorkloadRuns {
-    pub(super) all: u64,
-    pub(super) inconclusive: u64,
+    pub error: Option<String>,
 }
 
 /// Failures that probably have the same cause.
@@ -116,6 +103,8 @@ pub(super) struct WorkloadRuns {
 pub struct FailureGroup {
     /// Violated guarantee, or type of failure.
     pub what: String,
+    /// All checks and kinds of failure that have failed its runs.
+    pub failed_checks: BTreeSet<String>,
     /// The workload whose check is violated, if several take turns.
     pub workload: Option<String>,
     /// Name of its finding's directory in `found/`.
@@ -148,6 +137,8 @@ pub struct Inconclusive {
     pub count: u64,
     /// Whether one is enough to doubt the whole soak.
     pub is_serious: bool,
+    /// Whether their set-up has not worked.
+    pub is_error: bool,
     /// One of them for the user.
     pub lines: Vec<String>,
 }
@@ -181,7 +172,7 @@ impl Tally {
 
         self.tested += Duration::from_nanos(result.history.last().map_or(0, |event| event.time));
         for event in &result.history {
-            // A function that never succeeds gets an entry too, which `doubt` looks for.
+            // A function that never succeeds gets an entry too, which the judge looks for.
             if trial.scenario.sessions().is_of_workload(event.process) {
                 let ok = self.operations.entry(format!("{prefix}{}", event.f)).or_default();
                 *ok += u64::from(event.kind == EventKind::Ok);
@@ -210,7 +201,6 @@ impl Tally {
             self.writes_files = self.writes_files.max(writes);
         }
         self.assertions.merge(&result.assertions);
-        self.behaviour.add(result, self.elapsed);
     }
 
     /// Number of runs; if workloads take turns, of those with the workload of a scenario.
@@ -239,45 +229,26 @@ impl Tally {
         counted(self.runs as usize, "run")
     }
 
-    /// Why the soak has tested too little to pass, if that is so.
-    #[must_use]
-    pub fn doubt(&self) -> Option<String> {
-        if self.runs == 0 {
-            return Some("no run has ended".to_owned());
+    /// What the judge needs to know of the soak.
+    pub(super) fn counts(&self) -> SoakCounts {
+        SoakCounts {
+            runs: self.runs,
+            is_aborted: self.error.is_some(),
+            failed_checks: self
+                .distinct
+                .iter()
+                .flat_map(|group| group.failed_checks.clone())
+                .collect(),
+            known_checks: self.known.keys().cloned().collect(),
+            has_error: self.inconclusive.values().any(|runs| runs.is_error),
+            inconclusive: self.inconclusive.values().map(|runs| runs.count).sum(),
+            has_serious_doubt: self.inconclusive.values().any(|runs| runs.is_serious),
+            workloads: self.workloads.clone(),
+            commands: self.commands.clone(),
+            operations: self.operations.clone(),
+            faults: self.faults.clone(),
+            crash_points_missed: self.crash_points_missed,
         }
-        if let Some(error) = &self.error {
-            return Some(format!("an error has ended the search: {error}"));
-        }
-        if let Some((name, _)) = self.commands.iter().find(|(_, passes)| passes.is_none()) {
-            return Some(format!("{name} has never started"));
-        }
-        if let Some((function, _)) = self.operations.iter().find(|(_, ok)| **ok == 0) {
-            return Some(format!("no {function} has succeeded"));
-        }
-
-        let inconclusive: u64 = self.inconclusive.values().map(|runs| runs.count).sum();
-        let is_serious = self.inconclusive.values().any(|runs| runs.is_serious);
-        if is_serious || inconclusive * INCONCLUSIVE_ONE_IN > self.runs {
-            let verb = if inconclusive == 1 { "was" } else { "were" };
-            return Some(format!("{inconclusive} of {} {verb} inconclusive", self.counted_runs()));
-        }
-        for (name, runs) in &self.workloads {
-            if runs.all == 0 {
-                return Some(format!("the workload {name} has had no run"));
-            }
-            if runs.inconclusive * 2 > runs.all {
-                return Some(format!("most runs of the workload {name} were inconclusive"));
-            }
-        }
-        if self.crash_points_missed * INCONCLUSIVE_ONE_IN > self.runs {
-            let missed = counted(self.crash_points_missed as usize, "crash point");
-            return Some(format!("{missed} did not fire"));
-        }
-
-        let has_none = self.faults.values().all(|count| *count == 0);
-        let mut unfired = self.faults.iter().filter(|(_, count)| **count == 0);
-        let (name, _) = unfired.find(|(name, _)| has_none || ESSENTIAL.contains(&name.as_str()))?;
-        Some(format!("the fault {name} has never fired"))
     }
 }
 

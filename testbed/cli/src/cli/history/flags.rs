@@ -9,7 +9,7 @@ use checker::{
 };
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::cli::junit::Junit;
+use crate::cli::report::Junit;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

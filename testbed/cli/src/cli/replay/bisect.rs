@@ -5,11 +5,11 @@ use indicatif::{ProgressBar, ProgressStyle};
 use search::batch::cores;
 use search::bisect::Search;
 use search::finding::SavedFinding;
-use search::shrink::Symptom;
+use search::shrink::main_symptom;
 use testbed::error::Error;
 use testbed::interrupt;
 use testbed::run::backend::Backend;
-use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::result::{RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, check_started};
 use testbed::spec::scenario::{Omitted, Scenario};
 
@@ -124,7 +124,7 @@ impl BisectFlags {
             }
             None => finding
                 .and_then(|saved| Symptom::named(&saved.manifest.finding.what, report))
-                .or_else(|| Symptom::of(scenario, report))
+                .or_else(|| main_symptom(scenario, report))
                 .filter(|found| !matches!(found, Symptom::Unknown(_))),
         };
 

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use checker::text::quoted;
 use search::finding::{ORIGINAL, SavedFinding};
 use testbed::output::run_dir;
-use testbed::output::summary::Outcome;
 use testbed::run::repeat::recorded::{self, Comparison};
 use testbed::run::result::{RunResult, SeedReport};
 use testbed::spec::scenario::Scenario;
@@ -16,8 +15,6 @@ pub(super) struct Record {
     comparison: Option<Comparison>,
     /// Whether the user should be told of that.
     is_expected: bool,
-    /// Whether the scenario was written because it failed.
-    has_failed: bool,
     /// The command that tests a fix.
     test: String,
 }
@@ -46,7 +43,6 @@ impl Record {
                 .filter(|_| finding.is_some() || result.inputs.is_some())
                 .map(|file| recorded::compare(&file, scenario, report, result)),
             is_expected: is_whole && result.inputs.is_some(),
-            has_failed: is_whole && (finding.is_some() || scenario.is_shrunk_for(seed)),
             test,
         }
     }
@@ -55,13 +51,9 @@ impl Record {
         self.comparison.as_ref().is_some_and(|comparison| comparison.has_diverged)
     }
 
-    /// The outcome of the command, given that of the run by itself.
-    pub(super) fn outcome(&self, of_run: Outcome) -> Outcome {
-        if self.has_diverged() || self.has_failed { of_run.max(Outcome::Unknown) } else { of_run }
-    }
-
-    /// The lines that follow the timeline.
-    pub(super) fn text(&self, of_run: Outcome) -> String {
+    /// The lines that follow the timeline. `is_weak` says that the run by itself has succeeded,
+    /// but that this shows no fix.
+    pub(super) fn text(&self, is_weak: bool) -> String {
         let mut text = match &self.comparison {
             Some(comparison) => comparison.text.clone(),
             None if self.is_expected => {
@@ -70,7 +62,7 @@ impl Record {
             None => String::new(),
         };
 
-        if self.outcome(of_run) != of_run {
+        if is_weak {
             let why = if self.has_diverged() {
                 "this is not the recorded run"
             } else {

@@ -1,6 +1,6 @@
 //! `run` on findings: each is a regression test, and a case of its own in the report.
 
-mod verdict;
+mod case;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,20 +10,18 @@ use indicatif::{ProgressBar, ProgressStyle};
 use search::batch::cores;
 use search::finding::{self, ORIGINAL, SavedFinding, Subject};
 use search::regression::{FailedRun, Regression};
-use serde_json::json;
 use testbed::error::Error;
+use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
-use testbed::output::summary::Outcome;
 use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
 use testbed::run::stacks;
 
-use self::verdict::Verdict;
 use super::Flags;
 use crate::cli::backend::{Inspection, enter, repeatable};
 use crate::cli::finding::completed;
 use crate::cli::selection::{OutputFlags, SelectedSystem, Selection};
-use crate::cli::{Host, exit_code, print, runs_dir};
+use crate::cli::{Host, print};
 
 /// Number of runs between two lines of progress, if stderr is not a terminal.
 const RUNS_PER_LINE: u64 = 20;
@@ -48,29 +46,48 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
         tests.push((dir, test));
     }
 
-    let mut verdicts = Vec::new();
+    let out = flags.run.out_dir();
+    let mut cases = Vec::new();
     for (dir, test) in tests {
-        let verdict = match test.and_then(|test| test.run(host, flags)) {
-            Ok(verdict) => verdict,
+        let case = match test.and_then(|test| test.run(host, flags, Some(&out))) {
+            Ok(case) => {
+                print(&case.to_string());
+                case
+            }
             Err(Error::Interrupted) => return Err(Error::Interrupted),
-            Err(error) => Verdict::of_error(&dir, &error),
+            Err(error) => {
+                let case = case::of_error(&dir, &error);
+                eprintln!("error: {}: {}", case.name, case.reason);
+                case
+            }
         };
-        if verdict.outcome == Outcome::Broken {
-            eprintln!("error: {}: {}", dir.display(), verdict.reason);
-        } else if !flags.run.json {
-            print(&verdict.text());
-        }
-        verdicts.push(verdict);
+        cases.push(case);
     }
 
-    let outcome = verdicts.iter().map(|verdict| verdict.outcome).max().unwrap_or(Outcome::Broken);
-    if flags.run.json {
-        print(&format!("{:#}\n", json!({ "outcome": outcome, "findings": verdicts })));
-    } else if verdicts.len() > 1 {
-        print(&verdict::total(&verdicts));
+    let report = Report::of_cases(cases);
+    print(&report.conclusion());
+    flags.run.report.finish(&report, Some(&out))
+}
+
+/// Tests the same findings for a caller in Rust. One that cannot be used is an error.
+#[cfg(not(madsim))]
+pub(super) fn report_of(named: &[String], flags: &Flags) -> Result<Report, Error> {
+    let mut cases = Vec::new();
+    for (argument, dir) in discover(named)? {
+        let test = FindingTest::open(None, argument, &dir, flags)?;
+        if test.in_real_time.is_some() {
+            let why =
+                format!("{} was found in real time; test it with `splitbrain run`", dir.display());
+            return Err(Error::Usage(why));
+        }
+        cases.push(test.run(None, flags, flags.run.out.as_deref())?);
     }
-    flags.run.junit.write(&Vec::from_iter(verdicts.iter().map(Verdict::case)))?;
-    Ok(exit_code(outcome))
+    Ok(Report::of_cases(cases))
+}
+
+/// Whether the arguments name findings, and not scenarios.
+pub(super) fn are_named(named: &[String]) -> bool {
+    named.iter().any(|argument| finding::dir_of(argument).is_some())
 }
 
 /// The directory of each finding, with the first argument that has named it.
@@ -121,7 +138,8 @@ impl FindingTest {
         })
     }
 
-    fn run(self, host: Host, flags: &Flags) -> Result<Verdict, Error> {
+    /// Runs the test, and saves a run that fails in `out`.
+    fn run(self, host: Host, flags: &Flags, out: Option<&Path>) -> Result<Case, Error> {
         let Self { saved, selection, selected, wants_original, in_real_time } = self;
         let backend = &*match in_real_time {
             Some(backend) => backend,
@@ -165,18 +183,19 @@ impl FindingTest {
         bar.finish_and_clear();
         let mut result = result?;
 
-        let out = flags.run.out.clone().unwrap_or_else(runs_dir);
         if let Some(FailedRun { scenario, report, result, .. }) = result.failure.as_deref_mut() {
-            stacks::add(backend, scenario, report, result, Some(&out));
+            stacks::add(backend, scenario, report, result, out);
         }
 
-        let mut verdict = Verdict::of(&saved, &result);
+        let mut case = case::of(&saved, &result);
         let tested = Subject::of(&regression.scenario).words().join(" ");
-        verdict.details.extend((!tested.is_empty()).then(|| format!("tested: {tested}")));
-        if let Some(failure) = &result.failure {
-            verdict.details.extend(save(backend, failure, &out)?);
+        case.details.extend((!tested.is_empty()).then(|| format!("tested: {tested}")));
+        if let Some(failure) = &result.failure
+            && let Some(out) = out
+        {
+            case.details.extend(save(backend, failure, out)?);
         }
-        Ok(verdict)
+        Ok(case)
     }
 }
 

@@ -8,14 +8,13 @@ use std::thread;
 use std::time::Duration;
 
 use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
-use search::soak::{Control, Finding, Report, Stage, Tally};
+use search::soak::{Control, Finding, Tally, interim_report, write_page};
 use testbed::error::Error;
 use testbed::interrupt;
 use testbed::run::backend::Backend;
 
 use super::SoakFlags;
-use super::results::publish;
-use crate::cli::{print, stop};
+use crate::cli::{print, runs_dir, stop};
 
 /// Least time beyond `--for` that a failure gets for its shrinking.
 const OVERTIME_MIN: Duration = Duration::from_secs(60);
@@ -120,7 +119,7 @@ impl Control for Terminal<'_> {
 
     fn saved(&self, tally: &Tally) {
         // If the page cannot be written, the end of the soak says so.
-        let _ = publish(&Report::of_soak(tally, self.out, Stage::Running), self.out);
+        let _ = write_page(&tally.name, &interim_report(tally, self.out), self.out, &runs_dir());
     }
 
     fn found(&self, finding: &Finding) {

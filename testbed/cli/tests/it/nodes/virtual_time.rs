@@ -91,10 +91,7 @@ fn replay_stops_at_a_time_and_keeps_the_files_of_the_nodes() {
 #[ignore = "needs virtual time"]
 fn unsupported_call_falls_back_visibly() {
     let ended = site().line(&format!("{ECHO} --bin ./bad.py socket"));
-    ended.assert(
-        0,
-        &["n0 opens a socket", "Falling back to real time", "in real time: as expected"],
-    );
+    ended.assert(0, &["n0 opens a socket", "Falling back to real time", "in real time: PASS"]);
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn late_fault_is_reported() {
     let (report, _) = run(Flaw::NoRolesUntil(7), KILL_LEADER);
     assert_eq!(report.failures, []);
     assert_eq!(report.notes, [note]);
-    assert!(summary(Flaw::NoRolesUntil(7), &scenario(KILL_LEADER), 1).text().contains(note));
+    assert!(summary(Flaw::NoRolesUntil(7), &scenario(KILL_LEADER), 1).to_string().contains(note));
 }
 
 #[test]

@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use checker::Guarantee;
-use search::shrink::{Options, Progress, ShrinkResult, Symptom, shrink};
+use search::shrink::{Options, Progress, ShrinkResult, shrink};
 use search::soak::{self, Control, Finding, Keep, Plan, Tally};
 use testbed::cluster::Endpoint::Node;
 use testbed::error::Error;
-use testbed::output::summary::Outcome;
-use testbed::run::result::Failure;
+use testbed::judge::Outcome;
+use testbed::run::result::{Failure, Symptom};
 use testbed::run::runner::run_seed;
 use testbed::spec::scenario::{End, Scenario, Start, SystemHooks};
 use testbed::units::HumanDuration;
@@ -209,11 +209,9 @@ fn every_kind_of_failure_is_kept_and_tallied() {
     let panic = "panic at testbed/cli/tests/it/runner/fake.rs";
     let only_linearizable = "[expect]\nread_your_writes = 'any'\nread_your_writes_stable = 'any'\n\
                              monotonic_reads = 'any'\nno_lost_write = 'any'";
-    for (flaw, workload, what) in [
-        (Flaw::LosesWrites, only_linearizable, "linearizable"),
-        (Flaw::Panics, "", panic),
-        (Flaw::NeverReady, "", "never ready"),
-    ] {
+    for (flaw, workload, what) in
+        [(Flaw::LosesWrites, only_linearizable, "linearizable"), (Flaw::Panics, "", panic)]
+    {
         let out = tempfile::tempdir().unwrap();
         let tally = soaked(flaw, &plan(workload, out.path(), Keep::Unexpected, 2));
         assert_eq!((tally.runs, tally.found), (2, 2));
@@ -231,6 +229,16 @@ fn every_kind_of_failure_is_kept_and_tallied() {
 }
 
 #[test]
+fn cluster_that_never_starts_ends_a_soak_with_an_error() {
+    let out = tempfile::tempdir().unwrap();
+    let plan = plan("", out.path(), Keep::Unexpected, 2);
+    let backend = FakeBackend(Flaw::NeverReady);
+
+    assert!(soak::soak(&backend, &plan, Tally::starting_at(100), &Stop(|| false)).is_err());
+    assert_eq!(soak::report(&soak::resume(&plan).unwrap(), out.path()).outcome, Outcome::Error);
+}
+
+#[test]
 fn soak_of_runs_that_show_too_little_is_inconclusive() {
     for (flaw, workload, what) in [
         (Flaw::RecordsNothing, "", "quorum_durability unknown"),
@@ -238,8 +246,8 @@ fn soak_of_runs_that_show_too_little_is_inconclusive() {
     ] {
         let out = tempfile::tempdir().unwrap();
         let tally = soaked(flaw, &plan(workload, out.path(), Keep::Unexpected, 2));
-        let report = soak::Report::of_soak(&tally, out.path(), soak::Stage::Ended);
-        assert_eq!((report.outcome(), tally.inconclusive[what].count), (Outcome::Unknown, 2));
+        let report = soak::report(&tally, out.path());
+        assert_eq!((report.outcome, tally.inconclusive[what].count), (Outcome::Inconclusive, 2));
         assert!(out.path().join("inconclusive/test-kv_epoch-101-abc.toml").exists());
     }
 }
@@ -264,10 +272,13 @@ fn resumed_soak_equals_one_without_a_break() {
 fn expected_violations_are_kept_only_on_request() {
     let expected = "[expect]\nread_your_writes = \"any\"\nmonotonic_reads = \"any\"\nno_lost_write = \"any\"\n\
                     linearizable = \"any\"\nread_your_writes_stable = \"any\"\n";
-    for (keep, found) in [(Keep::Unexpected, 0), (Keep::Violated, 2)] {
+    for (keep, found, outcome) in
+        [(Keep::Unexpected, 0, Outcome::KnownFailure), (Keep::Violated, 2, Outcome::Fail)]
+    {
         let out = tempfile::tempdir().unwrap();
         let tally = soaked(Flaw::LosesWrites, &plan(expected, out.path(), keep, 2));
         assert_eq!((tally.found, tally.runs), (found, 2), "{:?}", tally.distinct);
+        assert_eq!(soak::report(&tally, out.path()).outcome, outcome);
     }
 }
 

@@ -8,9 +8,9 @@ use checker::text::counted;
 use maud::{Markup, html};
 
 use super::{Cell, Matrix, Row, SoakRow};
+use crate::judge::Outcome;
 use crate::output::link::address;
 use crate::output::run_dir::PAGE;
-use crate::output::summary::Outcome;
 use crate::spec::scenario::Expectation;
 
 /// Number of guarantees that a cell shows without a click.
@@ -48,20 +48,19 @@ enum Kind {
 
 impl Kind {
     fn of(row: &Row) -> Self {
-        match row.outcome {
-            None => Self::LeftOut,
-            Some(Outcome::Broken | Outcome::NotAsExpected) => Self::Unexpected,
-            Some(_) if row.has_violation() => Self::Violated,
-            Some(_) if row.cells.values().any(|cell| cell.unknown > 0) => Self::Unknown,
-            Some(_) => Self::Holds,
-        }
+        row.outcome.map_or(Self::LeftOut, Self::of_outcome)
     }
 
     fn of_soak(soak: &SoakRow) -> Self {
-        match soak.outcome {
-            Outcome::AsExpected => Self::Holds,
-            Outcome::Unknown => Self::Unknown,
-            Outcome::Broken | Outcome::NotAsExpected => Self::Unexpected,
+        Self::of_outcome(soak.outcome)
+    }
+
+    fn of_outcome(outcome: Outcome) -> Self {
+        match outcome {
+            Outcome::Pass => Self::Holds,
+            Outcome::KnownFailure => Self::Violated,
+            Outcome::Inconclusive => Self::Unknown,
+            Outcome::Error | Outcome::Fail => Self::Unexpected,
         }
     }
 
@@ -97,8 +96,8 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
     let columns = distinct(rows().map(Row::column));
     let mut scenarios = distinct(rows().map(|row| &row.scenario));
 
-    // What was not as expected comes first, then other violations.
-    let urgency = |row: &Row| (row.outcome.unwrap_or(Outcome::AsExpected), row.has_violation());
+    // What has failed comes first, then other violations.
+    let urgency = |row: &Row| (row.outcome.unwrap_or(Outcome::Pass), row.has_violation());
     scenarios.sort_by_key(|name| {
         Reverse(rows().filter(|row| row.scenario == **name).map(urgency).max())
     });
@@ -141,16 +140,16 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
 /// The overall result.
 fn header(matrix: &Matrix) -> Markup {
     let kinds = matrix.rows.iter().map(Kind::of).chain(matrix.soaks.iter().map(Kind::of_soak));
-    let has_doubt = matrix.soaks.iter().any(|soak| soak.outcome == Outcome::Unknown);
+    let has_doubt = kinds.clone().any(|kind| kind == Kind::Unknown);
 
     html! {
         header {
             h1 { "Runs" }
             @match kinds.filter(|kind| *kind == Kind::Unexpected).count() {
-                0 if has_doubt => h2 { "No promise was broken, but a soak is inconclusive" },
+                0 if has_doubt => h2 { "No promise was broken, but a result is inconclusive" },
                 0 => h2 { "No promise was broken" },
-                1 => h2.failed { "1 result is not as expected" },
-                many => h2.failed { (many) " results are not as expected" },
+                1 => h2.failed { "1 result has failed" },
+                many => h2.failed { (many) " results have failed" },
             }
         }
     }
@@ -202,7 +201,7 @@ fn overview(matrix: &Matrix, scenarios: usize) -> Markup {
                 " "
                 select #kind aria-label="Filter by result" {
                     option value="td" { "All results" }
-                    option value=".unexpected" { "Not as expected" }
+                    option value=".unexpected" { "Failed" }
                     option value=".unexpected, .violated" { "Violated or failed" }
                 }
             }
@@ -262,8 +261,7 @@ fn cell(row: &Row, out: &Path) -> Markup {
 
 /// A line about one guarantee. `None` if there is nothing to remark.
 fn finding(row: &Row, check: &str, cell: &Cell, out: &Path) -> Option<Markup> {
-    let lacks_violation =
-        cell.expects(Expectation::Violated) && row.outcome == Some(Outcome::NotAsExpected);
+    let lacks_violation = cell.expects(Expectation::Violated) && row.outcome == Some(Outcome::Fail);
 
     if cell.violated > 0 {
         Some(html! { (link(row, cell.page, check, out)) (in_runs(row, cell.violated)) })

@@ -3,12 +3,11 @@
 use checker::Verdict;
 use serde::{Serialize, Serializer};
 
-use super::Outcome;
+use crate::judge::{Judge, Outcome};
 use crate::problem::listed;
 use crate::run::result::SeedReport;
 use crate::spec::scenario::{Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use crate::workload::Check;
-use crate::workload::limits::PROGRESS;
 
 /// Maximum number of violating seeds that are listed.
 const SEEDS_MAX: usize = 8;
@@ -44,7 +43,7 @@ pub struct Tally {
     /// Whether `--strict` makes it count. For other systems, their file decides that.
     #[serde(skip)]
     needs_strict: bool,
-    /// Comparison with the expected result.
+    /// The outcome of this check alone.
     pub outcome: Outcome,
 }
 
@@ -66,8 +65,8 @@ impl Tally {
             }
         }
 
-        // Among runs with drawn loads, one in which every operation has worked speaks for all.
-        if guarantee == PROGRESS && scenario.random.is_some() && holds > 0 {
+        let judge = Judge::of(scenario);
+        if judge.waives_unknown(guarantee, reports) {
             unknown.clear();
         }
 
@@ -79,20 +78,9 @@ impl Tally {
             _ => None,
         };
 
-        let expected = scenario.promises().expected(guarantee);
-        let has_enough_seeds = reports.len() >= SEEDS_TO_SHOW_VIOLATION;
-        let outcome = match expected {
-            Expectation::Holds if !violated.is_empty() => Outcome::NotAsExpected,
-            Expectation::Holds if !unknown.is_empty() => Outcome::Unknown,
-            Expectation::Violated if violated.is_empty() && has_enough_seeds => {
-                Outcome::NotAsExpected
-            }
-            Expectation::Holds | Expectation::Violated | Expectation::Any => Outcome::AsExpected,
-        };
-
         Self {
             guarantee,
-            expected,
+            expected: scenario.promises().expected(guarantee),
             holds,
             violated: violated.len(),
             unknown: unknown.len(),
@@ -103,7 +91,7 @@ impl Tally {
             violating: violated.iter().map(|report| report.seed).collect(),
             needs_strict: guarantee.is_strict() && !scenario.profile().has_system_file,
             why,
-            outcome,
+            outcome: judge.check(guarantee, reports),
         }
     }
 
@@ -114,12 +102,12 @@ impl Tally {
             || (self.holds > 0 && self.expected == Expectation::Violated)
     }
 
-    /// Describes a result that is not as expected.
+    /// Describes a result that has failed or is inconclusive.
     pub(super) fn reason(&self) -> String {
         let guarantee = self.guarantee;
         let why = self.why.as_deref().unwrap_or_default();
         match (self.outcome, self.violated) {
-            (Outcome::Unknown, _) => format!("{guarantee} unknown: {why}"),
+            (Outcome::Inconclusive, _) => format!("{guarantee} unknown: {why}"),
             (_, 0) => format!("{guarantee} was expected to be violated, and was not"),
             _ => format!("{guarantee} violated: {why}"),
         }
@@ -159,27 +147,5 @@ impl Tally {
                 text
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::spec::scenario::SystemUnderTest;
-    use crate::spec::system::System;
-
-    #[test]
-    fn another_seed_waives_unknown_progress_only_if_the_load_is_drawn() {
-        let report = |seed, verdict| SeedReport {
-            seed,
-            verdicts: vec![(PROGRESS, verdict)],
-            ..SeedReport::default()
-        };
-        let reports = [report(1, Verdict::Holds), report(2, Verdict::unknown("no cas was ok"))];
-        let etcd = SystemUnderTest::new(System::find("etcd").unwrap());
-        let outcome = |name| Tally::new(PROGRESS, &etcd.find(name).unwrap(), &reports).outcome;
-
-        assert_eq!(outcome("random"), Outcome::AsExpected);
-        assert_eq!(outcome("leader-isolated"), Outcome::Unknown);
     }
 }

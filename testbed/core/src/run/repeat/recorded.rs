@@ -121,8 +121,14 @@ fn changed_inputs(
     let table = |text: String| redaction.text(&text).parse::<toml::Table>().ok();
     let saved = |path: &Path| fs::read_to_string(path).ok().and_then(table);
 
+    // It has no effect on the run, and the files of version 0.4 lack it.
+    let without_origin = |mut fields: toml::Table| {
+        fields.remove("origin");
+        fields
+    };
+
     let mut changes = Vec::new();
-    if saved(file) != table(scenario.to_toml()) {
+    if saved(file).map(without_origin) != table(scenario.to_toml()).map(without_origin) {
         changes.push("the scenario or its flags".to_owned());
     }
     for scope in scenario.topology().scopes() {

@@ -5,13 +5,15 @@ use std::fmt;
 
 use checker::text::{printable, seconds};
 use serde::Serialize;
+use strum::IntoStaticStr;
 
 use crate::cluster::Endpoint;
 use crate::spec::scenario::Scenario;
 use crate::workload::Breakdown;
 
 /// Reason why a run fails, regardless of the guarantees.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum Failure {
     /// Ctrl-C or SIGTERM interrupted the program.

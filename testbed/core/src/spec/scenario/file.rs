@@ -10,6 +10,7 @@ use toml::Spanned;
 
 use self::fault::FaultFields;
 use super::crash_state::CrashState;
+use super::origin::Origin;
 use super::random::Dimension;
 use crate::spec::system::{DiskModel, OrderedTable};
 use crate::units::{ByteSize, HumanDuration};
@@ -25,6 +26,8 @@ pub(super) struct File {
     pub(super) name: Spanned<String>,
     /// Default seed. A file that reproduces one run has it.
     pub(super) seed: Option<u64>,
+    /// Marks the file of a failure. A pass of its own seed alone is then inconclusive.
+    pub(super) origin: Option<Origin>,
     /// Replaces `fault`: each seed draws its own faults, cluster and workload.
     pub(super) random: Option<Spanned<Random>>,
     /// Faults that come and go, drawn from the seed.

@@ -16,6 +16,7 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 use super::file::{self, WrittenPeriodic};
+use super::origin::Origin;
 use super::{Cluster, Periodic, Random, Scenario, SystemUnderTest, Transport};
 use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
 use crate::schema::Format;
@@ -62,6 +63,7 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         source: source.to_owned(),
         title: written.name.into_inner(),
         seed: written.seed,
+        origin: written.origin.or_else(|| Origin::of_comment(text)),
         random: None,
         nemesis: None,
         disk_model: written.disk_model,

@@ -40,6 +40,9 @@ fn head(text: &mut String, scenario: &Scenario) -> fmt::Result {
     if let Some(seed) = scenario.seed {
         writeln!(text, "seed = {seed}")?;
     }
+    if let Some(origin) = &scenario.origin {
+        writeln!(text, "origin = {}", inline(origin))?;
+    }
     if let Some(random) = &scenario.random {
         writeln!(text, "{}", random.to_toml())?;
     }

@@ -1,0 +1,130 @@
+//! Where the report of a command goes: to stdout, to `report.json` and to the file of `--junit`.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::atomic::Ordering;
+
+use clap::Args;
+use testbed::error::Error;
+use testbed::judge::Outcome;
+use testbed::output::report::Report;
+use testbed::output::run_dir::write_file;
+
+use super::{IS_JSON, STDOUT_FAILED, exit_code, write_stdout};
+
+/// Name of the report in the output directory.
+const FILE: &str = "report.json";
+
+/// The flags of every command that judges runs.
+#[derive(Clone, Debug, Args)]
+pub(super) struct ReportFlags {
+    /// Print only the report, as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    junit: Junit,
+}
+
+impl ReportFlags {
+    /// Whether a program reads the result.
+    pub(super) fn is_for_program(&self) -> bool {
+        self.json || self.junit.junit.is_some()
+    }
+
+    /// Runs a command that ends with [`finish`](Self::finish), and reports its error if it does not
+    /// get there. Even if it is killed, `out` keeps no report of an earlier command.
+    pub(super) fn around(
+        &self,
+        out: &Path,
+        command: impl FnOnce() -> Result<ExitCode, Error>,
+    ) -> Result<ExitCode, Error> {
+        IS_JSON.store(self.json, Ordering::Relaxed);
+        let _ = fs::remove_file(out.join(FILE)); // There may be none.
+
+        let ended = self.junit.begin().and_then(|()| command());
+        if let Err(error) = &ended {
+            let report = Report::new(Outcome::Error, error.to_string());
+            self.print(&report);
+
+            // A mistyped command creates no directory. Its error matters more than another one.
+            if out.is_dir() {
+                let _ = write_file(&out.join(FILE), &report.json());
+            }
+        }
+        ended
+    }
+
+    /// Writes the report wherever it is wanted, and returns the exit code. The command has printed
+    /// its text.
+    pub(super) fn finish(&self, report: &Report, out: Option<&Path>) -> Result<ExitCode, Error> {
+        self.junit.write(report)?;
+        if let Some(out) = out
+            && let Err(error) = write_file(&out.join(FILE), &report.json())
+        {
+            eprintln!("warning: {error}"); // The outcome still holds.
+        }
+
+        self.print(report);
+        Ok(exit_code(report.outcome))
+    }
+
+    fn print(&self, report: &Report) {
+        if self.json {
+            write_stdout(&report.json());
+        }
+    }
+}
+
+/// The flag `--junit`, and the file that it names.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Junit {
+    /// Also write the results to this file as JUnit XML
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+}
+
+impl Junit {
+    /// Writes a report that says that the command has not finished. If the command is killed or
+    /// stops with an error, CI then does not show the results of an earlier run.
+    ///
+    /// # Errors
+    /// If the file cannot be written, or exists and is not a JUnit report.
+    pub(super) fn begin(&self) -> Result<(), Error> {
+        let Some(path) = &self.junit else { return Ok(()) };
+        if path.exists() && !path.is_file() && !path.is_dir() {
+            return Ok(()); // A pipe must get only one report.
+        }
+
+        // With `--junit *.edn`, a history takes the place of the report. It must not be replaced.
+        let mut start = Vec::new();
+        let _ = File::open(path).and_then(|file| file.take(128).read_to_end(&mut start));
+        if !start.is_empty() && !String::from_utf8_lossy(&start).contains("<testsuite") {
+            let path = path.display();
+            return Err(Error::Usage(format!(
+                "{path} exists and is not a JUnit report; give --junit another file"
+            )));
+        }
+
+        self.write(&Report::new(Outcome::Error, "The command did not finish; see its output"))
+    }
+
+    /// Writes the report, and creates its directory.
+    pub(super) fn write(&self, report: &Report) -> Result<(), Error> {
+        let Some(path) = &self.junit else { return Ok(()) };
+
+        let mut report = report.clone();
+        if STDOUT_FAILED.load(Ordering::Relaxed) {
+            report.outcome = Outcome::Error;
+            report.headline = Some("The command could not write to stdout".to_owned());
+        }
+
+        fs::create_dir_all(path.parent().unwrap_or(Path::new("")))
+            .and_then(|()| fs::write(path, report.junit()))
+            .map_err(|error| {
+                let path = path.display();
+                Error::Usage(format!("cannot write {path}: {error}; give --junit another file"))
+            })
+    }
+}

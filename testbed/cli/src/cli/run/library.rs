@@ -1,0 +1,62 @@
+//! `run` for a caller in Rust: in virtual time, and without any output on stdout.
+
+use std::ffi::OsString;
+
+use clap::Parser;
+use search::batch::{RunnerConfig, run_all};
+use testbed::error::Error;
+use testbed::output::report::Report;
+use testbed::workload::WorkloadKind;
+
+use super::plan::Plan;
+use super::{Flags, findings, runner_config, write_pages};
+use crate::cli::backend::{Inspection, repeatable};
+use crate::cli::selection::OutputFlags;
+
+/// The flags of `run` by themselves.
+#[derive(Parser)]
+#[command(no_binary_name = true, args_override_self = true)]
+struct Arguments {
+    #[command(flatten)]
+    flags: Flags,
+}
+
+/// Runs the named scenarios or findings with the flags of `run`. Only `--out` saves runs.
+pub(crate) fn report_of(
+    named: &[String],
+    arguments: &[OsString],
+    workload: Option<WorkloadKind>,
+) -> Result<Report, Error> {
+    let Arguments { mut flags } = Arguments::try_parse_from(arguments).map_err(|error| {
+        // The other lines are advice for a terminal.
+        let text = error.to_string();
+        Error::Usage(text.trim_start_matches("error: ").lines().take(1).collect())
+    })?;
+    flags.selection.workload = workload;
+
+    if findings::are_named(named) {
+        return findings::report_of(named, &flags);
+    }
+
+    let out = flags.run.out.clone();
+    let systems =
+        flags.selection.systems(None, &OutputFlags { out: out.clone(), keeps_data: false })?;
+    let backend = &*repeatable(None, &flags.selection, &Inspection::default())?;
+    let plan = Plan::new(None, named, &flags, &systems, backend)?;
+    plan.print_notes();
+
+    let batches = &plan.batches;
+    let config =
+        RunnerConfig { out, ..runner_config(None, &flags, backend, batches, flags.run.out_dir()) };
+    let runs = run_all(backend, batches, &config, &|_, _| {})?;
+    let mut report = Report::of_runs(batches, &runs, &config.again);
+    let page = write_pages(backend, &config, batches, &report)?;
+
+    // The command line cannot replay a workload that is written in Rust.
+    if flags.selection.workload.is_some() {
+        report.batches.iter_mut().for_each(|batch| batch.replay = None);
+        report = Report::of_batches(report.batches);
+    }
+    report.notes.extend(page.map(|page| format!("the run to look at first is {}", page.display())));
+    Ok(report)
+}

@@ -1,0 +1,84 @@
+//! `Test`: only a pass is `Ok`.
+
+use std::ops::RangeInclusive;
+
+use splitbrain::{Outcome, Test, TestError};
+
+use crate::program::Site;
+
+/// The `sed` script of a node that echoes, and one that makes it wrong.
+const ECHO: &str = r#"s/"src"/"x"/; s/"dest"/"src"/; s/"x"/"dest"/
+s/"type":"[a-z]*/&_ok/; s/msg_id/in_reply_to/"#;
+const BUG: &str = r#"s/"echo":"/&wrong /"#;
+
+const SCENARIO: &str = "
+    name = 'x'
+    cluster.nodes = 1
+    workload = { kind = 'echo', duration = '2s', clients = 1, min_ok = 1 }";
+
+fn test(site: &Site, bug: &str, more: &str) -> Test {
+    site.write("x.toml", &format!("{SCENARIO}\n{more}"));
+    Test::node("sed", &["-u", "-e", bug, "-e", ECHO]).scenario(site.path("x.toml")).seeds(1..=2)
+}
+
+#[track_caller]
+fn assert_ends(test: Test, outcome: Outcome, failed_checks: &[&str]) {
+    let error = test.check().unwrap_err();
+    let report = error.report().unwrap_or_else(|| panic!("{error}"));
+
+    assert_eq!(report.outcome, outcome, "{error}");
+    assert_eq!(Vec::from_iter(&report.failed_checks), failed_checks);
+    assert!(format!("{error:?}").contains(&report.to_string()));
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn violation_and_inconclusive_run_are_errors() -> Result<(), TestError> {
+    let site = Site::new();
+    assert_eq!(test(&site, "", "").jobs(1).check()?.cases[0].runs, 2);
+    assert_ends(test(&site, BUG, "").out(site.path("out")), Outcome::Fail, &["echo"]);
+    assert!(site.path("out").exists());
+
+    let never_fires = "fault = [{ after = '99 ok writes', kill = 'all' }]";
+    assert_ends(test(&site, "", never_fires).allow_known_failures(), Outcome::Inconclusive, &[]);
+
+    let known = test(&site, BUG, "expect.echo = 'violated'");
+    assert_ends(known.clone(), Outcome::KnownFailure, &["echo"]);
+    known.allow_known_failures().check().map(drop)
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn finding_fails_until_its_bug_is_fixed() -> Result<(), TestError> {
+    let site = Site::new();
+    site.write("x.toml", SCENARIO);
+    let shrink = ["shrink", "x.toml", "--seed=1", "--out=bug", "--bin=sed", "--"];
+    site.run(&[&shrink[..], &["-u", "-e", BUG, "-e", ECHO]].concat()).assert(0, &[]);
+
+    assert_ends(Test::findings(site.path("bug")), Outcome::Fail, &["echo"]);
+    Test::node("sed", &["-u", ECHO]).scenario(site.path("bug")).check().map(drop)
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn command_that_fails_is_an_error() -> Result<(), TestError> {
+    let site = Site::new();
+    site.write("idle.toml", "nodes = 1\nprobe.ready = 'true'\nprocess = [{ run = 'sleep 999' }]");
+    let test = Test::system(site.path("idle.toml")).scenario("no-faults");
+
+    assert_ends(test.clone().command("false", &[]), Outcome::Fail, &["command_failed"]);
+    test.command("true", &[]).check().map(drop)
+}
+
+#[test]
+fn test_without_a_run_is_an_error() {
+    let empty = tempfile::tempdir().unwrap();
+    for test in [
+        Test::system("etcd").seeds(RangeInclusive::new(1, 0)),
+        Test::system("missing.toml"),
+        Test::findings(empty.path()),
+        Test::findings("missing"),
+    ] {
+        assert!(matches!(test.check(), Err(TestError::NotRun(_))));
+    }
+}

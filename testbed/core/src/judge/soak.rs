@@ -1,0 +1,106 @@
+//! The outcome of a soak. Some of its runs may show nothing, but together they must test enough.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use checker::text::counted;
+use serde::{Deserialize, Serialize};
+
+use super::{Judgement, Outcome};
+
+/// A soak passes only if at most one in this many runs is inconclusive.
+const INCONCLUSIVE_ONE_IN: u64 = 4;
+
+/// No other faults show what these do, so a soak that may draw them does not pass without them.
+const ESSENTIAL: [&str; 3] = ["power_loss", "partition", "upgrade"];
+
+/// What decides the outcome of a soak.
+#[derive(Clone, Debug, Default)]
+pub struct SoakCounts {
+    /// Number of runs that have ended.
+    pub runs: u64,
+    /// Whether an error has ended the soak.
+    pub is_aborted: bool,
+    /// The causes of the runs that have failed.
+    pub failed_checks: BTreeSet<String>,
+    /// The causes of the known failures.
+    pub known_checks: BTreeSet<String>,
+    /// Whether the set-up of some run has not worked.
+    pub has_error: bool,
+    /// Number of runs that have shown too little.
+    pub inconclusive: u64,
+    /// Whether one of these is [serious](super::Judge::is_serious).
+    pub has_serious_doubt: bool,
+    /// The runs of each workload, if several take turns.
+    pub workloads: BTreeMap<String, WorkloadRuns>,
+    /// How often each command of test templates has passed. `None` if it has never started.
+    pub commands: BTreeMap<String, Option<u64>>,
+    /// Number of operations that were `ok`, for each function that clients have called.
+    pub operations: BTreeMap<String, u64>,
+    /// How often each fault that the soak may draw has fired.
+    pub faults: BTreeMap<String, u64>,
+    /// Number of runs that have ended without reaching their crash point.
+    pub crash_points_missed: u64,
+}
+
+/// The runs of one workload.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkloadRuns {
+    /// Their number.
+    pub all: u64,
+    /// Number of those that have shown too little.
+    pub inconclusive: u64,
+}
+
+impl SoakCounts {
+    /// Judges the soak.
+    #[must_use]
+    pub fn judge(&self) -> Judgement {
+        if self.is_aborted {
+            return Outcome::Error.into();
+        }
+
+        let failed = self.failed_checks.iter().map(|name| Judgement::of_check(Outcome::Fail, name));
+        let known =
+            self.known_checks.iter().map(|name| Judgement::of_check(Outcome::KnownFailure, name));
+        let others = if self.has_error { Outcome::Error } else { Outcome::Pass };
+        failed.chain(known).fold(others.into(), Judgement::and).doubted_if(self.doubt().is_some())
+    }
+
+    /// Why the soak has tested too little to pass, if that is so.
+    #[must_use]
+    pub fn doubt(&self) -> Option<String> {
+        if self.runs == 0 {
+            return Some("no run has ended".to_owned());
+        }
+        if let Some((name, _)) = self.commands.iter().find(|(_, passes)| passes.is_none()) {
+            return Some(format!("{name} has never started"));
+        }
+        if let Some((function, _)) = self.operations.iter().find(|(_, ok)| **ok == 0) {
+            return Some(format!("no {function} has succeeded"));
+        }
+
+        if self.has_serious_doubt || self.inconclusive * INCONCLUSIVE_ONE_IN > self.runs {
+            return Some(format!(
+                "{} showed too little",
+                counted(self.inconclusive as usize, "run")
+            ));
+        }
+        for (name, runs) in &self.workloads {
+            if runs.all == 0 {
+                return Some(format!("the workload {name} has had no run"));
+            }
+            if runs.inconclusive * 2 > runs.all {
+                return Some(format!("most runs of the workload {name} were inconclusive"));
+            }
+        }
+        if self.crash_points_missed * INCONCLUSIVE_ONE_IN > self.runs {
+            let missed = counted(self.crash_points_missed as usize, "crash point");
+            return Some(format!("{missed} did not fire"));
+        }
+
+        let has_none = self.faults.values().all(|count| *count == 0);
+        let mut unfired = self.faults.iter().filter(|(_, count)| **count == 0);
+        let (name, _) = unfired.find(|(name, _)| has_none || ESSENTIAL.contains(&name.as_str()))?;
+        Some(format!("the fault {name} has never fired"))
+    }
+}

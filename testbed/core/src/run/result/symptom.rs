@@ -1,0 +1,124 @@
+//! One thing that is wrong with a run. The judge weighs it, and shrinking must keep it.
+
+use std::fmt;
+
+use checker::{Event, Verdict, Witness};
+
+use super::{Failure, SeedReport};
+use crate::workload::Check;
+
+/// Symptom of a failing run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Symptom {
+    /// A guarantee is violated.
+    Violated(Check),
+    /// The assertion of a program with this message fails.
+    Asserted(String),
+    /// A guarantee cannot be checked.
+    Unknown(Check),
+    /// The run itself fails. A smaller run must have a failure of the same name.
+    Failed(Failure),
+}
+
+impl Symptom {
+    /// The symptoms of a run: its violations, then its failures, then its unknown verdicts.
+    pub fn all(report: &SeedReport) -> impl Iterator<Item = Self> {
+        let checks = |has_verdict: fn(&Verdict) -> bool| {
+            let verdicts = report.verdicts.iter();
+            verdicts.filter(move |(_, verdict)| has_verdict(verdict)).map(|(check, _)| *check)
+        };
+
+        // A run that was stopped has assertions, but is not checked.
+        let asserted = (report.assertions.failed())
+            .filter(|_| report.verdict(Check::ASSERTIONS).is_some())
+            .map(|(message, _)| Self::Asserted(message.into()));
+
+        asserted
+            .chain(checks(Verdict::is_violated).map(Self::Violated))
+            .chain(report.failures.iter().cloned().map(Self::Failed))
+            .chain(checks(Verdict::is_unknown).map(Self::Unknown))
+    }
+
+    /// The symptom of a run that has this [name](Self::name).
+    #[must_use]
+    pub fn named(name: &str, report: &SeedReport) -> Option<Self> {
+        Self::all(report).find(|symptom| symptom.name() == name)
+    }
+
+    /// The name of its check, or its kind of failure, such as `node_stopped`.
+    #[must_use]
+    pub fn kind(&self) -> &str {
+        match self {
+            Self::Violated(check) | Self::Unknown(check) => check.name(),
+            Self::Asserted(_) => "assertions",
+            Self::Failed(failure) => failure.into(),
+        }
+    }
+
+    /// Whether it only says that the run has tested nothing. Shrinking such a run is pointless.
+    #[must_use]
+    pub fn is_vacuous(&self) -> bool {
+        matches!(self, Self::Failed(failure) if failure.is_vacuous())
+    }
+
+    /// Reason why a run shows the symptom, in one sentence. `None` if it does not show it.
+    #[must_use]
+    pub fn why(&self, report: &SeedReport) -> Option<String> {
+        match self {
+            Self::Violated(guarantee) => match report.verdict(*guarantee)? {
+                Verdict::Violated(evidence) => Some(evidence.why.clone()),
+                Verdict::Unknown(_) | Verdict::Holds => None,
+            },
+            Self::Asserted(message) => {
+                let failed = report.assertions.failed().find(|(other, _)| other == message);
+                failed.map(|(_, why)| why.to_owned())
+            }
+            Self::Unknown(guarantee) => match report.verdict(*guarantee)? {
+                Verdict::Unknown(reason) => Some(reason.to_string()),
+                Verdict::Violated(_) | Verdict::Holds => None,
+            },
+            Self::Failed(failure) => {
+                let same = report.failures.iter().find(|other| other.name() == failure.name());
+                same.map(ToString::to_string)
+            }
+        }
+    }
+
+    /// The invocations of the operations that prove the symptom, in the order of their times.
+    pub fn invocations(&self, report: &SeedReport) -> Vec<Event> {
+        let Self::Violated(check) = self else { return Vec::new() };
+        let Some(Verdict::Violated(evidence)) = report.verdict(*check) else { return Vec::new() };
+
+        let mut invocations = Vec::new();
+        for witness in &evidence.events {
+            if let Witness::Operation { invoke, .. } = witness {
+                invocations.push(Event::clone(invoke));
+            }
+        }
+        invocations.sort_by_key(|event| event.time);
+        invocations
+    }
+
+    /// Name under which failures are counted.
+    #[must_use]
+    pub fn name(&self) -> String {
+        match self {
+            Self::Violated(guarantee) => guarantee.name().to_owned(),
+            Self::Asserted(message) => format!("assertion \"{message}\""),
+            Self::Unknown(guarantee) => format!("{guarantee} unknown"),
+            Self::Failed(failure) => failure.name(),
+        }
+    }
+}
+
+/// Formats the symptom as the end of "it still …".
+impl fmt::Display for Symptom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Violated(guarantee) => write!(f, "violates {guarantee}"),
+            Self::Asserted(_) => write!(f, "violates the {}", self.name()),
+            Self::Unknown(guarantee) => write!(f, "leaves {guarantee} unknown"),
+            Self::Failed(_) => f.write_str("fails by itself"),
+        }
+    }
+}
