@@ -52,10 +52,10 @@ pub use self::fault::connection::ConnectionFault;
 pub use self::fault::disk::{
     BitFlipTarget, DiskFault, FilePattern, InvalidFilePattern, UnknownDiskFault,
 };
+pub use self::fault::kind::FaultKind;
 pub use self::fault::lookup::DEFAULT_FAULTS;
 pub(crate) use self::fault::lookup::fault_names;
 pub use self::fault::machine::{Holds, MachineFault};
-pub use self::fault::table::FaultKind;
 pub use self::fault::{Action, Fault, LinkConditions};
 pub use self::fork::{Fork, Omitted};
 pub use self::origin::Origin;

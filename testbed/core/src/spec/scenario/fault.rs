@@ -6,11 +6,13 @@
 pub(super) mod capability;
 pub(super) mod connection;
 pub(super) mod disk;
+pub(super) mod kind;
 pub(super) mod lookup;
 pub(super) mod machine;
 pub(super) mod read;
 mod row;
-pub(super) mod table;
+mod table;
+pub(super) mod written;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,8 +20,8 @@ use std::time::Duration;
 
 use self::connection::ConnectionFault;
 use self::disk::DiskFault;
+use self::kind::FaultKind;
 use self::machine::MachineFault;
-use self::table::FaultKind;
 use super::Scenario;
 use super::target::Group;
 use crate::name::Name;

@@ -167,10 +167,3 @@ pub(super) struct Step {
     /// Read level; default lease.
     pub(super) level: Option<Spanned<String>>,
 }
-
-/// The text of a value on one line. A struct becomes an inline table without its absent fields.
-pub(super) fn inline(value: &impl Serialize) -> String {
-    let mut text = String::new();
-    value.serialize(toml::ser::ValueSerializer::new(&mut text)).expect("TOML has such a value");
-    text
-}

@@ -11,7 +11,8 @@ use clap::ValueEnum;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::file::{WrittenPeriodic, inline};
+use super::fault::written::inline;
+use super::file::WrittenPeriodic;
 use super::random::{Generator, Random, members, services};
 use super::{
     Action, DiskFault, End, Fault, FaultKind, GeneratedFaults, LinkConditions, Scenario,

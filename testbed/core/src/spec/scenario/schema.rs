@@ -4,7 +4,7 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use strum::EnumMessage as _;
 
-use super::fault::machine;
+use super::fault::{machine, written};
 use super::file::{File, fault, fault::Until};
 use super::{Count, DiskFault, Expectation, FaultKind, FilePattern, fault_names};
 use crate::schema::Format;
@@ -31,9 +31,9 @@ implement! {
 /// The value of the field that gives a fault its type.
 fn value_of(kind: FaultKind, generator: &mut SchemaGenerator) -> Schema {
     match kind {
-        FaultKind::Partition => generator.subschema_for::<fault::Partition>(),
-        FaultKind::Network => generator.subschema_for::<fault::Network>(),
-        FaultKind::Disk => generator.subschema_for::<fault::Disk>(),
+        FaultKind::Partition => generator.subschema_for::<written::Partition>(),
+        FaultKind::Network => generator.subschema_for::<written::Network>(),
+        FaultKind::Disk => generator.subschema_for::<written::Disk>(),
         FaultKind::Clock => generator.subschema_for::<machine::Clock>(),
         FaultKind::SlowDisk => generator.subschema_for::<machine::SlowDisk>(),
         FaultKind::SlowThreads => generator.subschema_for::<machine::SlowThreads>(),
@@ -46,7 +46,7 @@ fn value_of(kind: FaultKind, generator: &mut SchemaGenerator) -> Schema {
         | FaultKind::Clone
         | FaultKind::Reset
         | FaultKind::Hold
-        | FaultKind::Action(_) => generator.subschema_for::<fault::Names>(),
+        | FaultKind::Action(_) => generator.subschema_for::<written::Names>(),
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Write};
 
-use super::file::inline;
+use super::fault::written::inline;
 use super::{End, Scenario, ScheduledFault, Start};
 use crate::spec::system::CAN_LOSE;
 use crate::units::{ByteSize, HumanDuration};

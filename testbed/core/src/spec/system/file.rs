@@ -1,121 +1,14 @@
-//! The format of a system file: every field with its default. `docs/systems.md` is the reference.
+//! The tables of a system file: every field with its default. `docs/systems.md` is the reference.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::{
-    Client, OrderedTable, Parameter, PartSection, Probe, PromiseLists, Role, Scratch, Template,
-    Workloads,
-};
+use super::{OrderedTable, Probe, Scratch, Template};
 use crate::name::Name;
 use crate::spec::pattern::Pattern;
-use crate::units::{ByteSize, HumanDuration};
-
-/// A system under one of its variants.
-#[derive(Debug, Deserialize)]
-#[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
-#[serde(deny_unknown_fields)]
-pub struct Description {
-    /// Default number of nodes: 3, or the members of all shards.
-    pub nodes: Option<Spanned<u16>>,
-    /// The numbers of nodes from which `random` draws. Default: only `nodes`.
-    #[serde(default)]
-    pub sizes: Vec<Spanned<u16>>,
-    /// The number of processors of each machine in virtual time. Default: the seed draws 1 or 2.
-    pub cpus: Option<Spanned<u16>>,
-    /// The workloads of the scenarios that name none. Default: all that the HTTP client maps, or
-    /// the first that another client can run.
-    pub workload: Option<Spanned<Workloads>>,
-    /// The shipped scenarios that are written for this system, besides the common ones.
-    pub suite: Option<Suite>,
-    /// How to find out whether the servers are installed.
-    pub install: Option<Install>,
-    /// A line of a server's log that matches one of these violates the check `assertions`.
-    #[serde(default)]
-    pub log_failures: Vec<Pattern>,
-    /// The checks that must hold unless a scenario says otherwise. Default: all.
-    pub promises: Option<PromiseLists>,
-    /// The faults that the suite and `random` use. Default: those of networks and processes, and
-    /// power losses.
-    pub tolerates: Option<Vec<Spanned<String>>>,
-    /// Number of nodes of the cluster, or of each shard, that may be lost. Default: a minority.
-    pub can_lose: Option<Spanned<u16>>,
-    /// Time that the nodes get to catch up: after the faults, and again before the final reads.
-    #[serde(default)]
-    pub settle: HumanDuration,
-    /// Time within which a new cluster must be ready. Default: 30 s.
-    pub start_timeout: Option<HumanDuration>,
-    /// Time that the system takes to notice a failure, for the default of `availability_timeout`.
-    pub failure_detection: Option<Template>,
-    /// Another name of `variant` in a scenario's `[cluster]` table.
-    pub variant_parameter: Option<String>,
-    /// A command that runs once for each node, before its first start.
-    pub setup: Option<Template>,
-    /// A command that runs once, after the nodes have started. It is repeated until it succeeds.
-    pub bootstrap: Option<Template>,
-    /// The user of the servers and of `setup`, if this program runs as root.
-    pub user: Option<String>,
-
-    /// The parameters that give the number of shards and of their members.
-    pub sharding: Option<Sharding>,
-    /// Values that a scenario or `--set` can change.
-    #[serde(default)]
-    pub parameters: OrderedTable<Parameter>,
-    /// The values that parameters have after an upgrade. `--upgrade` overrides them.
-    #[serde(default)]
-    pub upgrade: OrderedTable<toml::Value>,
-    /// Placeholders that stand for all nodes.
-    #[serde(default)]
-    pub lists: OrderedTable<List>,
-    /// The processes of each node.
-    #[serde(default)]
-    pub process: Vec<Process>,
-    /// Files of each node, by their paths in its directory.
-    #[serde(default)]
-    pub files: OrderedTable<Template>,
-    /// Machines that are not nodes, by their names as targets.
-    #[serde(default)]
-    pub services: OrderedTable<PartSection>,
-    /// Kinds of node, each with its own number and commands, in place of `nodes` and `process`.
-    #[serde(default)]
-    pub kinds: OrderedTable<PartSection>,
-    /// Helper processes, which no fault affects. They print events.
-    #[serde(default)]
-    pub observer: Vec<Process>,
-    /// Behaviour of a node's disk.
-    #[serde(default)]
-    pub disk: Disk,
-    /// Commands or requests that inspect the cluster.
-    #[serde(default)]
-    pub probe: Probes,
-    /// Targets of faults.
-    #[serde(default)]
-    pub roles: OrderedTable<Role>,
-    /// The lines in which a node logs that it leads, for the page of a run.
-    pub leader_log: Option<LeaderLog>,
-    /// Events at which a fault can start, by their text in `when`.
-    #[serde(default)]
-    pub triggers: OrderedTable<TriggerRule>,
-    /// Further kinds of faults.
-    #[serde(default)]
-    pub actions: OrderedTable<ActionRule>,
-    /// Files in which the nodes record what they do.
-    pub events: Option<Events>,
-    /// The client of a session. A system that only commands test needs none.
-    #[serde(default = "no_client")]
-    pub client: Spanned<Client>,
-    /// What a command gets if it is the workload.
-    #[serde(default)]
-    pub command: CommandSection,
-    /// Containers instead of the processes.
-    pub docker: Option<Docker>,
-}
-
-fn no_client() -> Spanned<Client> {
-    Spanned::new(0..0, Client::default())
-}
+use crate::units::ByteSize;
 
 /// `[command]`.
 #[derive(Debug, Default, Deserialize)]

@@ -4,8 +4,8 @@
 use toml::Spanned;
 
 use super::read::{Field, WrittenFault};
+use super::written::Names;
 use crate::problem::{Located, contradiction};
-use crate::spec::scenario::file::fault::Names;
 use crate::spec::scenario::{Fault, FaultKind, Scenario, Target};
 
 /// What happens to a connection.

@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
 use super::read::WrittenFault;
+use super::written::{Names, inline};
 use crate::problem::{Located, Problem};
-use crate::spec::scenario::file::fault::Names;
-use crate::spec::scenario::file::inline;
 use crate::spec::scenario::{Fault, FaultKind, Generator};
 use crate::units::{HumanDuration, Offset};
 

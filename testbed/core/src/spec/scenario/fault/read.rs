@@ -4,8 +4,8 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeValue, ValueDeserializer};
 
+use super::written::{self, Names};
 use crate::problem::{Located, Problem, contradiction, of_toml};
-use crate::spec::scenario::file::fault::{self as file, Names};
 use crate::spec::scenario::{Action, DiskFault, Fault, FaultKind, LinkConditions, Scenario};
 use crate::spec::system::ArgumentKind;
 
@@ -51,9 +51,9 @@ pub(super) fn action(field: Field<'_>, scenario: &Scenario) -> Located<WrittenFa
     Ok(Spanned::new(span, Fault::Action(Action { argument, ..action })))
 }
 
-pub(super) fn partition(written: Spanned<file::Partition>) -> Located<WrittenFault> {
+pub(super) fn partition(written: Spanned<written::Partition>) -> Located<WrittenFault> {
     let span = written.span();
-    let file::Partition { isolate, from, split, one_way, bridge, ring } = written.into_inner();
+    let written::Partition { isolate, from, split, one_way, bridge, ring } = written.into_inner();
 
     let fault = match (isolate, from, split, one_way, bridge, ring) {
         (Some(group), from, None, None, None, None) => Fault::Isolate { group, from },
@@ -63,7 +63,7 @@ pub(super) fn partition(written: Spanned<file::Partition>) -> Located<WrittenFau
             return Err((span, Problem::contradiction("split", why)));
         }
         (None, None, Some(groups), None, None, None) => Fault::Split(groups),
-        (None, None, None, Some(file::OneWay { from, to }), None, None) => {
+        (None, None, None, Some(written::OneWay { from, to }), None, None) => {
             Fault::OneWay { from, to }
         }
         (None, None, None, None, Some(group), None) => Fault::Bridge(group),
@@ -83,7 +83,7 @@ pub(super) fn partition(written: Spanned<file::Partition>) -> Located<WrittenFau
     Ok(Spanned::new(span, fault))
 }
 
-pub(super) fn network(written: Spanned<file::Network>) -> Located<WrittenFault> {
+pub(super) fn network(written: Spanned<written::Network>) -> Located<WrittenFault> {
     let span = written.span();
     let written = written.into_inner();
     let conditions = LinkConditions {
@@ -126,9 +126,9 @@ pub(super) fn network(written: Spanned<file::Network>) -> Located<WrittenFault> 
     Ok(Spanned::new(span, Fault::Network { conditions, from: written.from, to: written.to }))
 }
 
-pub(super) fn disk(scenario: &Scenario, written: Spanned<file::Disk>) -> Located<WrittenFault> {
+pub(super) fn disk(scenario: &Scenario, written: Spanned<written::Disk>) -> Located<WrittenFault> {
     let span = written.span();
-    let file::Disk { node, mut fault, part, files, age } = written.into_inner();
+    let written::Disk { node, mut fault, part, files, age } = written.into_inner();
 
     let name = fault.name();
     let is_bit_flip = matches!(fault, DiskFault::BitFlip(_));

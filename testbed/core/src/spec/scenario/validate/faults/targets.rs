@@ -1,7 +1,7 @@
 //! Validates the targets of a fault: they can exist, and the fault can affect them.
 
 use crate::problem::{Problem, listed};
-use crate::spec::scenario::file::fault::Names;
+use crate::spec::scenario::fault::written::Names;
 use crate::spec::scenario::{Action, Fault, FaultKind, Group, PartId, Scenario, Target, target};
 use crate::spec::system::ArgumentKind;
 
