@@ -106,7 +106,7 @@ impl Backend for RealBackend {
         let system = scenario.variant();
         let parts = scenario.topology().parts();
         let lacks_commands =
-            scenario.topology().scopes().iter().any(|scope| !scope.variant.has_processes())
+            scenario.topology().scopes().iter().any(|scope| scope.variant.has_only_containers())
                 || parts.iter().any(|part| {
                     part.section.system.is_none() && part.section.commands().next().is_none()
                 });
@@ -114,7 +114,6 @@ impl Backend for RealBackend {
             || parts.iter().any(|part| part.section.system.is_some() || part.hosts.len() > 1);
 
         let why = match self {
-            Self::Local | Self::Plain if scenario.system().is_empty() => return None,
             Self::Docker if is_composed => {
                 "it has no containers for kinds, or for services with `system` or `nodes`; use \
                  the backend local"

@@ -150,7 +150,8 @@ impl Test {
         if scenario.sut.rate_factor.is_some_and(|factor| factor < 1.0) {
             return Some("--rate-factor lowers the load".to_owned());
         }
-        if scenario.cluster.nodes != self.nodes {
+        // Version 0.4 has recorded one node for a command that runs alone.
+        if scenario.cluster.nodes != self.nodes && scenario.cluster.nodes > 0 {
             return Some(format!("the bug was measured with nodes = {}", self.nodes));
         }
         if let Some(model) = self.disk_model.filter(|model| scenario.disk_model() < *model) {

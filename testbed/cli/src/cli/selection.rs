@@ -164,7 +164,7 @@ impl Selection {
         if let Some(command) = &command
             && systems.is_empty()
         {
-            systems.push(SystemArgument { system: System::empty(command), variant: None });
+            systems.push(SystemArgument { system: System::absent(command), variant: None });
         }
         if systems.is_empty() {
             let shipped = listed(SHIPPED.map(|(name, _)| name));
@@ -359,8 +359,8 @@ impl SelectedSystem {
     /// The system once for each workload with which a scenario runs.
     pub(super) fn for_each_workload(&self, name_or_file: &str) -> Result<Vec<Self>, Error> {
         let all = self.sut.for_each_workload(name_or_file);
-        let all =
-            all.map_err(|error| Error::Usage(format!("{}: {error}", self.sut.system.source)))?;
+        let all = all
+            .map_err(|error| Error::Usage(format!("{}: {error}", self.sut.system.as_written())))?;
         Ok(all.into_iter().map(|sut| Self { sut, variants: self.variants.clone() }).collect())
     }
 

@@ -16,7 +16,7 @@ use testbed::output::report::Report;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{hash, hint};
 use testbed::spec::scenario::SystemUnderTest;
-use testbed::spec::system::System;
+use testbed::spec::system::{Source, System};
 use testbed::units::HumanDuration;
 
 use self::terminal::Terminal;
@@ -157,7 +157,7 @@ fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
         }
         return match time {
             Time::Virtual => in_virtual_time(),
-            Time::Either if selected.sut.system.is_empty() => in_virtual_time(),
+            Time::Either if selected.sut.system.source == Source::Absent => in_virtual_time(),
             Time::Either if has_processes(systems) => {
                 in_virtual_time().map_err(|error| match error {
                     Error::NeedsRealTime(why) => super::run::fallback::restart_on_local(&why),
@@ -263,7 +263,7 @@ pub(super) fn tested_commit(host: Host, sut: &SystemUnderTest) -> String {
 /// A hash that tells the versions of a user's program or system file apart.
 fn hash_of(system: &System) -> String {
     let files: Vec<_> = system.named_files().iter().flat_map(std::fs::read).collect();
-    match &system.node_command {
+    match system.node_command() {
         Some(program) => {
             let environment: Vec<_> = program.environment.iter().map(hint).collect();
             hash((files, &program.arguments, environment))

@@ -24,7 +24,7 @@ use crate::run::redaction::Redaction;
 use crate::run::repeat;
 use crate::run::result::{Claim, RunResult, SeedReport};
 use crate::spec::scenario::{Scenario, Transport};
-use crate::spec::system::text;
+use crate::spec::system::{Source, text};
 use crate::units::HumanDuration;
 use crate::workload::{Check, shell_line};
 
@@ -494,16 +494,16 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     let mut words =
         vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.source)];
 
-    let profile = scenario.profile();
-    if !profile.is_built_in && !system.is_empty() {
-        let flag = if profile.has_system_file { "system" } else { "bin" };
-        words.push(format!("--{flag} {}", quoted(&system.source)));
+    match &system.source {
+        Source::File(file) if program.is_none() => words.push(format!("--system {}", quoted(file))),
+        Source::Program { written, .. } => words.push(format!("--bin {}", quoted(written))),
+        Source::File(_) | Source::Absent => {}
     }
     words.push(format!("--seed {seed}"));
 
     if system.variants().len() > 1 {
         // A system file may give its variants any name, but the command line has no flag for it.
-        let flag = if profile.is_built_in { system.variant_field() } else { "variant" };
+        let flag = if program.is_some() { system.variant_field() } else { "variant" };
         words.push(format!("--{flag} {}", scenario.variant));
     }
 
@@ -543,7 +543,7 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         words.extend(command.environment.iter().map(env));
         words.push(format!("-- {}", shell_line(&command.words)));
     }
-    if let Some(program) = &system.node_command {
+    if let Some(program) = system.node_command() {
         words.extend(program.environment.iter().map(env));
         for pattern in &system.base().disk.scratch {
             words.push(format!("--scratch {}", quoted(&pattern.to_string())));

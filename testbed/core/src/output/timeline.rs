@@ -26,6 +26,7 @@ use crate::installed;
 use crate::output::run_dir::replay_command;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::{Cost, Scenario};
+use crate::spec::system::Source;
 use crate::units::HumanDuration;
 use crate::workload::settings::WorkloadSettings;
 
@@ -222,7 +223,7 @@ impl TimelineWriter {
         let clients = counted(clients as usize, "client");
         let keys = counted(keys as usize, "key");
 
-        if scenario.system().is_empty() {
+        if scenario.system().source == Source::Absent {
             write!(text, "seed {seed}. The command runs alone. ")?;
         } else if scenario.command().is_some() {
             write!(text, "seed {seed}. {cluster}, and a command. ")?;

@@ -32,6 +32,7 @@ use crate::cluster::record::{ClientId, RunRecorder};
 use crate::cluster::{Cluster, RunningCommand};
 use crate::nemesis::{FaultResult, Nemesis};
 use crate::spec::scenario::{Expectation, Scenario};
+use crate::spec::system::Source;
 use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::templates::short_name;
 use crate::workload::{Check, CommandLine, Completion, Function, Invocation, shell_line};
@@ -299,7 +300,7 @@ fn false_pass(words: &[String], output: &Output) -> Option<Failure> {
 /// Doubts a pass of a command that has never used its system. It probably has other addresses.
 pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) {
     let is_traced = result.digest.is_some();
-    let has_system = scenario.command().is_some() && !scenario.system().is_empty();
+    let has_system = scenario.command().is_some() && scenario.system().source != Source::Absent;
     if !has_system
         || !is_traced
         || !report.failures.is_empty()

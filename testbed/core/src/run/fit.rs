@@ -7,6 +7,7 @@ use crate::installed;
 use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::spec::scenario::{Capability, Change, Fault, FaultKind, Need, Point, Random, Scenario};
+use crate::spec::system::Source;
 use crate::units::ByteSize;
 
 /// Default memory limit of one run.
@@ -58,7 +59,7 @@ fn check_client(scenario: &Scenario) -> Result<(), Error> {
     Err(Error::Usage(format!(
         "{} has no [client], so nothing would send requests; add one, or name a command that \
          tests the system, as in `-- pytest tests/`",
-        scenario.system().source
+        scenario.system().as_written()
     )))
 }
 
@@ -215,7 +216,7 @@ fn fit_random(
     if scenario.drawn_names(&limits).is_empty() {
         let reason = match &limits.kinds {
             Some(kinds) => format!("none of these faults is possible in it: {}", listed(kinds)),
-            None if scenario.system().is_empty() => {
+            None if scenario.system().source == Source::Absent => {
                 "only virtual time can vary the schedule of threads; run no-faults".to_owned()
             }
             None => "it supports none of the faults that the system tolerates".to_owned(),

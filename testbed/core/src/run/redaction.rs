@@ -49,7 +49,7 @@ impl Redaction {
         let mut variables: Vec<_> = env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
-        if let Some(program) = &system.node_command {
+        if let Some(program) = system.node_command() {
             variables.splice(..0, program.environment.iter().cloned());
         }
 

@@ -65,7 +65,7 @@ pub fn run_again(
     }
 
     // The grader's programs are not trusted, and gdb is not made for hostile input.
-    let is_graded = scenario.system().node_command.as_ref().is_some_and(|node| node.is_sandboxed);
+    let is_graded = scenario.system().node_command().is_some_and(|node| node.is_sandboxed);
     let gdb = gdb();
     if is_graded || gdb.is_empty() {
         return None;

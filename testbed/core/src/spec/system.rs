@@ -5,8 +5,8 @@
 //! `system/variants.rs` reads it. The files in `systems/` are compiled in, so that their names work
 //! in any directory.
 
+mod absent;
 mod client;
-mod empty;
 mod file;
 pub mod http;
 mod include;
@@ -80,20 +80,35 @@ pub(crate) const CAN_LOSE: &str = "can_lose";
 pub struct System {
     /// The name of a shipped system, or the stem of the file.
     pub name: String,
-    /// The system on the command line: its name, or the path of its file.
-    pub source: String,
+    /// How the command line names it.
+    pub source: Source,
     /// Directory of the file, in which its commands run. `None` for a shipped system.
     pub dir: Option<PathBuf>,
     /// Values of `--set`. They override the defaults and the scenario.
     pub settings: BTreeMap<String, toml::Value>,
     /// Values of `--upgrade`. They override `[upgrade]`.
     pub upgrade: BTreeMap<String, toml::Value>,
-    /// The program of the nodes, if they communicate over stdin and stdout.
-    pub node_command: Option<NodeCommand>,
+
     /// The text of its file, which the directory of a run keeps.
     pub text: Option<String>,
     /// At least one. The first is the default.
     pub(super) variants: Vec<Variant>,
+}
+
+/// Where a system comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// `--system`: the name of a shipped system, or the path of a file.
+    File(String),
+    /// `--bin`: nodes that communicate over stdin and stdout.
+    Program {
+        /// The program, as the user has written it.
+        written: String,
+        /// What each node runs.
+        command: NodeCommand,
+    },
+    /// Neither flag: a command runs alone, and there are no nodes.
+    Absent,
 }
 
 /// A variant of a system.
@@ -300,17 +315,17 @@ impl System {
 
         let variants = variants::read(&shifted, faults)
             .map_err(|error| LineError::new(Format::System, source, &all, error))?;
-        Ok(Self::new(name, source, variants))
+        Ok(Self::new(name, Source::File(source.to_owned()), variants))
     }
 
-    fn new(name: &str, source: &str, variants: Vec<Variant>) -> Self {
+    fn new(name: &str, source: Source, variants: Vec<Variant>) -> Self {
         Self {
             name: name.to_owned(),
-            source: source.to_owned(),
+            source,
             dir: None,
             settings: BTreeMap::new(),
             upgrade: BTreeMap::new(),
-            node_command: None,
+
             text: None,
             variants,
         }
@@ -334,7 +349,7 @@ impl System {
     /// If the system has no such parameter, or the value is not allowed.
     pub fn set_upgrade(&mut self, name: &str, value: &str) -> Result<(), SystemError> {
         let invalid = |problem| SystemError::Upgrade { system: self.name.clone(), problem };
-        if self.node_command.is_some() {
+        if self.node_command().is_some() {
             let why = "only the servers of a system file can be upgraded; use --system";
             return Err(invalid(Problem::invalid(why)));
         }
@@ -379,6 +394,24 @@ impl System {
         Problem::Invalid(format!("{} has no parameter `{name}`; allowed: {known}", self.name))
     }
 
+    /// The system as the user has named it, for messages.
+    #[must_use]
+    pub fn as_written(&self) -> &str {
+        match &self.source {
+            Source::File(written) | Source::Program { written, .. } => written,
+            Source::Absent => &self.name,
+        }
+    }
+
+    /// The program of the nodes, if they communicate over stdin and stdout.
+    #[must_use]
+    pub fn node_command(&self) -> Option<&NodeCommand> {
+        match &self.source {
+            Source::Program { command, .. } => Some(command),
+            Source::File(_) | Source::Absent => None,
+        }
+    }
+
     /// The default variant. All variants have its parameters, roles, triggers and actions.
     #[must_use]
     pub fn base(&self) -> &Variant {
@@ -415,7 +448,7 @@ impl System {
     #[must_use]
     pub fn named_files(&self) -> Vec<PathBuf> {
         let mut paths = Vec::new();
-        if let Some(program) = &self.node_command {
+        if let Some(program) = self.node_command() {
             // The program may be an interpreter, and an argument its script. A path may also be
             // only a part of an argument, as in `--conf=x`.
             paths.push(program.path.clone());
@@ -443,7 +476,8 @@ impl System {
     /// The path of its file. A shipped system has none.
     #[must_use]
     pub fn file(&self) -> Option<PathBuf> {
-        Some(self.dir.as_ref()?.join(Path::new(&self.source).file_name()?))
+        let Source::File(path) = &self.source else { return None };
+        Some(self.dir.as_ref()?.join(Path::new(path).file_name()?))
     }
 
     /// The text of a file to which a shipped system refers.
@@ -458,7 +492,7 @@ impl System {
 
 impl fmt::Debug for System {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.source)
+        f.write_str(self.as_written())
     }
 }
 

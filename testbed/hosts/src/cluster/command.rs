@@ -70,17 +70,17 @@ fn environment(layout: &Layout) -> Vec<(String, String)> {
     let mut add = |name: &str, hosts: &[Endpoint]| {
         let name = name.to_uppercase().replace(['-', '.'], "_");
         let ips = Vec::from_iter(hosts.iter().map(|host| layout.ip(*host).to_string()));
-        variables.extend(ips.first().map(|ip| (format!("SPLITBRAIN_{name}_IP"), ip.clone())));
+        let Some(first) = ips.first() else { return };
+        variables.push((format!("SPLITBRAIN_{name}_IP"), first.clone()));
         variables.push((format!("SPLITBRAIN_{name}_IPS"), ips.join(",")));
     };
-    if !scenario.system().is_empty() {
-        add("node", &Vec::from_iter(layout.nodes()));
-        for part in scenario.topology().parts() {
-            add(&part.name, &part.hosts);
-        }
-        for host in layout.hosts() {
-            add(&host.to_string(), &[host]);
-        }
+
+    add("node", &Vec::from_iter(layout.nodes()));
+    for part in scenario.topology().parts() {
+        add(&part.name, &part.hosts);
+    }
+    for host in layout.hosts() {
+        add(&host.to_string(), &[host]);
     }
 
     for (name, value) in layout.system().command.env.entries() {

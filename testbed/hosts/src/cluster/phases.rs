@@ -40,7 +40,7 @@ pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result
             let hosts = Layout::hosts_of_probe(scope, ready, scope.serving());
             prober.wait(Some(ready), || prober.is_ready(ready, hosts.clone())).await
         }
-        None if prober.layout.scenario().system().is_empty() => Ok(()),
+        None if scope.nodes().is_empty() => Ok(()),
         None if !client_shows_readiness(prober.layout.scenario()) => {
             let since = Instant::now();
             prober.wait(None, || command::listens(&**prober.hosts, since)).await

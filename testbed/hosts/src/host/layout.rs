@@ -166,7 +166,7 @@ impl Layout {
 
     /// The program of the nodes, if it takes the place of the processes of a system file.
     pub(crate) fn node_command(&self) -> Option<&NodeCommand> {
-        self.scenario.system().node_command.as_ref()
+        self.scenario.system().node_command()
     }
 
     pub(crate) fn seed(&self) -> u64 {

@@ -76,7 +76,6 @@ const CLOCK_SKEW: Duration = Duration::from_millis(1);
 fn cpus_of(layout: &Layout, seed: u64, host: Endpoint, machine: usize) -> u8 {
     match layout.scope(host).variant.cpus.as_ref().or(layout.system().cpus.as_ref()) {
         Some(cpus) => *cpus.get_ref() as u8,
-        None if layout.node_command().is_some() => 2,
         None if stream(seed, "cpus", machine as u64).random_ratio(1, 4) => 2,
         None => 1,
     }

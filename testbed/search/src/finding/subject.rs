@@ -14,7 +14,7 @@ use testbed::run::redaction::Redaction;
 use testbed::run::repeat::{hash_of_file, normalized};
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::Scenario;
-use testbed::spec::system::text;
+use testbed::spec::system::{Source, text};
 
 /// The flags whose effect a scenario file does not keep.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -51,13 +51,18 @@ impl Subject {
             ..Self::default()
         };
 
-        if let Some(program) = &system.node_command {
-            subject.bin = Some(system.source.clone());
-            subject.arguments.clone_from(&program.arguments);
-            subject.env = program.environment.iter().cloned().collect();
-            subject.scratch = system.base().disk.scratch.iter().map(ToString::to_string).collect();
-        } else if !scenario.profile().is_built_in && !system.is_empty() {
-            subject.system = Some(system.source.clone());
+        match &system.source {
+            Source::Program { written, command } => {
+                subject.bin = Some(written.clone());
+                subject.arguments.clone_from(&command.arguments);
+                subject.env = command.environment.iter().cloned().collect();
+                subject.scratch =
+                    system.base().disk.scratch.iter().map(ToString::to_string).collect();
+            }
+            Source::File(file) if !scenario.profile().is_built_in => {
+                subject.system = Some(file.clone())
+            }
+            Source::File(_) | Source::Absent => {}
         }
         if let Some(command) = scenario.command() {
             subject.arguments.clone_from(&command.words);

@@ -127,7 +127,7 @@ impl std::fmt::Display for Size {
             Some(counted(self.operations, "operation")),
             Some(counted(self.clients as usize, "client")),
             self.keys.map(|keys| counted(keys as usize, "key")),
-            Some(counted(self.nodes.into(), "node")),
+            (self.nodes > 0).then(|| counted(self.nodes.into(), "node")),
         ];
         f.write_str(&Vec::from_iter(counts.into_iter().flatten()).join(", "))
     }

@@ -78,9 +78,7 @@ pub(in crate::cli) fn in_virtual_time(
 
 /// Whether a system can run without containers.
 pub(in crate::cli) fn has_processes(systems: &[SelectedSystem]) -> bool {
-    systems.iter().any(|selected| {
-        selected.sut.system.is_empty() || selected.sut.system.base().has_processes()
-    })
+    systems.iter().any(|selected| !selected.sut.system.base().has_only_containers())
 }
 
 /// The backend of servers in real time.

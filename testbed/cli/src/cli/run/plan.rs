@@ -12,7 +12,7 @@ use testbed::run::runner::Batch;
 use testbed::spec::scenario::{
     Cost, Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError,
 };
-use testbed::spec::system::Suite;
+use testbed::spec::system::{Source, Suite};
 
 use super::Flags;
 use crate::cli::selection::SelectedSystem;
@@ -62,7 +62,7 @@ impl<'a> Plan<'a> {
             plan.add(name, systems)?;
         }
         if fits_command {
-            let is_calm = backend.is_real_time() && systems[0].sut.system.is_empty();
+            let is_calm = backend.is_real_time() && systems[0].sut.system.source == Source::Absent;
             plan.add(if is_calm { "no-faults" } else { "random" }, systems)?;
         }
         if is_suite {
@@ -256,7 +256,9 @@ impl<'a> Plan<'a> {
 
         match scenario.profile().cost {
             _ if self.backend.is_real_time() => 1,
-            _ if scenario.system().is_empty() && scenario.random.is_some() => PROGRAM_RUNS,
+            _ if scenario.system().source == Source::Absent && scenario.random.is_some() => {
+                PROGRAM_RUNS
+            }
             _ if scenario.command().is_some() && scenario.random.is_some() => SUITE_RUNS,
             Cost::High => 1,
             _ if self.is_suite && !self.flags.matrix => SUITE_RUNS,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::run::backend::Backend;
 use crate::spec::scenario::{Baseline, Call, CallKind, Scenario, Survey, Target};
+use crate::spec::system::Source;
 
 /// Time after a message of the command in which the calls of the system count as its effects.
 const EFFECTS_LAST: Duration = Duration::from_secs(2);
@@ -23,7 +24,7 @@ pub(super) fn survey(backend: &dyn Backend, scenario: &Scenario) -> Survey {
 }
 
 fn baseline(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Baseline {
-    if scenario.system().is_empty() {
+    if scenario.system().source == Source::Absent {
         return Baseline::default();
     }
 

@@ -83,7 +83,7 @@ impl Scenario {
     fn kind(&self) -> Kind {
         if self.sut.hooks.program().is_some() {
             Kind::Simulated
-        } else if self.system().node_command.is_some() {
+        } else if self.system().node_command().is_some() {
             Kind::Stdio
         } else {
             Kind::Servers

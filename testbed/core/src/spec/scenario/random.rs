@@ -47,7 +47,7 @@ use super::{Action, CallKind, CrashState, DiskFault, FaultKind, Scenario, Schedu
 use crate::name::Name;
 use crate::problem::{Problem, choices};
 use crate::seed::stream;
-use crate::spec::system::{ArgumentKind, NEW_LEADER};
+use crate::spec::system::{ArgumentKind, NEW_LEADER, Source};
 use crate::units::{HumanDuration, millis};
 use crate::workload::limits::Limits;
 use crate::workload::settings::CALM_PERIOD;
@@ -244,7 +244,7 @@ impl Scenario {
             limits.kinds.is_some() || listed.any(|name| name.get_ref() == kind.name())
         };
         let is_possible = |kind: &FaultKind| match kind {
-            _ if self.system().is_empty() && *kind != FaultKind::SlowThreads => false,
+            _ if self.system().source == Source::Absent && *kind != FaultKind::SlowThreads => false,
             FaultKind::Disk => !self.disk_faults_at(limits, target).is_empty(),
             FaultKind::Partition | FaultKind::Network if is_alone => false,
             // A store meets both in its partitions, so it gets them only by name.

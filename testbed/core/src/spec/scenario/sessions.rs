@@ -15,7 +15,8 @@ pub struct Sessions {
 
 impl Sessions {
     pub(crate) fn new(topology: Topology<'_>, clients: u32) -> Self {
-        let serving_nodes = topology.serving_nodes().into();
+        // A command without a system has a final session, too.
+        let serving_nodes = topology.serving_nodes().max(1).into();
         let final_readers = match topology.variant.serves() {
             Serves::All => serving_nodes,
             Serves::Leader => 1,

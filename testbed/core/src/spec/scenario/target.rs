@@ -120,6 +120,10 @@ impl Target {
             return why_no_pick(topology, name, part.shard(), pick);
         }
 
+        if topology.cluster.nodes == 0 && self != Self::Clients {
+            return Some("there is no node; add --system".to_owned());
+        }
+
         let shards = topology.shards_max();
         let members = topology.members();
         let nodes = topology.cluster.nodes;

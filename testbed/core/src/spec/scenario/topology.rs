@@ -203,7 +203,7 @@ impl<'a> Topology<'a> {
     /// Number of shards if every idle node is used. Only an action adds shards.
     #[must_use]
     pub fn shards_max(self) -> u16 {
-        self.shards().max(self.cluster.nodes / self.members())
+        self.shards().max(self.cluster.nodes.checked_div(self.members()).unwrap_or(0))
     }
 
     /// The sets of nodes that each have a leader: the shards, or the `groups` of nodes on pipes.
@@ -236,14 +236,14 @@ impl<'a> Topology<'a> {
 
     /// A number in `systems/stdio.toml`, if the nodes are programs.
     pub(super) fn stdio_parameter(self, parameter: &str) -> Option<i64> {
-        self.system.node_command.as_ref().and(self.parameter(parameter)?.as_integer())
+        self.system.node_command().and(self.parameter(parameter)?.as_integer())
     }
 
     /// Whether the nodes are programs that can share and keep state only through messages and their
     /// data directories.
     #[must_use]
     pub fn is_hermetic(self) -> bool {
-        self.system.node_command.is_some() && self.parameter("hermetic") == Some(&true.into())
+        self.system.node_command().is_some() && self.parameter("hermetic") == Some(&true.into())
     }
 }
 

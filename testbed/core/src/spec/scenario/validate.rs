@@ -20,6 +20,7 @@ use super::origin::Origin;
 use super::{Cluster, Periodic, Random, Scenario, SystemUnderTest, Transport};
 use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
 use crate::schema::Format;
+use crate::spec::system::Source;
 use crate::units::HumanDuration;
 use crate::workload::limits::Limits;
 use crate::workload::settings::WorkloadSettings;
@@ -150,7 +151,7 @@ fn nemesis(written: Spanned<WrittenPeriodic>, scenario: &Scenario) -> Located<Pe
 
     let problem = if scenario.random.is_some() {
         Problem::contradiction("nemesis", "generates faults, and so does random; remove one")
-    } else if scenario.system().is_empty() {
+    } else if scenario.system().source == Source::Absent {
         Problem::contradiction("nemesis", "needs a system; add --system")
     } else if nemesis.faults.is_empty() {
         Problem::contradiction("nemesis", "has no faults; name some, or remove it")

@@ -61,7 +61,7 @@ fn head(text: &mut String, scenario: &Scenario) -> fmt::Result {
 fn cluster(text: &mut String, scenario: &Scenario) -> fmt::Result {
     writeln!(text, "\n[cluster]")?;
     writeln!(text, "{} = \"{}\"", scenario.system().variant_field(), scenario.variant)?;
-    if scenario.variant().kinds.is_empty() {
+    if scenario.variant().kinds.is_empty() && scenario.cluster.nodes > 0 {
         writeln!(text, "nodes = {}", scenario.cluster.nodes)?;
     }
 

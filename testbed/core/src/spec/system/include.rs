@@ -49,7 +49,8 @@ impl System {
         chain: &[PathBuf],
     ) -> Result<Self, SystemError> {
         let dir = chain.last().and_then(|file| file.parent()).unwrap_or(Path::new(""));
-        let in_file = |error| LineError::new(Format::System, &self.source, text, error);
+        let file = self.as_written().to_owned();
+        let in_file = |error| LineError::new(Format::System, &file, text, error);
 
         for variant in &mut self.variants {
             for service in variant.description.services.values_mut() {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use checker::text::quoted;
 use toml::de::DeTable;
 
-use super::{System, SystemError, UNNAMED, Variant};
+use super::{Source, System, SystemError, UNNAMED, Variant};
 use crate::name::Name;
 use crate::problem::deserialize;
 
@@ -22,7 +22,7 @@ pub const NEW_LEADER: Name = Name::new("new_leader");
 const HEAD_BYTES: u64 = 256;
 
 /// A program with its arguments.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeCommand {
     /// Its absolute path.
     pub path: PathBuf,
@@ -131,6 +131,6 @@ impl System {
         };
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
 
-        Self { node_command: Some(program), ..Self::new(&name, source, variants) }
+        Self::new(&name, Source::Program { written: source.to_owned(), command: program }, variants)
     }
 }

@@ -184,4 +184,10 @@ impl Description {
     pub fn has_processes(&self) -> bool {
         !self.process.is_empty() || !self.kinds.is_empty()
     }
+
+    /// Whether its nodes can run only on the backend `docker`.
+    #[must_use]
+    pub fn has_only_containers(&self) -> bool {
+        self.docker.is_some() && !self.has_processes()
+    }
 }

@@ -20,6 +20,7 @@ use crate::spec::scenario::{
     CallKind, CrashState, End, Fault, FaultKind, Group, Holds, MachineFault, PartId, Pick, Point,
     Scenario, ScheduledFault, Side, Start, Target,
 };
+use crate::spec::system::Source;
 use crate::units::millis;
 
 /// The lengths of faults, in milliseconds: from a blip to more than the usual timeouts of requests.
@@ -55,7 +56,7 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     let timeline = scenario.templates().map(|templates| templates.timeline(seed).clone());
     let repeats = timeline.as_ref().is_some_and(|timeline| timeline.singleton().is_none());
 
-    if scenario.system().is_empty() {
+    if scenario.system().source == Source::Absent {
         // Some seeds vary only the order of the threads, and keep the timing.
         if timeline.is_none() {
             scenario.workload.duration = DURATION_MAX;

@@ -38,7 +38,7 @@ pub(super) fn read(
         return Err((table_at, Problem::Invalid(why)));
     }
 
-    let most = i64::from(scenario.topology().members()) - 1;
+    let most = i64::from(scenario.topology().members().saturating_sub(1));
     if let Some(stated) = scenario.topology().parameter(CAN_LOSE)
         && !stated.as_integer().is_some_and(|count| (0..=most).contains(&count))
     {
@@ -91,7 +91,9 @@ fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
         let why = format!("is ambiguous in a system with kinds; name one, as in {kind}.nodes");
         return Err(Problem::contradiction("nodes", why));
     }
-    if let Some(stated) = stated {
+
+    // Without a system, no node can be added. The saved runs of version 0.4 have `nodes = 1`.
+    if let Some(stated) = stated.filter(|_| nodes > 0) {
         let least = of_shards.unwrap_or(1);
         let most = nodes.max(1000);
         nodes = match stated.as_integer().map(u16::try_from) {

@@ -3,7 +3,7 @@
 use crate::problem::{Problem, listed};
 use crate::spec::scenario::fault::written::Names;
 use crate::spec::scenario::{Action, Fault, FaultKind, Group, PartId, Scenario, Target, target};
-use crate::spec::system::ArgumentKind;
+use crate::spec::system::{ArgumentKind, Source};
 
 /// Minimum size of a ring. In a smaller one, each node still reaches all others.
 const RING_NODES_MIN: usize = 4;
@@ -30,7 +30,7 @@ fn check_with_command(scenario: &Scenario, fault: &Fault) -> Result<(), Problem>
     let hits_clients = fault.targets().iter().any(|group| group.0.contains(&Target::Clients));
     let why = match fault.kind() {
         FaultKind::SlowThreads if hits_clients => return Ok(()),
-        _ if scenario.system().is_empty() => {
+        _ if scenario.system().source == Source::Absent => {
             "needs a system; add --system, or use only slow_threads of \"clients\""
         }
         FaultKind::Kill | FaultKind::Pause if hits_clients && scenario.command().is_some() => {

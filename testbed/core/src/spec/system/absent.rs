@@ -1,16 +1,16 @@
-//! The system of a command that runs alone. Its one node runs nothing.
+//! The settings of a command that runs alone, without any node.
 
 use std::path::Path;
 
 use toml::de::DeTable;
 
-use super::{System, UNNAMED, Variant};
+use super::{Source, System, UNNAMED, Variant};
 use crate::problem::deserialize;
 use crate::workload::CommandLine;
 
 /// With one processor, many runtimes would not start the threads that can race.
 const FILE: &str = r#"
-nodes = 1
+nodes = 0
 cpus = 2
 tolerates = ["slow_threads"]
 "#;
@@ -18,18 +18,12 @@ tolerates = ["slow_threads"]
 impl System {
     /// The system of a command without `--system`. It is named after what the command tests.
     #[must_use]
-    pub fn empty(command: &CommandLine) -> Self {
+    pub fn absent(command: &CommandLine) -> Self {
         let text = DeTable::parse(FILE).expect("the file is TOML");
         let description = deserialize(text).expect("the file is valid");
 
         let path = command.paths().last().unwrap_or(Path::new(&command.words[0]));
         let name = path.file_name().map_or("command".into(), |name| name.to_string_lossy());
-        Self::new(&name, "", vec![Variant { name: UNNAMED, description }])
-    }
-
-    /// Whether it is [that system](Self::empty), which no flag names.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.source.is_empty()
+        Self::new(&name, Source::Absent, vec![Variant { name: UNNAMED, description }])
     }
 }
