@@ -98,7 +98,7 @@ step_permit() {
 
 # Sets the array `arguments` to the input `command`, with the flags that the action adds.
 read_command() {
-    local results=$1 words word time=(--virtual-time) has_end=false
+    local results=$1 words word has_end=false
 
     # xargs understands quotes, and expands nothing.
     xargs printf '%s\0' <<< "$INPUT_COMMAND" > /dev/null ||
@@ -115,15 +115,9 @@ read_command() {
         esac
     done
 
-    # Real time is used only on request, and never as a fallback.
-    local previous=
     for word in "${words[@]}"; do
-        [[ $previous != --backend ]] || word=--backend=$word
-        previous=$word
         case $word in
             --) break ;;
-            --real-time | --virtual-time) time=() ;;
-            --backend=local | --backend=plain | --backend=docker) time=() ;;
             --for | --for=* | --runs | --runs=* | --crash-points) has_end=true ;;
             --out | --out=* | --junit | --junit=*)
                 fail "the action sets ${word%%=*}; remove it, and use the output results" ;;
@@ -139,7 +133,7 @@ read_command() {
             ;;
         *) fail "the input command must begin with soak, run or test" ;;
     esac
-    arguments=("${words[0]}" "${time[@]}" --out "$out" --junit "$results/junit.xml" "${words[@]:1}")
+    arguments=("${words[0]}" --out "$out" --junit "$results/junit.xml" "${words[@]:1}")
 }
 
 # Prints the end of a file as a block of code. Unlike a fence, no output can end an indentation.

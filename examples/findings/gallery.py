@@ -110,7 +110,7 @@ def flags_of(name, side):
 def run(name, side, seed):
     finding = GALLERY["finding"][name]
     scenario = expanded(finding.get(f"{side}_scenario", finding["scenario"]))
-    command = ["splitbrain", "run", scenario, f"--seed={seed}", "--virtual-time"]
+    command = ["splitbrain", "run", scenario, f"--seed={seed}"]
     command += flags_of(name, side)
     print("$", shlex.join(command), flush=True)
 

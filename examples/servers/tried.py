@@ -80,7 +80,7 @@ def measure(entry, directory):
     # This comes first, since it also fills the cache of `setup`.
     shell(f"splitbrain repeats {scenario} --seeds 1..1 {entry['flags']}", **options)
     before = processor_time()
-    shell(f"splitbrain run {scenario} --seed 1 --virtual-time {entry['flags']}", **options)
+    shell(f"splitbrain run {scenario} --seed 1 {entry['flags']}", **options)
     cost = f"{processor_time() - before:.1f} s"
 
     source = "conda-forge" if "conda" in entry else "Debian" if "apt" in entry else "none"

@@ -42,7 +42,7 @@ def saved_scenarios(flags, system):
     files = {seed: flags.dir / f"{system}-{seed}.toml" for seed in range(1, flags.seeds + 1)}
     if not all(file.exists() for file in files.values()):
         draw = [flags.old, "run", "random", "--system", system, f"--seeds=1..{flags.seeds}"]
-        execute([*draw, "--virtual-time", "--jobs=1", "--keep-all", "--out", system], flags.dir)
+        execute([*draw, "--jobs=1", "--keep-all", "--out", system], flags.dir)
         for seed, file in files.items():
             [drawn] = flags.dir.glob(f"{system}/*/*/{seed}/scenario.toml")
             file.write_text(drawn.read_text())

@@ -149,7 +149,7 @@ enum Command {
     /// Replay one seed, and print its timeline, verdicts and evidence
     ///
     /// Example: splitbrain replay leader-isolated --system redis --seed 3 --around verdict
-    #[command(after_help = EXIT_CODES)]
+    #[command(after_help = EXIT_CODES, mut_args = selection::hide_real_time)]
     Replay(replay::ReplayFlags),
     /// Reduce a failing run to a small scenario, and save a finding
     ///
@@ -158,6 +158,7 @@ enum Command {
         after_help = "Exit codes: 0 the result was written, 2 usage error, unreadable input, or \
                       no violation to shrink."
     )]
+    #[command(mut_args = selection::hide_real_time)]
     Shrink(shrink::ShrinkFlags),
     /// Search for failures until stopped, and shrink each one
     ///

@@ -114,7 +114,7 @@ pub enum Error {
     #[error("{0}")]
     Backend(String),
     /// A program cannot run in virtual time, for this reason.
-    #[error("{0}\nOnly `run`, `test` and `soak` work without virtual time, with --real-time")]
+    #[error("{0}\nTo do without virtual time, pass --real-time to `run`, `test` or `soak`")]
     NeedsRealTime(String),
     /// Ctrl-C or SIGTERM interrupted the program.
     #[error("interrupted: all started processes were stopped")]

@@ -49,7 +49,7 @@ def wait(process):
 
 def soak(flags, program, directory, seed):
     """Returns the CPU-seconds until the first finding, and its name."""
-    command = [flags.splitbrain, "soak", *program, "--virtual-time", "--jobs=1", f"--start={seed}"]
+    command = [flags.splitbrain, "soak", *program, "--jobs=1", f"--start={seed}"]
     process = subprocess.Popen(
         command, cwd=directory, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
     )

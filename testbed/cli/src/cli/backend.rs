@@ -11,7 +11,7 @@ use testbed::error::Error;
 use testbed::run::backend::Backend;
 use testbed::run::until::Until;
 
-use super::selection::Selection;
+use super::selection::{SelectedSystem, Selection};
 use super::{Host, names};
 
 /// Flags that look inside a run of real programs.
@@ -27,6 +27,20 @@ pub(super) struct Inspection {
     /// Write the log of all system calls to this file
     #[arg(long, value_name = "FILE", hide = cfg!(madsim))]
     pub(super) calls: Option<PathBuf>,
+}
+
+/// The backend of a command that also works in real time.
+#[cfg_attr(madsim, expect(unused_variables))]
+pub(super) fn choose(
+    host: Host,
+    selection: &Selection,
+    systems: &[SelectedSystem],
+) -> Result<Box<dyn Backend>, Error> {
+    #[cfg(not(madsim))]
+    if host.is_none() {
+        return programs::choose(selection, systems);
+    }
+    repeatable(host, selection, &Inspection::default())
 }
 
 /// The backend on which a seed repeats a run: the simulator, if this program has one.

@@ -6,7 +6,7 @@ use clap::{CommandFactory as _, Subcommand};
 use testbed::error::Error;
 use testbed::schema::Format;
 
-use super::{Arguments, EXIT_CODES, doctor, init, print, project, repeats, test, up};
+use super::{Arguments, EXIT_CODES, doctor, init, print, project, repeats, selection, test, up};
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -42,6 +42,7 @@ pub(super) enum Command {
     /// Example: splitbrain repeats --system ./mine.toml
     #[command(after_help = "Exit codes: 0 every seed repeats, 1 a seed does not, 2 usage error, \
                       unreadable input or a system that does not run in virtual time.")]
+    #[command(mut_args = selection::hide_real_time)]
     Repeats(repeats::Flags),
     /// Show what works on this machine, and how to fix the rest
     ///

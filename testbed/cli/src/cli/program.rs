@@ -22,9 +22,9 @@ pub(super) struct ProgramFlags {
     /// Run in real time; a seed then no longer reproduces the run
     #[arg(long, help_heading = None)]
     pub(super) real_time: bool,
-    /// Fail if virtual time is unavailable, instead of falling back to real time
-    #[arg(long, conflicts_with = "real_time", help_heading = None)]
-    pub(super) virtual_time: bool,
+    /// Has no effect; scripts for version 0.4 pass it
+    #[arg(long = "virtual-time", conflicts_with = "real_time", hide = true)]
+    _virtual_time: bool,
     /// Let a power loss undo what this model allows [default: that of the scenario or of the system
     /// file, or else journaled]
     #[arg(long, value_name = "MODEL", conflicts_with = "real_time", help_heading = None)]
@@ -78,24 +78,5 @@ impl ProgramFlags {
     /// The backend in real time.
     pub(super) fn real_time(&self) -> Stdio {
         Stdio { is_virtual: false, log: self.log, ..Stdio::default() }
-    }
-
-    /// Does some work in virtual time if that is wanted and possible, and otherwise in real time.
-    pub(super) fn with_backend<T>(
-        &self,
-        work: impl Fn(Stdio) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        if !self.real_time {
-            match self.virtual_time().and_then(&work) {
-                Err(Error::NeedsRealTime(why)) if !self.virtual_time => {
-                    eprintln!(
-                        "note: {why}\nFalling back to real time, in which a seed does not \
-                         repeat a run."
-                    );
-                }
-                done => return done,
-            }
-        }
-        work(self.real_time())
     }
 }

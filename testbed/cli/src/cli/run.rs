@@ -1,7 +1,5 @@
 //! `run`: scenarios on systems, with a summary and the page that compares them.
 
-#[cfg(not(madsim))]
-pub(super) mod fallback;
 mod findings;
 #[cfg(not(madsim))]
 pub(super) mod library;
@@ -9,7 +7,6 @@ pub(super) mod plan;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use checker::text::counted;
@@ -22,13 +19,12 @@ use testbed::output::matrix::{Matrix, Row};
 use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::run::backend::Backend;
-use testbed::run::result::Failure;
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::suite::Suite;
-use testbed::spec::scenario::{Cost, Expectation, suite};
+use testbed::spec::scenario::{Cost, suite};
 
 use self::plan::Plan;
-use super::backend::{Inspection, enter, repeatable};
+use super::backend::{self, enter};
 use super::report::ReportFlags;
 use super::seeds::Seeds;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
@@ -124,27 +120,8 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     let selection = &flags.selection;
     let output = OutputFlags { out: flags.run.out.clone(), keeps_data: flags.keep_data };
     let systems = selection.systems(host, &output)?;
-    let run_on =
-        |backend: &dyn Backend| execute(host, Plan::new(host, named, flags, &systems, backend)?);
-
-    #[cfg(not(madsim))]
-    if host.is_none() {
-        use super::backend::programs::{Time, has_processes, in_real_time, requested_time};
-
-        let time = requested_time(selection)?;
-        if selection.program.bin.is_some() {
-            return selection.program.with_backend(|backend| run_on(&backend));
-        }
-        match time {
-            Time::Either if has_processes(&systems) => {
-                return fallback::run(named, flags, &systems, |plan| execute(host, plan));
-            }
-            Time::Either | Time::Real => return run_on(&in_real_time(selection, &systems)?),
-            Time::Virtual => {}
-        }
-    }
-
-    run_on(&*repeatable(host, selection, &Inspection::default())?)
+    let backend = backend::choose(host, selection, &systems)?;
+    execute(host, Plan::new(host, named, flags, &systems, &*backend)?)
 }
 
 /// Performs the runs of a plan, prints their report, and writes their pages.
@@ -272,16 +249,8 @@ fn run_with_progress(
         bar.enable_steady_tick(Duration::from_secs(1));
     }
 
-    let violation = OnceLock::new();
     let reports = run_all(backend, batches, config, &|scenario, report| {
         bar.inc(1);
-        let mut violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
-        if violated.any(|(check, _)| scenario.promises().expected(*check) == Expectation::Holds)
-            || report.failures.iter().any(Failure::is_of_command)
-        {
-            violation.get_or_init(|| run_dir::replay_command(scenario, report.seed));
-        }
-
         if is_slow && total > 1 {
             let line = format!(
                 "[{}/{total}] {} on {}, seed {}: {}",
@@ -296,12 +265,6 @@ fn run_with_progress(
     });
     bar.finish_and_clear();
 
-    // Real time has fewer faults, and might pass.
-    if let (Err(Error::NeedsRealTime(why)), Some(replay)) = (&reports, violation.get()) {
-        return Err(Error::Backend(format!(
-            "{why}\nThere is no fallback, since another run has violated a guarantee: {replay}"
-        )));
-    }
     Ok(Report::of_runs(batches, &reports?, &config.again))
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::Args;
+use clap::{Arg, Args};
 use testbed::error::Error;
 use testbed::name::Name;
 use testbed::problem::listed;
@@ -27,8 +27,7 @@ pub(super) struct Selection {
     #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',', hide = cfg!(madsim))]
     pub(super) system: Vec<String>,
     /// Run servers on this backend: virtual (a seed repeats the run), or in real time local
-    /// (network namespaces), plain (no network faults) or docker [default: virtual; `run` falls
-    /// back to local]
+    /// (network namespaces), plain (no network faults) or docker [default: virtual]
     #[arg(long, value_name = "BACKEND", hide = cfg!(madsim))]
     pub(super) backend: Option<String>,
     /// Use these variants of the system, or `all` [default: the one that the scenario names, and
@@ -61,6 +60,15 @@ pub(super) struct Selection {
     #[cfg(not(madsim))]
     #[command(flatten)]
     pub(super) program: ProgramFlags,
+}
+
+/// Hides the flags for real time, in a command that repeats runs. The command still parses them, so
+/// that its error can say why they do not apply.
+pub(super) fn hide_real_time(flag: Arg) -> Arg {
+    match flag.get_long() {
+        Some("real-time" | "backend") => flag.hide(true),
+        _ => flag,
+    }
 }
 
 pub(super) fn setting(text: &str) -> Result<(String, String), &'static str> {

@@ -20,7 +20,7 @@ use testbed::spec::system::{Source, System};
 use testbed::units::HumanDuration;
 
 use self::terminal::Terminal;
-use super::backend::{Inspection, enter, repeatable};
+use super::backend::{self, enter};
 use super::report::{Junit, ReportFlags};
 use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection};
 use super::{Host, exit_code, names, print, program, runs_dir, seeds};
@@ -142,32 +142,8 @@ fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     let mut selected = flags.selection.system(host, &output)?;
     selected.sut.runs = None; // A replay finds its record in the finding.
 
-    let run_on = |backend: &dyn Backend| run_on(host, flags, &selected, backend);
-    let in_virtual_time = || run_on(&*repeatable(host, &flags.selection, &Inspection::default())?);
-
-    #[cfg(not(madsim))]
-    if host.is_none() {
-        use super::backend::programs::{Time, has_processes, in_real_time, requested_time};
-
-        let selection = &flags.selection;
-        let systems = std::slice::from_ref(&selected);
-        let time = requested_time(selection)?;
-        if selection.program.bin.is_some() {
-            return selection.program.with_backend(|backend| run_on(&backend));
-        }
-        return match time {
-            Time::Virtual => in_virtual_time(),
-            Time::Either if selected.sut.system.source == Source::Absent => in_virtual_time(),
-            Time::Either if has_processes(systems) => {
-                in_virtual_time().map_err(|error| match error {
-                    Error::NeedsRealTime(why) => super::run::fallback::restart_on_local(&why),
-                    other => other,
-                })
-            }
-            Time::Either | Time::Real => run_on(&in_real_time(selection, systems)?),
-        };
-    }
-    in_virtual_time()
+    let backend = backend::choose(host, &flags.selection, std::slice::from_ref(&selected))?;
+    run_on(host, flags, &selected, &*backend)
 }
 
 fn run_on(

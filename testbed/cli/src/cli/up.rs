@@ -123,7 +123,7 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
             "the nodes of --bin have no address to connect to; use `test` or `run`".to_owned(),
         ));
     }
-    if requested_time(&flags.selection)? == Time::Virtual {
+    if requested_time(&flags.selection)? == Some(Time::Virtual) {
         return Err(Error::Usage(
             "nothing can connect to a cluster in virtual time; use the backend local".to_owned(),
         ));

@@ -59,7 +59,7 @@ fn soak_fails_with_its_pages_and_the_finding_passes_after_a_fix() {
     let soak = "soak no-faults --runs 1 --commit \"$(touch injected)\" -- sh test.sh";
     step(&site, &format!("INPUT_COMMAND='{soak}'"), "run").assert(1, &[]);
     assert!(!site.path("injected").exists());
-    site.shell("cat output summary").assert(0, &["exit-code=1", "found a failure", "virtual-time"]);
+    site.shell("cat output summary").assert(0, &["exit-code=1", "found a failure"]);
 
     let keep = "mv $(sed -n s/^results=//p output) kept && ls kept/junit.xml kept/soak/index.html";
     site.shell(keep).assert(0, &[]);
@@ -70,14 +70,14 @@ fn soak_fails_with_its_pages_and_the_finding_passes_after_a_fix() {
 
 #[test]
 #[ignore = "needs virtual time"]
-fn missing_virtual_time_is_an_error_and_no_fallback() {
+fn missing_virtual_time_is_an_error() {
     let site = runner();
     site.write("deny.py", include_str!("../files/deny.py"));
 
     let prefix = "INPUT_COMMAND='run no-faults -- true --real-time' python3 deny.py errno";
     step(&site, prefix, "run").assert(2, &["ptrace"]);
     let summary = fs::read_to_string(site.path("summary")).unwrap();
-    assert!(summary.contains("seccomp") && !summary.contains("Falling back"), "{summary}");
+    assert!(summary.contains("seccomp") && summary.contains("pass --real-time"), "{summary}");
 }
 
 #[test]

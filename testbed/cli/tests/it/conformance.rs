@@ -222,7 +222,7 @@ fn plain_injects_its_faults() {
 #[ignore = "long, needs virtual time"]
 fn stdio_injects_its_faults_in_virtual_time() {
     for suite in [Suite::new(&stdio(true), "echo", None), Suite::torn_write("echo")] {
-        assert_eq!(suite.missing("--bin ./observer.py --virtual-time --keep-all"), [].into());
+        assert_eq!(suite.missing("--bin ./observer.py --keep-all"), [].into());
     }
 }
 

@@ -55,7 +55,7 @@ fn program_notices_resets_and_holds_as_on_linux_and_only_on_their_connections() 
         "hold = 'connection'\npoint = { before = 'send', to = 'db', nth = 2 }\nfor = '1s'",
         "reset = 'db'\nat = '5s'",
     ];
-    observe(&site, &faults, "--virtual-time").assert(0, &[]);
+    observe(&site, &faults, "--backend virtual").assert(0, &[]);
     let log =
         |host| fs::read_to_string(site.path(&format!("runs/x/app/1/logs/{host}.log"))).unwrap();
 
@@ -77,7 +77,7 @@ fn fault_that_meets_no_connection_is_inconclusive() {
         "reset = 'connection'\npoint = { before = 'send', to = 'clients' }",
         "hold = 'connection'\npoint = { before = 'send', node = 'db', reply_to = 'rollback' }",
     ] {
-        observe(&Site::new(), &[fault], "--virtual-time").assert(3, &[]);
+        observe(&Site::new(), &[fault], "--backend virtual").assert(3, &[]);
     }
 }
 
@@ -123,7 +123,7 @@ fn shows(scenario: &str, bug: &str, seeds: &str) {
     site.write("jobs.py", include_str!("../files/jobs.py"));
     site.write("jobs.toml", JOBS);
 
-    let run = format!("run {scenario} -s jobs.toml --virtual-time --seeds {seeds}");
+    let run = format!("run {scenario} -s jobs.toml --seeds {seeds}");
     site.line(&format!("{run} --set bug={bug}")).assert(1, &["no_lost_write is violated"]);
     site.line(&run).assert(0, &[]);
 }

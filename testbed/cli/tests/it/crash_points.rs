@@ -102,7 +102,7 @@ fn servers_and_services_must_start_after_a_crash_in_their_first_start() {
                  probe.{ready}\n[[process]]\n{run}\n[services.db]\n{run}\n{ready}"
             );
             site.write("mine.toml", &system);
-            site.line("run x.toml --seed 1 --virtual-time --system mine.toml").assert(code, &[]);
+            site.line("run x.toml --seed 1 --system mine.toml").assert(code, &[]);
         }
     }
 }

@@ -15,8 +15,7 @@ fn hold(system: &str, workloads: &[&str]) {
     let site = Site::new();
     site.write("crash.toml", CRASH);
     for workload in workloads {
-        site.line(&format!("run crash.toml -s {system} -w {workload} --virtual-time"))
-            .assert(0, &[]);
+        site.line(&format!("run crash.toml -s {system} -w {workload}")).assert(0, &[]);
     }
 }
 

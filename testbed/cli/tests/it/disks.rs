@@ -22,7 +22,7 @@ fn run(site: &Site, model: &str, fault: &str, flaw: &str) -> Ended {
          [[fault]]\nat = '2s'\n{fault}\nfor = '1s'\n"
     );
     site.write("x.toml", &scenario);
-    site.line(&format!("run x.toml --seed 1 --virtual-time --bin ./journal.py -- {flaw}"))
+    site.line(&format!("run x.toml --seed 1 --bin ./journal.py -- {flaw}"))
 }
 
 fn disk(fault: &str) -> String {
@@ -108,7 +108,7 @@ fn run_table(settings: &str, fault: &str, design: &str) -> Ended {
          [[fault]]\nat = '1s'\n{fault}\nfor = '200ms'\n"
     );
     site.write("x.toml", &scenario);
-    site.line(&format!("run x.toml --seed 1 --virtual-time --bin ./table.py -- {design}"))
+    site.line(&format!("run x.toml --seed 1 --bin ./table.py -- {design}"))
 }
 
 /// Asserts that a power loss shows the flaw of a design, and spares its fix.

@@ -6,7 +6,7 @@ use crate::program::Site;
 
 /// With one system, `doctor` does not start the JVMs of the built-in ones.
 const DOCTOR: &str = "bin/splitbrain doctor --system mine.toml";
-const RUN: &str = "bin/splitbrain run no-faults --virtual-time -- true";
+const RUN: &str = "bin/splitbrain run no-faults -- true";
 
 const SYSTEM: &str = r#"
 nodes = 1

@@ -46,7 +46,7 @@ fn site() -> Site {
 fn run(site: &Site, fault: &str, flags: &str, program: &str) -> Ended {
     site.write("short.toml", &format!("{WORKLOAD}\n{fault}"));
     site.line(&format!(
-        "run short.toml --virtual-time --seed 1 --set hermetic=true {flags} --bin {PYTHON} -- \
+        "run short.toml --seed 1 --set hermetic=true {flags} --bin {PYTHON} -- \
          {program}"
     ))
 }

@@ -17,7 +17,7 @@ fn site() -> Site {
 }
 
 fn run(site: &Site, scenario: &str, system: &str) -> Ended {
-    site.line(&format!("run {scenario} -s {system}.toml --virtual-time"))
+    site.line(&format!("run {scenario} -s {system}.toml"))
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn hits_each_point(workload: &str, flags: &str, label: &str) {
              for = '10ms'"
         );
         site.write("x.toml", &scenario);
-        site.line(&format!("run x.toml --seed 1 --virtual-time {flags}"))
+        site.line(&format!("run x.toml --seed 1 {flags}"))
     };
 
     for (fault, point, files) in CASES {

@@ -110,25 +110,19 @@ fn soaks_of_two_systems_merge_and_their_findings_replay() {
 
 #[test]
 #[ignore = "long, needs servers"]
-fn system_that_starts_only_in_real_time_falls_back_unless_virtual_time_is_needed() {
+fn system_that_starts_only_in_real_time_needs_the_flag() {
     let site = site("case {dir} in /tmp/splitbrain-nodes/*) ipcmk --queue; esac; sleep 600");
-    let ended = site.line("run short.toml --system mine.toml");
-    ended.assert(1, &["msgget", "on the backend local", "no_lost_write"]);
-    assert_eq!(ended.text.matches("Falling back").count(), 1, "{ended:?}");
+    site.line("run short.toml --system mine.toml --real-time").assert(1, &["no_lost_write"]);
 
-    site.write("power.toml", &format!("{SHORT}[[fault]]\nat = '1s'\npower_loss = 'any'"));
     for command in [
-        "run short.toml --virtual-time",
-        "run short.toml --backend virtual",
-        "run power.toml",
+        "run short.toml",
         "replay short.toml --seed 1",
         "shrink short.toml",
-        "soak short.toml --virtual-time",
+        "soak short.toml",
         "repeats short.toml",
     ] {
         let ended = site.line(&format!("{command} --system mine.toml"));
-        ended.assert(2, &["msgget"]);
-        assert!(!ended.text.contains("Falling back"), "{ended:?}");
+        ended.assert(2, &["msgget", "--real-time"]);
     }
 }
 
@@ -138,11 +132,22 @@ fn flags_that_exclude_virtual_time_are_refused() {
         ("replay no-faults --seed 1 --system etcd --backend local", "remove --backend"),
         ("shrink random --system etcd --real-time", "remove --real-time"),
         ("soak --system etcd --real-time --crash-points", "in virtual time"),
-        ("run --system etcd --virtual-time --backend plain", "remove one"),
+        ("run --system etcd --real-time --backend virtual", "remove one"),
         ("shrink random --system etcd,redis", "name one"),
         ("up --system etcd --backend virtual", "use the backend local"),
     ] {
         Site::new().line(line).assert(2, &[remedy]);
+    }
+}
+
+#[test]
+fn only_commands_that_obey_real_time_list_it() {
+    for command in ["run", "test", "soak", "replay", "shrink", "repeats"] {
+        let help = Site::new().line(&format!("{command} --virtual-time --help"));
+        help.assert(0, &[]);
+
+        let obeys = ["run", "test", "soak"].contains(&command);
+        assert_eq!(help.text.contains("--real-time"), obeys, "{command}");
     }
 }
 

@@ -41,7 +41,7 @@ fn with_faults(site: &Site, command: &str, faults: &[&str]) -> Ended {
     site.line(&format!("{command} x.toml -s mini.toml --seed 1"))
 }
 
-const RUN: &str = "run --virtual-time";
+const RUN: &str = "run";
 
 #[test]
 #[ignore = "needs servers"]
@@ -51,7 +51,7 @@ fn power_loss_takes_what_a_service_has_not_synced_and_the_reports_name_it() {
 
     let loss = "the disk of db loses bytes";
     let fault = "power_loss = 'caller'\npoint = { after = 'write', node = 'db' }";
-    with_faults(&site, "run --virtual-time --keep-data", &[fault]).assert(1, &[loss]);
+    with_faults(&site, "run --keep-data", &[fault]).assert(1, &[loss]);
 
     let kept = site.path("runs/x/mini/1");
     assert!(kept.join("data/db").is_dir());

@@ -97,7 +97,7 @@ fn our_store_holds_under_random_faults() {
 
 fn assert_holds_under_random_faults(system: &str) {
     let _alone = alone();
-    let line = format!("run random --seeds 1..200 --virtual-time --system {system}");
+    let line = format!("run random --seeds 1..200 --system {system}");
     site().line(&line).assert(0, &[]);
 }
 
@@ -112,7 +112,7 @@ fn events_keep_their_order_when_clocks_differ() {
                    { at = '4s', kill = 'writer(0)', for = '1s' }]";
     let workload = "{ duration = '8s', clients = 3, min_ok = 1 }";
     site.write("x.toml", &format!("name = 'x'\nworkload = {workload}\nfault = {faults}"));
-    site.line("run x.toml --system kv --set shards=1 --seed 1 --virtual-time").assert(0, &[]);
+    site.line("run x.toml --system kv --set shards=1 --seed 1").assert(0, &[]);
 }
 
 /// Regression: sled's flush synced neither its log nor its blobs, so a checkpoint was lost.
@@ -153,7 +153,7 @@ fn servers_that_start_together_read_different_times() {
     let server =
         "touch {shared}/time-$(date +%s%3N); sleep 1; echo $(ls {shared}/time-* | wc -l) times";
     site.write("x.toml", &format!("client.builtin = 'etcd'\n[[process]]\nrun = '{server}'"));
-    site.line("run no-faults --system x.toml --virtual-time").assert(2, &["| 3 times"]);
+    site.line("run no-faults --system x.toml").assert(2, &["| 3 times"]);
 }
 
 #[test]

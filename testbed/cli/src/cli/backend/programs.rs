@@ -14,32 +14,44 @@ use crate::cli::selection::{SelectedSystem, Selection};
 pub(in crate::cli) enum Time {
     Virtual,
     Real,
-    /// Virtual time if it is possible.
-    Either,
 }
 
-/// Reads `--backend`, `--virtual-time` and `--real-time`, which must agree.
-pub(in crate::cli) fn requested_time(selection: &Selection) -> Result<Time, Error> {
+/// Reads `--backend` and `--real-time`, which must agree. `None` if neither names a time.
+pub(in crate::cli) fn requested_time(selection: &Selection) -> Result<Option<Time>, Error> {
     let program = &selection.program;
     let of_backend = match (selection.backend.as_deref(), &program.bin) {
-        (None, _) | (Some("stdio"), Some(_)) => Time::Either,
+        (None, _) | (Some("stdio"), Some(_)) => None,
         (Some(other), Some(_)) => {
             return Err(Error::Usage(format!(
                 "the nodes of --bin run on the backend stdio; remove --backend {other}"
             )));
         }
-        (Some("virtual"), None) => Time::Virtual,
-        (Some(name), None) => real_by_name(name).map(|_| Time::Real)?,
+        (Some("virtual"), None) => Some(Time::Virtual),
+        (Some(name), None) => real_by_name(name).map(|_| Some(Time::Real))?,
     };
 
     let contradicts = |flag| Err(Error::Usage(format!("{flag} contradicts --backend; remove one")));
     match of_backend {
-        Time::Virtual if program.real_time => contradicts("--real-time"),
-        Time::Real if program.virtual_time => contradicts("--virtual-time"),
-        Time::Real if program.disk_model.is_some() => contradicts("--disk-model"),
-        Time::Either if program.real_time => Ok(Time::Real),
-        Time::Either if program.virtual_time => Ok(Time::Virtual),
+        Some(Time::Virtual) if program.real_time => contradicts("--real-time"),
+        Some(Time::Real) if program.disk_model.is_some() => contradicts("--disk-model"),
+        None if program.real_time => Ok(Some(Time::Real)),
         time => Ok(time),
+    }
+}
+
+/// The backend that the flags ask for. The default is virtual time, unless the systems have only
+/// containers.
+pub(super) fn choose(
+    selection: &Selection,
+    systems: &[SelectedSystem],
+) -> Result<Box<dyn Backend>, Error> {
+    let is_stdio = selection.program.bin.is_some();
+    let default = if is_stdio || has_processes(systems) { Time::Virtual } else { Time::Real };
+
+    match requested_time(selection)?.unwrap_or(default) {
+        Time::Virtual => in_virtual_time(selection, &Inspection::default()),
+        Time::Real if is_stdio => Ok(Box::new(selection.program.real_time())),
+        Time::Real => Ok(Box::new(in_real_time(selection, systems)?)),
     }
 }
 
@@ -48,7 +60,7 @@ pub(in crate::cli) fn in_virtual_time(
     selection: &Selection,
     inspection: &Inspection,
 ) -> Result<Box<dyn Backend>, Error> {
-    if requested_time(selection)? == Time::Real {
+    if requested_time(selection)? == Some(Time::Real) {
         let flag = if selection.program.real_time { "--real-time" } else { "--backend" };
         return Err(Error::Usage(format!(
             "this command repeats runs, which needs virtual time; remove {flag}"
@@ -77,7 +89,7 @@ pub(in crate::cli) fn in_virtual_time(
 }
 
 /// Whether a system can run without containers.
-pub(in crate::cli) fn has_processes(systems: &[SelectedSystem]) -> bool {
+fn has_processes(systems: &[SelectedSystem]) -> bool {
     systems.iter().any(|selected| !selected.sut.system.base().has_only_containers())
 }
 

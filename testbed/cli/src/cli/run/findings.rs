@@ -210,13 +210,13 @@ fn real_backend(
     let only_in = |time: &str| {
         Err(Error::Usage(format!(
             "this finding was measured in {time} time, and can be tested only there; remove \
-             --real-time, --virtual-time or --backend, or run a copy of its scenario"
+             --real-time or --backend, or run a copy of its scenario"
         )))
     };
     match (&saved.manifest.real_time, requested_time(selection)?) {
-        (None, Time::Real) => only_in("virtual"),
+        (None, Some(Time::Real)) => only_in("virtual"),
         (None, _) => Ok(None),
-        (Some(_), Time::Virtual) => only_in("real"),
+        (Some(_), Some(Time::Virtual)) => only_in("real"),
         (Some(_), _) if selection.program.bin.is_some() => {
             Ok(Some(Box::new(selection.program.real_time())))
         }

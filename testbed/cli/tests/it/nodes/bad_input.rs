@@ -61,7 +61,7 @@ fn misbehaviour_gets_one_message_in_virtual_time() {
         ("fork-bomb", 1, &["at 0.", "more than 200 processes"]),
         ("socket", 2, &["at 0.", "opens a socket", "--real-time"]),
     ];
-    try_ways(&[&WAYS[..], &further].concat(), "--virtual-time --seed 1");
+    try_ways(&[&WAYS[..], &further].concat(), "--seed 1");
 }
 
 #[test]
@@ -115,8 +115,8 @@ fn no_process_outlives_the_runner() {
     let ways = [
         ("--real-time", Signal::SIGINT),
         ("--real-time", Signal::SIGKILL),
-        ("--virtual-time", Signal::SIGINT),
-        ("--virtual-time", Signal::SIGKILL),
+        ("--backend=stdio", Signal::SIGINT),
+        ("--backend=stdio", Signal::SIGKILL),
     ];
     for (time, signal) in ways {
         let mark = format!("9{}.{}", std::process::id(), signal as i32);

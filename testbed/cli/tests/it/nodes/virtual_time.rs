@@ -89,9 +89,10 @@ fn replay_stops_at_a_time_and_keeps_the_files_of_the_nodes() {
 
 #[test]
 #[ignore = "needs virtual time"]
-fn unsupported_call_falls_back_visibly() {
-    let ended = site().line(&format!("{ECHO} --bin ./bad.py socket"));
-    ended.assert(0, &["n0 opens a socket", "Falling back to real time", "in real time: PASS"]);
+fn unsupported_call_names_the_flag_with_which_it_works() {
+    let site = site();
+    site.line(&format!("{ECHO} --bin ./bad.py socket")).assert(2, &["socket", "--real-time"]);
+    site.line(&format!("{ECHO} --real-time --bin ./bad.py socket")).assert(0, &[]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 
 use crate::program::{Ended, Site, processes, wait_until};
 
-const RUN: [&str; 5] = ["run", "no-faults", "--system=x.toml", "--seed=1", "--virtual-time"];
+const RUN: [&str; 4] = ["run", "no-faults", "--system=x.toml", "--seed=1"];
 
 /// A system whose second node runs a script after a while.
 fn site(script: &str) -> Site {
