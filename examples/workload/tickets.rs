@@ -1,23 +1,17 @@
 //! A workload and its check in Rust, run from a test: no ticket is handed out twice.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use splitbrain::checker::registry::Entry;
-use splitbrain::checker::{History, Verdict};
-use splitbrain::rand::rngs::StdRng;
-use splitbrain::workload::check::{Claims, Judge};
-use splitbrain::workload::protocol::{Message, integer};
-use splitbrain::workload::settings::ClientCapabilities;
-use splitbrain::workload::{Check, Function, Generator, Invocation, Shared, Workload};
+use splitbrain::workload::{
+    Function, History, HistoryCheck, Invocation, Message, StdRng, Verdict, Workload,
+};
 use splitbrain::{Test, TestError};
 
 const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/workload/tickets.py");
 
 const TAKE: Function = Function::writing("take");
-const MESSAGES: &[Message] = &[Message::new(TAKE, &[]).returning("ticket", "an integer", integer)];
-const UNIQUE: Entry = Entry::named("unique_tickets");
 
+#[derive(Clone)]
 struct Tickets;
 
 impl Workload for Tickets {
@@ -25,34 +19,20 @@ impl Workload for Tickets {
         "tickets"
     }
 
-    fn summary(&self) -> &'static str {
-        "Take numbered tickets"
+    fn messages(&self) -> Vec<Message> {
+        vec![Message::new(TAKE, &[]).with_result("ticket")]
     }
 
-    fn messages(&self) -> &'static [Message] {
-        MESSAGES
-    }
-
-    fn readiness(&self, _: &ClientCapabilities) -> Invocation {
+    fn readiness(&self) -> Invocation {
         Invocation::new(TAKE, None, ())
     }
 
-    fn generator(&self, _: Arc<Shared>, _is_reader: bool) -> Box<dyn Generator> {
-        Box::new(Self)
-    }
-
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
-        vec![Judge::new(Check::of(&UNIQUE), |recorded| Ok(unique_tickets(recorded.history)))]
-    }
-
-    fn explanations(&self) -> &'static [Entry] {
-        &[UNIQUE]
-    }
-}
-
-impl Generator for Tickets {
-    fn next(&mut self, _: &mut StdRng) -> Invocation {
+    fn next(&mut self, _client: u64, _: &mut StdRng) -> Invocation {
         Invocation::new(TAKE, None, ())
+    }
+
+    fn checks(&self) -> Vec<HistoryCheck> {
+        vec![HistoryCheck::new("unique_tickets", unique_tickets)]
     }
 }
 

@@ -65,7 +65,8 @@ async fn start_operation(
 ) -> JoinHandle<()> {
     let node = cluster.cluster.lock().await.handle(step.node());
     let deadline = run.scenario.workload.deadline;
-    let mut session = run.session(number, Box::new(DirectClient { node, deadline }));
+    let registers = run.scenario.workload.kind.operations().expect("a directed run has registers");
+    let mut session = run.session(registers, number, Box::new(DirectClient { node, deadline }));
 
     let (function, level): (Function, Option<Level>) = match &step.what {
         StepKind::Read(_, level) => (Function::READ, Some(*level)),

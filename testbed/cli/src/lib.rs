@@ -11,13 +11,13 @@ mod init;
 mod project;
 #[cfg(not(madsim))]
 mod test;
+pub mod workload;
 
 pub use checker;
 pub use rand;
 pub use testbed::error::Error;
 pub use testbed::judge::{Judgement, Outcome};
 pub use testbed::output::report::{Case, Report};
-pub use testbed::workload;
 
 #[cfg(not(madsim))]
 pub use self::test::{Test, TestError};

@@ -4,7 +4,6 @@ use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::sync::Arc;
 
 use testbed::error::Error;
 use testbed::judge::Outcome;
@@ -128,8 +127,11 @@ impl Test {
     }
 
     /// Replaces the workload of the scenarios.
-    pub fn workload(self, workload: impl Workload + 'static) -> Self {
-        Self { workload: Some(WorkloadKind::Custom(Arc::new(workload))), ..self }
+    ///
+    /// # Panics
+    /// If it has no check, or two of the same name.
+    pub fn workload(self, workload: impl Workload) -> Self {
+        Self { workload: Some(WorkloadKind::of_rust(workload)), ..self }
     }
 
     /// Runs a command, such as `pytest tests/`, as the workload of a [system](Self::system).

@@ -50,7 +50,7 @@ use crate::cluster::{Cluster, Endpoint};
 use crate::nemesis::{Actions, FaultResult, Nemesis, clients};
 use crate::run::result::{Failure, RunResult};
 use crate::spec::scenario::Scenario;
-use crate::workload::Client;
+use crate::workload::{Client, Operations, WorkloadKind};
 
 /// A run in progress.
 pub struct Run {
@@ -134,8 +134,20 @@ impl Run {
 
     /// Creates the session of a number.
     #[must_use]
-    pub fn session(&self, session: u64, client: Box<dyn Client>) -> Session {
-        Session::new(session, self.scenario.clone(), self.record.clone(), client, self.seed)
+    pub fn session(
+        &self,
+        operations: &Operations,
+        session: u64,
+        client: Box<dyn Client>,
+    ) -> Session {
+        Session::new(
+            operations,
+            session,
+            self.scenario.clone(),
+            self.record.clone(),
+            client,
+            self.seed,
+        )
     }
 
     /// Runs the clients and the nemesis at the same time. When this returns, all faults that have
@@ -155,26 +167,34 @@ impl Run {
             .map(|index| tokio::spawn(nemesis.clone().run(index)))
             .collect();
 
-        if let Some(command) = scenario.command() {
-            let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
-            commands.drive(command, self.seed).await;
-            self.failures.extend(commands.finish().await);
-        } else {
-            self.run_sessions(&nemesis, faults).await;
+        match &scenario.workload.kind {
+            WorkloadKind::Operations(operations) => {
+                self.run_sessions(operations, &nemesis, faults).await
+            }
+            WorkloadKind::Command(command) => {
+                let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
+                commands.drive(command, self.seed).await;
+                self.failures.extend(commands.finish().await);
+            }
         }
         self.notes = nemesis.notes();
         self.damaged = nemesis.damaged().await;
     }
 
     /// Runs the sessions until the workload is over, and waits for the tasks of the faults.
-    async fn run_sessions(&mut self, nemesis: &Nemesis, faults: Vec<JoinHandle<FaultResult>>) {
+    async fn run_sessions(
+        &mut self,
+        operations: &Operations,
+        nemesis: &Nemesis,
+        faults: Vec<JoinHandle<FaultResult>>,
+    ) {
         let scenario = self.scenario.clone();
         let mut sessions = Vec::new();
         for session in 0..u64::from(scenario.workload.clients) {
             let cluster = self.cluster.clone();
             let connect = move || cluster.client(session);
             let client = self.ready.remove(&session).unwrap_or_else(&connect);
-            let create = |client| self.session(session, client);
+            let create = |client| self.session(operations, session, client);
             let mut worker = nemesis.session(client, connect, create);
 
             let watchers = self.watchers.clone();

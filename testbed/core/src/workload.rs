@@ -1,8 +1,8 @@
 //! Workloads: what clients do, and what is checked about it.
 //!
-//! A [`Workload`] has its messages, its generator, its final reads and its named checks in one file
-//! of `workload/`. It does not know how a request travels, so it runs on stdio nodes and on any
-//! server whose client has its requests. To add one, write its file and name it in [`ALL`].
+//! A workload has its messages, its generator, its final reads and its named checks in one file of
+//! `workload/`. It does not know how a request travels, so it runs on stdio nodes and on any server
+//! whose client has its requests. To add one, implement `Definition` and name it in [`ALL`].
 //! `echo.rs` is the smallest example.
 //!
 //! | file | content |
@@ -15,6 +15,7 @@
 //! | `shared.rs` | the values and keys that all sessions draw from |
 //! | `command.rs` | a command of the user, such as a test suite, in place of the sessions |
 //! | `custom.rs` | workloads and checks that are programs of the user |
+//! | `rust.rs` | the trait [`Workload`], for those that the user writes in Rust |
 
 mod bank;
 mod broadcast;
@@ -32,6 +33,7 @@ mod pn_counter;
 pub mod protocol;
 mod queue;
 mod register;
+mod rust;
 pub mod script;
 mod set;
 pub mod settings;
@@ -42,7 +44,6 @@ mod watch;
 
 use std::ffi::OsStr;
 use std::fmt;
-use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,54 +60,43 @@ pub use self::check::Check;
 use self::check::{Claims, Judge, UnknownCheck};
 pub use self::command::{CommandLine, shell_line, templates};
 pub use self::custom::WorkloadError;
+use self::custom::WorkloadFile;
 pub use self::operation::{Client, Completion, Function, Invocation};
 use self::protocol::Message;
+use self::rust::InRust;
+pub use self::rust::{HistoryCheck, Workload};
 use self::settings::{ClientCapabilities, Setting, WorkloadSettings};
 pub use self::shared::{Breakdown, Keys, Shared};
 
 /// All workloads. The first that a client can run is its default.
 pub const ALL: &[WorkloadKind] = &[
     WorkloadKind::REGISTER,
-    WorkloadKind::Builtin(&set::Set),
-    WorkloadKind::Builtin(&counter::Counter),
-    WorkloadKind::Builtin(&transactions::Transactions::ListAppend),
-    WorkloadKind::Builtin(&transactions::Transactions::RwRegister),
-    WorkloadKind::Builtin(&echo::Echo),
-    WorkloadKind::Builtin(&unique_ids::UniqueIds),
-    WorkloadKind::Builtin(&broadcast::Spread::Broadcast),
-    WorkloadKind::Builtin(&broadcast::Spread::GSet),
-    WorkloadKind::Builtin(&pn_counter::Counter::GrowOnly),
-    WorkloadKind::Builtin(&pn_counter::Counter::UpAndDown),
+    WorkloadKind::builtin(&set::Set),
+    WorkloadKind::builtin(&counter::Counter),
+    WorkloadKind::builtin(&transactions::Transactions::ListAppend),
+    WorkloadKind::builtin(&transactions::Transactions::RwRegister),
+    WorkloadKind::builtin(&echo::Echo),
+    WorkloadKind::builtin(&unique_ids::UniqueIds),
+    WorkloadKind::builtin(&broadcast::Spread::Broadcast),
+    WorkloadKind::builtin(&broadcast::Spread::GSet),
+    WorkloadKind::builtin(&pn_counter::Counter::GrowOnly),
+    WorkloadKind::builtin(&pn_counter::Counter::UpAndDown),
     WorkloadKind::LIN_KV,
-    WorkloadKind::Builtin(&kafka::Kafka),
-    WorkloadKind::Builtin(&bank::Bank),
-    WorkloadKind::Builtin(&queue::Queue),
-    WorkloadKind::Builtin(&lock::Lock),
-    WorkloadKind::Builtin(&watch::Watch),
+    WorkloadKind::builtin(&kafka::Kafka),
+    WorkloadKind::builtin(&bank::Bank),
+    WorkloadKind::builtin(&queue::Queue),
+    WorkloadKind::builtin(&lock::Lock),
+    WorkloadKind::builtin(&watch::Watch),
 ];
+
+const DEFAULT_KEYS: u32 = 16;
 
 /// The operations of the clients, and the checks that fit their history.
 ///
-/// A run in virtual time has its own table of file descriptors. So a workload must not share open
-/// files or sockets between runs, or with other threads.
-pub trait Workload: Send + Sync {
+/// The trait is private, because a run calls it on a thread where no code of the user may run.
+trait Definition: Send + Sync {
     /// Name in files and on the command line.
     fn name(&self) -> &str;
-
-    /// The absolute path of its file, if it is one of the user's.
-    fn file(&self) -> Option<&Path> {
-        None
-    }
-
-    /// The name of the built-in workload to which it only adds checks.
-    fn extends(&self) -> Option<&str> {
-        None
-    }
-
-    /// The command that runs in place of the sessions, if it is one.
-    fn command(&self) -> Option<&CommandLine> {
-        None
-    }
 
     /// What the clients do, in one line without a full stop.
     fn summary(&self) -> &str;
@@ -126,7 +116,7 @@ pub trait Workload: Send + Sync {
 
     /// The default of `keys`.
     fn default_keys(&self) -> u32 {
-        16
+        DEFAULT_KEYS
     }
 
     /// Whether its bugs show only if operations overlap. A server answers within milliseconds, so
@@ -176,9 +166,9 @@ pub trait Workload: Send + Sync {
         &[]
     }
 
-    /// The names of those checks.
+    /// The names of the checks that the user has written.
     fn check_names(&self) -> Vec<Check> {
-        self.explanations().iter().map(Check::of).collect()
+        Vec::new()
     }
 
     /// The model under which `splitbrain check` and the page read its history. That of `register`
@@ -194,7 +184,7 @@ pub trait Workload: Send + Sync {
 }
 
 /// Source of the operations of one session.
-pub trait Generator: Send {
+pub(crate) trait Generator: Send {
     /// Generates the next operation.
     fn next(&mut self, rng: &mut StdRng) -> Invocation;
 
@@ -239,20 +229,66 @@ pub trait Generator: Send {
     }
 }
 
-/// One of [`ALL`], or a workload of the user.
+/// The load of a run.
 #[derive(Clone)]
 pub enum WorkloadKind {
-    /// One of [`ALL`].
-    Builtin(&'static dyn Workload),
-    /// That of a workload file, or of a test in Rust.
-    Custom(Arc<dyn Workload>),
+    /// Sessions send operations.
+    Operations(Operations),
+    /// A command of the user runs in place of the sessions.
+    Command(Arc<CommandLine>),
 }
 
+/// A workload with sessions.
+#[derive(Clone)]
+pub struct Operations(Source);
+
+/// Where a workload is defined.
+#[derive(Clone)]
+enum Source {
+    Builtin(&'static dyn Definition),
+    File(Arc<WorkloadFile>),
+    Rust(Arc<dyn Definition>),
+}
+
+impl Operations {
+    /// Creates the source of the operations of one session.
+    pub(crate) fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
+        self.definition().generator(shared, is_reader)
+    }
+
+    /// Wraps the client of a session, if an operation takes several requests.
+    pub(crate) fn adapt(&self, client: Box<dyn Client>, shared: &Arc<Shared>) -> Box<dyn Client> {
+        self.definition().adapt(client, shared)
+    }
+
+    /// The definition of the operations. A file adds its own name and checks to that.
+    fn definition(&self) -> &dyn Definition {
+        match &self.0 {
+            Source::Builtin(definition) => *definition,
+            Source::File(file) => file.definition(),
+            Source::Rust(definition) => &**definition,
+        }
+    }
+}
+
+/// Where a workload comes from.
 impl WorkloadKind {
     /// The workload `register`.
-    pub const REGISTER: Self = Self::Builtin(&register::Register);
+    pub const REGISTER: Self = Self::builtin(&register::Register);
     /// The workload `lin-kv`.
-    pub const LIN_KV: Self = Self::Builtin(&lin_kv::LinKv);
+    pub const LIN_KV: Self = Self::builtin(&lin_kv::LinKv);
+
+    const fn builtin(definition: &'static dyn Definition) -> Self {
+        Self::Operations(Operations(Source::Builtin(definition)))
+    }
+
+    /// A workload that the user has written in Rust.
+    ///
+    /// # Panics
+    /// If it has no check, so that no run could fail.
+    pub fn of_rust(workload: impl Workload) -> Self {
+        Self::Operations(Operations(Source::Rust(Arc::new(InRust::new(workload)))))
+    }
 
     /// The workload of a name.
     #[must_use]
@@ -269,7 +305,8 @@ impl WorkloadKind {
             return Err(WorkloadError::NoCommand);
         }
         if name_or_file.ends_with(".toml") {
-            return custom::load(&dir.join(name_or_file));
+            let file = custom::load(&dir.join(name_or_file))?;
+            return Ok(Self::Operations(Operations(Source::File(Arc::new(file)))));
         }
         Self::find(name_or_file).ok_or_else(|| WorkloadError::Unknown(name_or_file.to_owned()))
     }
@@ -280,12 +317,152 @@ impl WorkloadKind {
         self.file().map_or_else(|| self.name().to_owned(), |path| path.display().to_string())
     }
 
+    /// Name in files and on the command line.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Operations(Operations(Source::File(file))) => &file.name,
+            Self::Operations(operations) => operations.definition().name(),
+            Self::Command(_) => command::NAME,
+        }
+    }
+
+    /// The command, if it is one.
+    #[must_use]
+    pub fn command(&self) -> Option<&CommandLine> {
+        match self {
+            Self::Operations(_) => None,
+            Self::Command(command) => Some(command),
+        }
+    }
+
+    /// The operations of its sessions. A command has none.
+    #[must_use]
+    pub fn operations(&self) -> Option<&Operations> {
+        match self {
+            Self::Operations(operations) => Some(operations),
+            Self::Command(_) => None,
+        }
+    }
+
+    /// The absolute path of its file, if it has one.
+    #[must_use]
+    pub fn file(&self) -> Option<&Path> {
+        Some(&self.as_file()?.path)
+    }
+
+    /// The name of the built-in workload to which its file only adds checks.
+    pub(crate) fn extends(&self) -> Option<&str> {
+        self.as_file()?.extends()
+    }
+
+    /// Whether it is the user's. Only the user then knows which operations may fail.
+    pub(crate) fn is_custom(&self) -> bool {
+        self.as_builtin().is_none()
+    }
+
+    fn as_builtin(&self) -> Option<&'static dyn Definition> {
+        let Source::Builtin(definition) = self.operations()?.0 else { return None };
+        Some(definition)
+    }
+
+    fn as_file(&self) -> Option<&WorkloadFile> {
+        let Source::File(file) = &self.operations()?.0 else { return None };
+        Some(file)
+    }
+
+    fn definition(&self) -> Option<&dyn Definition> {
+        self.operations().map(Operations::definition)
+    }
+}
+
+/// What a workload sends and checks. These have an answer for a command, too, so that their callers
+/// need not ask for the kind of load.
+impl WorkloadKind {
+    /// The requests that a client may get, with their replies. Beside a command, a client only uses
+    /// a register to find out when the cluster is ready.
+    #[must_use]
+    pub fn messages(&self) -> &[Message] {
+        self.definition().unwrap_or(&register::Register).messages()
+    }
+
+    /// An operation that shows whether a new cluster is ready.
+    #[must_use]
+    pub fn readiness(&self, client: &ClientCapabilities) -> Invocation {
+        self.definition().unwrap_or(&register::Register).readiness(client)
+    }
+
+    /// The messages that this client must know.
+    #[must_use]
+    pub fn required(&self, client: &ClientCapabilities) -> &[Message] {
+        self.definition().map_or(&[], |definition| definition.required(client))
+    }
+
+    /// The default of `keys`.
+    pub(crate) fn default_keys(&self) -> u32 {
+        self.definition().map_or(DEFAULT_KEYS, Definition::default_keys)
+    }
+
+    /// Whether its bugs show only if operations overlap.
+    pub(crate) fn needs_overlap(&self) -> bool {
+        self.definition().is_some_and(Definition::needs_overlap)
+    }
+
+    /// Whether stdio nodes get Maelstrom's request `topology` after `init`.
+    #[must_use]
+    pub fn needs_topology(&self) -> bool {
+        self.definition().is_some_and(Definition::needs_topology)
+    }
+
+    /// The kind of data that it stores, if the checker knows it.
+    #[must_use]
+    pub fn data(&self) -> Data {
+        self.definition().map_or(Data::Nothing, Definition::data)
+    }
+
+    /// Whether a run ends with probes and final reads.
+    pub(crate) fn has_final_reads(&self) -> bool {
+        self.definition().is_some_and(Definition::has_final_reads)
+    }
+
+    /// Whether the nodes may differ until they have had time to converge.
+    #[must_use]
+    pub fn is_eventual(&self) -> bool {
+        self.definition().is_some_and(Definition::is_eventual)
+    }
+
+    /// An estimate of the number of elements that all its reads of a whole set return.
+    pub(crate) fn elements_read(
+        &self,
+        settings: &WorkloadSettings,
+        client: &ClientCapabilities,
+    ) -> f64 {
+        self.definition().map_or(0.0, |definition| definition.elements_read(settings, client))
+    }
+
+    /// The model under which `splitbrain check` and the page read its history.
+    pub(crate) fn model(&self) -> Option<ModelName> {
+        self.as_builtin()?.model()
+    }
+
+    /// Its own checks, in the order in which they are reported.
+    pub(crate) fn checks(&self, claims: &Claims) -> Vec<Judge> {
+        match self {
+            Self::Operations(Operations(Source::File(file))) => file.checks(claims),
+            Self::Operations(operations) => operations.definition().checks(claims),
+            Self::Command(_) => vec![command::exit_code()],
+        }
+    }
+
     /// The check of a name: one of its own, or a built-in one.
     ///
     /// # Errors
     /// If there is none.
     pub fn check(&self, name: &str) -> Result<Check, UnknownCheck> {
-        let own = self.check_names();
+        let own = match self.as_file() {
+            Some(file) => file.check_names(),
+            None => self.definition().map(Definition::check_names).unwrap_or_default(),
+        };
         match own.iter().find(|check| check.name() == name) {
             Some(check) => Ok(*check),
             None => name.parse().map_err(|_| UnknownCheck::new(name, &own)),
@@ -300,7 +477,7 @@ impl WorkloadKind {
     /// Whether the workload obeys a setting.
     #[must_use]
     pub fn obeys(&self, setting: Setting, client: &ClientCapabilities) -> bool {
-        self.settings(client).contains(&setting)
+        self.definition().is_some_and(|definition| definition.settings(client).contains(&setting))
     }
 }
 
@@ -308,7 +485,7 @@ impl WorkloadKind {
 #[must_use]
 pub fn request_types() -> Vec<&'static str> {
     let mut types = Vec::new();
-    for message in ALL.iter().flat_map(|kind| kind.messages()) {
+    for message in builtins().flat_map(Definition::messages) {
         if !types.contains(&message.function.request_type()) {
             types.push(message.function.request_type());
         }
@@ -316,15 +493,9 @@ pub fn request_types() -> Vec<&'static str> {
     types
 }
 
-impl Deref for WorkloadKind {
-    type Target = dyn Workload;
-
-    fn deref(&self) -> &Self::Target {
-        match self {
-            Self::Builtin(workload) => *workload,
-            Self::Custom(workload) => &**workload,
-        }
-    }
+/// The definitions of [`ALL`].
+fn builtins() -> impl Iterator<Item = &'static dyn Definition> {
+    ALL.iter().filter_map(WorkloadKind::as_builtin)
 }
 
 impl PartialEq for WorkloadKind {
@@ -373,6 +544,6 @@ impl TypedValueParser for WorkloadParser {
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
-        Some(Box::new(ALL.iter().map(|kind| PossibleValue::new(kind.name()).help(kind.summary()))))
+        Some(Box::new(builtins().map(|kind| PossibleValue::new(kind.name()).help(kind.summary()))))
     }
 }

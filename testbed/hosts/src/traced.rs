@@ -192,7 +192,8 @@ fn on_tracing_thread(run: impl FnOnce() -> RunResult + Send) -> RunResult {
         #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
         #[expect(unsafe_code)]
         // SAFETY: The thread ends with the run. Neither a scenario nor a result has a descriptor,
-        // and no run keeps one in a `static`. `Workload` asks the same of its implementations.
+        // and no run keeps one in a `static`. Only the test bed runs here: a user's `Workload` is
+        // called on other threads (`workload/rust.rs`).
         unsafe {
             tracer::dedicate_thread();
         }

@@ -194,7 +194,7 @@ impl Selection {
             )));
         }
 
-        let command = command.map(|command| WorkloadKind::Custom(Arc::new(command)));
+        let command = command.map(|command| WorkloadKind::Command(Arc::new(command)));
         let workload = command.or_else(|| self.workload.clone());
         systems
             .into_iter()

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::record::{ClientId, RunRecorder};
 use crate::seed::stream;
 use crate::spec::scenario::{Omitted, Scenario};
-use crate::workload::{Client, Completion, Function, Generator, Invocation};
+use crate::workload::{Client, Completion, Function, Generator, Invocation, Operations};
 
 /// Maximum time that a client with a steady rate makes up for, after a slow operation.
 const CATCH_UP_MAX: Duration = Duration::from_millis(20);
@@ -28,6 +28,7 @@ pub struct Session {
     scenario: Arc<Scenario>,
     record: Arc<RunRecorder>,
     client: Box<dyn Client>,
+    operations: Operations,
     pub(crate) generator: Box<dyn Generator>,
     rng: StdRng,
     /// Whether `rng` is that of a fork.
@@ -39,6 +40,7 @@ impl Session {
     /// Creates a session.
     #[must_use]
     pub fn new(
+        operations: &Operations,
         session: u64,
         scenario: Arc<Scenario>,
         record: Arc<RunRecorder>,
@@ -47,8 +49,9 @@ impl Session {
     ) -> Self {
         let workload = &scenario.workload;
         Self {
-            client: adapted(client, &scenario, &record),
-            generator: workload.kind.generator(record.shared.clone(), workload.is_reader(session)),
+            client: adapted(operations, client, &scenario, &record),
+            operations: operations.clone(),
+            generator: operations.generator(record.shared.clone(), workload.is_reader(session)),
             rng: stream(seed, "session", session),
             has_forked: false,
             client_id: ClientId { session, process: session },
@@ -77,9 +80,14 @@ impl Session {
         Self { client: wrap(self.client), ..self }
     }
 
+    /// Continues with a new generator, of all kinds of operation.
+    pub(crate) fn renew_generator(&mut self) {
+        self.generator = self.operations.generator(self.record.shared.clone(), false);
+    }
+
     /// Continues with another client.
     pub(crate) fn reconnect(&mut self, client: Box<dyn Client>) {
-        self.client = adapted(client, &self.scenario, &self.record);
+        self.client = adapted(&self.operations, client, &self.scenario, &self.record);
     }
 
     /// Performs operations until the workload is over: those of the script if there is one,
@@ -249,9 +257,14 @@ impl Session {
 }
 
 /// Gives a client its deadline, and fits it to the workload.
-fn adapted(client: Box<dyn Client>, scenario: &Scenario, record: &RunRecorder) -> Box<dyn Client> {
+fn adapted(
+    operations: &Operations,
+    client: Box<dyn Client>,
+    scenario: &Scenario,
+    record: &RunRecorder,
+) -> Box<dyn Client> {
     let client = Box::new(DeadlineGuard { client, deadline: scenario.workload.deadline });
-    scenario.workload.kind.adapt(client, &record.shared)
+    operations.adapt(client, &record.shared)
 }
 
 /// A client that panics instead of missing its deadline.

@@ -198,6 +198,8 @@ impl FinalPhase<'_> {
     /// A session for each node that should serve. Their order differs between seeds, so that no
     /// node is always the last to be read.
     async fn sessions(&self) -> Vec<Session> {
+        let Some(operations) = self.scenario.workload.kind.operations() else { return Vec::new() };
+
         let mut numbers: Vec<u64> =
             (self.scenario.workload.clients.into()..self.scenario.sessions().count()).collect();
         let seed = self.scenario.seed_at(self.seed, self.record.now());
@@ -213,7 +215,14 @@ impl FinalPhase<'_> {
         let ready = numbers.into_iter().map(|number| async move {
             let mut client = self.cluster.client(number);
             client.prepare().await;
-            Session::new(number, self.scenario.clone(), self.record.clone(), client, self.seed)
+            Session::new(
+                operations,
+                number,
+                self.scenario.clone(),
+                self.record.clone(),
+                client,
+                self.seed,
+            )
         });
         join_all(ready).await
     }

@@ -16,7 +16,7 @@ use self::balances::{Bounds, no_invented_balance, truthful_refusals};
 use super::check::{Check, Claims, Judge, node_of};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting};
-use super::{Function, Generator, Invocation, Shared, Workload};
+use super::{Definition, Function, Generator, Invocation, Shared};
 
 /// The balance with which each account begins.
 pub const OPENING_BALANCE: i64 = 100;
@@ -67,7 +67,7 @@ const TRUTHFUL_REFUSALS: Entry = Entry {
 
 pub(super) struct Bank;
 
-impl Workload for Bank {
+impl Definition for Bank {
     fn name(&self) -> &'static str {
         "bank"
     }

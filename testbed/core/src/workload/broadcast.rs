@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
-use super::{Function, Generator, Invocation, Shared, Workload};
+use super::{Definition, Function, Generator, Invocation, Shared};
 
 /// In `g-set`, one add in this many repeats an element.
 const AGAIN_ONE_IN: u32 = 10;
@@ -40,7 +40,7 @@ pub(super) enum Spread {
     GSet,
 }
 
-impl Workload for Spread {
+impl Definition for Spread {
     fn name(&self) -> &'static str {
         match self {
             Self::Broadcast => "broadcast",

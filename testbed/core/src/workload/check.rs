@@ -18,7 +18,7 @@ use checker::{Consistency, Guarantee, History, Invalid, Limits, NodeEvent, Opera
 use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::{ALL, Breakdown, Function, WorkloadKind};
+use super::{Breakdown, Definition, Function, builtins};
 use crate::name::Name;
 use crate::problem::{listed, most_similar};
 
@@ -40,6 +40,10 @@ const OF_LOSSES: [&str; 7] = [
 /// The checks that reads return nothing that no client has written.
 const OF_INVENTIONS: [&str; 4] =
     ["no_invented_balance", "no_invented_value", "no_invented_element", "possible_counts"];
+
+/// The rule for the name of a user's check, for errors.
+pub(super) const FREE_NAME: &str =
+    "a word of letters, digits and _ that is not the name of a built-in check";
 
 /// No check has this name.
 #[derive(Debug, thiserror::Error)]
@@ -88,6 +92,12 @@ impl Check {
     #[must_use]
     pub const fn of(entry: &Entry) -> Self {
         Self(Name::new(entry.name))
+    }
+
+    /// Whether the user may give this name to a check.
+    pub(super) fn is_free_name(name: &str) -> bool {
+        let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+        !name.is_empty() && name.chars().all(is_letter) && find(name).is_none()
     }
 
     /// Name in files and verdicts.
@@ -206,7 +216,7 @@ impl Check {
 
 /// The explanations of all checks.
 pub fn explanations() -> impl Iterator<Item = &'static Entry> {
-    let of_workloads = ALL.iter().flat_map(|kind| kind.explanations());
+    let of_workloads = builtins().flat_map(Definition::explanations);
     registry::all()
         .chain(of_workloads)
         .chain(&entries::LIMITS)
@@ -216,8 +226,9 @@ pub fn explanations() -> impl Iterator<Item = &'static Entry> {
 /// Explains a check, an anomaly, a model or a workload.
 #[must_use]
 pub fn explain(name: &str) -> Option<String> {
-    let of_workload =
-        WorkloadKind::find(name).map(|kind| format!("Workload {kind}: {}.", kind.summary()));
+    let of_workload = builtins()
+        .find(|kind| kind.name() == name)
+        .map(|kind| format!("Workload {name}: {}.", kind.summary()));
     let of_check = find(name).map(Entry::text).or_else(|| registry::explain(name));
 
     // Some names, such as `set`, are both.

@@ -6,18 +6,13 @@
 pub mod templates;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use checker::text::quoted;
 use checker::{Operation, Verdict};
 
 use self::templates::Templates;
-use super::check::{Check, Claims, Judge};
-use super::protocol::Message;
-use super::register::Register;
-use super::settings::ClientCapabilities;
-use super::{Generator, Invocation, Shared, Workload};
+use super::check::{Check, Judge};
 
 /// The name of the workload in saved scenarios.
 pub(super) const NAME: &str = "command";
@@ -53,47 +48,17 @@ pub fn shell_line(words: &[String]) -> String {
     Vec::from_iter(words.iter().map(|word| quoted(word))).join(" ")
 }
 
-impl Workload for CommandLine {
-    fn name(&self) -> &str {
-        NAME
-    }
-
-    fn command(&self) -> Option<&CommandLine> {
-        Some(self)
-    }
-
-    fn summary(&self) -> &'static str {
-        "run the command after --"
-    }
-
-    /// If the system has a client, that only finds out when the cluster is ready.
-    fn messages(&self) -> &[Message] {
-        Register.messages()
-    }
-
-    fn required(&self, _client: &ClientCapabilities) -> &[Message] {
-        &[]
-    }
-
-    fn readiness(&self, client: &ClientCapabilities) -> Invocation {
-        Register.readiness(client)
-    }
-
-    fn generator(&self, _shared: Arc<Shared>, _is_reader: bool) -> Box<dyn Generator> {
-        unreachable!("a command runs in place of the sessions")
-    }
-
-    fn checks(&self, _claims: &Claims) -> Vec<Judge> {
-        vec![Judge::new(Check::EXIT_CODE, |recorded| {
-            let history = recorded.history;
-            let operations = history.operations();
-            Ok(match operations.iter().find(|command| command.is_failed()) {
-                Some(failed) => {
-                    Verdict::Violated(history.evidence("the command failed".to_owned(), [failed]))
-                }
-                None if operations.iter().any(Operation::is_ok) => Verdict::Holds,
-                None => Verdict::unknown("no command has ended"),
-            })
-        })]
-    }
+/// The check that every command succeeds.
+pub(super) fn exit_code() -> Judge {
+    Judge::new(Check::EXIT_CODE, |recorded| {
+        let history = recorded.history;
+        let operations = history.operations();
+        Ok(match operations.iter().find(|command| command.is_failed()) {
+            Some(failed) => {
+                Verdict::Violated(history.evidence("the command failed".to_owned(), [failed]))
+            }
+            None if operations.iter().any(Operation::is_ok) => Verdict::Holds,
+            None => Verdict::unknown("no command has ended"),
+        })
+    })
 }

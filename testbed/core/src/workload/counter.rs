@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::Message;
 use super::settings::{ClientCapabilities, Setting};
-use super::{Client, Completion, Function, Generator, Invocation, Shared, Workload, register};
+use super::{Client, Completion, Definition, Function, Generator, Invocation, Shared, register};
 
 const KEY: &str = "counter";
 
@@ -22,7 +22,7 @@ const READS_ONE_IN: u32 = 5;
 
 pub(super) struct Counter;
 
-impl Workload for Counter {
+impl Definition for Counter {
     fn name(&self) -> &'static str {
         "counter"
     }

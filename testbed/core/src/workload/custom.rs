@@ -18,17 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::Value;
-use checker::outcome::Data;
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::DeTable;
 
 use self::generator::Requests;
 use self::program::Script;
-use super::check::{Check, Claims, Judge};
+use super::check::{Check, Claims, FREE_NAME, Judge};
 use super::protocol::Message;
-use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
-use super::{ALL, Client, Function, Generator, Invocation, Shared, Workload, WorkloadKind};
+use super::{ALL, Definition, Function, builtins};
 use crate::name::Name;
 use crate::ordered_table::OrderedTable;
 use crate::problem::{
@@ -98,25 +96,31 @@ struct GeneratorTable {
 }
 
 /// The operations of some workload, with the user's checks.
-struct Custom {
-    name: String,
-    path: PathBuf,
-    operations: WorkloadKind,
+pub(super) struct WorkloadFile {
+    pub(super) name: String,
+    pub(super) path: PathBuf,
+    base: Base,
     checks: Vec<(Check, Script)>,
 }
 
+/// The workload whose operations a file checks.
+enum Base {
+    Extends(&'static dyn Definition),
+    Generator(Box<Requests>),
+}
+
 /// Reads a workload file.
-pub(super) fn load(path: &Path) -> Result<WorkloadKind, WorkloadError> {
+pub(super) fn load(path: &Path) -> Result<WorkloadFile, WorkloadError> {
     let unreadable = |source| WorkloadError::Unreadable { path: path.to_owned(), source };
     let text = std::fs::read_to_string(path).map_err(unreadable)?;
     let absolute = path.canonicalize().map_err(unreadable)?;
 
-    let custom = parse(&absolute, &text)
+    let file = parse(&absolute, &text)
         .map_err(|error| LineError::new(Format::Workload, &path.to_string_lossy(), &text, error))?;
-    Ok(WorkloadKind::Custom(Arc::new(custom)))
+    Ok(file)
 }
 
-fn parse(path: &Path, text: &str) -> Located<Custom> {
+fn parse(path: &Path, text: &str) -> Located<WorkloadFile> {
     let file: File = deserialize(DeTable::parse(text).map_err(of_toml)?)?;
     let script = |role: String, command: &str| Script {
         role,
@@ -125,12 +129,14 @@ fn parse(path: &Path, text: &str) -> Located<Custom> {
         timeout: file.timeout.map_or(DEFAULT_TIMEOUT, |timeout| timeout.0),
     };
 
-    let operations = match (&file.extends, &file.generator) {
-        (Some(name), None) => WorkloadKind::find(name.get_ref())
+    let base = match (&file.extends, &file.generator) {
+        (Some(name), None) => builtins()
+            .find(|builtin| builtin.name() == name.get_ref())
+            .map(Base::Extends)
             .ok_or_else(|| out_of_range(name, "extends", choices(name.get_ref(), ALL)))?,
         (None, Some(table)) => {
             let script = script("the generator".to_owned(), &table.get_ref().run);
-            WorkloadKind::Custom(Arc::new(requests(table, script)?))
+            Base::Generator(Box::new(requests(table, script)?))
         }
         _ => {
             let why = "a workload file needs exactly one of `extends` and [generator]";
@@ -149,7 +155,7 @@ fn parse(path: &Path, text: &str) -> Located<Custom> {
     }
 
     let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-    Ok(Custom { name, path: path.to_owned(), operations, checks })
+    Ok(WorkloadFile { name, path: path.to_owned(), base, checks })
 }
 
 /// Validates `[generator]`, and makes a workload of it.
@@ -175,94 +181,35 @@ fn requests(table: &Spanned<GeneratorTable>, script: Script) -> Located<Requests
 /// Validates the name of a user's check.
 fn check_of(name: &Spanned<String>) -> Located<Check> {
     let text = name.get_ref();
-    let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-    if text.is_empty() || !text.chars().all(is_letter) || text.parse::<Check>().is_ok() {
-        let allowed = "a word of letters, digits and _ that is not the name of a built-in check";
-        return Err(out_of_range(name, "the name of the check", allowed));
+    if !Check::is_free_name(text) {
+        return Err(out_of_range(name, "the name of the check", FREE_NAME));
     }
 
     Name::read(text, name.span()).map(Check)
 }
 
-impl Workload for Custom {
-    fn name(&self) -> &str {
-        &self.name
+impl WorkloadFile {
+    pub(super) fn definition(&self) -> &dyn Definition {
+        match &self.base {
+            Base::Extends(builtin) => *builtin,
+            Base::Generator(requests) => &**requests,
+        }
     }
 
-    fn file(&self) -> Option<&Path> {
-        Some(&self.path)
+    pub(super) fn extends(&self) -> Option<&str> {
+        matches!(self.base, Base::Extends(_)).then(|| self.definition().name())
     }
 
-    fn extends(&self) -> Option<&str> {
-        matches!(self.operations, WorkloadKind::Builtin(_)).then(|| self.operations.name())
-    }
-
-    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+    pub(super) fn checks(&self, claims: &Claims) -> Vec<Judge> {
         let own = self.checks.iter().map(|(check, script)| {
             let script = script.clone();
             Judge::fallible(*check, move |recorded| judge::ask(&script, recorded.history))
         });
-        self.operations.checks(claims).into_iter().chain(own).collect()
+        self.definition().checks(claims).into_iter().chain(own).collect()
     }
 
-    fn check_names(&self) -> Vec<Check> {
+    pub(super) fn check_names(&self) -> Vec<Check> {
         self.checks.iter().map(|(check, _)| *check).collect()
-    }
-
-    fn summary(&self) -> &str {
-        self.operations.summary()
-    }
-
-    fn messages(&self) -> &[Message] {
-        self.operations.messages()
-    }
-
-    fn required(&self, client: &ClientCapabilities) -> &[Message] {
-        self.operations.required(client)
-    }
-
-    fn settings(&self, client: &ClientCapabilities) -> &'static [Setting] {
-        self.operations.settings(client)
-    }
-
-    fn default_keys(&self) -> u32 {
-        self.operations.default_keys()
-    }
-
-    fn needs_overlap(&self) -> bool {
-        self.operations.needs_overlap()
-    }
-
-    fn readiness(&self, client: &ClientCapabilities) -> Invocation {
-        self.operations.readiness(client)
-    }
-
-    fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
-        self.operations.generator(shared, is_reader)
-    }
-
-    fn adapt(&self, client: Box<dyn Client>, shared: &Arc<Shared>) -> Box<dyn Client> {
-        self.operations.adapt(client, shared)
-    }
-
-    fn data(&self) -> Data {
-        self.operations.data()
-    }
-
-    fn has_final_reads(&self) -> bool {
-        self.operations.has_final_reads()
-    }
-
-    fn is_eventual(&self) -> bool {
-        self.operations.is_eventual()
-    }
-
-    fn needs_topology(&self) -> bool {
-        self.operations.needs_topology()
-    }
-
-    fn elements_read(&self, settings: &WorkloadSettings, client: &ClientCapabilities) -> f64 {
-        self.operations.elements_read(settings, client)
     }
 }
 

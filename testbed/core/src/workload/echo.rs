@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge, RunRecord};
 use super::protocol::{Message, anything};
 use super::settings::ClientCapabilities;
-use super::{Function, Generator, Invocation, Shared, Workload};
+use super::{Definition, Function, Generator, Invocation, Shared};
 use crate::fault_event::FaultEvent;
 
 const ECHO: Function = Function::writing("echo");
@@ -20,7 +20,7 @@ const MESSAGES: &[Message] =
 
 pub(super) struct Echo;
 
-impl Workload for Echo {
+impl Definition for Echo {
     fn name(&self) -> &'static str {
         "echo"
     }

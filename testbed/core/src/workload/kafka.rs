@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::{Message, integer, list_of};
 use super::settings::{ClientCapabilities, Setting};
-use super::{Completion, Function, Generator, Invocation, Shared, Workload};
+use super::{Completion, Definition, Function, Generator, Invocation, Shared};
 
 /// Maximum number of keys of a poll, and of a final one.
 const POLLED_MAX: usize = 4;
@@ -59,7 +59,7 @@ fn map_of(object: &Value, parse: fn(&Value) -> Option<Value>) -> Option<Value> {
 
 pub(super) struct Kafka;
 
-impl Workload for Kafka {
+impl Definition for Kafka {
     fn name(&self) -> &'static str {
         "kafka"
     }

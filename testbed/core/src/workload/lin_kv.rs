@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::{Key, Message, anything};
 use super::settings::{ClientCapabilities, Setting, Values};
-use super::{Function, Generator, Invocation, Shared, Workload, register};
+use super::{Definition, Function, Generator, Invocation, Shared, register};
 
 const MESSAGES: &[Message] = &[
     Message::new(Function::READ, &[])
@@ -28,7 +28,7 @@ const MESSAGES: &[Message] = &[
 
 pub(super) struct LinKv;
 
-impl Workload for LinKv {
+impl Definition for LinKv {
     fn name(&self) -> &'static str {
         "lin-kv"
     }

@@ -23,7 +23,7 @@ use rand::rngs::StdRng;
 use super::check::{Check, Claims, Judge, RunRecord, calls_of, end_of};
 use super::protocol::{Key, Message};
 use super::settings::{ClientCapabilities, Setting};
-use super::{Completion, Function, Generator, Invocation, Shared, Workload};
+use super::{Completion, Definition, Function, Generator, Invocation, Shared};
 use crate::fault_event::FaultPeriods;
 use crate::units::nanoseconds;
 
@@ -111,7 +111,7 @@ const UNLOCK_RELEASES: Entry = Entry {
 
 pub(super) struct Lock;
 
-impl Workload for Lock {
+impl Definition for Lock {
     fn name(&self) -> &'static str {
         "lock"
     }

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::{Message, integer};
 use super::settings::{ClientCapabilities, Setting};
-use super::{Function, Generator, Invocation, Shared, Workload};
+use super::{Definition, Function, Generator, Invocation, Shared};
 
 const MESSAGES: &[Message] = &[
     Message::new(Function::READ, &[]).returning("value", "an integer", integer),
@@ -25,7 +25,7 @@ pub(super) enum Counter {
     UpAndDown,
 }
 
-impl Workload for Counter {
+impl Definition for Counter {
     fn name(&self) -> &'static str {
         match self {
             Self::GrowOnly => "g-counter",

@@ -105,10 +105,18 @@ pub struct ResultField {
     pub name: &'static str,
     /// What it must have, for an error message.
     pub content: &'static str,
-    /// Returns the result, or `None` if the field has something else.
-    pub parse: fn(&Invocation, &Value) -> Option<Value>,
+    /// Private, because a run calls it on a thread where no code of the user may run.
+    parse: fn(&Invocation, &Value) -> Option<Value>,
     /// Whether the error `key-does-not-exist` is a result, the same as `null`.
     pub may_be_absent: bool,
+}
+
+impl ResultField {
+    /// Returns the result, or `None` if the field has something else.
+    #[must_use]
+    pub fn parse(&self, invocation: &Invocation, field: &Value) -> Option<Value> {
+        (self.parse)(invocation, field)
+    }
 }
 
 impl Message {
@@ -134,9 +142,14 @@ impl Message {
         Self { key, ..self }
     }
 
-    /// The same request with a result.
+    /// The same request, whose result is this field of the reply.
     #[must_use]
-    pub const fn returning(
+    pub const fn with_result(self, name: &'static str) -> Self {
+        self.returning(name, "the result", anything)
+    }
+
+    /// The same request with a result of a certain form.
+    pub(super) const fn returning(
         self,
         name: &'static str,
         content: &'static str,
@@ -276,8 +289,7 @@ pub fn completion(
 
     let completion = match result {
         Some(result) => {
-            let value =
-                field(body, result.name).and_then(|value| (result.parse)(invocation, value));
+            let value = field(body, result.name).and_then(|value| result.parse(invocation, value));
             Completion::ok(value.ok_or(ReplyError::BadResult(result))?)
         }
         None => Completion::ok(()),

@@ -17,7 +17,7 @@ use rand::rngs::StdRng;
 use super::check::{Check, Claims, Judge, RunRecord, calls_of, end_of, node_of};
 use super::protocol::Message;
 use super::settings::ClientCapabilities;
-use super::{Completion, Function, Generator, Invocation, Shared, Workload};
+use super::{Completion, Definition, Function, Generator, Invocation, Shared};
 use crate::fault_event::FaultPeriods;
 use crate::units::nanoseconds;
 
@@ -77,7 +77,7 @@ const EXCLUSIVE_DELIVERY: Entry = Entry {
 
 pub(super) struct Queue;
 
-impl Workload for Queue {
+impl Definition for Queue {
     fn name(&self) -> &'static str {
         "queue"
     }

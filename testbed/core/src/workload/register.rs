@@ -14,7 +14,7 @@ use rand::seq::IndexedRandom as _;
 use super::check::{Check, Claims, Judge, node_of};
 use super::protocol::{Key, Message, list_of};
 use super::settings::{ClientCapabilities, EMPTY_VALUE, Levels, Mix, Setting, Values};
-use super::{Completion, Function, Generator, Invocation, Shared, Workload};
+use super::{Completion, Definition, Function, Generator, Invocation, Shared};
 
 pub(super) const READ: Message = Message::new(Function::READ, &[])
     .with_key(Key::Text)
@@ -42,7 +42,7 @@ pub(super) fn readiness() -> Invocation {
 
 pub(super) struct Register;
 
-impl Workload for Register {
+impl Definition for Register {
     fn name(&self) -> &'static str {
         "register"
     }

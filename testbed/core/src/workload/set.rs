@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
-use super::{Client, Completion, Function, Generator, Invocation, Shared, Workload, register};
+use super::{Client, Completion, Definition, Function, Generator, Invocation, Shared, register};
 
 /// At most one operation in this many is a read.
 const READS_ONE_IN: f64 = 20.0;
@@ -46,7 +46,7 @@ fn elements_if_all_read(settings: &WorkloadSettings) -> f64 {
     settings.operations().powi(2) / 2.0
 }
 
-impl Workload for Set {
+impl Definition for Set {
     fn name(&self) -> &'static str {
         "set"
     }

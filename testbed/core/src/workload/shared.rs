@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
@@ -47,6 +47,8 @@ pub struct Shared {
     /// Whether the system begins with several shards.
     is_sharded: bool,
     last_value: AtomicI64,
+    /// Number of sessions that have asked for their client.
+    sessions: AtomicU64,
     keys: Mutex<Keys>,
     /// The edge values that registers have had, with their keys.
     edges: Mutex<BTreeSet<(String, i64)>>,
@@ -69,6 +71,7 @@ impl Shared {
             client,
             is_sharded,
             last_value: 0.into(),
+            sessions: 0.into(),
             keys,
             edges: Mutex::default(),
             shards: Mutex::default(),
@@ -85,6 +88,12 @@ impl Shared {
         let mut own = self.own.lock();
         let state = own.get_or_insert_with(|| Box::new(S::default()));
         work(state.downcast_mut().expect("a workload has one type of state"))
+    }
+
+    /// The number by which a user's workload knows the client of a new session. Sessions are
+    /// created in order, and those of the end of a run take the places of the first clients.
+    pub(super) fn next_client(&self) -> u64 {
+        self.sessions.fetch_add(1, Ordering::Relaxed) % u64::from(self.settings.clients.max(1))
     }
 
     /// Ends all sessions, and fails the run.

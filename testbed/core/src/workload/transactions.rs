@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::{Message, elements};
 use super::settings::{ClientCapabilities, Setting, Values};
-use super::{Function, Generator, Invocation, Shared, Workload};
+use super::{Definition, Function, Generator, Invocation, Shared};
 
 /// Number of keys that one of the final transactions reads.
 const FINAL_KEYS: usize = 8;
@@ -55,7 +55,7 @@ pub(super) enum Transactions {
     RwRegister,
 }
 
-impl Workload for Transactions {
+impl Definition for Transactions {
     fn name(&self) -> &'static str {
         match self {
             Self::ListAppend => "txn-list-append",

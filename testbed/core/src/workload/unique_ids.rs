@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::{Message, anything};
 use super::settings::ClientCapabilities;
-use super::{Function, Generator, Invocation, Shared, Workload};
+use super::{Definition, Function, Generator, Invocation, Shared};
 
 const GENERATE: Function = Function::writing("generate");
 
@@ -17,7 +17,7 @@ const MESSAGES: &[Message] = &[Message::new(GENERATE, &[]).returning("id", "the 
 
 pub(super) struct UniqueIds;
 
-impl Workload for UniqueIds {
+impl Definition for UniqueIds {
     fn name(&self) -> &'static str {
         "unique-ids"
     }

@@ -19,7 +19,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
-use super::{Completion, Function, Generator, Invocation, Shared, Workload};
+use super::{Completion, Definition, Function, Generator, Invocation, Shared};
 
 /// One in this many watches goes on from the newest revision that any client has seen.
 const MOVES_ONE_IN: u32 = 8;
@@ -37,7 +37,7 @@ const MESSAGES: &[Message] = &[
 
 pub(super) struct Watch;
 
-impl Workload for Watch {
+impl Definition for Watch {
     fn name(&self) -> &'static str {
         "watch"
     }

@@ -12,8 +12,8 @@ use crate::fault_event::FaultPeriods;
 use crate::run::statistics::has_only_reads;
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::spec::system::Serves;
+use crate::workload::Function;
 use crate::workload::limits::PROGRESS;
-use crate::workload::{Function, WorkloadKind};
 
 /// Number of failures in a row which show that a function of a user has run out of work.
 const FAILURES_MIN: usize = 5;
@@ -56,7 +56,7 @@ pub(super) fn open(scenario: &Scenario, history: &History, faults: &FaultPeriods
         }
 
         let calls = Calls { scenario, all, calm_until, healed_at };
-        let may_fail = matches!(scenario.workload.kind, WorkloadKind::Custom(_))
+        let may_fail = scenario.workload.kind.is_custom()
             && (is_baseline || calls.has_run_out().unwrap_or(expects_progress));
 
         let is_open = |last: &&Operation| {

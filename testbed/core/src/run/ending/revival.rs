@@ -23,7 +23,7 @@ use crate::fault_event::FaultPeriods;
 use crate::run::result::Failure;
 use crate::run::statistics::has_only_reads;
 use crate::spec::scenario::Scenario;
-use crate::workload::{Function, WorkloadKind};
+use crate::workload::Function;
 
 /// A session gives up after this many draws in a row without a wanted function. A generator need
 /// not draw a function ever again.
@@ -85,10 +85,9 @@ impl FinalPhase<'_> {
 
         let open = duties.iter().cloned().collect();
         let findings = Arc::new(Mutex::new(Findings { open, ..Findings::default() }));
-        let workload = &self.scenario.workload;
         let tries = sessions.into_iter().map(|mut session| {
             // The final reads have used up the old generator.
-            session.generator = workload.kind.generator(self.record.shared.clone(), false);
+            session.renew_generator();
             let number = session.number();
             self.on_machine_of(number, draw(session, self.scenario.clone(), findings.clone()))
         });
@@ -116,8 +115,7 @@ impl FinalPhase<'_> {
         );
 
         let has_commands = self.scenario.faults.iter().any(|planned| planned.fault.is_command());
-        let doubt = if has_failed && matches!(self.scenario.workload.kind, WorkloadKind::Custom(_))
-        {
+        let doubt = if has_failed && self.scenario.workload.kind.is_custom() {
             "if it is right to refuse, say so in a reply that is ok"
         } else if duty.node.is_some() && has_commands {
             "check whether an action has told the node to refuse"
@@ -179,9 +177,7 @@ async fn draw(
             if is_late && *failed >= ATTEMPTS_MIN {
                 return Some(Stuck { duty, error: completion.error.unwrap_or_default() });
             }
-        } else if completion.kind == EventKind::Fail
-            && matches!(scenario.workload.kind, WorkloadKind::Custom(_))
-        {
+        } else if completion.kind == EventKind::Fail && scenario.workload.kind.is_custom() {
             continue; // Another function of a user may be right to fail.
         } else if is_late {
             late_errors += 1; // This node does not serve what leads up to the wanted functions.

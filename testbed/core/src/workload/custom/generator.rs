@@ -11,7 +11,7 @@ use super::program::{AnswerError, Script, ScriptProcess};
 use crate::workload::check::{Claims, Judge};
 use crate::workload::protocol::{Message, content, field};
 use crate::workload::settings::ClientCapabilities;
-use crate::workload::{Completion, Generator, Invocation, Shared, Workload};
+use crate::workload::{Completion, Definition, Generator, Invocation, Shared};
 
 /// `[generator]` of a workload file, as a workload without checks.
 pub(super) struct Requests {
@@ -20,7 +20,7 @@ pub(super) struct Requests {
     pub(super) ready: Invocation,
 }
 
-impl Workload for Requests {
+impl Definition for Requests {
     fn name(&self) -> &'static str {
         "generator"
     }
@@ -43,13 +43,7 @@ impl Workload for Requests {
     }
 
     fn generator(&self, shared: Arc<Shared>, _: bool) -> Box<dyn Generator> {
-        // Sessions are created in the order of their numbers. Those of the end of a run take the
-        // places of the first clients, which the program knows.
-        let client = shared.with(|state: &mut State| {
-            state.clients += 1;
-            (state.clients - 1) % u64::from(shared.settings.clients.max(1))
-        });
-
+        let client = shared.next_client();
         Box::new(ScriptGenerator {
             shared,
             script: self.script.clone(),
@@ -85,8 +79,6 @@ pub(super) fn invocation(messages: &[Message], request: &Value) -> Result<Invoca
 /// The state that all sessions of a run share.
 #[derive(Default)]
 struct State {
-    /// Number of sessions so far.
-    clients: u64,
     /// The program. The first question starts it.
     running: Option<ScriptProcess>,
 }

@@ -183,7 +183,7 @@ impl Reader<'_> {
             "generate" | "echo" => value.is_string() || value.is_number(),
             _ => true,
         };
-        let parsed = (result.parse)(self.invocation, &for_history(value)).filter(|_| is_bare);
+        let parsed = result.parse(self.invocation, &for_history(value)).filter(|_| is_bare);
         parsed.map(Completion::ok).ok_or(Mistake::Result(result))
     }
 
