@@ -158,10 +158,8 @@ fn lost_write(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Opt
     let lost = timeline::render_lost_write(&report, &result)?;
     let replay = run_dir::replay_command(scenario, seed);
 
-    let mut events: String =
-        lost.events.lines().map(|line| wrapped(line, TIMELINE_INDENT)).collect();
+    let mut events = lost.events.map_lines(|line| wrapped(line, TIMELINE_INDENT)).for_stdout();
     events += &wrapped(&format!("So {}.", lost.why), "So ".len());
-    let events = timeline::colourize(events);
 
     let id = &scenario.id;
     Some(format!(

@@ -187,7 +187,7 @@ impl ReplayResult<'_> {
                 .ok_or_else(|| Error::NothingThere { around: around.to_string() })?,
         };
         if !flags.bisection.bisect {
-            print(&timeline::colourize(timeline));
+            print(&timeline.for_stdout());
         }
 
         print(comparison);

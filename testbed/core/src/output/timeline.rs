@@ -17,7 +17,8 @@ use checker::text::{counted, shortened};
 use checker::{Guarantee, Verdict, Witness};
 
 pub use self::around::Focus;
-pub use self::colour::colourize;
+use self::colour::LineKind;
+pub use self::colour::Text;
 use self::lines::Line;
 pub use self::near::events_near;
 use crate::cluster::messages::Message;
@@ -66,7 +67,7 @@ impl Selection {
 
 /// Renders the timeline of a run.
 #[must_use]
-pub fn render(scenario: &Scenario, report: &SeedReport, result: &RunResult) -> String {
+pub fn render(scenario: &Scenario, report: &SeedReport, result: &RunResult) -> Text {
     render_selection(scenario, report, result, Selection::All)
 }
 
@@ -77,7 +78,7 @@ pub fn render_around(
     scenario: &Scenario,
     report: &SeedReport,
     result: &RunResult,
-) -> Option<String> {
+) -> Option<Text> {
     let evidence = evidence(report);
     let selection = if *around != Focus::Verdict {
         Selection::Excerpt(around::cut(around, result, &evidence)?)
@@ -97,7 +98,7 @@ pub fn render_around(
 /// The loss of an acknowledged write, as text.
 pub struct LostWrite {
     /// The lines of the timeline that lead to it.
-    pub events: String,
+    pub events: Text,
     /// The checker's conclusion, as a clause.
     pub why: String,
 }
@@ -144,7 +145,7 @@ fn render_selection(
     report: &SeedReport,
     result: &RunResult,
     selection: Selection,
-) -> String {
+) -> Text {
     let mut timeline = TimelineWriter::new(evidence(report), selection);
     timeline.write(scenario, report, result).expect("writing to a string cannot fail");
     timeline.text
@@ -174,7 +175,7 @@ fn evidence(report: &SeedReport) -> BTreeSet<u64> {
 
 /// Writes the selected lines of a timeline.
 struct TimelineWriter {
-    text: String,
+    text: Text,
     /// Indexes of the events that prove a violation.
     evidence: BTreeSet<u64>,
     selection: Selection,
@@ -184,7 +185,7 @@ struct TimelineWriter {
 
 impl TimelineWriter {
     fn new(evidence: BTreeSet<u64>, selection: Selection) -> Self {
-        Self { text: String::new(), evidence, selection, left_out: 0 }
+        Self { text: Text::default(), evidence, selection, left_out: 0 }
     }
 
     fn write(
@@ -200,17 +201,18 @@ impl TimelineWriter {
         self.body(result, if has_events { &[] } else { &result.messages })?;
 
         if let Some(time) = result.stopped_at {
+            let text = self.text.part(LineKind::Plain);
             match &result.stopped_by {
-                Some(line) => writeln!(self.text, "\nStopped {line}")?,
-                None => write!(self.text, "\nStopped at {}. ", HumanDuration(time))?,
+                Some(line) => writeln!(text, "\nStopped {line}")?,
+                None => write!(text, "\nStopped at {}. ", HumanDuration(time))?,
             }
-            write!(self.text, "A part of a run gets no verdict.")?;
+            write!(text, "A part of a run gets no verdict.")?;
         }
         self.verdict(scenario, report)
     }
 
     fn head(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
-        let text = &mut self.text;
+        let text = self.text.part(LineKind::Plain);
         writeln!(text, "{}: {}", scenario.id, scenario.title)?;
         if let Some(upgrade) = installed::describe_upgrade(scenario) {
             writeln!(text, "{upgrade}")?;
@@ -254,7 +256,7 @@ impl TimelineWriter {
         let decimals = if messages.is_empty() { 3 } else { 4 };
 
         for line in lines::of_run(result, messages, &self.evidence) {
-            let Line { time, index, is_evidence, actor, what } = line;
+            let Line { time, index, is_evidence, kind, actor, what } = line;
             let is_shown = match index {
                 Some(index) => self.selection.contains(index),
                 None => shows_all || is_evidence || is_close(time),
@@ -268,7 +270,8 @@ impl TimelineWriter {
             let mark = if is_evidence { ">>" } else { "  " };
             let seconds = time as f64 / 1e9;
             let what = shortened(&what, TEXT_MAX);
-            writeln!(self.text, "{mark} {seconds:>8.decimals$}s  {actor:<24} {what}")?;
+            let text = self.text.part(if is_evidence { LineKind::Violation } else { kind });
+            writeln!(text, "{mark} {seconds:>8.decimals$}s  {actor:<24} {what}")?;
         }
         self.gap()
     }
@@ -278,13 +281,18 @@ impl TimelineWriter {
         match std::mem::take(&mut self.left_out) {
             0 => Ok(()),
             _ if self.selection.is_brief() => Ok(()),
-            1 => writeln!(self.text, "            ... one line left out"),
-            lines => writeln!(self.text, "            ... {lines} lines left out"),
+            1 => {
+                writeln!(self.text.part(LineKind::Background), "            ... one line left out")
+            }
+            lines => writeln!(
+                self.text.part(LineKind::Background),
+                "            ... {lines} lines left out"
+            ),
         }
     }
 
     fn verdict(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
-        let text = &mut self.text;
+        let text = self.text.part(LineKind::Plain);
         let reads = counted(report.ok_reads as usize, "read");
         let writes = counted(report.ok_writes as usize, "write");
         writeln!(text)?;
@@ -298,11 +306,16 @@ impl TimelineWriter {
             }
         }
         for failure in &report.failures {
-            writeln!(text, "THE RUN FAILED: {failure}")?;
+            writeln!(self.text.part(LineKind::Violation), "THE RUN FAILED: {failure}")?;
         }
 
         for (guarantee, verdict) in &report.verdicts {
             let expected = scenario.promises().expected(*guarantee);
+            let text = self.text.part(match verdict {
+                Verdict::Holds => LineKind::Success,
+                Verdict::Unknown(_) => LineKind::Warning,
+                Verdict::Violated(_) => LineKind::Violation,
+            });
             match verdict {
                 Verdict::Holds => writeln!(text, "{guarantee:<25} holds")?,
                 Verdict::Unknown(reason) => writeln!(text, "{guarantee:<25} UNKNOWN: {reason}")?,
@@ -316,13 +329,17 @@ impl TimelineWriter {
                     // The brief form only marks the witnesses in the timeline.
                     if !self.selection.is_brief() {
                         for witness in &evidence.events {
-                            writeln!(text, "    >> {witness}")?;
+                            writeln!(self.text.part(LineKind::Plain), "    >> {witness}")?;
                         }
                     }
                 }
             }
         }
 
-        writeln!(text, "Replay: {}", replay_command(scenario, report.seed))
+        writeln!(
+            self.text.part(LineKind::Plain),
+            "Replay: {}",
+            replay_command(scenario, report.seed)
+        )
     }
 }

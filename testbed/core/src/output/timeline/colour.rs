@@ -1,41 +1,84 @@
-//! Colours for a timeline on a terminal.
+//! The text of a timeline, and its colours on a terminal.
 //!
-//! Colours add no information: they depend only on marks in the text.
+//! Colours add no information: the words of a line say the same.
 
+use std::fmt;
 use std::io::{IsTerminal, stdout};
 
 use clap::builder::styling::{AnsiColor, Style};
 
-/// Adds colours to a timeline if stdout is a terminal.
-#[must_use]
-pub fn colourize(timeline: String) -> String {
-    if stdout().is_terminal() { painted(&timeline) } else { timeline }
+/// What a line of a timeline tells.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LineKind {
+    Plain,
+    /// A violation, its evidence, or a failure of the run.
+    Violation,
+    /// A fault, an operation that is not `ok`, or an unknown verdict.
+    Warning,
+    /// A new writer, or a guarantee that holds.
+    Success,
+    /// A new configuration, or a new phase of the run.
+    Milestone,
+    /// An invocation, or the mark of a gap.
+    Background,
 }
 
-fn painted(timeline: &str) -> String {
-    let paint = |line: &str| match style(line) {
-        Some(style) => format!("{style}{line}{style:#}\n"),
-        None => format!("{line}\n"),
-    };
-    timeline.lines().map(paint).collect()
+impl LineKind {
+    fn style(self) -> Style {
+        match self {
+            Self::Plain => Style::new(),
+            Self::Violation => AnsiColor::Red.on_default(),
+            Self::Warning => AnsiColor::Yellow.on_default(),
+            Self::Success => AnsiColor::Green.on_default(),
+            Self::Milestone => AnsiColor::Cyan.on_default(),
+            Self::Background => Style::new().dimmed(),
+        }
+    }
 }
 
-fn style(line: &str) -> Option<Style> {
-    let has = |mark: &str| line.contains(mark);
-    let colour = if line.starts_with(">>") || has(" VIOLATED ") || has("THE RUN FAILED") {
-        AnsiColor::Red
-    } else if has("#### FAULT") || has("INFO:") || has("FAIL:") || has(" UNKNOWN: ") {
-        AnsiColor::Yellow
-    } else if has("BECOMES THE WRITER") || line.ends_with(" holds") {
-        AnsiColor::Green
-    } else if has("coordination ") || has("==== ") {
-        AnsiColor::Cyan
-    } else if line.trim_start().starts_with("...") || has(" invokes: ") {
-        return Some(Style::new().dimmed());
-    } else {
-        return None;
-    };
-    Some(colour.on_default())
+/// The lines of a timeline, with their kinds. It is displayed without colours.
+#[derive(Debug, Default)]
+pub struct Text {
+    parts: Vec<(LineKind, String)>,
+}
+
+impl Text {
+    /// Begins a part with lines of one kind.
+    pub(super) fn part(&mut self, kind: LineKind) -> &mut String {
+        self.parts.push((kind, String::new()));
+        let (_, part) = self.parts.last_mut().expect("a part was just added");
+        part
+    }
+
+    /// Replaces each line by one or more lines of its kind, each with its newline.
+    #[must_use]
+    pub fn map_lines(mut self, replace: impl Fn(&str) -> String) -> Self {
+        for (_, part) in &mut self.parts {
+            *part = part.lines().map(&replace).collect();
+        }
+        self
+    }
+
+    /// The text, with colours if stdout is a terminal.
+    #[must_use]
+    pub fn for_stdout(&self) -> String {
+        if stdout().is_terminal() { self.painted() } else { self.to_string() }
+    }
+
+    fn painted(&self) -> String {
+        let mut painted = String::new();
+        for (kind, part) in &self.parts {
+            let style = kind.style();
+            painted += &format!("{style}{part}{style:#}");
+        }
+        painted
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.parts.iter().try_for_each(|(_, part)| f.write_str(part))
+    }
 }
 
 #[cfg(test)]
@@ -43,11 +86,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marked_lines_are_painted_and_nothing_else_changes() {
-        let timeline =
-            ">>    1.000s  client 0  ok: get k0 -> nothing\n   1.000s  n1  acknowledges\n";
-        let painted = painted(timeline);
-        assert!(painted.starts_with("\u{1b}[31m>>"), "{painted:?}");
-        assert!(painted.ends_with("\n   1.000s  n1  acknowledges\n"), "{painted:?}");
+    fn colour_follows_the_kind_and_not_the_words() {
+        let mut text = Text::default();
+        text.part(LineKind::Violation).push_str("holds\n");
+        text.part(LineKind::Plain).push_str(">> FAIL:\n");
+
+        assert_eq!(text.painted(), "\u{1b}[31mholds\n\u{1b}[0m>> FAIL:\n");
+        assert_eq!(text.to_string(), "holds\n>> FAIL:\n");
     }
 }

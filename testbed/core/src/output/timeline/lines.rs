@@ -7,7 +7,9 @@ use checker::text::{key_name, shortened};
 use checker::{Event, EventKind, NodeEvent, NodeEventKind};
 
 use super::CLOSE_NS;
+use super::colour::LineKind;
 use crate::cluster::messages::{LogLine, Message};
+use crate::fault_event::FaultEvent;
 use crate::run::result::RunResult;
 use crate::workload::Function;
 use crate::workload::script::level_name;
@@ -22,6 +24,7 @@ pub(super) struct Line {
     /// Index of the event. Messages and lines on stderr have none.
     pub(super) index: Option<u64>,
     pub(super) is_evidence: bool,
+    pub(super) kind: LineKind,
     pub(super) actor: String,
     pub(super) what: String,
 }
@@ -73,6 +76,7 @@ fn of_stderr(printed: &LogLine) -> Line {
         time: printed.time,
         index: None,
         is_evidence: false,
+        kind: LineKind::Plain,
         actor: format!("n{} stderr", printed.node),
         what: printed.text.clone(),
     }
@@ -92,6 +96,7 @@ fn of_message(message: &Message) -> Line {
         time: sent,
         index: None,
         is_evidence: message.evidence,
+        kind: LineKind::Plain,
         actor: format!("{} -> {}", message.from, message.to),
         what: fate + &message.text,
     }
@@ -141,8 +146,13 @@ impl Roles {
             EventKind::Info => format!("INFO: {operation}{at}, outcome unknown{}", because(event)),
         };
 
+        let kind = match event.kind {
+            EventKind::Invoke => LineKind::Background,
+            EventKind::Ok => LineKind::Plain,
+            EventKind::Fail | EventKind::Info => LineKind::Warning,
+        };
         let actor = format!("client {}", event.session.unwrap_or(event.process));
-        Line { time: event.time, index: event.index, is_evidence, actor, what }
+        Line { time: event.time, index: event.index, is_evidence, kind, actor, what }
     }
 
     /// Name of a node, with its last known role.
@@ -161,7 +171,14 @@ impl Roles {
             (_, Some(node)) => self.role(node),
             (_, None) => "nemesis".to_owned(),
         };
-        Some(Line { time: event.time, index: Some(event.index), is_evidence, actor, what })
+        let kind = match event.kind.node_event() {
+            Some(Transition::Promoted { .. }) => LineKind::Success,
+            Some(Transition::ShardRecord(_)) => LineKind::Milestone,
+            None if event.kind.has_name("healed") => LineKind::Milestone,
+            None if FaultEvent::of(event).is_some() => LineKind::Warning,
+            _ => LineKind::Plain,
+        };
+        Some(Line { time: event.time, index: Some(event.index), is_evidence, kind, actor, what })
     }
 
     /// Returns the text of an event, and updates the known roles. Returns `None` for an event that
