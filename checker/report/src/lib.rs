@@ -1,5 +1,8 @@
 //! Report of a recorded run: a page for the browser, or a trace for Perfetto.
 //!
+//! **This crate is internal**, and any release may change its API. The public crates are
+//! `splitbrain` and `splitbrain-checker`.
+//!
 //! [`Run::read`] reads the history and the files next to it. It accepts histories that cannot be
 //! checked: they get their timeline, with the error. [`page`] writes one HTML file that needs
 //! nothing else: it makes no request, and works offline.

@@ -2,6 +2,9 @@
 //! know an address, and nothing of where the server runs. The runner calls them directly ([`new`]),
 //! or starts them as client programs ([`program`]).
 //!
+//! **This crate is internal**, and any release may change its API. The public crates are
+//! `splitbrain` and `splitbrain-checker`.
+//!
 //! An operation is `fail` only if it has certainly not happened. After a timeout or an unknown
 //! error it is `info`, and the client connects again.
 

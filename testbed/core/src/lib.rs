@@ -2,6 +2,9 @@
 //! checks the recorded history. It knows no system, and not where programs run: a
 //! [`Backend`](run::backend::Backend) supplies that. It compiles for the simulator, too.
 //!
+//! **This crate is internal**, and any release may change its API. The public crates are
+//! `splitbrain` and `splitbrain-checker`.
+//!
 //! ```
 //! use testbed::spec::scenario::SystemUnderTest;
 //! use testbed::spec::system::System;

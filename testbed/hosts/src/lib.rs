@@ -1,4 +1,7 @@
 //! Where programs run: the backends of the test bed for real servers, and for nodes on pipes.
+//!
+//! **This crate is internal**, and any release may change its API. The public crates are
+//! `splitbrain` and `splitbrain-checker`.
 
 mod client;
 mod cluster;

@@ -1,5 +1,8 @@
 //! Runs unmodified programs in virtual time, so that a seed reproduces their execution.
 //!
+//! **This crate is internal**, and any release may change its API. The public crates are
+//! `splitbrain` and `splitbrain-checker`.
+//!
 //! A seccomp filter stops a program at the system calls that wait, that use the network or the
 //! disk, or that reveal the time or randomness. This crate emulates those calls through `ptrace`,
 //! and lets one thread run at a time. Computing takes no virtual time. When all threads wait, the

@@ -1,6 +1,9 @@
 //! The world around the programs of a run: what happens next, when a message arrives, and what the
 //! clock of a machine shows.
 //!
+//! **This crate is internal**, and any release may change its API. The public crates are
+//! `splitbrain` and `splitbrain-checker`.
+//!
 //! This crate is pure. It has no runtime, no processes and no format of messages, and it knows the
 //! time only as an argument. A time is a [`Duration`](std::time::Duration) since the start of the
 //! run.
