@@ -25,7 +25,6 @@ mod losses;
 pub(crate) mod registers;
 mod transactions;
 
-pub(crate) use self::counter::sums;
 pub use self::leaders::one_leader_per_term;
 use self::losses::Scope;
 use crate::{

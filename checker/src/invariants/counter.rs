@@ -1,5 +1,8 @@
 //! A counter, after Jepsen's `counter`, and with negative amounts, too.
 
+pub(crate) mod sums;
+
+use self::sums::{Sums, amount_of, count_of, shown_adds};
 use super::{Kind, Tally, has_ok_read};
 use crate::{
     check::{Check, CheckResult},
@@ -10,9 +13,6 @@ use crate::{
     value::Value,
     verdict::Verdict,
 };
-
-/// Maximum number of adds in the evidence of a wrong count.
-const SHOWN_ADDS_MAX: usize = 6;
 
 /// Checks a counter with the operations `add` and `read`. It starts at 0.
 ///
@@ -42,47 +42,12 @@ impl Check for Counter {
     }
 }
 
-/// Selects the adds that a read may include, as its evidence. If there are too many, returns the
-/// last ones, and says so at the end of `why`.
-pub(crate) fn shown_adds<'h>(
-    operations: impl IntoIterator<Item = &'h Operation>,
-    read: &Operation,
-    why: &mut String,
-) -> Vec<&'h Operation> {
-    let mut adds: Vec<_> = operations
-        .into_iter()
-        .filter(|add| add.f() == "add" && !add.is_failed() && !read.precedes(add))
-        .collect();
-
-    if adds.len() > SHOWN_ADDS_MAX {
-        *why += &format!("; the evidence has the last {SHOWN_ADDS_MAX} of {} adds", adds.len());
-    }
-    adds.split_off(adds.len().saturating_sub(SHOWN_ADDS_MAX))
-}
-
-/// Sums of the positive and of the negative amounts.
-#[derive(Clone, Copy, Default)]
-struct Sums {
-    up: i128,
-    down: i128,
-}
-
-impl Sums {
-    fn add(&mut self, amount: i64) {
-        if amount > 0 {
-            self.up += i128::from(amount);
-        } else {
-            self.down += i128::from(amount);
-        }
-    }
-}
-
 /// The invocation or the `ok` of an operation.
 struct Event<'h> {
     position: Position,
     operation: &'h Operation,
     /// The amount of an add, or the result of a read.
-    number: i64,
+    number: i128,
 }
 
 /// The events of one counter, in the order of the history.
@@ -90,14 +55,10 @@ fn events(history: &History, key: KeyId) -> Result<Vec<Event<'_>>, Invalid> {
     let mut events = Vec::new();
     for operation in history.on_key(key) {
         let number = match (operation.f(), operation.output()) {
-            ("add", _) => {
-                operation.input().as_i64().ok_or_else(|| operation.invalid_input("an integer"))?
-            }
+            ("add", _) => amount_of(operation)?,
             ("read", Some(Value::Null)) if !history.is_blind(operation) => 0,
             ("read", None | Some(Value::Null)) => continue,
-            ("read", Some(sum)) => {
-                sum.as_i64().ok_or_else(|| operation.invalid_output("an integer"))?
-            }
+            ("read", Some(_)) => count_of(operation)?,
             _ => return Err(operation.unknown_function("add or read")),
         };
 
@@ -136,7 +97,7 @@ fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Res
         let before = reads.swap_remove(&operation.invoked).unwrap_or_default();
         let least = before.up + begun.down;
         let greatest = before.down + begun.up;
-        let (name, bound) = match i128::from(number) {
+        let (name, bound) = match number {
             sum if sum < least => ("too-low", format!("at least {least}")),
             sum if sum > greatest => ("too-high", format!("at most {greatest}")),
             _ => continue,

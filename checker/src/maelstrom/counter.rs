@@ -5,10 +5,8 @@ use super::{Replier, is_read, node, time};
 use crate::{
     error::Invalid,
     history::{History, Operation},
-    invariants::counter::shown_adds,
+    invariants::counter::sums::{Possible, Sums, TOO_MANY_SUMS, amount_of, count_of, shown_adds},
     map::Map,
-    outcome::sums,
-    text::counted,
     verdict::Verdict,
 };
 
@@ -21,12 +19,9 @@ fn parse(history: &History) -> Result<(Amounts<'_>, Amounts<'_>), Invalid> {
     let mut reads = Vec::new();
     for operation in history.operations().iter().filter(|operation| !operation.is_failed()) {
         if !is_read(operation) {
-            let amount =
-                operation.input().as_i64().ok_or_else(|| operation.invalid_input("an integer"))?;
-            adds.push((operation, amount.into()));
-        } else if let Some(sum) = operation.output() {
-            let sum = sum.as_i64().ok_or_else(|| operation.invalid_output("an integer"))?;
-            reads.push((operation, sum.into()));
+            adds.push((operation, amount_of(operation)?));
+        } else if operation.is_ok() {
+            reads.push((operation, count_of(operation)?));
         }
     }
     Ok((adds, reads))
@@ -46,26 +41,22 @@ pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
     }
 
     // An add that ran during the final reads need not be in all of them.
-    let is_certain = |add: &Operation| reads.iter().all(|(read, _)| add.precedes(read));
-    let (certain, open): (Amounts<'_>, _) = adds.iter().partition(|(add, _)| is_certain(add));
-    let sum = certain.iter().map(|(_, amount)| amount).sum();
-    let open: Vec<i128> = open.iter().map(|(_, amount)| *amount).collect();
-    let Some(ranges) = sums(sum, &open) else {
-        return Ok(Verdict::unknown("the adds with an unknown outcome allow too many sums"));
-    };
+    let mut possible = Possible::default();
+    for (add, amount) in adds {
+        possible.add(amount, reads.iter().all(|(read, _)| add.precedes(read)));
+    }
 
-    let is_possible = |count| ranges.iter().any(|&(low, high)| (low..=high).contains(&count));
-    let Some(&(read, count)) = reads.iter().find(|(_, count)| !is_possible(*count)) else {
-        return Ok(Verdict::Holds);
-    };
+    let doubtful = reads.iter().find(|(_, count)| possible.contains(*count) != Some(true));
+    let Some(&(read, count)) = doubtful else { return Ok(Verdict::Holds) };
+    if possible.contains(count).is_none() {
+        return Ok(Verdict::unknown(TOO_MANY_SUMS));
+    }
 
+    let sum = possible.certain;
     let off = format!("{} too {}", count.abs_diff(sum), if count < sum { "few" } else { "many" });
     let mut why =
         format!("{} ends with {count}, but the acknowledged adds sum to {sum}: {off}", node(read));
-    if !open.is_empty() {
-        let open = counted(open.len(), "add");
-        why += &format!(", which {open} with an unknown outcome cannot explain");
-    }
+    why += &possible.remark();
     let other = reads.iter().find(|(_, other_count)| *other_count != count);
     match other {
         Some((other, count)) => why += &format!("; {} ends with {count}", node(other)),
@@ -85,17 +76,13 @@ pub(super) fn possible_counts(history: &History) -> Result<Verdict, Invalid> {
 
     // A read may be stale, so no add is certain, and the range only widens.
     let mut adds = adds.into_iter().peekable();
-    let mut least = 0;
-    let mut most = 0;
+    let mut begun = Sums::default();
     for (read, count) in reads {
         while let Some((_, amount)) = adds.next_if(|(add, _)| !read.precedes(add)) {
-            if amount < 0 {
-                least += amount;
-            } else {
-                most += amount;
-            }
+            begun.add(amount);
         }
 
+        let Sums { down: least, up: most } = begun;
         if !(least..=most).contains(&count) {
             let mut why = format!(
                 "{} returned {count} at {}, but the adds until then allow only {least} to {most}",

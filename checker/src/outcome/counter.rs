@@ -7,82 +7,36 @@ use super::losses::{final_phase, names};
 use crate::{
     error::Invalid,
     history::{History, KeyId, Operation, Position},
-    invariants::counter::shown_adds,
+    invariants::counter::sums::{Possible, TOO_MANY_SUMS, amount_of, count_of, shown_adds},
     text::counted,
-    value::Value,
     verdict::Verdict,
 };
-
-/// Maximum number of separate ranges of possible sums. The small amounts of the workloads make few.
-const RANGES_MAX: usize = 1000;
-
-/// All sums of `base` and some of the amounts, as sorted ranges with both ends. Returns `None` if
-/// there are too many ranges.
-pub(crate) fn sums(base: i128, amounts: &[i128]) -> Option<Vec<(i128, i128)>> {
-    let mut ranges = vec![(base, base)];
-    for amount in amounts {
-        // Each sum so far is possible with and without the amount.
-        ranges.extend(ranges.clone().into_iter().map(|(low, high)| (low + amount, high + amount)));
-        ranges.sort_unstable();
-        ranges.dedup_by(|(next_low, next_high), (_, high)| {
-            let touches = *next_low <= *high + 1;
-            if touches {
-                *high = (*high).max(*next_high);
-            }
-            touches
-        });
-
-        if ranges.len() > RANGES_MAX {
-            return None;
-        }
-    }
-    Some(ranges)
-}
 
 /// A final read, and the adds that it may include.
 struct Count<'h> {
     read: &'h Operation,
     found: i128,
-    /// Sum of the adds that it must include.
-    certain: i128,
-    /// Amounts of the adds that it may include.
-    open: Vec<i128>,
+    possible: Possible,
 }
 
 impl<'h> Count<'h> {
     fn new(read: &'h Operation, adds: &[(&Operation, i128)]) -> Result<Self, Invalid> {
-        let found = match &read.output {
-            Value::Null => 0,
-            sum => sum.as_i64().ok_or_else(|| read.invalid_output("an integer"))?,
-        };
+        let found = if read.output.is_null() { 0 } else { count_of(read)? };
 
-        let mut count = Self { read, found: found.into(), certain: 0, open: Vec::new() };
-        for &(add, amount) in adds {
-            if add.precedes(read) {
-                count.certain += amount;
-            } else if !read.precedes(add) {
-                count.open.push(amount);
-            }
+        let mut possible = Possible::default();
+        for (add, amount) in adds.iter().filter(|(add, _)| !read.precedes(add)) {
+            possible.add(*amount, add.precedes(read));
         }
-        Ok(count)
-    }
-
-    fn least(&self) -> i128 {
-        self.certain + self.open.iter().filter(|amount| **amount < 0).sum::<i128>()
-    }
-
-    fn most(&self) -> i128 {
-        self.certain + self.open.iter().filter(|amount| **amount > 0).sum::<i128>()
+        Ok(Self { read, found, possible })
     }
 
     /// Whether the adds explain the result; `None` if they allow too many sums to tell.
     fn is_possible(&self) -> Option<bool> {
         // The bounds refute a result even if there are too many sums to list.
-        if !(self.least()..=self.most()).contains(&self.found) {
+        if !(self.possible.least()..=self.possible.most()).contains(&self.found) {
             return Some(false);
         }
-        let ranges = sums(self.certain, &self.open)?;
-        Some(ranges.iter().any(|&(low, high)| (low..=high).contains(&self.found)))
+        self.possible.contains(self.found)
     }
 }
 
@@ -98,13 +52,7 @@ fn check_key(history: &History, key: KeyId, final_phase: Position) -> Result<Ver
     let mut reads = BTreeMap::new();
     for operation in history.on_key(key).filter(|operation| !operation.is_failed()) {
         match operation.f() {
-            "add" => {
-                let amount = operation
-                    .input()
-                    .as_i64()
-                    .ok_or_else(|| operation.invalid_input("an integer"))?;
-                adds.push((operation, i128::from(amount)));
-            }
+            "add" => adds.push((operation, amount_of(operation)?)),
             "read" | "final-read" if operation.is_final() && operation.is_ok() => {
                 reads.insert(operation.node(), operation);
             }
@@ -136,7 +84,7 @@ fn check_key(history: &History, key: KeyId, final_phase: Position) -> Result<Ver
         return Ok(Verdict::unknown(format!("no final read covers {adds}{}", history.on(key))));
     }
     if is_undecided {
-        return Ok(Verdict::unknown("the adds with an unknown outcome allow too many sums"));
+        return Ok(Verdict::unknown(TOO_MANY_SUMS));
     }
     Ok(Verdict::Holds)
 }
@@ -154,7 +102,7 @@ fn violation(
 
     // With negative amounts, a low count may also come from an add that was applied twice.
     let only_grows = adds.iter().all(|(_, amount)| *amount >= 0);
-    let what = if only_grows && wrong.iter().all(|count| count.found < count.least()) {
+    let what = if only_grows && wrong.iter().all(|count| count.found < count.possible.least()) {
         "acknowledged adds are missing"
     } else {
         "the count is wrong"
@@ -162,13 +110,10 @@ fn violation(
     let mut why = format!(
         "{what} {place}: the acknowledged adds{} sum to {}, but {reader} ends with {}",
         history.on(key),
-        first.certain,
+        first.possible.certain,
         first.found
     );
-    if !first.open.is_empty() {
-        let open = counted(first.open.len(), "add");
-        why += &format!(", which {open} with an unknown outcome cannot explain");
-    }
+    why += &first.possible.remark();
 
     let shown = shown_adds(history.on_key(key), first.read, &mut why);
     let reads = wrong.iter().take(3).map(|count| count.read);
