@@ -1,175 +1,50 @@
 //! The agent over the embedded service: a node registers, assigns its shards, watches them, and
 //! executes commands.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kv::agent::{AgentEvent, AgentHandle, AgentState, Command, Disk, lease_duration};
-use kv::config::{ClusterConfig, MIGRATION_BYTES_PER_SECOND, NodeConfig, Timing};
+use kv::agent::{AgentEvent, AgentState, Command, Disk, lease_duration};
+use kv::config::{NodeConfig, Timing};
 use kv::coordination::embedded::Embedded;
 use kv::coordination::registry::{self, DiskRecord};
 use kv::coordination::{Change, Coordination, CoordinationError, CreateMode, LeaseProof, Session};
 use kv::data_dir::lock_dir;
-use kv::environment::{Clock, Environment, Transport};
-use kv::events::NoEvents;
+use kv::environment::Clock;
 use kv::fs::FileSystem;
 use kv::fs::memory::MemoryFileSystem;
-use kv::message::PeerMessage;
-use kv::stored_records::StoredRecords;
 use kv::wal::LogPosition;
-use kv_core::{Epoch, Fencing, NodeId, ObservedRecord, SessionId, SetResult, ShardId};
-use tokio::sync::mpsc::UnboundedReceiver;
+use kv_conformance::agent::{self, Agent};
+use kv_core::{Epoch, NodeId, SetResult, ShardId};
 use tokio::time::Instant;
 
 const SESSION_TIMEOUT: Duration = Duration::from_millis(400);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Nothing;
-
-impl Transport for Nothing {
-    fn set_addresses(&self, _addresses: &BTreeMap<NodeId, String>) {}
-    fn send(&self, _to: NodeId, _message: PeerMessage) {}
+fn config(id: u64, shards: u16, replication_factor: usize) -> NodeConfig {
+    let timing = Timing {
+        session_timeout: SESSION_TIMEOUT,
+        election_timeout: ELECTION_TIMEOUT,
+        election_backoff: SESSION_TIMEOUT / 8,
+        ..Timing::default()
+    };
+    agent::config(id, shards, replication_factor, timing)
 }
 
-struct Since(Instant);
-
-impl Clock for Since {
-    fn now(&self) -> Duration {
-        self.0.elapsed()
-    }
+fn start_agent(service: &Embedded, id: u64, shards: u16, replication_factor: usize) -> Agent {
+    start_over(Arc::new(service.clone()), &config(id, shards, replication_factor))
 }
 
-/// Agent of a node, and its events.
-struct Agent {
-    handle: AgentHandle,
-    notices: UnboundedReceiver<AgentEvent>,
-    clock: Arc<dyn Clock>,
-}
-
-impl Agent {
-    fn start(service: &Embedded, id: u64, shards: u16, replication_factor: usize) -> Self {
-        Self::start_over(Arc::new(service.clone()), id, shards, replication_factor)
-    }
-
-    fn start_over(
-        coordination: Arc<dyn Coordination>,
-        id: u64,
-        shards: u16,
-        replication_factor: usize,
-    ) -> Self {
-        let (dir, disk) = (MemoryFileSystem::default(), Disk::default());
-        Self::start_on(dir, disk, coordination, id, shards, replication_factor)
-    }
-
-    fn start_on(
-        dir: MemoryFileSystem,
-        disk: Disk,
-        coordination: Arc<dyn Coordination>,
-        id: u64,
-        shards: u16,
-        replication_factor: usize,
-    ) -> Self {
-        let quorum = ClusterConfig::majority(replication_factor);
-        let cluster =
-            ClusterConfig::new(shards, replication_factor, quorum, None, Fencing::Epoch).unwrap();
-        let config = NodeConfig {
-            id: NodeId(id),
-            listen: String::new(),
-            advertise: format!("node-{id}:1"),
-            failure_domain: None,
-            cluster,
-            timing: Timing {
-                session_timeout: SESSION_TIMEOUT,
-                election_timeout: ELECTION_TIMEOUT,
-                election_backoff: SESSION_TIMEOUT / 8,
-                ..Timing::default()
-            },
-            wal: kv::wal::WalConfig::default(),
-            log_retain_bytes: kv::config::LOG_RETAIN_BYTES,
-            engine: kv::engine::EngineKind::Memory,
-            store: kv::store::StoreConfig::default(),
-            allow_kill: false,
-            migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,
-        };
-        let clock: Arc<dyn Clock> = Arc::new(Since(Instant::now()));
-        let environment = Environment {
-            file_system: Arc::new(dir),
-            coordination,
-            transport: Arc::new(Nothing),
-            clock: clock.clone(),
-            events: Arc::new(NoEvents),
-            seed: id,
-        };
-        let stored = StoredRecords::open(environment.file_system.clone()).unwrap();
-        let (handle, notices) = AgentHandle::start(&config, &environment, disk, stored);
-        Self { handle, notices, clock }
-    }
-
-    /// Waits for the next event that `choose` accepts.
-    async fn next<T>(&mut self, choose: impl Fn(AgentEvent) -> Option<T>) -> T {
-        let choosing = async {
-            loop {
-                let notice = self.notices.recv().await.expect("the agent lives");
-                if let Some(chosen) = choose(notice) {
-                    return chosen;
-                }
-            }
-        };
-        let chosen = tokio::time::timeout(TIMEOUT, choosing).await;
-        chosen.expect("the notice comes within the bound")
-    }
-
-    async fn session(&mut self) -> Option<SessionId> {
-        self.next(|notice| match notice {
-            AgentEvent::Session(session) => Some(session),
-            _ => None,
-        })
-        .await
-    }
-
-    /// Waits until the agent reports lost data, and confirms that the log is marked.
-    async fn data_loss(&mut self) {
-        // Several messages are possible before it, but no session.
-        let marked = self.next(|notice| match notice {
-            AgentEvent::DataLost(marked) => Some(marked),
-            AgentEvent::Session(Some(_)) => panic!("the disk counts as intact"),
-            _ => None,
-        });
-        marked.await.send(()).expect("the agent waits");
-    }
-
-    async fn shard(&mut self) -> ObservedRecord {
-        self.next(|notice| match notice {
-            AgentEvent::Shard(observed) => Some(observed),
-            _ => None,
-        })
-        .await
-    }
-
-    async fn lock(&mut self) -> bool {
-        self.next(|notice| match notice {
-            AgentEvent::Lock(granted) => Some(granted),
-            _ => None,
-        })
-        .await
-    }
-
-    async fn set(&mut self) -> SetResult {
-        self.next(|notice| match notice {
-            AgentEvent::Set(result) => Some(result),
-            _ => None,
-        })
-        .await
-    }
+fn start_over(service: Arc<dyn Coordination>, config: &NodeConfig) -> Agent {
+    Agent::start(config, service, MemoryFileSystem::default(), Disk::default(), 0)
 }
 
 #[tokio::test]
 async fn a_node_alone_becomes_the_writer_of_its_shard() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
-    let mut agent = Agent::start(&service, 7, 1, 1);
+    let mut agent = start_agent(&service, 7, 1, 1);
     let session = agent.session().await.unwrap();
     let observed = agent.shard().await;
     let writer = observed.record.writer.unwrap();
@@ -184,7 +59,7 @@ async fn a_node_alone_becomes_the_writer_of_its_shard() {
 #[tokio::test]
 async fn six_nodes_are_placed_once_and_the_seventh_stays_idle() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
-    let mut agents: Vec<Agent> = (1..=7).map(|id| Agent::start(&service, id, 2, 3)).collect();
+    let mut agents: Vec<Agent> = (1..=7).map(|id| start_agent(&service, id, 2, 3)).collect();
     for agent in &mut agents[..6] {
         let observed = agent.shard().await;
         let writer = observed.record.writer.unwrap();
@@ -193,7 +68,7 @@ async fn six_nodes_are_placed_once_and_the_seventh_stays_idle() {
     }
     let mut map = agents[6].handle.cluster();
     map.wait_for(|map| map.shards.len() == 2 && map.nodes.len() == 7).await.unwrap();
-    while let Ok(notice) = agents[6].notices.try_recv() {
+    for notice in agents[6].heard() {
         assert!(!matches!(notice, AgentEvent::Shard(_)), "an idle node has no shard");
     }
 }
@@ -201,7 +76,7 @@ async fn six_nodes_are_placed_once_and_the_seventh_stays_idle() {
 #[tokio::test]
 async fn leases_are_renewed_and_end_before_the_session_would() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
-    let mut agent = Agent::start(&service, 1, 1, 1);
+    let mut agent = start_agent(&service, 1, 1, 1);
     let session = agent.session().await;
     let mut last = Duration::ZERO;
     for _ in 0..3 {
@@ -233,7 +108,7 @@ impl Coordination for Relayed {
 #[tokio::test]
 async fn lease_counts_from_the_previous_write_if_only_that_is_proven() {
     let service = Arc::new(Relayed(Embedded::in_memory(SESSION_TIMEOUT)));
-    let mut agent = Agent::start_over(service, 1, 1, 1);
+    let mut agent = start_over(service, &config(1, 1, 1));
     let duration = lease_duration(SESSION_TIMEOUT, Timing::default().clock_drift_ppm_max);
     let apart = SESSION_TIMEOUT / 5;
     let mut last = Duration::ZERO;
@@ -260,7 +135,7 @@ async fn a_node_that_cannot_read_the_cluster_says_so() {
         mode: CreateMode::Persistent,
     };
     session.multi(vec![create]).await.unwrap();
-    let agent = Agent::start(&service, 1, 1, 1);
+    let agent = start_agent(&service, 1, 1, 1);
     let mut state = agent.handle.state();
     let refused = AgentState::Refused(CoordinationError::Unreadable);
     let said = state.wait_for(|state| *state == refused);
@@ -270,7 +145,7 @@ async fn a_node_that_cannot_read_the_cluster_says_so() {
 #[tokio::test]
 async fn a_set_of_an_old_revision_is_a_conflict() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
-    let mut agent = Agent::start(&service, 1, 1, 1);
+    let mut agent = start_agent(&service, 1, 1, 1);
     let observed = agent.shard().await;
     let mut record = observed.record.clone();
     record.epoch = record.epoch.next();
@@ -286,7 +161,7 @@ async fn a_set_of_an_old_revision_is_a_conflict() {
 /// Two members of a shard. The first one holds the lock, and the second one has requested it.
 async fn two_want_the_lock() -> Vec<Agent> {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
-    let mut agents: Vec<Agent> = (1..=2).map(|id| Agent::start(&service, id, 1, 2)).collect();
+    let mut agents: Vec<Agent> = (1..=2).map(|id| start_agent(&service, id, 1, 2)).collect();
     for agent in &mut agents {
         agent.shard().await;
     }
@@ -319,7 +194,7 @@ async fn a_lock_that_is_not_released_delays_the_next_one_for_an_election() {
 #[tokio::test]
 async fn the_death_of_the_writer_is_noticed_by_the_others() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
-    let mut agents: Vec<Agent> = (1..=2).map(|id| Agent::start(&service, id, 1, 2)).collect();
+    let mut agents: Vec<Agent> = (1..=2).map(|id| start_agent(&service, id, 1, 2)).collect();
     let alive = agents[1].shard().await;
     assert!(alive.writer_session.is_some());
     drop(agents.remove(0));
@@ -333,7 +208,7 @@ async fn the_death_of_the_writer_is_noticed_by_the_others() {
 #[tokio::test]
 async fn an_expired_session_is_followed_by_a_new_one() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
-    let mut agent = Agent::start(&service, 1, 1, 1);
+    let mut agent = start_agent(&service, 1, 1, 1);
     let first = agent.session().await.unwrap();
     let observed = agent.shard().await;
     service.expire(first).await;
@@ -348,11 +223,11 @@ async fn an_expired_session_is_followed_by_a_new_one() {
 #[tokio::test]
 async fn a_restarted_node_waits_for_its_earlier_session() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
-    let mut agent = Agent::start(&service, 1, 1, 1);
+    let mut agent = start_agent(&service, 1, 1, 1);
     agent.shard().await;
     drop(agent);
     let restarted_at = Instant::now();
-    let mut agent = Agent::start(&service, 1, 1, 1);
+    let mut agent = start_agent(&service, 1, 1, 1);
     assert!(agent.session().await.is_some());
     assert!(restarted_at.elapsed() >= SESSION_TIMEOUT / 2);
 
@@ -364,9 +239,9 @@ async fn a_restarted_node_waits_for_its_earlier_session() {
 #[tokio::test]
 async fn a_second_process_with_the_same_id_learns_that_it_is_taken() {
     let service = Embedded::in_memory(SESSION_TIMEOUT / 4);
-    let mut first = Agent::start(&service, 1, 1, 1);
+    let mut first = start_agent(&service, 1, 1, 1);
     let session = first.session().await.unwrap();
-    let mut second = Agent::start(&service, 1, 1, 1);
+    let mut second = start_agent(&service, 1, 1, 1);
     second.data_loss().await; // The first one renews its lease, so this disk is a copy.
     let mut state = second.handle.state();
     let taken = state.wait_for(|state| *state == AgentState::IdTaken(session));
@@ -378,7 +253,7 @@ async fn a_disk_whose_copy_has_served_does_not_count_as_intact() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
     let start = |dir: &MemoryFileSystem, byte| {
         let disk = Disk { found_end: Some(LogPosition { file: 1, byte }), ..Disk::default() };
-        Agent::start_on(dir.clone(), disk, Arc::new(service.clone()), 1, 1, 1)
+        Agent::start(&config(1, 1, 1), Arc::new(service.clone()), dir.clone(), disk, 0)
     };
     let (original, copy) = (MemoryFileSystem::default(), MemoryFileSystem::default());
     drop(lock_dir(&original, NodeId(1)).await.unwrap());

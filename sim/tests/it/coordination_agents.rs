@@ -3,27 +3,23 @@
 //! Method: real agents run on simulated nodes with drifting clocks, over the simulated service,
 //! while links are cut and messages lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kv::agent::{AgentEvent, AgentHandle, AgentState, Command, Disk};
-use kv::config::{ClusterConfig, MIGRATION_BYTES_PER_SECOND, NodeConfig, Timing};
+use kv::agent::{AgentEvent, AgentState, Command, Disk};
+use kv::config::Timing;
 use kv::coordination::{Coordination, CoordinationError, LeaseProof, Session};
-use kv::environment::{Clock, Environment, Transport};
-use kv::events::NoEvents;
 use kv::fs::memory::MemoryFileSystem;
-use kv::message::PeerMessage;
-use kv::stored_records::StoredRecords;
-use kv_core::{Epoch, Fencing, NodeId, ObservedRecord, SessionId};
+use kv_conformance::agent::{self, Agent};
+use kv_core::{Epoch, NodeId};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use sim::checks::Checks;
 use sim::coordination::{CoordinationService, SimCoordination};
 use sim::recorder::Recorder;
-use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -52,45 +48,6 @@ fn for_each_seed<F: Future<Output = ()> + 'static>(run: impl Fn() -> F + Send + 
     }
 }
 
-struct Nothing;
-
-impl Transport for Nothing {
-    fn set_addresses(&self, _addresses: &BTreeMap<NodeId, String>) {}
-    fn send(&self, _to: NodeId, _message: PeerMessage) {}
-}
-
-/// Clock that runs too slow or too fast.
-#[derive(Clone, Copy)]
-struct Drifting {
-    started: Instant,
-    drift_ppm: i64,
-}
-
-impl Drifting {
-    fn rate(self) -> f64 {
-        1.0 + self.drift_ppm as f64 / 1e6
-    }
-
-    /// Time at which this clock shows `shown`.
-    fn moment(self, shown: Duration) -> Instant {
-        self.started + shown.div_f64(self.rate())
-    }
-}
-
-impl Clock for Drifting {
-    fn now(&self) -> Duration {
-        self.started.elapsed().mul_f64(self.rate())
-    }
-}
-
-struct Agent {
-    id: u64,
-    machine: NodeHandle,
-    handle: AgentHandle,
-    events: UnboundedReceiver<AgentEvent>,
-    clock: Drifting,
-}
-
 fn service_address() -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], 2181))
 }
@@ -99,6 +56,8 @@ struct Fixture {
     service: CoordinationService,
     server: NodeHandle,
     agents: Vec<Agent>,
+    /// The machine of each agent.
+    machines: Vec<NodeHandle>,
 }
 
 impl Fixture {
@@ -130,15 +89,19 @@ impl Fixture {
             .build();
 
         let mut agents = Vec::new();
+        let mut machines = Vec::new();
         for id in 1..=node_count {
+            let machine = Handle::current().create_node().ip([10, 0, 1, id as u8].into()).build();
             let coordination = coordination.clone();
-            agents.push(Agent::start(id, coordination, shards, replication_factor).await);
+            let starting = async move { start_agent(id, coordination, shards, replication_factor) };
+            agents.push(machine.spawn(starting).await.unwrap());
+            machines.push(machine);
         }
-        Self { service, server, agents }
+        Self { service, server, agents, machines }
     }
 
     fn cut_off(&self, index: usize) {
-        let machine = self.agents[index].machine.id();
+        let machine = self.machines[index].id();
         NetSim::current().clog_link(machine, self.server.id());
         NetSim::current().clog_link(self.server.id(), machine);
     }
@@ -150,8 +113,8 @@ impl Fixture {
         let session = self.service.session_of(NodeId(agent.id));
         match (madsim::rand::random::<u8>() % 16, session) {
             (0, _) => self.cut_off(index),
-            (1, _) => NetSim::current().clog_link(agent.machine.id(), self.server.id()),
-            (2, _) => NetSim::current().clog_link(self.server.id(), agent.machine.id()),
+            (1, _) => NetSim::current().clog_link(self.machines[index].id(), self.server.id()),
+            (2, _) => NetSim::current().clog_link(self.server.id(), self.machines[index].id()),
             (3, Some(session)) => self.service.expire_session(session),
             (4, Some(session)) => self.service.ignore_session(session),
             (5, _) => {
@@ -166,111 +129,38 @@ impl Fixture {
     }
 
     fn heal(&self, index: usize) {
-        let machine = self.agents[index].machine.id();
+        let machine = self.machines[index].id();
         NetSim::current().unclog_link(machine, self.server.id());
         NetSim::current().unclog_link(self.server.id(), machine);
     }
 }
 
-impl Agent {
-    async fn start(
-        id: u64,
-        coordination: Arc<dyn Coordination>,
-        shards: u16,
-        replication_factor: usize,
-    ) -> Self {
-        let quorum = ClusterConfig::majority(replication_factor);
-        let cluster = ClusterConfig::new(shards, replication_factor, quorum, None, Fencing::Epoch);
-        let config = NodeConfig {
-            id: NodeId(id),
-            listen: String::new(),
-            advertise: format!("10.0.1.{id}:1"),
-            failure_domain: None,
-            cluster: cluster.unwrap(),
-            timing: Timing {
-                clock_drift_ppm_max: DRIFT_PPM as u32,
-                // No agent goes on without the lock here.
-                election_timeout: TIMEOUT * 100,
-                ..Timing::for_session_timeout(TIMEOUT)
-            },
-            wal: kv::wal::WalConfig::default(),
-            log_retain_bytes: kv::config::LOG_RETAIN_BYTES,
-            engine: kv::engine::EngineKind::Memory,
-            store: kv::store::StoreConfig::default(),
-            allow_kill: false,
-            migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,
-        };
+fn start_agent(
+    id: u64,
+    coordination: Arc<dyn Coordination>,
+    shards: u16,
+    replication_factor: usize,
+) -> Agent {
+    let timing = Timing {
+        clock_drift_ppm_max: DRIFT_PPM as u32,
+        // No agent goes on without the lock here.
+        election_timeout: TIMEOUT * 100,
+        ..Timing::for_session_timeout(TIMEOUT)
+    };
+    let config = agent::config(id, shards, replication_factor, timing);
+    let drift_ppm = if id.is_multiple_of(2) { DRIFT_PPM } else { -DRIFT_PPM };
+    Agent::start(&config, coordination, MemoryFileSystem::default(), Disk::default(), drift_ppm)
+}
 
-        let clock = Drifting {
-            started: Instant::now(),
-            drift_ppm: if id.is_multiple_of(2) { DRIFT_PPM } else { -DRIFT_PPM },
-        };
-        let environment = Environment {
-            file_system: Arc::new(MemoryFileSystem::default()),
-            coordination,
-            transport: Arc::new(Nothing),
-            clock: Arc::new(clock),
-            events: Arc::new(NoEvents),
-            seed: id,
-        };
-
-        let ip = [10, 0, 1, id as u8].into();
-        let machine = Handle::current().create_node().ip(ip).build();
-        let stored = StoredRecords::open(environment.file_system.clone()).unwrap();
-        let starting = machine.spawn(async move {
-            AgentHandle::start(&config, &environment, Disk::default(), stored)
-        });
-        let (handle, events) = starting.await.unwrap();
-        Self { id, machine, handle, events, clock }
-    }
-
-    async fn next<T>(&mut self, choose: impl Fn(AgentEvent) -> Option<T>) -> T {
-        let choosing = async {
-            loop {
-                let event = self.events.recv().await.expect("the agent lives");
-                if let Some(chosen) = choose(event) {
-                    return chosen;
-                }
-            }
-        };
-        let chosen = tokio::time::timeout(TIMEOUT * 20, choosing).await;
-        chosen.unwrap_or_else(|_| panic!("node {} hears nothing more", self.id))
-    }
-
-    async fn session(&mut self) -> Option<SessionId> {
-        self.next(|event| match event {
-            AgentEvent::Session(session) => Some(session),
-            _ => None,
-        })
-        .await
-    }
-
-    async fn shard(&mut self) -> ObservedRecord {
-        self.next(|event| match event {
-            AgentEvent::Shard(observed) => Some(observed),
-            _ => None,
-        })
-        .await
-    }
-
-    /// Requests the lock until this agent holds it.
-    async fn lock(&mut self) {
-        loop {
-            self.handle.command(Command::Lock);
-            let granted = self.next(|event| match event {
-                AgentEvent::Lock(granted) => Some(granted),
-                _ => None,
-            });
-            if granted.await {
-                return;
-            }
-            // Without a session, the request is refused at once.
-            tokio::time::sleep(TIMEOUT / 16).await;
+/// Requests the lock until an agent holds it.
+async fn acquire_lock(agent: &mut Agent) {
+    loop {
+        agent.handle.command(Command::Lock);
+        if agent.lock().await {
+            return;
         }
-    }
-
-    fn heard(&mut self) -> Vec<AgentEvent> {
-        std::iter::from_fn(|| self.events.try_recv().ok()).collect()
+        // Without a session, the request is refused at once.
+        tokio::time::sleep(TIMEOUT / 16).await;
     }
 }
 
@@ -467,7 +357,7 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
         let other = (holder + 1) % 3;
         let cut_at = Instant::now();
         fixture.cut_off(holder);
-        fixture.agents[other].lock().await;
+        acquire_lock(&mut fixture.agents[other]).await;
         assert!(cut_at.elapsed() > TIMEOUT / 2, "a holder that may live keeps it");
         fixture.heal(holder);
         assert_eq!(
@@ -478,7 +368,7 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
 
         fixture.agents[other].handle.command(Command::Unlock);
         let given_back_at = Instant::now();
-        fixture.agents[holder].lock().await;
+        acquire_lock(&mut fixture.agents[holder]).await;
         assert!(given_back_at.elapsed() < TIMEOUT * 2);
     });
 }
