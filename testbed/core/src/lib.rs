@@ -23,7 +23,7 @@
 //! |---|---|
 //! | [`schema`] | the JSON schemas of the files that users write |
 //! | [`problem`], [`seed`], [`units`] | errors in files; random streams; durations and sizes |
-//! | [`name`] | short names that users choose |
+//! | [`name`], [`paths`] | short names that users choose; relative paths |
 //! | [`interrupt`] | Ctrl-C |
 //! | [`fault_event`] | the recorded events of faults |
 //! | [`workload`] | what clients do, and what is checked about it |
@@ -46,6 +46,7 @@ pub mod name;
 pub mod nemesis;
 mod ordered_table;
 pub mod output;
+pub mod paths;
 pub mod problem;
 pub mod run;
 pub mod schema;

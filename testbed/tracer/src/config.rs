@@ -20,7 +20,7 @@ pub struct Config {
     pub directory: PathBuf,
     /// The last part of that path.
     pub name: String,
-    /// Existing paths in the [`PRIVATE_DIRECTORIES`](crate::PRIVATE_DIRECTORIES) of the real
+    /// Existing paths in the [`PRIVATE_DIRECTORIES`](world::PRIVATE_DIRECTORIES) of the real
     /// machine that all machines see, too. Other paths are ignored.
     pub visible: Vec<PathBuf>,
     /// The bytes that the private directories of a machine hold together. The default is 4 GiB.
@@ -75,7 +75,7 @@ pub struct Symlink {
 
 /// A virtual machine. It outlives the programs that run on it.
 ///
-/// It has its own process ids, [`PRIVATE_DIRECTORIES`](crate::PRIVATE_DIRECTORIES), System V IPC,
+/// It has its own process ids, [`PRIVATE_DIRECTORIES`](world::PRIVATE_DIRECTORIES), System V IPC,
 /// abstract sockets, and locks on files outside [`Config::directory`]. That needs namespaces: under
 /// [`Isolation::None`](crate::Isolation::None), all of these are the real machine's.
 pub struct Machine {

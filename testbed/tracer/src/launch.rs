@@ -20,8 +20,8 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::unistd::{getegid, geteuid};
 
+pub use self::mounts::MOUNT_POINT;
 use self::mounts::Mounts;
-pub use self::mounts::{MOUNT_POINT, PRIVATE_DIRECTORIES};
 pub use self::pin::dedicate_thread;
 use crate::config::{Config, Machine, User};
 use crate::error::{Error, failed};

@@ -99,9 +99,7 @@ pub use self::dump::{Dump, DumpedThread, Language, Module};
 pub use self::error::{Error, LoopKind};
 pub use self::footprint::{Access, Footprint};
 pub use self::hook::{CallEffect, Effect, Hook};
-pub use self::launch::{
-    Isolation, MOUNT_POINT, PRIVATE_DIRECTORIES, dedicate_thread, seen_directory,
-};
+pub use self::launch::{Isolation, MOUNT_POINT, dedicate_thread, seen_directory};
 pub use self::probe::{probe, probe_network};
 pub use self::tracee::Streams;
 pub use self::tracer::{TraceeError, TraceeId, Tracer};

@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 
 use include_dir::Dir;
 use pulldown_cmark::{Event, Options, Parser, Tag};
+use testbed::paths::relative;
 
 use super::{STAGES, STAGES_DIR};
 
@@ -107,7 +108,8 @@ fn relinked(text: &str, source: &Path) -> String {
 
         let target = resolved(source, file);
         let link = if let Some(target) = place(&target) {
-            format!("{opening}]({}{anchor})", relative(&page, &target).display())
+            let dir = page.parent().unwrap_or(&page);
+            format!("{opening}]({}{anchor})", relative(&target, dir).display())
         } else {
             let (_, label) = opening.split_once('[').unwrap_or_default();
             format!("{label} (`{}` in Splitbrain's repository)", target.display())
@@ -131,18 +133,6 @@ fn resolved(page: &Path, link: &str) -> PathBuf {
         }
     }
     path
-}
-
-/// The link that leads from a page to a file.
-fn relative(page: &Path, file: &Path) -> PathBuf {
-    let mut up = PathBuf::new();
-    for dir in page.ancestors().skip(1) {
-        if let Ok(down) = file.strip_prefix(dir) {
-            return up.join(down);
-        }
-        up.push("..");
-    }
-    unreachable!("every relative path starts with the empty one")
 }
 
 #[cfg(test)]

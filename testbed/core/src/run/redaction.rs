@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use memchr::memmem;
 use serde_json::Value;
 
+use crate::paths::relative;
 use crate::spec::scenario::{Call, CallKind, Scenario};
 
 /// A value of fewer characters occurs by chance, as `1` and `true` do, and so is not replaced.
@@ -241,13 +242,6 @@ fn rules_of_dirs<'a>(
 
 fn is_of_system(path: &Path) -> bool {
     SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir))
-}
-
-/// The way from `base` to `path`. Both are absolute.
-pub fn relative(path: &Path, base: &Path) -> PathBuf {
-    let shared = path.iter().zip(base).take_while(|(own, other)| own == other).count();
-    let up = base.iter().skip(shared).map(|_| "..".as_ref());
-    up.chain(path.iter().skip(shared)).collect()
 }
 
 /// A text as it appears inside a string of JSON.

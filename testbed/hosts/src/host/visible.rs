@@ -8,11 +8,10 @@ use std::path::{Path, PathBuf};
 use nix::unistd::getuid;
 use testbed::spec::system::{path_words, text};
 use testbed::workload::CommandLine;
+use world::PRIVATE_DIRECTORIES;
 
 use super::layout::Layout;
 
-/// The directories of which each host has its own.
-pub(crate) const PRIVATE_DIRECTORIES: [&str; 4] = ["/tmp", "/var/tmp", RUN, "/dev/shm"];
 pub(crate) const RUN: &str = "/run";
 
 /// What is in `/run`, or may link there, and is not the state of a server.

@@ -12,9 +12,10 @@ use nix::libc;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use testbed::cluster::Endpoint;
+use world::PRIVATE_DIRECTORIES;
 
 use crate::host::layout::Layout;
-use crate::host::visible::{self, PRIVATE_DIRECTORIES, RUN};
+use crate::host::visible::{self, RUN};
 
 const HOSTS: &str = "/etc/hosts";
 

@@ -9,6 +9,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
+use world::PRIVATE_DIRECTORIES;
+
 use super::sysfs;
 use crate::config::{Config, Machine, Overlay, Symlink};
 use crate::error::Error;
@@ -16,10 +18,6 @@ use crate::init::{FIRST_FREE, Step, c_string};
 
 /// Where programs see the directory of their run. The real machine needs no such path.
 pub const MOUNT_POINT: &str = "/tmp/splitbrain-nodes";
-
-/// The directories of which each machine has its own, if the real machine has them. They are in
-/// memory, so a power loss empties them.
-pub const PRIVATE_DIRECTORIES: [&str; 4] = [TMP, "/var/tmp", RUN, "/dev/shm"];
 
 const TMP: &str = "/tmp";
 const RUN: &str = "/run";

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
+
+use testbed::paths;
 
 use crate::init::compose::{Environment, Image, Project, Service, Words};
 use crate::init::draft::Section;
@@ -86,11 +88,7 @@ impl<'a> Container<'a> {
 
     /// A path of this machine, from the directory of the system file.
     pub(super) fn relative(&self, path: &Path) -> String {
-        let pairs = path.components().zip(self.system_dir.components());
-        let common = pairs.take_while(|(own, other)| own == other).count();
-
-        let up = self.system_dir.components().skip(common).map(|_| Component::ParentDir);
-        let relative: PathBuf = up.chain(path.components().skip(common)).collect();
+        let relative = paths::relative(path, self.system_dir);
         if relative == Path::new("") { ".".to_owned() } else { relative.display().to_string() }
     }
 }

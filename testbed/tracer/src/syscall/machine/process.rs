@@ -4,13 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::libc;
+use world::PRIVATE_DIRECTORIES;
 
 use super::net;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::config::Machine;
 use crate::inodes::FileId;
-use crate::launch::PRIVATE_DIRECTORIES;
 
 /// Pages that a process has mapped, and has in memory.
 const MAPPED_PAGES: u64 = 25_000;
