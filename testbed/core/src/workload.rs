@@ -398,6 +398,13 @@ impl WorkloadKind {
         self.definition().map_or(&[], |definition| definition.required(client))
     }
 
+    /// Whether the function with this name in a history changes nothing.
+    #[must_use]
+    pub fn is_read(&self, name: &str) -> bool {
+        let mut functions = self.messages().iter().map(|message| message.function);
+        functions.any(|function| function.is_read() && function.is_called(name))
+    }
+
     /// The default of `keys`.
     pub(crate) fn default_keys(&self) -> u32 {
         self.definition().map_or(DEFAULT_KEYS, Definition::default_keys)

@@ -76,9 +76,7 @@ fn has_recovered(scenario: &Scenario, record: &RunRecorder, healed_at: Duration)
 
 /// The shard of an operation that changes data. A system without shards has only shard 0.
 fn written_shard(scenario: &Scenario, event: &Event) -> Option<u32> {
-    let mut functions = scenario.workload.kind.messages().iter().map(|message| message.function);
-    let only_reads = functions.any(|function| function.is_read() && function.name() == &*event.f)
-        || has_only_reads(&event.value);
+    let only_reads = scenario.workload.kind.is_read(&event.f) || has_only_reads(&event.value);
     (!only_reads).then(|| event.shard.unwrap_or(0))
 }
 

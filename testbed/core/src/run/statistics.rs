@@ -259,9 +259,7 @@ fn outage(
 
 /// Whether an operation is a read, or a transaction of nothing but reads.
 pub(super) fn only_reads(scenario: &Scenario, operation: &Operation) -> bool {
-    let mut functions = scenario.workload.kind.messages().iter().map(|message| message.function);
-    functions.any(|function| function.is_read() && function.name() == operation.f())
-        || has_only_reads(operation.input())
+    scenario.workload.kind.is_read(operation.f()) || has_only_reads(operation.input())
 }
 
 /// Whether all steps of a transaction are reads.

@@ -142,7 +142,8 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
 
 /// Extracts the timeouts and the kinds of calls from the first run, for all nodes or for a service.
 fn observe(scenario: &Scenario, result: &RunResult, target: Target) -> Survey {
-    let is_write = |event: &&Event| event.kind == EventKind::Ok && !event.f.contains("read");
+    let is_write =
+        |event: &&Event| event.kind == EventKind::Ok && !scenario.workload.kind.is_read(&event.f);
     let writes: Vec<Duration> = result
         .history
         .iter()

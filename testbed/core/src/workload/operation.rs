@@ -5,6 +5,9 @@ use checker::{EventKind, Level, Refusal, Value, Version};
 
 use crate::name::Name;
 
+/// The prefix that Maelstrom gives to the name of a final read.
+const FINAL: &str = "final-";
+
 /// Kind of an operation. The common ones are here. A workload defines its others in its own file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Function {
@@ -53,7 +56,12 @@ impl Function {
     /// The `type` of its request.
     #[must_use]
     pub fn request_type(&self) -> &str {
-        self.name.strip_prefix("final-").unwrap_or(&self.name)
+        self.name.strip_prefix(FINAL).unwrap_or(&self.name)
+    }
+
+    /// Whether a name in a history is that of this function, or of its final read.
+    pub(super) fn is_called(&self, name: &str) -> bool {
+        name == self.name() || name.strip_prefix(FINAL) == Some(self.name())
     }
 
     /// Whether the operation changes nothing.
