@@ -443,7 +443,7 @@ fn cluster_converges_after_random_faults() {
             map.wait_for(|map| map.nodes.len() == 6).await.unwrap();
             agent.heard();
             let asked_at = Instant::now();
-            agent.lock().await;
+            acquire_lock(agent).await;
             assert!(asked_at.elapsed() < TIMEOUT, "the queue is empty");
             agent.handle.command(Command::Unlock);
         }
