@@ -3,24 +3,14 @@
 //! Results go to stdout, progress and errors to stderr. The exit code is that of an [`Outcome`].
 
 mod backend;
-#[cfg(not(madsim))]
 mod command;
-#[cfg(not(madsim))]
-mod doctor;
 mod finding;
 mod help;
 mod history;
-#[cfg(not(madsim))]
-mod init;
 pub mod names;
 #[cfg(not(madsim))]
 mod native;
-#[cfg(not(madsim))]
 mod program;
-#[cfg(not(madsim))]
-mod project;
-#[cfg(not(madsim))]
-mod repeats;
 mod replay;
 mod report;
 mod run;
@@ -29,10 +19,6 @@ mod selection;
 mod shrink;
 mod soak;
 mod stop;
-#[cfg(not(madsim))]
-mod test;
-#[cfg(not(madsim))]
-mod up;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -54,7 +40,6 @@ use testbed::spec::scenario::suite::{self, Suite};
 use testbed::spec::scenario::{SystemHooks, SystemUnderTest};
 use testbed::spec::system::{SHIPPED, System};
 
-#[cfg(not(madsim))]
 pub(crate) use self::run::library::report_of;
 pub use self::run::write_pages;
 

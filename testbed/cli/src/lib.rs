@@ -4,12 +4,13 @@
 //! store uses this command line with a backend of its own; see [`cli::Simulator`]. A Rust
 //! test runs scenarios through `Test`.
 
+#![cfg_attr(madsim, allow(dead_code, reason = "the commands of `cli::native` use the rest"))]
+
 pub mod cli;
 #[cfg(not(madsim))]
 mod init;
 #[cfg(not(madsim))]
 mod project;
-#[cfg(not(madsim))]
 mod test;
 pub mod workload;
 
@@ -19,5 +20,4 @@ pub use testbed::error::Error;
 pub use testbed::judge::{Judgement, Outcome};
 pub use testbed::output::report::{Case, Report};
 
-#[cfg(not(madsim))]
 pub use self::test::{Test, TestError};

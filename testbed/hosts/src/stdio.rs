@@ -69,16 +69,13 @@ pub struct Stdio {
 }
 
 /// What is printed during a run.
-#[derive(Clone, Copy, Debug, Default, clap::Args)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Log {
-    /// Print what the nodes write to stderr
-    #[arg(long = "log-stderr")]
+    /// What the nodes write to stderr.
     pub stderr: bool,
-    /// Print each message when it is sent
-    #[arg(long = "log-net-send")]
+    /// Each message when it is sent.
     pub sent: bool,
-    /// Print each message when it arrives
-    #[arg(long = "log-net-recv")]
+    /// Each message when it arrives.
     pub received: bool,
 }
 

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use search::finding::SavedFinding;
 use testbed::error::Error;
 use testbed::run::backend::Backend;
 use testbed::run::until::Until;
@@ -19,65 +20,84 @@ use super::{Host, names};
 pub(super) struct Inspection {
     /// Stop at a time such as 12.5s, or at the first log line that matches a regular expression;
     /// keep each node's files, stacks and core
-    #[arg(long, value_name = "TIME|PATTERN", hide = cfg!(madsim))]
+    #[arg(long, value_name = "TIME|PATTERN")]
     pub(super) until: Option<Until>,
     /// Write the traffic of the servers to this file, for Wireshark or tcpdump
-    #[arg(long, value_name = "FILE", hide = cfg!(madsim))]
+    #[arg(long, value_name = "FILE")]
     pub(super) pcap: Option<PathBuf>,
     /// Write the log of all system calls to this file
-    #[arg(long, value_name = "FILE", hide = cfg!(madsim))]
+    #[arg(long, value_name = "FILE")]
     pub(super) calls: Option<PathBuf>,
 }
 
-/// The backend of a command that also works in real time.
-#[cfg_attr(madsim, expect(unused_variables))]
-pub(super) fn choose(
-    host: Host,
-    selection: &Selection,
-    systems: &[SelectedSystem],
-) -> Result<Box<dyn Backend>, Error> {
-    #[cfg(not(madsim))]
-    if host.is_none() {
-        return programs::choose(selection, systems);
+/// The backends that this program has.
+pub(super) trait Backends {
+    /// The backend on which a seed repeats a run.
+    fn repeatable(
+        &self,
+        selection: &Selection,
+        inspection: &Inspection,
+    ) -> Result<Box<dyn Backend>, Error>;
+
+    /// The backend of a command that also works in real time.
+    fn choose(
+        &self,
+        selection: &Selection,
+        _systems: &[SelectedSystem],
+    ) -> Result<Box<dyn Backend>, Error> {
+        self.repeatable(selection, &Inspection::default())
     }
-    repeatable(host, selection, &Inspection::default())
+
+    /// The backend of a finding, if that was found in real time.
+    fn of_finding(
+        &self,
+        _saved: &SavedFinding,
+        _selection: &Selection,
+    ) -> Result<Option<Box<dyn Backend>>, Error> {
+        Ok(None)
+    }
+
+    /// Enters the namespaces that a backend needs. Returns an exit code if another process has done
+    /// the work there.
+    fn enter(&self, _backend: &dyn Backend) -> Result<Option<ExitCode>, Error> {
+        Ok(None)
+    }
 }
 
-/// The backend on which a seed repeats a run: the simulator, if this program has one.
-pub(super) fn repeatable(
-    host: Host,
-    selection: &Selection,
-    inspection: &Inspection,
-) -> Result<Box<dyn Backend>, Error> {
+/// The simulator if this program has one, and otherwise the backends of real programs.
+pub(super) fn backends(host: Host) -> Box<dyn Backends> {
     #[cfg(not(madsim))]
     if host.is_none() {
-        return programs::in_virtual_time(selection, inspection);
+        return Box::new(programs::Programs);
     }
+    Box::new(Simulated(host))
+}
 
-    if *inspection != Inspection::default() {
-        return Err(Error::Usage(format!(
-            "--until, --pcap and --calls need real programs; run `{} replay`",
-            names::test_bed()
-        )));
-    }
+/// A program that starts no others.
+struct Simulated(Host);
 
-    let named = selection.backend.as_deref();
-    host.map(|simulator| simulator.backend())
-        .filter(|backend| named.is_none_or(|name| name == backend.name()))
-        .ok_or_else(|| {
-            Error::Usage(format!(
-                "this program has only the simulator; run `{}`",
+impl Backends for Simulated {
+    fn repeatable(
+        &self,
+        selection: &Selection,
+        inspection: &Inspection,
+    ) -> Result<Box<dyn Backend>, Error> {
+        if *inspection != Inspection::default() {
+            return Err(Error::Usage(format!(
+                "--until, --pcap and --calls need real programs; run `{} replay`",
                 names::test_bed()
-            ))
-        })
-}
+            )));
+        }
 
-/// Enters the namespaces that a backend needs. Returns an exit code if another process has done
-/// the work there.
-pub(super) fn enter(_backend: &dyn Backend) -> Result<Option<ExitCode>, Error> {
-    #[cfg(all(not(madsim), target_os = "linux"))]
-    if _backend.name() == "local" {
-        return Ok(hosts::real::namespaces::enter()?);
+        let named = selection.backend.as_deref();
+        self.0
+            .map(|simulator| simulator.backend())
+            .filter(|backend| named.is_none_or(|name| name == backend.name()))
+            .ok_or_else(|| {
+                Error::Usage(format!(
+                    "this program has only the simulator; run `{}`",
+                    names::test_bed()
+                ))
+            })
     }
-    Ok(None)
 }

@@ -2,10 +2,25 @@
 
 use std::path::Path;
 
+use clap::Args;
 use testbed::error::Error;
 use testbed::installed::search_path;
 use testbed::spec::system::NodeCommand;
+use testbed::units::HumanDuration;
 use testbed::workload::templates::Templates;
+
+/// The command, and its flag.
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct CommandFlags {
+    /// Count the command after -- as hanging after this time [default: 10m; in `random` on a
+    /// system, 1m more than twice its time without faults]
+    #[arg(long, value_name = "LENGTH")]
+    pub(super) timeout: Option<HumanDuration>,
+    /// Run this command as the workload, such as `pytest tests/`; with --bin, pass these arguments
+    /// to that program
+    #[arg(last = true, value_name = "COMMAND")]
+    pub(super) arguments: Vec<String>,
+}
 
 /// Reads the test templates, if the command is a directory.
 pub(super) fn templates(words: &[String]) -> Result<Option<Templates>, Error> {

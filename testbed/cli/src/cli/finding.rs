@@ -90,24 +90,17 @@ pub(super) fn completed(
         flags.workload = Some(workload.map_err(|error| invalid(&error))?);
     }
 
-    #[cfg(not(madsim))]
-    {
-        flags.arguments.extend(rest.arguments);
-        flags.program.bin = flags.program.bin.or(rest.bin);
-        flags.program.env.extend(rest.env);
-        for pattern in rest.scratch {
-            flags.program.scratch.push(pattern.parse().map_err(|error| invalid(&error))?);
-        }
+    flags.command.arguments.extend(rest.arguments);
+    flags.program.bin = flags.program.bin.or(rest.bin);
+    flags.program.env.extend(rest.env);
+    for pattern in rest.scratch {
+        flags.program.scratch.push(pattern.parse().map_err(|error| invalid(&error))?);
     }
     Ok(flags)
 }
 
 pub(super) fn names_system(flags: &Selection) -> bool {
-    #[cfg(not(madsim))]
-    if flags.program.bin.is_some() {
-        return true;
-    }
-    !flags.system.is_empty()
+    flags.program.bin.is_some() || !flags.system.is_empty()
 }
 
 /// The recorded flags for which the command line has no value.
@@ -130,14 +123,11 @@ fn not_overridden(mut recorded: Subject, flags: &Selection) -> Subject {
         recorded.set.remove(name);
     }
 
-    #[cfg(not(madsim))]
-    {
-        if !flags.arguments.is_empty() {
-            recorded.arguments.clear();
-        }
-        for (name, _) in &flags.program.env {
-            recorded.env.remove(name);
-        }
+    if !flags.command.arguments.is_empty() {
+        recorded.arguments.clear();
+    }
+    for (name, _) in &flags.program.env {
+        recorded.env.remove(name);
     }
     recorded
 }

@@ -3,7 +3,7 @@
 //! clap lists all commands under one heading. This module writes that list itself, with the names
 //! and summaries of clap's definitions.
 
-use clap::Command;
+use clap::{Arg, Command};
 
 use super::Simulator;
 
@@ -23,17 +23,55 @@ const GROUPS: [Group; 7] = [
     Group { heading: "Set up", commands: &["doctor", "init", "schema", "completions"] },
 ];
 
+/// The flags that need real programs. A simulator hides them, but parses them to explain that.
+const OF_PROGRAMS: [&str; 12] = [
+    "system",
+    "backend",
+    "upgrade",
+    "keep-data",
+    "until",
+    "pcap",
+    "calls",
+    "bisect",
+    "forks",
+    "without",
+    "faults",
+    "crash-points",
+];
+
 /// Adapts the help of `splitbrain` to a program with a simulator.
 pub(super) fn of_simulator(program: Command, simulator: &dyn Simulator) -> Command {
     let name = program.get_name().to_owned();
     program
         .about("Run fault scenarios in the simulator; without a command, the whole suite")
+        .mut_args(|flag| flag_of_simulator("run", flag))
+        .mut_subcommands(|command| {
+            let name = command.get_name().to_owned();
+            command.mut_args(|flag| flag_of_simulator(&name, flag))
+        })
         .mut_subcommand("demo", |demo| demo.hide(false))
         .mut_subcommand("list", |list| list.about("List the built-in scenarios"))
         .mut_subcommands(|command| match simulator.example(command.get_name()) {
             Some(arguments) => with_example(command, &name, arguments),
             None => command,
         })
+}
+
+/// Adapts one flag of a command.
+fn flag_of_simulator(command: &str, flag: Arg) -> Arg {
+    match (command, flag.get_long().unwrap_or_default()) {
+        ("run" | "replay" | "shrink" | "soak", name) if OF_PROGRAMS.contains(&name) => {
+            flag.hide(true)
+        }
+        ("replay", "guarantee" | "jobs") => flag.hide(true), // Both belong to --bisect.
+        ("run", "seeds") => flag
+            .help("Run the seeds A..B, both ends included [default: 1..100, or 1..3 for a suite]"),
+        ("soak", "commit") => flag.help(
+            "Record this commit in findings [default: HEAD of the clone, or the version of an \
+             installed program]",
+        ),
+        _ => flag,
+    }
 }
 
 /// Replaces the example with which the description of a command ends.

@@ -1,12 +1,19 @@
 //! The commands that only `splitbrain` has. A simulator starts no programs, and so lacks them.
 
+mod doctor;
+mod init;
+mod project;
+mod repeats;
+mod test;
+mod up;
+
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Subcommand};
 use testbed::error::Error;
 use testbed::schema::Format;
 
-use super::{Arguments, EXIT_CODES, doctor, init, print, project, repeats, selection, test, up};
+use super::{Arguments, EXIT_CODES, print, selection};
 
 #[derive(Subcommand)]
 pub(super) enum Command {

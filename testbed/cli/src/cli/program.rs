@@ -1,8 +1,6 @@
 //! The flags that name a program as the nodes, and choose between virtual and real time.
 
 use clap::Args;
-use hosts::error::SEE_DOCTOR;
-use hosts::stdio::{Log, Stdio};
 use testbed::error::Error;
 use testbed::spec::system::{DiskModel, NodeCommand, Scratch, System};
 
@@ -29,8 +27,15 @@ pub(super) struct ProgramFlags {
     /// file, or else journaled]
     #[arg(long, value_name = "MODEL", conflicts_with = "real_time", help_heading = None)]
     pub(super) disk_model: Option<DiskModel>,
-    #[command(flatten)]
-    log: Log,
+    /// Print what the nodes write to stderr
+    #[arg(long)]
+    pub(super) log_stderr: bool,
+    /// Print each message when it is sent
+    #[arg(long)]
+    pub(super) log_net_send: bool,
+    /// Print each message when it arrives
+    #[arg(long)]
+    pub(super) log_net_recv: bool,
 }
 
 fn variable(text: &str) -> Result<(String, String), &'static str> {
@@ -65,18 +70,5 @@ impl ProgramFlags {
         let mut system = System::of_node_command(name, program);
         system.add_scratch(&self.scratch);
         Ok(Some(system))
-    }
-
-    /// The backend in virtual time.
-    pub(super) fn virtual_time(&self) -> Result<Stdio, Error> {
-        if let Some(limit) = Stdio::probe_virtual_time()? {
-            eprintln!("note: {limit}; {SEE_DOCTOR}");
-        }
-        Ok(Stdio { is_virtual: true, log: self.log, ..Stdio::default() })
-    }
-
-    /// The backend in real time.
-    pub(super) fn real_time(&self) -> Stdio {
-        Stdio { is_virtual: false, log: self.log, ..Stdio::default() }
     }
 }

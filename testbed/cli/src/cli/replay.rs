@@ -26,7 +26,7 @@ use testbed::spec::scenario::Scenario;
 
 use self::bisect::BisectFlags;
 use self::record::Record;
-use super::backend::{Inspection, repeatable};
+use super::backend::{Inspection, backends};
 use super::finding::Source;
 use super::report::ReportFlags;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
@@ -38,8 +38,11 @@ pub(super) struct ReplayFlags {
     /// Built-in scenario name, scenario file, or directory of a finding or of a saved run
     /// [default with a command after --: random]
     #[arg(value_name = "NAME|FILE|DIR")]
-    #[cfg_attr(not(madsim), arg(required = false, required_unless_present = "arguments"))]
-    #[cfg_attr(not(madsim), arg(default_value = "random", hide_default_value = true))]
+    #[cfg_attr(
+        not(madsim),
+        arg(required = false, required_unless_present = "arguments"),
+        arg(default_value = "random", hide_default_value = true)
+    )]
     scenario: String,
     /// Run this seed [default: the one in the file]
     #[arg(long)]
@@ -54,7 +57,7 @@ pub(super) struct ReplayFlags {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Save the run with the files of the nodes
-    #[arg(long, hide = cfg!(madsim))]
+    #[arg(long)]
     keep_data: bool,
     #[command(flatten)]
     output: ReportFlags,
@@ -87,7 +90,7 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
     let source = Source::open(host, &flags.scenario, &flags.selection)?;
     let selection = &source.selection;
     let selected = selection.system(host, &OutputFlags { out: flags.out.clone(), keeps_data })?;
-    let backend = &*repeatable(host, selection, inspection)?;
+    let backend = &*backends(host).repeatable(selection, inspection)?;
 
     let scenario = selected.under_one(source.scenario(&selected.sut)?)?;
     let Some(seed) = flags.seed.or(scenario.seed) else {

@@ -1,7 +1,6 @@
 //! `run`: scenarios on systems, with a summary and the page that compares them.
 
 mod findings;
-#[cfg(not(madsim))]
 pub(super) mod library;
 pub(super) mod plan;
 
@@ -24,7 +23,7 @@ use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{Cost, suite};
 
 use self::plan::Plan;
-use super::backend::{self, enter};
+use super::backend::backends;
 use super::report::ReportFlags;
 use super::seeds::Seeds;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
@@ -40,7 +39,7 @@ pub(super) struct Flags {
     #[arg(long)]
     matrix: bool,
     /// Keep the files of the nodes in the directory of each run
-    #[arg(long, hide = cfg!(madsim))]
+    #[arg(long)]
     keep_data: bool,
     #[command(flatten)]
     run: RunFlags,
@@ -52,12 +51,8 @@ pub(super) struct Flags {
 #[derive(Debug, Args)]
 pub(super) struct RunFlags {
     /// Run the seeds A..B, both ends included
-    #[cfg_attr(
-        not(madsim),
-        doc = "[default: 1 for servers and in real time; with --bin 1..10, or 1..3 for a suite; \
-               for a command in `random` 1..3, or 1..10 alone]"
-    )]
-    #[cfg_attr(madsim, doc = "[default: 1..100, or 1..3 for a suite]")]
+    /// [default: 1 for servers and in real time; with --bin 1..10, or 1..3 for a suite; for a
+    /// command in `random` 1..3, or 1..10 alone]
     #[arg(long, value_name = "A..B")]
     pub(super) seeds: Option<Seeds>,
     /// Run a single seed
@@ -85,7 +80,6 @@ impl RunFlags {
     }
 }
 
-#[cfg(not(madsim))]
 impl Flags {
     pub(super) fn of_test(run: RunFlags, selection: Selection) -> Self {
         Self { suite: None, matrix: false, keep_data: false, run, selection }
@@ -120,13 +114,13 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     let selection = &flags.selection;
     let output = OutputFlags { out: flags.run.out.clone(), keeps_data: flags.keep_data };
     let systems = selection.systems(host, &output)?;
-    let backend = backend::choose(host, selection, &systems)?;
+    let backend = backends(host).choose(selection, &systems)?;
     execute(host, Plan::new(host, named, flags, &systems, &*backend)?)
 }
 
 /// Performs the runs of a plan, prints their report, and writes their pages.
 fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
-    if let Some(code) = enter(plan.backend)? {
+    if let Some(code) = backends(host).enter(plan.backend)? {
         return Ok(code);
     }
     plan.print_notes();

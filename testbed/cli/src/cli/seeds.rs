@@ -54,7 +54,6 @@ impl FromStr for Seeds {
 
 impl Seeds {
     /// `count` seeds from `first` on, and at least one.
-    #[cfg(not(madsim))]
     pub(super) fn counted(first: u64, count: u32) -> Self {
         Self { first, last: first.saturating_add(count.saturating_sub(1).into()) }
     }

@@ -11,11 +11,9 @@ use testbed::run::fit::MEMORY_LIMIT;
 use testbed::spec::scenario::{Scenario, SystemUnderTest, suite};
 use testbed::spec::system::{SHIPPED, System};
 use testbed::units::ByteSize;
-#[cfg(not(madsim))]
-use testbed::units::HumanDuration;
 use testbed::workload::{CommandLine, WorkloadKind};
 
-#[cfg(not(madsim))]
+use super::command::CommandFlags;
 use super::program::ProgramFlags;
 use super::{Host, names, runs_dir};
 
@@ -24,11 +22,11 @@ use super::{Host, names, runs_dir};
 pub(super) struct Selection {
     /// Test this built-in system or system file; NAME:VARIANT selects a variant, and `run` takes
     /// several
-    #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',', hide = cfg!(madsim))]
+    #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
     pub(super) system: Vec<String>,
     /// Run servers on this backend: virtual (a seed repeats the run), or in real time local
     /// (network namespaces), plain (no network faults) or docker [default: virtual]
-    #[arg(long, value_name = "BACKEND", hide = cfg!(madsim))]
+    #[arg(long, value_name = "BACKEND")]
     pub(super) backend: Option<String>,
     /// Use these variants of the system, or `all` [default: the one that the scenario names, and
     /// any for which its file has expectations]
@@ -38,7 +36,7 @@ pub(super) struct Selection {
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub(super) set: Vec<(String, String)>,
     /// Test an upgrade, after which a parameter has this value; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = setting, hide = cfg!(madsim))]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub(super) upgrade: Vec<(String, String)>,
     /// Run this workload, or that of a file *.toml, instead of the scenario's
     #[arg(short, long, value_name = "KIND")]
@@ -47,18 +45,12 @@ pub(super) struct Selection {
     /// real time, unless the scenario is that of a saved run]
     #[arg(long, value_name = "FACTOR", value_parser = rate_factor)]
     rate_factor: Option<f64>,
-    /// Count the command after -- as hanging after this time [default: 10m; in `random` on a
-    /// system, 1m more than twice its time without faults]
-    #[cfg(not(madsim))]
-    #[arg(long, value_name = "LENGTH")]
-    timeout: Option<HumanDuration>,
-    /// Run this command as the workload, such as `pytest tests/`; with --bin, pass these arguments
-    /// to that program
-    #[cfg(not(madsim))]
-    #[arg(last = true, value_name = "COMMAND")]
-    pub(super) arguments: Vec<String>,
-    #[cfg(not(madsim))]
-    #[command(flatten)]
+    // A simulator starts no programs, so the remaining flags keep their defaults there.
+    #[cfg_attr(not(madsim), command(flatten))]
+    #[cfg_attr(madsim, arg(skip))]
+    pub(super) command: CommandFlags,
+    #[cfg_attr(not(madsim), command(flatten))]
+    #[cfg_attr(madsim, arg(skip))]
     pub(super) program: ProgramFlags,
 }
 
@@ -140,7 +132,6 @@ impl<'a> SystemArgument<'a> {
 
 impl Selection {
     /// A program, without changes to its parameters.
-    #[cfg(not(madsim))]
     pub(super) fn of_program(
         program: ProgramFlags,
         arguments: Vec<String>,
@@ -154,8 +145,7 @@ impl Selection {
             upgrade: Vec::new(),
             workload,
             rate_factor: None,
-            timeout: None,
-            arguments,
+            command: CommandFlags { timeout: None, arguments },
             program,
         }
     }
@@ -204,18 +194,13 @@ impl Selection {
 
     /// Whether the workload is a command.
     pub(super) fn has_command(&self) -> bool {
-        #[cfg(not(madsim))]
-        if self.program.bin.is_none() {
-            return !self.arguments.is_empty();
-        }
-        false
+        self.program.bin.is_none() && !self.command.arguments.is_empty()
     }
 
     /// That command, with its flags.
-    #[cfg(not(madsim))]
     fn command(&self, output: &OutputFlags) -> Result<Option<CommandLine>, Error> {
         let refuse = |why: &str| Err(Error::Usage(why.to_owned()));
-        let timeout = self.timeout.map(|timeout| timeout.0);
+        let timeout = self.command.timeout.map(|timeout| timeout.0);
         match timeout {
             None if !self.has_command() => return Ok(None),
             Some(_) if !self.has_command() => {
@@ -229,15 +214,15 @@ impl Selection {
                 "the command after -- is the workload; remove --workload and --rate-factor",
             );
         }
-        let templates = super::command::templates(&self.arguments)?;
+        let templates = super::command::templates(&self.command.arguments)?;
         if templates.is_none() {
-            super::command::check(&self.arguments)?;
+            super::command::check(&self.command.arguments)?;
         }
 
         // With --out, a directory of the default name may be the user's own.
         let is_ours = |dir: &PathBuf| output.out.is_none() || dir.join("index.html").exists();
         Ok(Some(CommandLine {
-            words: self.arguments.clone(),
+            words: self.command.arguments.clone(),
             templates,
             environment: self.program.env.clone(),
             timeout,
@@ -247,11 +232,6 @@ impl Selection {
                 .chain(output.out.clone())
                 .collect(),
         }))
-    }
-
-    #[cfg(madsim)]
-    fn command(&self, _output: &OutputFlags) -> Result<Option<CommandLine>, Error> {
-        Ok(None)
     }
 
     /// Reads the system of a command that takes only one.
@@ -264,8 +244,7 @@ impl Selection {
 
     /// The systems of `--bin` or `--system`, or else that of the simulator.
     fn read_systems(&self, host: Host) -> Result<Vec<SystemArgument<'_>>, Error> {
-        #[cfg(not(madsim))]
-        if let Some(system) = self.program.system(&self.arguments)? {
+        if let Some(system) = self.program.system(&self.command.arguments)? {
             if !self.system.is_empty() {
                 return Err(Error::Usage(
                     "--bin and --system cannot be used together; remove one".to_owned(),
@@ -334,7 +313,6 @@ impl Selection {
         let mut sut = SystemUnderTest {
             workload,
             rate_factor: self.rate_factor,
-            #[cfg(not(madsim))]
             disk_model: self.program.disk_model,
             ..SystemUnderTest::new(named.system)
         };

@@ -21,7 +21,7 @@ use testbed::run::survey;
 use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario};
 use testbed::workload::Check;
 
-use super::backend::{Inspection, repeatable};
+use super::backend::{Inspection, backends};
 use super::finding::Source;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::soak::tested_commit;
@@ -36,8 +36,11 @@ pub(super) struct ShrinkFlags {
     /// Built-in scenario name, scenario file, or directory of a finding or of a saved run
     /// [default with a command after --: random]
     #[arg(value_name = "NAME|FILE|DIR")]
-    #[cfg_attr(not(madsim), arg(required = false, required_unless_present = "arguments"))]
-    #[cfg_attr(not(madsim), arg(default_value = "random", hide_default_value = true))]
+    #[cfg_attr(
+        not(madsim),
+        arg(required = false, required_unless_present = "arguments"),
+        arg(default_value = "random", hide_default_value = true)
+    )]
     scenario: String,
     /// Shrink the run of this seed [default: the one in the file, or the first of 1..100 that
     /// fails]
@@ -72,7 +75,7 @@ pub(super) struct ShrinkFlags {
 pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let source = Source::open(host, &flags.scenario, &flags.selection)?;
     let selected = source.selection.system(host, &OutputFlags::default())?;
-    let backend = &*repeatable(host, &source.selection, &Inspection::default())?;
+    let backend = &*backends(host).repeatable(&source.selection, &Inspection::default())?;
     let scenario = source.scenario(&selected.sut)?;
     let earlier = source.finding.as_ref();
 

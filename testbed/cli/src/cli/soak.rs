@@ -16,11 +16,11 @@ use testbed::output::report::Report;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{hash, hint};
 use testbed::spec::scenario::SystemUnderTest;
-use testbed::spec::system::{Source, System};
+use testbed::spec::system::System;
 use testbed::units::HumanDuration;
 
 use self::terminal::Terminal;
-use super::backend::{self, enter};
+use super::backend::backends;
 use super::report::{Junit, ReportFlags};
 use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection};
 use super::{Host, exit_code, names, print, program, runs_dir, seeds};
@@ -46,10 +46,10 @@ pub(super) struct SoakFlags {
     #[arg(long)]
     fail_fast: bool,
     /// Draw only these faults, such as partition,pause [default: all that the system tolerates]
-    #[arg(long, value_name = "KIND", value_delimiter = ',', hide = cfg!(madsim))]
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
     faults: Option<Vec<String>>,
     /// Only try the crash points of the system, or of one scenario, and then stop
-    #[arg(long, hide = cfg!(madsim))]
+    #[arg(long)]
     crash_points: bool,
     /// Go on where the last soak with the same arguments has stopped
     #[arg(long)]
@@ -71,12 +71,7 @@ pub(super) struct SoakFlags {
     /// Save the failures and the page in this directory [default: `runs/soak`]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Record this commit in findings
-    #[cfg_attr(not(madsim), doc = "[default: a hash of the file of --bin or --system]")]
-    #[cfg_attr(
-        madsim,
-        doc = "[default: HEAD of the clone, or the version of an installed program]"
-    )]
+    /// Record this commit in findings [default: a hash of the file of --bin or --system]
     #[arg(long, value_name = "ID")]
     commit: Option<String>,
     #[command(flatten)]
@@ -142,7 +137,7 @@ fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     let mut selected = flags.selection.system(host, &output)?;
     selected.sut.runs = None; // A replay finds its record in the finding.
 
-    let backend = backend::choose(host, &flags.selection, std::slice::from_ref(&selected))?;
+    let backend = backends(host).choose(&flags.selection, std::slice::from_ref(&selected))?;
     run_on(host, flags, &selected, &*backend)
 }
 
@@ -153,7 +148,7 @@ fn run_on(
     backend: &dyn Backend,
 ) -> Result<ExitCode, Error> {
     let chosen = scenarios::choose(host, flags, selected, backend)?;
-    if let Some(code) = enter(backend)? {
+    if let Some(code) = backends(host).enter(backend)? {
         return Ok(code);
     }
 

@@ -1,13 +1,83 @@
 //! The backends of real programs, and the flags that choose between virtual and real time.
 
+use hosts::error::SEE_DOCTOR;
 use hosts::real::RealBackend;
-use hosts::stdio::Stdio;
+use hosts::stdio::{Log, Stdio};
 use hosts::traced::Virtual;
+use search::finding::SavedFinding;
 use testbed::error::Error;
 use testbed::run::backend::Backend;
 
-use super::Inspection;
+use super::{Backends, Inspection};
+use crate::cli::program::ProgramFlags;
 use crate::cli::selection::{SelectedSystem, Selection};
+
+/// The backends of `splitbrain`.
+pub(super) struct Programs;
+
+impl Backends for Programs {
+    fn repeatable(
+        &self,
+        selection: &Selection,
+        inspection: &Inspection,
+    ) -> Result<Box<dyn Backend>, Error> {
+        in_virtual_time(selection, inspection)
+    }
+
+    /// The backend that the flags ask for. The default is virtual time, unless the systems have only
+    /// containers.
+    fn choose(
+        &self,
+        selection: &Selection,
+        systems: &[SelectedSystem],
+    ) -> Result<Box<dyn Backend>, Error> {
+        let is_stdio = selection.program.bin.is_some();
+        let default = if is_stdio || has_processes(systems) { Time::Virtual } else { Time::Real };
+
+        match requested_time(selection)?.unwrap_or(default) {
+            Time::Virtual => in_virtual_time(selection, &Inspection::default()),
+            Time::Real if is_stdio => Ok(Box::new(stdio(&selection.program))),
+            Time::Real => Ok(Box::new(in_real_time(selection, systems)?)),
+        }
+    }
+
+    /// The backend of a finding from real time. A rate holds only in the time in which it was measured.
+    fn of_finding(
+        &self,
+        saved: &SavedFinding,
+        selection: &Selection,
+    ) -> Result<Option<Box<dyn Backend>>, Error> {
+        let only_in = |time: &str| {
+            Err(Error::Usage(format!(
+                "this finding was measured in {time} time, and can be tested only there; remove \
+             --real-time or --backend, or run a copy of its scenario"
+            )))
+        };
+        match (&saved.manifest.real_time, requested_time(selection)?) {
+            (None, Some(Time::Real)) => only_in("virtual"),
+            (None, _) => Ok(None),
+            (Some(_), Some(Time::Virtual)) => only_in("real"),
+            (Some(_), _) if selection.program.bin.is_some() => {
+                Ok(Some(Box::new(stdio(&selection.program))))
+            }
+            (Some(name), _) => {
+                Ok(Some(Box::new(real_by_name(selection.backend.as_ref().unwrap_or(name))?)))
+            }
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn enter(&self, backend: &dyn Backend) -> Result<Option<std::process::ExitCode>, Error> {
+        if backend.name() == "local" { Ok(hosts::real::namespaces::enter()?) } else { Ok(None) }
+    }
+}
+
+/// The backend of `--bin` in real time.
+fn stdio(flags: &ProgramFlags) -> Stdio {
+    let log =
+        Log { stderr: flags.log_stderr, sent: flags.log_net_send, received: flags.log_net_recv };
+    Stdio { is_virtual: false, log, ..Stdio::default() }
+}
 
 /// The time that the flags ask for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,22 +106,6 @@ pub(in crate::cli) fn requested_time(selection: &Selection) -> Result<Option<Tim
         Some(Time::Real) if program.disk_model.is_some() => contradicts("--disk-model"),
         None if program.real_time => Ok(Some(Time::Real)),
         time => Ok(time),
-    }
-}
-
-/// The backend that the flags ask for. The default is virtual time, unless the systems have only
-/// containers.
-pub(super) fn choose(
-    selection: &Selection,
-    systems: &[SelectedSystem],
-) -> Result<Box<dyn Backend>, Error> {
-    let is_stdio = selection.program.bin.is_some();
-    let default = if is_stdio || has_processes(systems) { Time::Virtual } else { Time::Real };
-
-    match requested_time(selection)?.unwrap_or(default) {
-        Time::Virtual => in_virtual_time(selection, &Inspection::default()),
-        Time::Real if is_stdio => Ok(Box::new(selection.program.real_time())),
-        Time::Real => Ok(Box::new(in_real_time(selection, systems)?)),
     }
 }
 
@@ -85,7 +139,10 @@ pub(in crate::cli) fn in_virtual_time(
                 .to_owned(),
         ));
     }
-    Ok(Box::new(Stdio { until, call_log, ..selection.program.virtual_time()? }))
+    if let Some(limit) = Stdio::probe_virtual_time()? {
+        eprintln!("note: {limit}; {SEE_DOCTOR}");
+    }
+    Ok(Box::new(Stdio { is_virtual: true, until, call_log, ..stdio(&selection.program) }))
 }
 
 /// Whether a system can run without containers.
@@ -105,7 +162,7 @@ pub(in crate::cli) fn in_real_time(
     }
 }
 
-pub(in crate::cli) fn real_by_name(name: &str) -> Result<RealBackend, Error> {
+fn real_by_name(name: &str) -> Result<RealBackend, Error> {
     clap::ValueEnum::from_str(name, false).map_err(|_| {
         Error::Usage(match name {
             "stdio" => "the backend stdio needs a node; name it with --bin".to_owned(),

@@ -20,9 +20,9 @@ use testbed::spec::system::{SHIPPED, System};
 use self::probe::{Diagnosis, Feature, Status};
 use self::remedy::Machine;
 use self::report::{Check, Report};
-use super::print;
-use super::program::ProgramFlags;
-use super::selection::{OutputFlags, Selection, setting};
+use crate::cli::print;
+use crate::cli::program::ProgramFlags;
+use crate::cli::selection::{OutputFlags, Selection, setting};
 
 /// Time for all probes. A Docker engine that hangs must not hide the other results.
 const TIMEOUT: Duration = Duration::from_secs(30);

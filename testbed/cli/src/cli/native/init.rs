@@ -10,7 +10,7 @@ use testbed::error::Error;
 use testbed::schema::Format;
 use testbed::spec::system::Marks;
 
-use super::print;
+use crate::cli::print;
 use crate::init;
 
 /// The files that Compose looks for, in its order.

@@ -13,7 +13,7 @@ use testbed::output::run_dir::write_file;
 use testbed::problem::listed;
 use testbed::spec::scenario::SystemUnderTest;
 
-use super::{print, runs_dir};
+use crate::cli::{print, runs_dir};
 use crate::project::{self, FailedRun, Language, Manifest, STAGES_DIR, Scorer, Stage, Table};
 
 #[derive(Subcommand)]

@@ -20,11 +20,11 @@ use testbed::run::result::RunResult;
 use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::spec::scenario::Scenario;
 
-use super::backend::Inspection;
-use super::backend::programs::in_virtual_time;
-use super::seeds::Seeds;
-use super::selection::{MemoryLimit, OutputFlags, Selection};
-use super::{print, runs_dir};
+use crate::cli::backend::Inspection;
+use crate::cli::backend::programs::in_virtual_time;
+use crate::cli::seeds::Seeds;
+use crate::cli::selection::{MemoryLimit, OutputFlags, Selection};
+use crate::cli::{print, runs_dir};
 
 /// Flags of `repeats`.
 #[derive(Debug, Args)]

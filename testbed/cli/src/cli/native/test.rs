@@ -17,10 +17,10 @@ use testbed::units::HumanDuration;
 use testbed::workload::WorkloadKind;
 
 use self::jepsen::JepsenFlags;
-use super::program::ProgramFlags;
-use super::run::{self, RunFlags};
-use super::seeds::{self, Seeds};
-use super::selection::Selection;
+use crate::cli::program::ProgramFlags;
+use crate::cli::run::{self, RunFlags};
+use crate::cli::seeds::{self, Seeds};
+use crate::cli::selection::Selection;
 
 /// Flags of `test`.
 #[derive(Debug, Args)]

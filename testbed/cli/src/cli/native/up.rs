@@ -24,10 +24,10 @@ use testbed::problem::listed;
 use testbed::run::backend::Backend as _;
 use testbed::run::fit::{MEMORY_LIMIT, fit};
 
-use super::backend::enter;
-use super::backend::programs::{Time, in_real_time, requested_time};
-use super::print;
-use super::selection::{OutputFlags, Selection};
+use crate::cli::backend::backends;
+use crate::cli::backend::programs::{Time, in_real_time, requested_time};
+use crate::cli::print;
+use crate::cli::selection::{OutputFlags, Selection};
 
 /// Line that the keeper prints when the cluster is ready.
 const READY: &str = "ready";
@@ -135,7 +135,7 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
     scenario.faults.clear();
     scenario.random = None;
     let scenario = fit(&backend, scenario, MEMORY_LIMIT)?;
-    if let Some(code) = enter(&backend)? {
+    if let Some(code) = backends(None).enter(&backend)? {
         return Ok(code);
     }
 

@@ -27,8 +27,7 @@ pub(super) struct BisectFlags {
     /// share of the forks that fail rises where something happened that the failure needs.
     #[arg(
         long,
-        conflicts_with_all = ["around", "keep_data", "until", "pcap", "calls"],
-        hide = cfg!(madsim)
+        conflicts_with_all = ["around", "keep_data", "until", "pcap", "calls"]
     )]
     pub(super) bisect: bool,
     /// Bisect with at most N forks, each of which costs as much as the run
@@ -37,15 +36,14 @@ pub(super) struct BisectFlags {
         value_name = "N",
         default_value_t = 48,
         value_parser = clap::value_parser!(u32).range(16..=100_000),
-        requires = "bisect",
-        hide = cfg!(madsim)
+        requires = "bisect"
     )]
     forks: u32,
     /// Leave this out after a fork [default: as little as lets most forks pass at the start]
-    #[arg(long, value_name = "PART", requires = "bisect", hide = cfg!(madsim))]
+    #[arg(long, value_name = "PART", requires = "bisect")]
     without: Option<Omitted>,
     /// Bisect the violation of this guarantee [default: the symptom of the finding or the run]
-    #[arg(long, requires = "bisect", hide = cfg!(madsim))]
+    #[arg(long, requires = "bisect")]
     guarantee: Option<String>,
     /// Run up to N forks in parallel [default: one per core]
     #[arg(
@@ -53,8 +51,7 @@ pub(super) struct BisectFlags {
         long,
         value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=1024),
-        requires = "bisect",
-        hide = cfg!(madsim)
+        requires = "bisect"
     )]
     jobs: Option<u16>,
 }

@@ -18,7 +18,7 @@ use testbed::run::fit::fit;
 use testbed::run::stacks;
 
 use super::Flags;
-use crate::cli::backend::{Inspection, enter, repeatable};
+use crate::cli::backend::{Inspection, backends};
 use crate::cli::finding::completed;
 use crate::cli::selection::{OutputFlags, SelectedSystem, Selection};
 use crate::cli::{Host, print};
@@ -39,7 +39,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
         let test = FindingTest::open(host, argument, &dir, flags);
         // This may start the command anew, so it comes before any run and any output.
         if let Ok(FindingTest { in_real_time: Some(backend), .. }) = &test
-            && let Some(code) = enter(&**backend)?
+            && let Some(code) = backends(host).enter(&**backend)?
         {
             return Ok(code);
         }
@@ -70,7 +70,6 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
 }
 
 /// Tests the same findings for a caller in Rust. One that cannot be used is an error.
-#[cfg(not(madsim))]
 pub(super) fn report_of(named: &[String], flags: &Flags) -> Result<Report, Error> {
     let mut cases = Vec::new();
     for (argument, dir) in discover(named)? {
@@ -129,10 +128,7 @@ impl FindingTest {
         Ok(Self {
             selected: selection.system(host, &output)?,
             wants_original: saved.file_named_by(argument) == ORIGINAL,
-            #[cfg(not(madsim))]
-            in_real_time: real_backend(&saved, &selection)?,
-            #[cfg(madsim)]
-            in_real_time: None,
+            in_real_time: backends(host).of_finding(&saved, &selection)?,
             saved,
             selection,
         })
@@ -143,7 +139,7 @@ impl FindingTest {
         let Self { saved, selection, selected, wants_original, in_real_time } = self;
         let backend = &*match in_real_time {
             Some(backend) => backend,
-            None => repeatable(host, &selection, &Inspection::default())?,
+            None => backends(host).repeatable(&selection, &Inspection::default())?,
         };
 
         let read = |file: &str| {
@@ -196,33 +192,6 @@ impl FindingTest {
             case.details.extend(save(backend, failure, out)?);
         }
         Ok(case)
-    }
-}
-
-/// The backend of a finding from real time. A rate holds only in the time in which it was measured.
-#[cfg(not(madsim))]
-fn real_backend(
-    saved: &SavedFinding,
-    selection: &Selection,
-) -> Result<Option<Box<dyn Backend>>, Error> {
-    use crate::cli::backend::programs::{Time, real_by_name, requested_time};
-
-    let only_in = |time: &str| {
-        Err(Error::Usage(format!(
-            "this finding was measured in {time} time, and can be tested only there; remove \
-             --real-time or --backend, or run a copy of its scenario"
-        )))
-    };
-    match (&saved.manifest.real_time, requested_time(selection)?) {
-        (None, Some(Time::Real)) => only_in("virtual"),
-        (None, _) => Ok(None),
-        (Some(_), Some(Time::Virtual)) => only_in("real"),
-        (Some(_), _) if selection.program.bin.is_some() => {
-            Ok(Some(Box::new(selection.program.real_time())))
-        }
-        (Some(name), _) => {
-            Ok(Some(Box::new(real_by_name(selection.backend.as_ref().unwrap_or(name))?)))
-        }
     }
 }
 

@@ -10,7 +10,7 @@ use testbed::workload::WorkloadKind;
 
 use super::plan::Plan;
 use super::{Flags, findings, runner_config, write_pages};
-use crate::cli::backend::{Inspection, repeatable};
+use crate::cli::backend::{Inspection, backends};
 use crate::cli::selection::OutputFlags;
 
 /// The flags of `run` by themselves.
@@ -41,7 +41,7 @@ pub(crate) fn report_of(
     let out = flags.run.out.clone();
     let systems =
         flags.selection.systems(None, &OutputFlags { out: out.clone(), keeps_data: false })?;
-    let backend = &*repeatable(None, &flags.selection, &Inspection::default())?;
+    let backend = &*backends(None).repeatable(&flags.selection, &Inspection::default())?;
     let plan = Plan::new(None, named, &flags, &systems, backend)?;
     plan.print_notes();
 
