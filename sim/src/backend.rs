@@ -195,7 +195,8 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
 
         // In a directed run, steps expire sessions early.
         let lease_holds = !is_directed
-            && scenario.under("epoch").expected(Guarantee::Linearizable) == Expectation::Holds;
+            && scenario.under("epoch").promises().expected(Guarantee::Linearizable)
+                == Expectation::Holds;
         let violated =
             [checks.violation().filter(|_| is_fenced), checks.long_lease().filter(|_| lease_holds)];
         let causes = violated.into_iter().flatten().map(|what| Failure::Invariant { what });

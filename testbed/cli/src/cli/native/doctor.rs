@@ -32,7 +32,7 @@ const SCENARIO: &str = "no-faults";
 
 /// Flags of `doctor`.
 #[derive(Debug, Args)]
-pub(super) struct Flags {
+pub(in crate::cli) struct Flags {
     /// Require the programs of these systems [default: list the built-in ones, and require none]
     #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
     system: Vec<String>,

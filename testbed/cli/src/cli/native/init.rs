@@ -18,7 +18,7 @@ const COMPOSE_FILES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 #[derive(clap::Args)]
-pub(super) struct Flags {
+pub(in crate::cli) struct Flags {
     /// Compose files, of which later ones override earlier ones [default: write an example]
     #[arg(value_name = "COMPOSE_FILE")]
     compose: Vec<PathBuf>,

@@ -17,7 +17,7 @@ use crate::cli::{print, runs_dir};
 use crate::project::{self, FailedRun, Language, Manifest, STAGES_DIR, Scorer, Stage, Table};
 
 #[derive(Subcommand)]
-pub(super) enum Command {
+pub(in crate::cli) enum Command {
     /// Write starter code and the chapters to a new or empty directory
     Start {
         /// Directory of the project
@@ -41,7 +41,7 @@ pub(super) enum Command {
 }
 
 #[derive(Args)]
-pub(super) struct ScoreFlags {
+pub(in crate::cli) struct ScoreFlags {
     /// Number of the stage
     stage: u8,
     /// Score only this milestone, given by its name or its number

@@ -28,7 +28,7 @@ use crate::cli::{print, runs_dir};
 
 /// Flags of `repeats`.
 #[derive(Debug, Args)]
-pub(super) struct Flags {
+pub(in crate::cli) struct Flags {
     /// Built-in scenario name or scenario file
     #[arg(value_name = "NAME|FILE", default_value = "random")]
     scenario: String,

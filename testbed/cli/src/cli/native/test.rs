@@ -31,7 +31,7 @@ use crate::cli::selection::Selection;
         flag.help("Run the seeds A..B, both ends included [default: one new seed]")
     })
 )]
-pub(super) struct Flags {
+pub(in crate::cli) struct Flags {
     /// Run this workload, or that of a file *.toml
     #[arg(short, long, value_name = "NAME", default_value = "lin-kv")]
     workload: WorkloadKind,

@@ -47,7 +47,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
     mut_arg("disk_model", |flag| flag.hide(true)),
     mut_arg("rate_factor", |flag| flag.hide(true))
 )]
-pub(super) struct UpFlags {
+pub(in crate::cli) struct UpFlags {
     /// Scenario whose cluster to start, by name or file; its faults are not injected
     #[arg(value_name = "NAME|FILE", default_value = "no-faults")]
     scenario: String,
@@ -57,7 +57,7 @@ pub(super) struct UpFlags {
 
 /// Flags of `exec`.
 #[derive(Clone, Debug, Args)]
-pub(super) struct ExecFlags {
+pub(in crate::cli) struct ExecFlags {
     /// Enter the cluster with this number [default: the only one]
     #[arg(long, value_name = "NUMBER")]
     cluster: Option<u8>,
