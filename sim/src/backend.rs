@@ -39,6 +39,7 @@ use testbed::cluster::{
     Cluster as _, Endpoint, ResolvedFault, Roles, Shard, Unsupported, Work, wait_for_stop,
 };
 use testbed::output::run_dir::replay_command;
+use testbed::plan::Plan;
 use testbed::run::Run;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
@@ -131,12 +132,12 @@ impl Backend for SimBackend {
         (writes * workload.value_bytes as f64 * f64::from(scenario.topology().members())) as u64
     }
 
-    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        let run = |watched: &_| simulate(scenario, seed, watched);
+    fn run(&self, plan: &Plan) -> RunResult {
+        let run = |watched: &_| simulate(plan, watched);
 
         // A stuck thread cannot be stopped, so the process exits.
         watchdog::watch(WATCHDOG_INTERVAL, run, |last| {
-            let replay = replay_command(scenario, seed);
+            let replay = replay_command(&plan.scenario, plan.seed);
             eprintln!(
                 "error: a run is stuck, probably in an infinite loop: {last}; reproduce it with \
                  `{replay}` in a debugger"
@@ -147,7 +148,9 @@ impl Backend for SimBackend {
 }
 
 /// Runs a scenario in a runtime of its own. The watchdog follows it through `watched`.
-fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) -> RunResult {
+fn simulate(plan: &Plan, watched: &OnceLock<Weak<Recorder>>) -> RunResult {
+    let scenario = &plan.scenario;
+    let seed = plan.seed;
     let settings = Settings::of(scenario);
     let steps = steps(scenario);
 
@@ -161,7 +164,7 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
     let is_directed = !steps.is_empty();
     let config = sim_config(scenario, &settings, &steps, seed);
     let is_fenced = is_fenced(scenario);
-    let scenario = Arc::new(scenario.clone());
+    let scenario = scenario.clone();
 
     runtime.block_on(async move {
         let recorder = Recorder::new();
@@ -254,7 +257,8 @@ async fn run(
     session_timeout: Duration,
 ) -> RunResult {
     cluster.recorder.begin_workload();
-    let mut run = Run::begin(cluster.scenario.clone(), cluster.clone(), cluster.config.seed);
+    let plan = Plan::new(cluster.scenario.clone(), cluster.config.seed);
+    let mut run = Run::begin(plan, cluster.clone());
     let operator =
         Arc::new(SimOperator::begin(cluster.clone(), run.record.clone(), session_timeout).await);
 
@@ -667,6 +671,8 @@ fn storage(scenario: &Scenario, settings: &Settings, seed: u64) -> Storage {
 
 /// Converts link conditions to those of the simulated network.
 fn simulated_conditions(conditions: LinkConditions) -> network::LinkConditions {
+    let scenario = &plan.scenario;
+    let seed = plan.seed;
     let healthy = network::LinkConditions::default();
     let queue = conditions.queue.unwrap_or(LinkConditions::QUEUE);
     let capacity = conditions.bandwidth.map(|bandwidth| network::Capacity { bandwidth, queue });

@@ -6,11 +6,11 @@
 mod tally;
 
 use std::path::Path;
-use std::sync::Arc;
 
 use checker::{Guarantee, Verdict};
 use kv_core::Fencing;
 use search::batch::{RunnerConfig, run_all};
+use search::planner::Planner;
 use splitbrain::cli::{Simulator, names, print, write_pages};
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
@@ -19,8 +19,8 @@ use testbed::output::report::Report;
 use testbed::output::{run_dir, timeline};
 use testbed::run::backend::Backend;
 use testbed::run::result::SeedReport;
-use testbed::run::runner::{Batch, run_seed};
-use testbed::spec::scenario::{Scenario, SystemHooks};
+use testbed::run::runner::{Batch, run_plan};
+use testbed::spec::scenario::{ScenarioFile, SystemHooks};
 use testbed::spec::system::System;
 use textwrap::{Options, WordSplitter};
 
@@ -93,7 +93,7 @@ fn run(
 
             if example.is_none() && summary.variant == Fencing::None.name() {
                 let lost = reports.iter().find(|report| loses_a_write(report));
-                example = lost.and_then(|report| lost_write(backend, &batch.scenario, report.seed));
+                example = lost.and_then(|report| lost_write(backend, &batch.file, report.seed));
             }
         }
         write_pages(backend, config, batches, &summary)?;
@@ -125,17 +125,17 @@ fn show_progress(done: usize, all: usize) {
 /// Shows one acknowledged write that is lost under the unfenced protocol, and the same run under
 /// the fenced one.
 fn demo(backend: &dyn Backend) -> Result<Outcome, Error> {
-    let scenario = store().find(DEMO)?;
-    let unfenced = Arc::new(scenario.under("none"));
+    let file = store().find(DEMO)?;
+    let unfenced = file.under("none");
 
     for seed in DEMO_SEEDS {
         let Some(text) = lost_write(backend, &unfenced, seed) else {
             continue;
         };
 
-        let fenced = Arc::new(scenario.under("epoch"));
-        let (report, _) = run_seed(backend, &fenced, seed);
-        let is_safe = Judge::of(&fenced).run(&report).outcome == Outcome::Pass;
+        let fenced = file.under("epoch");
+        let (report, _) = run_plan(backend, &Planner::new(backend, &fenced).plan(seed));
+        let is_safe = Judge::of_file(&fenced).run(&report).outcome == Outcome::Pass;
         let fenced = if is_safe { "no acknowledged write is lost" } else { "A WRITE IS LOST, TOO" };
 
         print(&format!("{}\nThe same faults with fencing: {fenced}.\n", text.trim_start()));
@@ -153,10 +153,10 @@ fn loses_a_write(report: &SeedReport) -> bool {
 }
 
 /// Short timeline of a lost write, or `None` if the run loses none.
-fn lost_write(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Option<String> {
-    let (report, result) = run_seed(backend, scenario, seed);
+fn lost_write(backend: &dyn Backend, file: &ScenarioFile, seed: u64) -> Option<String> {
+    let (report, result) = run_plan(backend, &Planner::new(backend, file).plan(seed));
     let lost = timeline::render_lost_write(&report, &result)?;
-    let replay = run_dir::replay_command(scenario, seed);
+    let replay = run_dir::replay_command(&file.scenario, seed);
 
     let mut events = lost.events.map_lines(|line| wrapped(line, TIMELINE_INDENT)).for_stdout();
     events += &wrapped(&format!("So {}.", lost.why), "So ".len());
@@ -191,7 +191,7 @@ fn remove_runs_without_page(
 
     let others = reports.iter().filter(|report| !pages.contains(&report.seed));
     for report in others.filter(|report| report.is_worth_keeping()) {
-        run_dir::remove(out, &batch.scenario, report.seed)?;
+        run_dir::remove(out, &batch.file.scenario, report.seed)?;
     }
     Ok(())
 }

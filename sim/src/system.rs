@@ -17,8 +17,8 @@ use kv_testbed::data::DataShape;
 use testbed::name::Name;
 use testbed::problem::{Located, Problem};
 use testbed::spec::scenario::{
-    BitFlipTarget, DiskFault, Fault, FaultKind, MachineFault, PartId, Pick, Random, Scenario,
-    ScheduledFault, SystemHooks, SystemUnderTest, Target,
+    BitFlipTarget, DiskFault, Draws, Fault, FaultKind, MachineFault, PartId, Pick, Random,
+    Scenario, ScheduledFault, SystemHooks, SystemUnderTest, Target,
 };
 use testbed::spec::system::{SHIPPED, System, text};
 use testbed::units::{ByteSize, HumanDuration};
@@ -213,12 +213,12 @@ impl SystemHooks for StoreHooks {
         &["step"]
     }
 
-    fn read_sections(&self, text: &str, scenario: &mut Scenario) -> Located<()> {
-        directed::read(text, scenario)
+    fn read_sections(&self, text: &str, draws: &Draws, scenario: &mut Scenario) -> Located<()> {
+        directed::read(text, draws, scenario)
     }
 
-    fn draw(&self, scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
-        random::draw(scenario, limits, seed)
+    fn generator(&self) -> Option<fn(Scenario, &Random, u64) -> Scenario> {
+        Some(random::draw)
     }
 
     fn describe(&self, scenario: &Scenario) -> String {

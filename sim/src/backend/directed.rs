@@ -64,8 +64,9 @@ async fn start_operation(
     step: &DirectedStep,
 ) -> JoinHandle<()> {
     let node = cluster.cluster.lock().await.handle(step.node());
-    let deadline = run.scenario.workload.deadline;
-    let registers = run.scenario.workload.kind.operations().expect("a directed run has registers");
+    let deadline = run.plan.scenario.workload.deadline;
+    let registers =
+        run.plan.scenario.workload.kind.operations().expect("a directed run has registers");
     let mut session = run.session(registers, number, Box::new(DirectClient { node, deadline }));
 
     let (function, level): (Function, Option<Level>) = match &step.what {

@@ -18,10 +18,11 @@ use kv::config::Timing;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
+use search::draw::{Generator, Rhythm};
 use testbed::seed::stream;
 use testbed::spec::scenario::{
-    Count, CountUnit, DiskFault, Fault, FaultKind, Generator, MachineFault, Random, Rhythm,
-    Scenario, ScheduledFault, Start, Trigger,
+    Count, CountUnit, DiskFault, Fault, FaultKind, MachineFault, Random, Scenario, ScheduledFault,
+    Start, Trigger,
 };
 use testbed::units::HumanDuration;
 
@@ -98,7 +99,7 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
     let timing = Timing::for_session_timeout(settings.session_timeout);
     let Timing { commit_timeout, election_timeout, quorum_timeout, session_timeout, .. } = timing;
 
-    let mut common = Generator::new(&drawn, random, &mut rng);
+    let mut common = Generator::new(&drawn, random.quiet_period, &mut rng);
     common.timeouts = vec![commit_timeout, election_timeout, quorum_timeout, session_timeout];
     common.role = Some(ELECTOR);
     common.service = Some(COORDINATION);
@@ -339,7 +340,6 @@ fn trigger(common: &mut Generator<'_>, members: u16, earlier: &[ScheduledFault])
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::sync::Arc;
 
     use testbed::name::Name;
     use testbed::spec::scenario::End;
@@ -349,16 +349,16 @@ mod tests {
     #[test]
     fn random_scenarios_are_valid_and_deterministic() {
         let text = "name = \"x\"\nrandom = { faults = 8, quiet_period = \"6s\" }\n";
-        let scenario = Arc::new(store().parse("x", "x.toml", text).unwrap());
+        let file = store().parse("x", "x.toml", text).unwrap();
+        let of_seed = |seed| draw(file.scenario.clone(), file.random().unwrap(), seed);
         let mut kinds = BTreeSet::new();
         let mut all_files = String::new();
 
         for seed in 0..1000 {
-            let drawn = scenario.drawn(seed);
-            assert_eq!(drawn, scenario.drawn(seed));
-            assert_eq!(drawn, drawn.drawn(seed + 1), "nothing is left to chance");
+            let drawn = of_seed(seed);
+            assert_eq!(drawn, of_seed(seed));
             let again = store().parse("x", "x.toml", &drawn.to_toml()).unwrap();
-            assert_eq!(again, *drawn, "{}", drawn.to_toml());
+            assert_eq!(again, drawn.clone().into(), "{}", drawn.to_toml());
 
             all_files += &drawn.to_toml();
             for fault in &drawn.faults {

@@ -6,19 +6,19 @@
 //! records of the clients and the nodes.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use checker::Guarantee;
 use sim::backend::SimBackend;
 use sim::system::store;
+use testbed::plan::Plan;
 use testbed::run::result::SeedReport;
-use testbed::run::runner::run_seed;
+use testbed::run::runner::run_plan;
 use testbed::spec::scenario::Scenario;
 use testbed::workload::Check;
 
 fn replay(scenario: Scenario) -> SeedReport {
     let seed = scenario.seed.unwrap_or(1);
-    let (report, _) = run_seed(&SimBackend, &Arc::new(scenario), seed);
+    let (report, _) = run_plan(&SimBackend, &Plan::new(scenario, seed));
     report
 }
 
@@ -36,7 +36,7 @@ fn file(name: &str) -> PathBuf {
 
 #[test]
 fn lost_write_of_the_model_reproduces_under_the_unfenced_protocol() {
-    let report = replay(store().load(&file("lost-write.toml")).unwrap());
+    let report = replay(store().load(&file("lost-write.toml")).unwrap().scenario);
     assert_eq!(report.failures, Vec::new());
     assert!(violates(&report, Guarantee::NoLostWrite), "{report:#?}");
 }
@@ -44,7 +44,7 @@ fn lost_write_of_the_model_reproduces_under_the_unfenced_protocol() {
 #[test]
 fn a_directed_run_is_the_same_under_every_seed() {
     for seed in 1..6 {
-        let mut scenario = store().load(&file("lost-write.toml")).unwrap();
+        let mut scenario = store().load(&file("lost-write.toml")).unwrap().scenario;
         scenario.seed = Some(seed);
         let report = replay(scenario);
         assert!(violates(&report, Guarantee::NoLostWrite), "seed {seed}");
@@ -55,6 +55,6 @@ fn a_directed_run_is_the_same_under_every_seed() {
 fn lost_write_of_the_model_is_impossible_under_the_fenced_protocol() {
     let text = std::fs::read_to_string(file("lost-write.toml")).unwrap();
     let text = text.replace("fencing = \"none\"", "fencing = \"epoch\"");
-    let report = replay(store().parse("fenced", "fenced.toml", &text).unwrap());
+    let report = replay(store().parse("fenced", "fenced.toml", &text).unwrap().scenario);
     assert!(!violates(&report, Guarantee::NoLostWrite), "{report:#?}");
 }

@@ -14,13 +14,14 @@ use checker::{Guarantee, NodeEventKind};
 use serde_json::json;
 use sim::backend::SimBackend;
 use sim::system::store;
+use testbed::plan::Plan;
 use testbed::run::result::{Failure, RunResult, SeedReport};
-use testbed::run::runner::run_seed;
+use testbed::run::runner::run_plan;
 use testbed::spec::scenario::Scenario;
 use testbed::workload::Check;
 
 fn run(scenario: &Arc<Scenario>, seed: u64) -> (SeedReport, RunResult) {
-    run_seed(&SimBackend, scenario, seed)
+    run_plan(&SimBackend, &Plan::new(scenario.clone(), seed))
 }
 
 /// Scenario with one shard of three nodes and that disk fault.
@@ -29,7 +30,7 @@ fn with_disk(cluster: &str, disk: &str) -> Arc<Scenario> {
         "name = \"a disk fails\"\n[cluster]\nshards = 1\n{cluster}\n[workload]\nduration = \"12s\"\nmin_ok = 50\n\
          [[fault]]\nat = \"3s\"\ndisk = {{ {disk} }}\nfor = \"2s\"\n"
     );
-    Arc::new(store().parse("x", "x.toml", &text).unwrap())
+    Arc::new(store().parse("x", "x.toml", &text).unwrap().scenario)
 }
 
 /// Records of the nemesis for one phase of a fault: time and event.
@@ -129,7 +130,7 @@ fn fault_without_effect_fails_the_run() {
 #[test]
 fn ignored_syncs_stop_a_fenced_shard_and_lose_writes_of_an_unfenced_one() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/lying-disk.toml");
-    let scenario = Arc::new(store().load(&path).unwrap());
+    let scenario = Arc::new(store().load(&path).unwrap().scenario);
     for fencing in ["epoch", "none"] {
         let scenario = Arc::new(scenario.under(fencing));
         for seed in 1..=5 {

@@ -453,19 +453,20 @@ linearizable = "violated"
 
 #[test]
 fn scenario_round_trips_through_toml() {
-    let mut scenarios: Vec<_> = Suite::Kv.names().map(|name| store().find(name).unwrap()).collect();
-    scenarios.push(store().parse("everything", "everything.toml", EVERYTHING).unwrap());
+    let mut scenarios: Vec<_> =
+        Suite::Kv.names().map(|name| store().find(name).unwrap().scenario).collect();
+    scenarios.push(store().parse("everything", "everything.toml", EVERYTHING).unwrap().scenario);
 
     for scenario in scenarios {
         let text = scenario.to_toml();
-        let again = store().parse(&scenario.id, &scenario.source, &text).unwrap();
+        let again = store().parse(&scenario.id, &scenario.source, &text).unwrap().scenario;
         assert_eq!(again, scenario, "{text}");
     }
 }
 
 #[test]
 fn every_field_is_read() {
-    let scenario = store().parse("everything", "everything.toml", EVERYTHING).unwrap();
+    let scenario = store().parse("everything", "everything.toml", EVERYTHING).unwrap().scenario;
     assert_eq!(scenario.seed, Some(42));
     assert_eq!(scenario.cluster.nodes, 17);
     assert_eq!(Settings::of(&scenario).config.election_quorum, 4);
@@ -561,8 +562,8 @@ fn directed_run_round_trips_through_toml() {
     let text = "write = \"n1\"\nhold_syncs = true\n[[step]]\ndeliver = \"prepare\"\nfrom = \"n1\"\nto = \"n2\"\nepoch = 1\n\
                 after = 0\nupto = 1\ncommitted = 0\n[[step]]\nlose_session = \"n1\"\nseen_by = \"n3\"\nearly = true\n\
                 [[step]]\nread = \"n3\"\nlevel = \"quorum\"\n[[step]]\nsync = \"n1\"\n[[step]]\nretry = \"n2\"\n";
-    let scenario = store().parse("x", "x.toml", &with_step(text)).unwrap();
+    let scenario = store().parse("x", "x.toml", &with_step(text)).unwrap().scenario;
     assert_eq!((steps(&scenario).len(), scenario.workload.clients), (6, 2));
-    let again = store().parse("x", "x.toml", &scenario.to_toml()).unwrap();
+    let again = store().parse("x", "x.toml", &scenario.to_toml()).unwrap().scenario;
     assert_eq!(again, scenario);
 }

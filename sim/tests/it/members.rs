@@ -7,7 +7,8 @@ use checker::NodeEventKind;
 use checker::node_events::{ShardEvent, Transition};
 use sim::backend::SimBackend;
 use sim::system::store;
-use testbed::run::runner::run_seed;
+use testbed::plan::Plan;
+use testbed::run::runner::run_plan;
 
 #[test]
 fn members_are_replaced_under_faults_and_every_guarantee_holds() {
@@ -27,10 +28,10 @@ fn writer_counts_by_both_configurations_until_it_knows_which_is_valid() {
 /// Runs the scenario with several seeds. The voters must change this often in each run, on average.
 fn every_guarantee_holds(name: &str, changes: usize) {
     const SEEDS: usize = 5;
-    let scenario = Arc::new(store().find(name).unwrap());
+    let scenario = Arc::new(store().find(name).unwrap().scenario);
     let mut change_count = 0;
     for seed in 1..=SEEDS {
-        let (report, result) = run_seed(&SimBackend, &scenario, seed as u64);
+        let (report, result) = run_plan(&SimBackend, &Plan::new(scenario.clone(), seed as u64));
         assert_eq!(report.failures, [], "seed {seed}");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");

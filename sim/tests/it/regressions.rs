@@ -10,19 +10,20 @@ use std::sync::Arc;
 use checker::Guarantee;
 use sim::backend::SimBackend;
 use sim::system::store;
-use testbed::run::runner::run_seed;
+use testbed::plan::Plan;
+use testbed::run::runner::run_plan;
 use testbed::spec::scenario::Scenario;
 use testbed::workload::Check;
 
 fn load(file: &str) -> Arc<Scenario> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files").join(file);
-    Arc::new(store().load(&path).unwrap())
+    Arc::new(store().load(&path).unwrap().scenario)
 }
 
 fn holds(file: &str) {
     let scenario = load(file);
     for seed in 1..=20 {
-        let (report, _) = run_seed(&SimBackend, &scenario, seed);
+        let (report, _) = run_plan(&SimBackend, &Plan::new(scenario.clone(), seed));
         assert_eq!(report.failures, [], "seed {seed}");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
@@ -64,7 +65,11 @@ fn idle_node_with_a_new_disk_is_no_unfinished_repair() {
 fn a_restarted_node_is_not_compared_with_its_dead_copy() {
     let scenario = load("original-outlives-its-copy.toml");
     for seed in (1..=20).chain(scenario.seed) {
-        assert_eq!(run_seed(&SimBackend, &scenario, seed).0.failures, [], "seed {seed}");
+        assert_eq!(
+            run_plan(&SimBackend, &Plan::new(scenario.clone(), seed)).0.failures,
+            [],
+            "seed {seed}"
+        );
     }
 }
 
@@ -72,7 +77,8 @@ fn a_restarted_node_is_not_compared_with_its_dead_copy() {
 #[test]
 fn the_checker_reports_two_processes_that_vote_as_one_node() {
     let scenario = load("copy-beside-a-cut-off-original.toml");
-    let mut verdicts = (1..=100).flat_map(|seed| run_seed(&SimBackend, &scenario, seed).0.verdicts);
+    let mut verdicts = (1..=100)
+        .flat_map(|seed| run_plan(&SimBackend, &Plan::new(scenario.clone(), seed)).0.verdicts);
     assert!(
         verdicts.any(|(guarantee, verdict)| guarantee == Check::from(Guarantee::OneLog)
             && verdict.is_violated())
@@ -86,7 +92,8 @@ fn slow_writer_releases_its_role_without_its_disk() {
 
 #[test]
 fn move_ends_although_clients_saturate_the_links() {
-    let (report, _) = run_seed(&SimBackend, &load("move-under-overload.toml"), 1);
+    let (report, _) =
+        run_plan(&SimBackend, &Plan::new(load("move-under-overload.toml").clone(), 1));
     assert_eq!(report.failures, []);
     assert!(!report.verdicts.iter().any(|(_, verdict)| verdict.is_violated()));
 }

@@ -7,7 +7,8 @@ use checker::node_events::{ShardEvent, Transition};
 use kv_core::migration::SlotChange;
 use sim::backend::SimBackend;
 use sim::system::store;
-use testbed::run::runner::run_seed;
+use testbed::plan::Plan;
+use testbed::run::runner::run_plan;
 
 #[test]
 fn slots_move_under_faults_and_every_guarantee_holds() {
@@ -27,10 +28,10 @@ fn member_in_an_earlier_ownership_gives_no_data() {
 /// Runs the scenario with several seeds. Shards must get slots this often in each run, on average.
 fn every_guarantee_holds(name: &str, moves: usize) {
     const SEEDS: u64 = 5;
-    let scenario = Arc::new(store().find(name).unwrap());
+    let scenario = Arc::new(store().find(name).unwrap().scenario);
     let mut move_count = 0;
     for seed in 1..=SEEDS {
-        let (report, result) = run_seed(&SimBackend, &scenario, seed);
+        let (report, result) = run_plan(&SimBackend, &Plan::new(scenario.clone(), seed));
         assert_eq!(report.failures, [], "seed {seed}");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");

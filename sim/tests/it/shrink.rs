@@ -174,10 +174,10 @@ fn script_round_trips_and_its_errors_are_one_line() {
         "[{ at = \"2s\", client = 1, get = \"k0\", level = \"quorum\" }, { at = \"1s\", client = 0, set = \"k15\" }]",
     );
 
-    let scenario = store().parse("x", "x.toml", &good).unwrap();
+    let scenario = store().parse("x", "x.toml", &good).unwrap().scenario;
     assert_eq!(scenario.workload.script[0].operation(), "set k15");
     assert_eq!(scenario.workload.min_ok(), 0);
-    let again = store().parse("x", "x.toml", &scenario.to_toml()).unwrap();
+    let again = store().parse("x", "x.toml", &scenario.to_toml()).unwrap().scenario;
     assert_eq!(scenario, again);
 
     for (script, why) in [
@@ -223,7 +223,7 @@ fn a_shrunk_file_fails_by_itself() {
     let shrunk = sim(&["shrink", "pause-past-lease", "--out", name]);
     assert_eq!(shrunk.status.code(), Some(0), "{}", text(&shrunk.stderr));
 
-    let small = store().load(&file).unwrap();
+    let small = store().load(&file).unwrap().scenario;
     let operations = small.workload.script.len();
     assert!((1..10).contains(&operations) && small.faults.len() <= 2, "{}", text(&shrunk.stdout));
     let seed = small.seed.unwrap().to_string();
@@ -278,7 +278,7 @@ fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
     let first = fs::read_dir(dir.join("found")).unwrap().next().unwrap();
     let first = first.unwrap().path();
     for file in ["scenario.toml", "shrunk.toml"] {
-        assert!(store().load(&first.join(file)).unwrap().seed.is_some());
+        assert!(store().load(&first.join(file)).unwrap().scenario.seed.is_some());
     }
 
     let merged = sim(&["merge", dir.to_str().unwrap()]);

@@ -1,26 +1,26 @@
 //! A slow writer is replaced like a dead one, unless the others are as slow (R36).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use checker::NodeEventKind;
 use checker::node_events::{ShardEvent, Transition};
 use sim::backend::SimBackend;
 use sim::system::store;
-use testbed::run::runner::run_seed;
+use testbed::plan::Plan;
+use testbed::run::runner::run_plan;
 use testbed::spec::scenario::{Fault, MachineFault};
 
 /// Runs a scenario with each sync delay from 0.5 s to 5 s. Every guarantee must hold. Returns the
 /// number of writers of each run.
 fn writers_by_delay(name: &str) -> Vec<usize> {
     let run = |step: u64| {
-        let mut scenario = store().find(name).unwrap();
+        let mut scenario = store().find(name).unwrap().scenario;
         let Fault::Machine(_, MachineFault::SlowDisk(delay)) = &mut scenario.faults[0].fault else {
             panic!()
         };
         *delay = Duration::from_millis(step * 100);
 
-        let (report, result) = run_seed(&SimBackend, &Arc::new(scenario), step);
+        let (report, result) = run_plan(&SimBackend, &Plan::new(scenario, step));
         assert_eq!(report.failures, [], "{step}00 ms");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "{step}00 ms: {guarantee} {verdict}");

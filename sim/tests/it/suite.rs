@@ -10,25 +10,26 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::sync::Arc;
 use std::time::Duration;
 
 use checker::Guarantee;
 use checker::limits::LINK_GRACE_NS;
+use search::planner::Planner;
 use sim::backend::SimBackend;
 use sim::system::{Settings, store};
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult};
-use testbed::run::runner::run_seed;
+use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::runner::run_plan;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{
-    Capability, End, Expectation, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, Start,
+    Capability, End, Expectation, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioFile, Start,
 };
 use testbed::workload::Check;
 
 /// The scenarios of the suite.
 pub(crate) fn all() -> Vec<Scenario> {
-    Suite::Kv.names().map(|name| store().find(name).unwrap()).collect()
+    Suite::Kv.names().map(|name| store().find(name).unwrap().scenario).collect()
 }
 
 fn sim(arguments: &[&str], out: &Path) -> Output {
@@ -76,6 +77,11 @@ fn suite_is_as_expected(flags: &[&str]) -> Vec<serde_json::Value> {
     batches.clone()
 }
 
+/// Runs the plan that a seed draws from a file.
+fn run_seed(backend: &dyn Backend, file: &ScenarioFile, seed: u64) -> (SeedReport, RunResult) {
+    run_plan(backend, &Planner::new(backend, file).plan(seed))
+}
+
 #[test]
 fn every_scenario_is_as_expected_under_both_protocols() {
     suite_is_as_expected(&["--seed", "1"]);
@@ -121,8 +127,9 @@ fn a_fault_outlasts_each_bound_that_a_scenario_tightens() {
 
 /// Checks that each violation that a scenario expects occurs within the budget of seeds, and that
 /// nothing else goes wrong until then.
-fn shows_expected_violations(scenario: Scenario) {
-    let (scenario, fencing) = (Arc::new(scenario.clone()), scenario.variant);
+fn shows_expected_violations(file: ScenarioFile) {
+    let scenario = &file.scenario;
+    let fencing = scenario.variant;
     let expected = |check: &Check| scenario.promises().expected(*check);
     let mut missing = scenario.checks().all();
     missing.retain(|guarantee| expected(guarantee) == Expectation::Violated);
@@ -133,7 +140,7 @@ fn shows_expected_violations(scenario: Scenario) {
         }
         let run =
             format!("cargo sim replay {} --seed {seed} --fencing {}", scenario.source, fencing);
-        let (report, _) = run_seed(&SimBackend, &scenario, seed);
+        let (report, _) = run_seed(&SimBackend, &file, seed);
         assert_eq!(report.failures, [], "{run}");
         for (guarantee, verdict) in &report.verdicts {
             assert!(
@@ -149,9 +156,9 @@ fn shows_expected_violations(scenario: Scenario) {
 #[test]
 #[ignore = "long"]
 fn every_scenario_shows_the_violations_that_it_expects() {
-    for scenario in all() {
-        for fencing in scenario.variants() {
-            shows_expected_violations(scenario.under(&fencing));
+    for file in Suite::Kv.names().map(|name| store().find(name).unwrap()) {
+        for fencing in file.scenario.variants() {
+            shows_expected_violations(file.under(&fencing));
         }
     }
 }
@@ -169,7 +176,7 @@ fn failures_in_the_docs_fail_unfenced_and_hold_fenced() {
 
 /// The first seed in which a scenario violates a guarantee under the unfenced protocol.
 pub(crate) fn violating_seed(name_or_file: &str, guarantee: Guarantee) -> String {
-    let scenario = Arc::new(store().find(name_or_file).unwrap().under("none"));
+    let scenario = store().find(name_or_file).unwrap().under("none");
     let violates = |seed: &u64| {
         let (report, _) = run_seed(&SimBackend, &scenario, *seed);
         report
@@ -249,9 +256,9 @@ fn replay_matches_the_saved_run() {
 #[test]
 fn every_kind_of_fault_fires_and_nothing_breaks_under_epoch() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/every-kind.toml");
-    let scenario = Arc::new(store().load(&path).unwrap());
+    let file = store().load(&path).unwrap();
     for seed in 1..=5 {
-        let (report, result) = run_seed(&SimBackend, &scenario, seed);
+        let (report, result) = run_seed(&SimBackend, &file, seed);
         assert_eq!(report.failures, [], "seed {seed}");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
@@ -259,7 +266,7 @@ fn every_kind_of_fault_fires_and_nothing_breaks_under_epoch() {
 
         let events = result.events.iter().map(|event| event.kind.to_string());
         let fired: Vec<String> = events.filter(|event| event.starts_with("fault")).collect();
-        let actions = scenario.variant().actions.names();
+        let actions = file.scenario.variant().actions.names();
         let kinds = FaultKind::COMMON
             .into_iter()
             .filter(|kind| kind.unmet_need(&SimBackend.capabilities()).is_none());
@@ -282,7 +289,7 @@ impl Backend for Panicking {
         SimBackend.capabilities()
     }
 
-    fn run(&self, _scenario: &Scenario, seed: u64) -> RunResult {
+    fn run(&self, &Plan { seed, .. }: &Plan) -> RunResult {
         let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, Default::default());
         drop(runtime.create_node().build().spawn(async { panic!("a broken invariant") }));
         runtime.block_on(async { tokio::time::sleep(Duration::from_secs(1)).await });
@@ -292,7 +299,7 @@ impl Backend for Panicking {
 
 #[test]
 fn a_panic_inside_the_simulator_fails_its_run_and_no_other() {
-    let scenario = Arc::new(store().parse("x", "x.toml", "name = \"x\"\n").unwrap());
+    let scenario = store().parse("x", "x.toml", "name = \"x\"\n").unwrap();
     let (report, _) = run_seed(&Panicking, &scenario, 1);
     let [Failure::Panicked { message }] = &report.failures[..] else {
         panic!("{:?}", report.failures);

@@ -251,7 +251,7 @@ fn list_systems() -> Result<(), Error> {
         let variants = listed(system.variants().iter().map(|variant| &variant.name));
         print(&format!("{name:<30} {variants}\n"));
 
-        let scenario = SystemUnderTest::new(system.clone()).find("no-faults")?;
+        let scenario = SystemUnderTest::new(system.clone()).find("no-faults")?.scenario;
         match installed::version(scenario.topology()) {
             Some(Ok(version)) => print(&format!("    installed: {version}\n")),
             Some(Err(missing)) => print(&format!("    not installed: {}\n", missing.hint)),

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use checker::text::shortened;
 
-pub(crate) use self::upgrade::check_change;
+pub use self::upgrade::check_change;
 pub use self::upgrade::describe_upgrade;
 use crate::spec::scenario::{Scope, Topology};
 use crate::spec::system::text;

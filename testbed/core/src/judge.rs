@@ -20,7 +20,7 @@ use strum::Display;
 
 pub use self::soak::{SoakCounts, WorkloadRuns};
 use crate::run::result::{Failure, SeedReport, Symptom};
-use crate::spec::scenario::{Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario};
+use crate::spec::scenario::{Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioFile};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
 
@@ -131,6 +131,8 @@ pub struct Judge<'a> {
     scenario: &'a Scenario,
     /// Whether we wrote the system and its scenarios, so that even a vacuous run is our bug.
     is_built_in: bool,
+    /// Whether each seed has drawn its own load.
+    has_drawn_loads: bool,
     sought: Option<Sought<'a>>,
 }
 
@@ -138,7 +140,18 @@ impl<'a> Judge<'a> {
     /// The judge that goes by the promises of the system and the expectations of the scenario.
     #[must_use]
     pub fn of(scenario: &'a Scenario) -> Self {
-        Self { scenario, is_built_in: scenario.profile().is_built_in, sought: None }
+        Self {
+            scenario,
+            is_built_in: scenario.profile().is_built_in,
+            has_drawn_loads: false,
+            sought: None,
+        }
+    }
+
+    /// The judge of all runs that were drawn from a file.
+    #[must_use]
+    pub fn of_file(file: &'a ScenarioFile) -> Self {
+        Self { has_drawn_loads: file.random().is_some(), ..Self::of(&file.scenario) }
     }
 
     /// Lets something fail a run even if it is known.
@@ -250,7 +263,7 @@ impl<'a> Judge<'a> {
     #[must_use]
     pub fn waives_unknown(self, check: Check, runs: &[SeedReport]) -> bool {
         check == PROGRESS
-            && self.scenario.random.is_some()
+            && self.has_drawn_loads
             && runs.iter().any(|run| run.verdict(check).is_some_and(Verdict::holds))
     }
 

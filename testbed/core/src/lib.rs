@@ -11,7 +11,7 @@
 //! use testbed::wording::Wording;
 //!
 //! let etcd = SystemUnderTest::new(System::find("etcd")?);
-//! let scenario = etcd.find("leader-isolated")?.under("serializable");
+//! let scenario = etcd.find("leader-isolated")?.scenario.under("serializable");
 //! let fault = Wording::new(scenario.topology()).fault(&scenario.faults[0].fault);
 //! assert_eq!(fault, "the leader is cut off from the other nodes");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
@@ -30,6 +30,7 @@
 //! | [`spec`] | the formats of system files and scenarios |
 //! | [`wording`] | faults in English |
 //! | [`installed`] | whether this machine has the programs of a system |
+//! | [`plan`] | one run, with nothing left to draw |
 //! | [`cluster`] | a running system, as the runner sees it, and the record of a run |
 //! | [`nemesis`] | when faults begin and end |
 //! | [`run`] | one run, from the first operation to its verdicts |
@@ -47,6 +48,7 @@ pub mod nemesis;
 mod ordered_table;
 pub mod output;
 pub mod paths;
+pub mod plan;
 pub mod problem;
 pub mod run;
 pub mod schema;

@@ -47,14 +47,15 @@ use tokio::time::sleep;
 use self::active::ActiveFaults;
 use self::clients::ClientFaults;
 use self::effect::Findings;
-use self::resolve::{Plan, resolve};
+use self::resolve::{Injection, resolve};
 use self::targets::ResolvedTargets;
 use self::upgrade::Changes;
 use crate::cluster::record::RunRecorder;
 use crate::cluster::{Cluster, Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint};
 use crate::fault_event::Phase;
+use crate::plan::{Omitted, Plan};
 use crate::spec::scenario::{
-    Action, End, Fault, Omitted, PartId, Pick, Point, Scenario, ScheduledFault, Start, Target,
+    Action, End, Fault, PartId, Pick, Point, Scenario, ScheduledFault, Start, Target,
 };
 use crate::units::nanoseconds;
 use crate::wording::Wording;
@@ -70,10 +71,9 @@ const NO_CONNECTION: &str = "no connection was found open; to hit a short one, u
 
 /// The nemesis of one run.
 pub struct Nemesis {
-    scenario: Arc<Scenario>,
+    plan: Plan,
     cluster: Arc<dyn Cluster>,
     record: Arc<RunRecorder>,
-    seed: u64,
     active: Mutex<ActiveFaults>,
     actions: Arc<dyn Actions>,
     clients: Arc<ClientFaults>,
@@ -125,17 +125,15 @@ impl Nemesis {
     /// Creates the nemesis of a run, without active faults.
     #[must_use]
     pub fn new(
-        scenario: Arc<Scenario>,
+        plan: Plan,
         cluster: Arc<dyn Cluster>,
         record: Arc<RunRecorder>,
         actions: Arc<dyn Actions>,
-        seed: u64,
     ) -> Arc<Self> {
         Arc::new(Self {
-            scenario,
+            plan,
             cluster,
             record,
-            seed,
             active: Mutex::default(),
             actions,
             clients: Arc::default(),
@@ -147,19 +145,20 @@ impl Nemesis {
     /// Records the availability timeout, which applies while enough members are healthy, and that
     /// no fault is active yet.
     pub async fn begin(&self) {
-        let timeout_ns = nanoseconds(self.scenario.workload.availability_timeout);
-        let steady_ns = self.scenario.sut.hooks.steady_timeout(&self.scenario).map(nanoseconds);
+        let timeout_ns = nanoseconds(self.plan.scenario.workload.availability_timeout);
+        let steady_ns =
+            self.plan.scenario.sut.hooks.steady_timeout(&self.plan.scenario).map(nanoseconds);
         self.record.note(None, NodeEventKind::Availability { timeout_ns, steady_ns });
         self.note_links().await;
     }
 
     /// Runs one fault of the scenario, from its start to its end.
     pub async fn run(self: Arc<Self>, index: usize) -> FaultResult {
-        let scheduled = &self.scenario.faults[index];
+        let scheduled = &self.plan.scenario.faults[index];
         if scheduled.start == Start::StartUp {
             return self.result_of_start_up(index);
         }
-        if scheduled.is_loss() && self.scenario.can_lose() == 0 {
+        if scheduled.is_loss() && self.plan.scenario.can_lose() == 0 {
             return self.omit_loss(index, self.too_many_losses());
         }
 
@@ -169,7 +168,7 @@ impl Nemesis {
             self.wait_for_start(&scheduled.start).await;
 
             miss = FaultResult::Vacant(
-                Wording::new(self.scenario.topology()).roles(&wanted(scheduled)),
+                Wording::new(self.plan.scenario.topology()).roles(&wanted(scheduled)),
             );
             let mut targets = self.targets(index).await;
 
@@ -187,22 +186,22 @@ impl Nemesis {
         let found = self.record.timeout_in_workload(self.start_timeout(index), waiting).await;
         let Some(targets) = found else {
             // Without its scripted loss, a scenario would pass a system that has no failover.
-            let is_needed = scheduled.is_loss() && !self.scenario.generated.contains(index);
+            let is_needed = scheduled.is_loss() && !self.plan.scenario.generated.contains(index);
             let may_skip = scheduled.start_by.is_some() && !is_needed;
             return if may_skip { FaultResult::Skipped } else { miss };
         };
 
-        if self.scenario.omits(Omitted::Faults, self.record.now()) || self.record.is_quiet() {
+        if self.plan.omits(Omitted::Faults, self.record.now()) || self.record.is_quiet() {
             return FaultResult::Skipped;
         }
 
-        let plan = resolve(&scheduled.fault, &targets);
-        if plan.is_empty() && !self.may_miss(scheduled) {
+        let injection = resolve(&scheduled.fault, &targets);
+        if injection.is_empty() && !self.may_miss(scheduled) {
             let why = "it affects no link; name targets that differ";
             return FaultResult::NoEffect(why.to_owned());
         }
 
-        if let Plan::Hold(faults) = &plan
+        if let Injection::Hold(faults) = &injection
             && scheduled.is_loss()
         {
             return self.lose(index, faults, &targets).await;
@@ -212,26 +211,26 @@ impl Nemesis {
         self.announce_change(index, groups.iter().flat_map(|group| targets.endpoints(group)));
 
         self.note(Phase::Begin, index, &targets);
-        let result = match plan {
-            Plan::Hold(faults) => {
+        let result = match injection {
+            Injection::Hold(faults) => {
                 self.hold(index, &faults, scheduled.end).await;
                 if faults.is_empty() { FaultResult::Skipped } else { FaultResult::Fired }
             }
-            Plan::Inject(faults) => {
+            Injection::Inject(faults) => {
                 for fault in &faults {
                     self.apply(fault).await;
                 }
                 return FaultResult::Fired;
             }
-            Plan::Perform(actions) => {
+            Injection::Perform(actions) => {
                 let result = self.actions.perform(&self, index, actions).await;
-                if result == FaultResult::Skipped && !self.scenario.profile().is_built_in {
+                if result == FaultResult::Skipped && !self.plan.scenario.profile().is_built_in {
                     self.note(Phase::Missed, index, &targets);
                 }
                 result
             }
-            Plan::BreakDisks(fault, hosts) => self.break_disks(index, fault, hosts).await,
-            Plan::Restart(processes) => {
+            Injection::BreakDisks(fault, hosts) => self.break_disks(index, fault, hosts).await,
+            Injection::Restart(processes) => {
                 self.restart(processes).await;
                 return self.wait_for_services(&targets).await.unwrap_or(FaultResult::Fired);
             }
@@ -247,8 +246,8 @@ impl Nemesis {
 
     /// Whether a fault may stay without an effect.
     fn may_miss(&self, scheduled: &ScheduledFault) -> bool {
-        let hooks = self.scenario.sut.hooks;
-        scheduled.start_by.is_some() || hooks.may_miss(&self.scenario, &scheduled.fault)
+        let hooks = self.plan.scenario.sut.hooks;
+        scheduled.start_by.is_some() || hooks.may_miss(&self.plan.scenario, &scheduled.fault)
     }
 
     /// Injects faults, and heals them at an end.
@@ -260,7 +259,7 @@ impl Nemesis {
 
     /// Heals all faults, and skips those that are due within some time from then on.
     pub(crate) async fn keep_quiet(&self, length: Duration) {
-        let give_up_at = self.record.now() + self.scenario.workload.recovery_timeout;
+        let give_up_at = self.record.now() + self.plan.scenario.workload.recovery_timeout;
         loop {
             self.record.keep_quiet(length + POLL_INTERVAL);
             sleep(POLL_INTERVAL).await;
@@ -274,7 +273,7 @@ impl Nemesis {
     /// The seed of the choices that are made now.
     #[must_use]
     pub fn seed(&self) -> u64 {
-        self.scenario.seed_at(self.seed, self.record.now())
+        self.plan.seed_at(self.record.now())
     }
 
     /// The recorder of the run.
@@ -286,8 +285,8 @@ impl Nemesis {
     /// How much longer a fault may wait for its start condition and its targets.
     #[must_use]
     pub fn start_timeout(&self, index: usize) -> Duration {
-        let scheduled = &self.scenario.faults[index];
-        let workload = &self.scenario.workload;
+        let scheduled = &self.plan.scenario.faults[index];
+        let workload = &self.plan.scenario.workload;
 
         // A loss needs no workload, since the final reads test it.
         let latest = if scheduled.is_loss() {
@@ -304,7 +303,7 @@ impl Nemesis {
         if self.record.has_ended_early() {
             return Duration::ZERO;
         }
-        self.scenario.workload.duration.saturating_sub(self.record.now())
+        self.plan.scenario.workload.duration.saturating_sub(self.record.now())
     }
 
     async fn wait_for_start(&self, start: &Start) {
@@ -353,7 +352,7 @@ impl Nemesis {
 
     /// Resolves the targets of a fault. Waits while a role is vacant.
     async fn targets(&self, index: usize) -> ResolvedTargets {
-        let wanted = wanted(&self.scenario.faults[index]);
+        let wanted = wanted(&self.plan.scenario.faults[index]);
         let has_role = wanted.iter().any(|target| {
             matches!(target, Target::Of(PartId::Nodes | PartId::Shard(_), Pick::Role(_)))
         });
@@ -363,9 +362,10 @@ impl Nemesis {
 
         loop {
             let roles = self.cluster.roles(&wanted).await;
-            let found = ResolvedTargets::find(&wanted, &self.scenario, &roles, self.seed(), index);
+            let found =
+                ResolvedTargets::find(&wanted, &self.plan.scenario, &roles, self.seed(), index);
             if let Some(targets) = found {
-                let wanted = Wording::new(self.scenario.topology()).roles(&wanted);
+                let wanted = Wording::new(self.plan.scenario.topology()).roles(&wanted);
                 let why = if was_vacant {
                     format!("no node was {wanted}")
                 } else {
@@ -393,12 +393,12 @@ impl Nemesis {
 
     /// Describes the scenario's fault of that index.
     pub(crate) fn describe(&self, index: usize) -> String {
-        Wording::new(self.scenario.topology()).scheduled(&self.scenario.faults[index])
+        Wording::new(self.plan.scenario.topology()).scheduled(&self.plan.scenario.faults[index])
     }
 
     /// Records that a fault has reached a phase.
     fn note(&self, phase: Phase, index: usize, targets: &ResolvedTargets) {
-        self.record.note(None, fault_event(&self.scenario, phase, index, targets));
+        self.record.note(None, fault_event(&self.plan.scenario, phase, index, targets));
     }
 }
 

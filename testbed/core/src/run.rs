@@ -19,7 +19,6 @@ pub mod commands;
 pub mod cost;
 pub mod effect;
 mod ending;
-pub mod fit;
 mod progress;
 mod promises;
 mod quiet;
@@ -29,7 +28,6 @@ pub mod result;
 pub mod runner;
 pub mod stacks;
 pub mod statistics;
-pub mod survey;
 mod traffic;
 pub mod until;
 
@@ -48,20 +46,19 @@ use crate::cluster::record::{Counts, RunRecorder};
 use crate::cluster::session::Session;
 use crate::cluster::{Cluster, Endpoint};
 use crate::nemesis::{Actions, FaultResult, Nemesis, clients};
+use crate::plan::Plan;
 use crate::run::result::{Failure, RunResult};
-use crate::spec::scenario::Scenario;
 use crate::workload::{Client, Operations, WorkloadKind};
 
 /// A run in progress.
 pub struct Run {
-    /// Its scenario.
-    pub scenario: Arc<Scenario>,
+    /// Its plan.
+    pub plan: Plan,
     /// Its recorder.
     pub record: Arc<RunRecorder>,
     /// What has gone wrong so far.
     pub failures: Vec<Failure>,
     cluster: Arc<dyn Cluster>,
-    seed: u64,
     /// The clients that are ready, until their sessions begin.
     ready: BTreeMap<u64, Box<dyn Client>>,
     /// The sessions whose streams stay open for the final checks.
@@ -77,14 +74,13 @@ pub struct Run {
 impl Run {
     /// Begins a run on a cluster that is ready. All recorded times are relative to here.
     #[must_use]
-    pub fn begin(scenario: Arc<Scenario>, cluster: Arc<dyn Cluster>, seed: u64) -> Self {
-        let record = RunRecorder::begin(cluster.clone(), &scenario);
+    pub fn begin(plan: Plan, cluster: Arc<dyn Cluster>) -> Self {
+        let record = RunRecorder::begin(cluster.clone(), &plan.scenario);
         Self {
-            scenario,
+            plan,
             record,
             failures: Vec::new(),
             cluster,
-            seed,
             ready: BTreeMap::new(),
             watchers: Arc::default(),
             counts: None,
@@ -95,36 +91,30 @@ impl Run {
 
     /// Begins a run once all its clients are ready. Otherwise a fault could be over before a client
     /// that is slow to start has sent its first request.
-    pub async fn begin_with_clients(
-        scenario: Arc<Scenario>,
-        cluster: Arc<dyn Cluster>,
-        seed: u64,
-    ) -> Self {
-        if scenario.command().is_some() {
-            return Self::begin(scenario, cluster, seed);
+    pub async fn begin_with_clients(plan: Plan, cluster: Arc<dyn Cluster>) -> Self {
+        if plan.scenario.command().is_some() {
+            return Self::begin(plan, cluster);
         }
 
-        let sessions = 0..u64::from(scenario.workload.clients);
+        let sessions = 0..u64::from(plan.scenario.workload.clients);
         let mut ready: BTreeMap<_, _> =
             sessions.map(|number| (number, cluster.client(number))).collect();
         join_all(ready.values_mut().map(|client| client.prepare())).await;
-        Self { ready, ..Self::begin(scenario, cluster, seed) }
+        Self { ready, ..Self::begin(plan, cluster) }
     }
 
     /// Runs the `first_` command of a test template. The clock of the faults starts after it, so it
     /// is a run of its own. Returns the result of that run if it has failed.
     pub async fn first_command(
-        scenario: Arc<Scenario>,
+        plan: Plan,
         cluster: Arc<dyn Cluster>,
         actions: Arc<dyn Actions>,
-        seed: u64,
     ) -> Option<RunResult> {
-        let first = scenario.templates()?.timeline(seed).first.as_ref()?;
-        let mut run = Self::begin(scenario.clone(), cluster.clone(), seed);
-        let nemesis =
-            Nemesis::new(scenario.clone(), cluster.clone(), run.record.clone(), actions, seed);
+        let first = plan.scenario.templates()?.timeline(plan.seed).first.as_ref()?;
+        let mut run = Self::begin(plan.clone(), cluster.clone());
+        let nemesis = Nemesis::new(plan.clone(), cluster.clone(), run.record.clone(), actions);
 
-        let commands = Commands::new(&scenario, &*cluster, &nemesis, Vec::new());
+        let commands = Commands::new(&plan.scenario, &*cluster, &nemesis, Vec::new());
         run.failures = commands.run_first(&first.path).await;
         if run.failures.is_empty() {
             return None;
@@ -140,14 +130,7 @@ impl Run {
         session: u64,
         client: Box<dyn Client>,
     ) -> Session {
-        Session::new(
-            operations,
-            session,
-            self.scenario.clone(),
-            self.record.clone(),
-            client,
-            self.seed,
-        )
+        Session::new(operations, session, self.plan.clone(), self.record.clone(), client)
     }
 
     /// Runs the clients and the nemesis at the same time. When this returns, all faults that have
@@ -157,10 +140,9 @@ impl Run {
     }
 
     async fn run_workload(&mut self, actions: Arc<dyn Actions>) {
-        let scenario = self.scenario.clone();
+        let scenario = self.plan.scenario.clone();
         let cluster = self.cluster.clone();
-        let nemesis =
-            Nemesis::new(scenario.clone(), cluster, self.record.clone(), actions, self.seed);
+        let nemesis = Nemesis::new(self.plan.clone(), cluster, self.record.clone(), actions);
         nemesis.begin().await;
 
         let faults: Vec<_> = (0..scenario.faults.len())
@@ -173,7 +155,7 @@ impl Run {
             }
             WorkloadKind::Command(command) => {
                 let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
-                commands.drive(command, self.seed).await;
+                commands.drive(command, self.plan.seed).await;
                 self.failures.extend(commands.finish().await);
             }
         }
@@ -188,7 +170,7 @@ impl Run {
         nemesis: &Nemesis,
         faults: Vec<JoinHandle<FaultResult>>,
     ) {
-        let scenario = self.scenario.clone();
+        let scenario = self.plan.scenario.clone();
         let mut sessions = Vec::new();
         for session in 0..u64::from(scenario.workload.clients) {
             let cluster = self.cluster.clone();
@@ -234,19 +216,18 @@ impl Run {
         }
 
         let phase = FinalPhase {
-            scenario: &self.scenario,
+            plan: &self.plan,
             record: &self.record,
             cluster: &*self.cluster,
             ending,
             damaged: &self.damaged,
-            seed: self.seed,
         };
         let watchers = std::mem::take(&mut *self.watchers.lock());
         let mut failures = phase.run(watchers).await;
 
         // If the scenario does not expect recovery, only the verdict on that guarantee counts.
-        if !self.scenario.promises().must_recover() {
-            failures.retain(|failure| failure.decides_answers_again(&self.scenario));
+        if !self.plan.scenario.promises().must_recover() {
+            failures.retain(|failure| failure.decides_answers_again(&self.plan.scenario));
         }
         self.failures.extend(failures);
     }
@@ -289,9 +270,9 @@ impl Run {
         let counts = self.counts.unwrap_or_else(|| self.record.counts());
         let (mut history, events) = self.record.finish();
         clients::separate_sessions(&mut history);
-        self.failures.extend(promises::check(&self.scenario, &self.record, &history, &events));
-        self.failures.extend(effect::without_traffic(&self.scenario, &history, &events));
-        self.failures.extend(traffic::stall(&self.scenario, &history, &events));
+        self.failures.extend(promises::check(&self.plan.scenario, &self.record, &history, &events));
+        self.failures.extend(effect::without_traffic(&self.plan.scenario, &history, &events));
+        self.failures.extend(traffic::stall(&self.plan.scenario, &history, &events));
 
         RunResult {
             notes: self.notes,

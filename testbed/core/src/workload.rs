@@ -439,11 +439,7 @@ impl WorkloadKind {
     }
 
     /// An estimate of the number of elements that all its reads of a whole set return.
-    pub(crate) fn elements_read(
-        &self,
-        settings: &WorkloadSettings,
-        client: &ClientCapabilities,
-    ) -> f64 {
+    pub fn elements_read(&self, settings: &WorkloadSettings, client: &ClientCapabilities) -> f64 {
         self.definition().map_or(0.0, |definition| definition.elements_read(settings, client))
     }
 

@@ -30,6 +30,7 @@ use clap::ValueEnum;
 use strum::IntoStaticStr;
 use testbed::cluster::Endpoint;
 use testbed::interrupt;
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{Capability, Scenario, Target};
@@ -131,18 +132,15 @@ impl Backend for RealBackend {
 
     fn memory(&self, scenario: &Scenario) -> u64 {
         // A disk that can be filled is a file system in memory.
-        let may_fill = |host: &Target| {
-            small_disk::is_filled(scenario, *host)
-                || (scenario.random.is_some() && scenario.variant().tolerates("disk-full", *host))
-        };
+        let may_fill = |host: &Target| small_disk::is_filled(scenario, *host);
         let hosts =
             scenario.topology().nodes().map(Endpoint::Node).chain(scenario.topology().services());
         small_disk::size(scenario)
             .saturating_mul(hosts.map(Target::from).filter(may_fill).count() as u64)
     }
 
-    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        self.run_cluster(scenario, seed, ServerCluster::new)
+    fn run(&self, plan: &Plan) -> RunResult {
+        self.run_cluster(plan, ServerCluster::new)
     }
 }
 
@@ -152,24 +150,23 @@ impl RealBackend {
     /// # Errors
     /// If this machine does not allow that.
     pub fn probe(self, scenario: &Scenario) -> Result<(), Error> {
-        self.create(scenario, 0, ServerCluster::new).map(drop)
+        self.create(&Plan::new(scenario.clone(), 0), ServerCluster::new).map(drop)
     }
 
     /// Runs a scenario on the cluster that `new_cluster` makes of this backend's hosts.
     pub(crate) fn run_cluster<C: Phases>(
         self,
-        scenario: &Scenario,
-        seed: u64,
+        plan: &Plan,
         new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
     ) -> RunResult {
-        let (cluster, runtime) = match self.create(scenario, seed, new_cluster) {
+        let (cluster, runtime) = match self.create(plan, new_cluster) {
             Ok(created) => created,
             Err(error) => return RunResult::failed(error.into()),
         };
 
-        let mut result = Progress::show(scenario, seed, |progress| {
+        let mut result = Progress::show(plan, |progress| {
             let workload = async {
-                let length = HumanDuration(scenario.workload.duration);
+                let length = HumanDuration(plan.scenario.workload.duration);
                 progress
                     .update(format!("the cluster has started, and the workload takes {length}"));
                 std::future::pending().await
@@ -192,14 +189,13 @@ impl RealBackend {
     /// threads of the runtime are in the network of the clients afterwards.
     fn create<C>(
         self,
-        scenario: &Scenario,
-        seed: u64,
+        plan: &Plan,
         new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
     ) -> Result<(Arc<C>, Runtime), Error> {
         interrupt::listen();
 
         // Only servers listen on addresses, which the number of a sandbox keeps apart.
-        let listens = self != Self::Plain || scenario.variant().has_processes();
+        let listens = self != Self::Plain || plan.scenario.variant().has_processes();
         let sandbox = if listens { Sandbox::claim(None)? } else { Sandbox::private()? };
         let subnet = match self {
             _ if !listens => OWN_SUBNET,
@@ -207,10 +203,10 @@ impl RealBackend {
             Self::Plain => sandbox.loopback(),
             Self::Docker => [10, 77, sandbox.number()],
         };
-        let layout = Arc::new(Layout::create(Arc::new(scenario.clone()), sandbox, subnet, seed)?);
+        let layout = Arc::new(Layout::create(plan.clone(), sandbox, subnet)?);
 
         let hosts: Arc<dyn Hosts> = match self {
-            Self::Local => Arc::new(Processes::in_namespaces(layout.clone(), seed)?),
+            Self::Local => Arc::new(Processes::in_namespaces(layout.clone(), plan.seed)?),
             Self::Plain => Arc::new(Processes::on_loopback(layout.clone())?),
             Self::Docker => Arc::new(docker::Containers::create(layout.clone())?),
         };
@@ -234,7 +230,8 @@ impl RealBackend {
         scenario: &Scenario,
         is_up: impl FnOnce(&Layout) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let (cluster, runtime) = self.create(scenario, 0, ServerCluster::new)?;
+        let (cluster, runtime) =
+            self.create(&Plan::new(scenario.clone(), 0), ServerCluster::new)?;
         let keep = async {
             cluster.start(Setup::Due).await?;
             is_up(cluster.layout())?;

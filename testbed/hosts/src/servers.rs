@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
 use testbed::cluster::Endpoint::Node;
+use testbed::plan::Plan;
 use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::System;
 
@@ -52,11 +53,11 @@ impl Servers {
         for (name, value) in settings {
             system.set(name, value)?;
         }
-        let scenario = SystemUnderTest::new(system).find("no-faults")?;
+        let scenario = SystemUnderTest::new(system).find("no-faults")?.scenario;
 
         let sandbox = Sandbox::claim(parent)?;
         let subnet = sandbox.loopback();
-        let layout = Arc::new(Layout::create(Arc::new(scenario), sandbox, subnet, 0)?);
+        let layout = Arc::new(Layout::create(Plan::new(scenario, 0), sandbox, subnet)?);
         let servers = Self { processes: Arc::new(Processes::on_loopback(layout.clone())?), layout };
 
         servers.block_on(|prober| Box::pin(prober.start_hosts(Setup::Due)))?;

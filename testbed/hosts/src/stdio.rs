@@ -41,6 +41,7 @@ mod watch;
 
 use std::path::PathBuf;
 
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
 use testbed::run::result::stacks::StackRequest;
@@ -109,13 +110,13 @@ impl Backend for Stdio {
         !self.is_virtual
     }
 
-    fn run_with_stacks(&self, scenario: &Scenario, seed: u64, request: &StackRequest) -> RunResult {
+    fn run_with_stacks(&self, plan: &Plan, request: &StackRequest) -> RunResult {
         Self { stacks: Some(request.clone()), log: Log::default(), call_log: None, ..self.clone() }
-            .run(scenario, seed)
+            .run(plan)
     }
 
-    fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        Self { is_virtual: self.is_virtual, ..Self::default() }.run(scenario, seed)
+    fn run_aside(&self, plan: &Plan) -> RunResult {
+        Self { is_virtual: self.is_virtual, ..Self::default() }.run(plan)
     }
 
     fn capabilities(&self) -> Vec<Capability> {
@@ -147,10 +148,10 @@ impl Backend for Stdio {
         course::unsupported(scenario).map(str::to_owned)
     }
 
-    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
+    fn run(&self, plan: &Plan) -> RunResult {
         let cluster = |machines, clock| StdioCluster::new(self.clone(), machines, clock);
         if !self.is_virtual {
-            return RealBackend::Plain.run_cluster(scenario, seed, cluster);
+            return RealBackend::Plain.run_cluster(plan, cluster);
         }
 
         let engine = Virtual {
@@ -159,6 +160,6 @@ impl Backend for Stdio {
             call_log: self.call_log.clone(),
             ..Virtual::default()
         };
-        engine.run_cluster(scenario, seed, cluster)
+        engine.run_cluster(plan, cluster)
     }
 }

@@ -75,6 +75,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use testbed::interrupt;
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::result::stacks::StackRequest;
 use testbed::run::result::{Failure, RunResult};
@@ -117,18 +118,16 @@ impl Virtual {
     /// Runs a scenario on the cluster that `new_cluster` makes of the machines.
     pub(crate) fn run_cluster<C: Phases>(
         &self,
-        scenario: &Scenario,
-        seed: u64,
+        plan: &Plan,
         new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C + Send,
     ) -> RunResult {
         if interrupt::is_requested() {
             return RunResult::failed(Failure::Interrupted);
         }
 
-        Progress::show(scenario, seed, |progress| {
+        Progress::show(plan, |progress| {
             on_tracing_thread(|| {
-                run::run(self, scenario, seed, progress, new_cluster)
-                    .unwrap_or_else(RunResult::failed)
+                run::run(self, plan, progress, new_cluster).unwrap_or_else(RunResult::failed)
             })
         })
     }
@@ -164,21 +163,20 @@ impl Backend for Virtual {
         RealBackend::Local.unsupported_cluster(scenario)
     }
 
-    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        self.run_cluster(scenario, seed, ServerCluster::new)
+    fn run(&self, plan: &Plan) -> RunResult {
+        self.run_cluster(plan, ServerCluster::new)
     }
 
-    fn ask_leaders(&self, scenario: &Scenario, seed: u64, at: Duration) -> Option<RunResult> {
-        Some(Self { asks_leaders_at: Some(at), ..Self::default() }.run(scenario, seed))
+    fn ask_leaders(&self, plan: &Plan, at: Duration) -> Option<RunResult> {
+        Some(Self { asks_leaders_at: Some(at), ..Self::default() }.run(plan))
     }
 
-    fn run_with_stacks(&self, scenario: &Scenario, seed: u64, request: &StackRequest) -> RunResult {
-        Self { stacks: Some(request.clone()), pcap: None, call_log: None, ..self.clone() }
-            .run(scenario, seed)
+    fn run_with_stacks(&self, plan: &Plan, request: &StackRequest) -> RunResult {
+        Self { stacks: Some(request.clone()), pcap: None, call_log: None, ..self.clone() }.run(plan)
     }
 
-    fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        Self::default().run(scenario, seed)
+    fn run_aside(&self, plan: &Plan) -> RunResult {
+        Self::default().run(plan)
     }
 }
 

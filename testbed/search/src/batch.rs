@@ -9,16 +9,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use parking_lot::Mutex;
-
-use crate::second_run;
 use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
 use testbed::run::result::{Failure, RunResult, SeedReport};
-use testbed::run::runner::{Batch, check_not_aborted, run_seed};
-use testbed::run::{stacks, survey};
+use testbed::run::runner::{Batch, check_not_aborted, run_plan};
+use testbed::run::stacks;
 use testbed::spec::scenario::Scenario;
+
+use crate::planner::Planner;
+use crate::second_run;
 
 /// Config of the runner.
 #[derive(Clone, Debug)]
@@ -51,6 +53,7 @@ pub fn run_all(
     config: &RunnerConfig,
     done: &(dyn Fn(&Scenario, &SeedReport) + Sync),
 ) -> Result<Vec<Vec<SeedReport>>, Error> {
+    let planners: Vec<_> = batches.iter().map(|batch| Planner::new(backend, &batch.file)).collect();
     let work: Vec<(usize, u64)> = batches
         .iter()
         .enumerate()
@@ -62,13 +65,13 @@ pub fn run_all(
 
     let worker = || {
         while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let scenario = &survey::drawn(backend, &batches[*batch].scenario, *seed);
+            let plan = planners[*batch].plan(*seed);
 
             // The cores of a hundred seeds could fill the disk.
             let cores_in = config.out.as_deref().filter(|_| batches[*batch].seeds[0] == *seed);
-            match run_and_keep(backend, config, scenario, *seed, cores_in) {
+            match run_and_keep(backend, config, &plan, cores_in) {
                 Ok(report) => {
-                    done(scenario, &report);
+                    done(&plan.scenario, &report);
                     results.lock()[*batch].push(report);
                 }
                 Err(error) => {
@@ -100,11 +103,12 @@ pub fn run_all(
 fn run_and_keep(
     backend: &dyn Backend,
     config: &RunnerConfig,
-    scenario: &Arc<Scenario>,
-    seed: u64,
+    plan: &Plan,
     cores_in: Option<&Path>,
 ) -> Result<SeedReport, Error> {
-    let (mut report, mut result) = run_seed(backend, scenario, seed);
+    let scenario = &plan.scenario;
+    let seed = plan.seed;
+    let (mut report, mut result) = run_plan(backend, plan);
     if backend.is_real_time() {
         report.stacks.extend(stacks::advice_in_real_time(&report));
     } else if let [Failure::NeedsRealTime { what }] = &mut report.failures[..]
@@ -155,7 +159,7 @@ fn note_on_faults(
     }
 
     let calm = Arc::new(Scenario { faults: Vec::new(), ..scenario.clone() });
-    let (report, result) = run_seed(backend, &calm, report.seed);
+    let (report, result) = run_plan(backend, &Plan::new(calm, report.seed));
     result.discard_data();
 
     match report.failures.iter().find(|failure| failure.is_of_command()) {

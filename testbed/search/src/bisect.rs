@@ -13,26 +13,26 @@
 mod curve;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use checker::text::{counted, listed};
 use rand::Rng as _;
 use report::bisection::{Bisection, ForkOutcome, Rise};
-use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
-
-use self::curve::{Curve, Sample};
-use crate::second_run;
 use testbed::error::Error;
 use testbed::output::run_dir::command;
 use testbed::output::timeline;
+use testbed::plan::{Fork, Omitted, Plan};
 use testbed::run::backend::Backend;
 use testbed::run::repeat;
-use testbed::run::runner::{check_not_aborted, run_seed};
+use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::seed::stream;
-use testbed::spec::scenario::{Fork, Omitted, Scenario};
+use testbed::spec::scenario::Scenario;
 use testbed::units::{HumanDuration, millis, nanoseconds};
+
+use self::curve::{Curve, Sample};
+use crate::second_run;
 
 /// Minimum number of forks in a round.
 const ROUND_MIN: u32 = 4;
@@ -79,8 +79,8 @@ impl Search<'_> {
     }
 
     fn run_fork(&self, fork: Fork) -> Result<(SeedReport, RunResult), Error> {
-        let scenario = Arc::new(Scenario { fork: Some(fork), ..self.scenario.clone() });
-        let (report, result) = run_seed(self.backend, &scenario, self.seed);
+        let plan = Plan { fork: Some(fork), ..Plan::new(self.scenario.clone(), self.seed) };
+        let (report, result) = run_plan(self.backend, &plan);
 
         // What virtual time cannot do may be needed by this fork alone.
         if !report.failures.iter().any(hides_symptoms) {

@@ -1,14 +1,23 @@
 //! Whether a backend can run a scenario as it is written. What it cannot obey is refused before the
 //! run.
 
-use super::backend::Backend;
-use crate::error::Error;
-use crate::installed;
-use crate::name::Name;
-use crate::problem::{Problem, listed};
-use crate::spec::scenario::{Capability, Change, Fault, FaultKind, Need, Point, Random, Scenario};
-use crate::spec::system::Source;
-use crate::units::ByteSize;
+use std::time::Duration;
+
+use testbed::error::Error;
+use testbed::installed;
+use testbed::name::Name;
+use testbed::problem::{Problem, listed};
+use testbed::run::backend::Backend;
+use testbed::spec::scenario::{
+    Capability, Change, DiskFault, Draws, Fault, Need, Point, Scenario, ScenarioFile,
+    ScheduledFault,
+};
+use testbed::spec::system::Source;
+use testbed::units::ByteSize;
+
+use crate::draw::{periodic, steps};
+use crate::repertoire::Repertoire;
+use crate::victims;
 
 /// Default memory limit of one run.
 pub const MEMORY_LIMIT: ByteSize = ByteSize(4 << 30);
@@ -20,35 +29,33 @@ const EVENT_BYTES: f64 = 1000.0;
 const ELEMENT_BYTES: f64 = 32.0;
 
 /// Checks that the backend supports everything that a scenario needs, within a memory limit.
-/// Returns the scenario without the random faults that the backend does not support.
 ///
 /// # Errors
 /// Names the first unsupported fault or feature, or the memory that a run would need.
-pub fn fit(
-    backend: &dyn Backend,
-    mut scenario: Scenario,
-    limit: ByteSize,
-) -> Result<Scenario, Error> {
-    if let Some(reason) = backend.unsupported_cluster(&scenario) {
-        return Err(refused_cluster(backend, &scenario, reason));
-    }
-    check_client(&scenario)?;
-    check_actions(&scenario)?;
-    check_faults(backend, &scenario)?;
-    check_targets(backend, &scenario)?;
+pub fn check(backend: &dyn Backend, file: &ScenarioFile, limit: ByteSize) -> Result<(), Error> {
+    let scenario = &file.scenario;
+    let repertoire = Repertoire::new(backend, file);
 
-    if let Some(limits) = scenario.random.clone() {
-        scenario.random = Some(fit_random(backend, &scenario, limits)?);
+    if let Some(reason) = backend.unsupported_cluster(scenario) {
+        return Err(refused_cluster(backend, scenario, reason));
     }
-    check_changes(backend, &scenario)?;
-    check_promises(&scenario)?;
+    check_client(scenario)?;
+    check_actions(file)?;
+    check_faults(backend, file)?;
+    check_targets(backend, file)?;
 
-    let needed = memory(&scenario).saturating_add(backend.memory(&scenario));
+    if file.random().is_some() {
+        check_random(backend, scenario, &repertoire)?;
+    }
+    check_changes(backend, file)?;
+    check_promises(scenario)?;
+
+    let needed = memory(scenario).saturating_add(backend.memory(&with_full_disks(file)));
     if needed > limit.0 {
         let needed = ByteSize(needed.next_multiple_of(1 << 20));
-        return Err(Error::TooLarge { scenario: scenario.id, needed, limit });
+        return Err(Error::TooLarge { scenario: scenario.id.clone(), needed, limit });
     }
-    Ok(scenario)
+    Ok(())
 }
 
 /// Checks that something can send requests to the system.
@@ -64,9 +71,12 @@ fn check_client(scenario: &Scenario) -> Result<(), Error> {
 }
 
 /// Checks that the variant of the system has every action that the scenario needs.
-fn check_actions(scenario: &Scenario) -> Result<(), Error> {
-    let recurring: Vec<_> =
-        scenario.nemesis.iter().flat_map(|nemesis| nemesis.actions(scenario)).collect();
+fn check_actions(file: &ScenarioFile) -> Result<(), Error> {
+    let scenario = &file.scenario;
+    let recurring = match &file.draws {
+        Draws::Periodic(nemesis) => nemesis.actions(scenario),
+        Draws::Nothing | Draws::Random(_) => Vec::new(),
+    };
     let lacking =
         scenario.actions().chain(&recurring).find(|action| !action.exists_in(&scenario.variant));
     let Some(action) = lacking else { return Ok(()) };
@@ -82,7 +92,8 @@ fn check_actions(scenario: &Scenario) -> Result<(), Error> {
 }
 
 /// Checks that the backend supports the scripted faults, and those of a periodic nemesis.
-fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error> {
+fn check_faults(backend: &dyn Backend, file: &ScenarioFile) -> Result<(), Error> {
+    let scenario = &file.scenario;
     let capabilities = backend.capabilities();
     let refused = |kind, need: Need| Error::Refused {
         backend: backend.name(),
@@ -92,7 +103,7 @@ fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error>
     };
 
     let mut recurring = Vec::new();
-    if let Some(nemesis) = &scenario.nemesis {
+    if let Draws::Periodic(nemesis) = &file.draws {
         for action in nemesis.actions(scenario) {
             recurring.push(Fault::Action(action));
         }
@@ -121,7 +132,7 @@ fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error>
     }
 
     let mut points = scenario.faults.iter().flat_map(|scheduled| &scheduled.point);
-    let aims_at_steps = scenario.random.as_ref().is_some_and(|limits| limits.at_steps.is_some());
+    let aims_at_steps = file.random().is_some_and(|random| random.at_steps.is_some());
     if (aims_at_steps || points.any(Point::needs_connection))
         && !capabilities.contains(&Capability::Connections)
     {
@@ -133,7 +144,8 @@ fn check_faults(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error>
 }
 
 /// Checks that the faults without named targets have something to hit in this cluster.
-fn check_targets(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error> {
+fn check_targets(backend: &dyn Backend, file: &ScenarioFile) -> Result<(), Error> {
+    let scenario = &file.scenario;
     // A fault with `start_by` may be skipped.
     let needs_links = scenario.faults.iter().any(|scheduled| {
         matches!(scheduled.fault, Fault::Network { from: None, to: None, .. })
@@ -145,8 +157,8 @@ fn check_targets(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error
         return Err(refused_cluster(backend, scenario, reason.to_owned()));
     }
 
-    if let Some(nemesis) = &scenario.nemesis
-        && !nemesis.faults.iter().any(|fault| fault.affects(scenario))
+    if let Draws::Periodic(nemesis) = &file.draws
+        && !nemesis.faults.iter().any(|fault| periodic::affects(*fault, scenario))
     {
         let reason = format!(
             "its nemesis ({}) has nothing to hit in this cluster; add nodes, or choose other faults",
@@ -158,7 +170,8 @@ fn check_targets(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error
 }
 
 /// Checks that hosts can start with their new parameters, and that `--upgrade` is obeyed.
-fn check_changes(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error> {
+fn check_changes(backend: &dyn Backend, file: &ScenarioFile) -> Result<(), Error> {
+    let scenario = &file.scenario;
     let changes: Vec<_> = scenario.faults.iter().flat_map(|scheduled| &scheduled.change).collect();
     if (scenario.upgrade().is_required() || !changes.is_empty())
         && let Some(need) = Need::of_upgrades(&backend.capabilities())
@@ -167,7 +180,7 @@ fn check_changes(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error
     }
 
     let usage = |problem: Problem| Error::Usage(problem.to_string());
-    if scenario.upgrade().is_required() && !scenario.may_upgrade() {
+    if scenario.upgrade().is_required() && !may_upgrade(backend, file) {
         scenario.upgrade().check().map_err(usage)?;
 
         // Shrinking may have shown that a failure needs no upgrade.
@@ -180,7 +193,7 @@ fn check_changes(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error
         }
     }
 
-    if scenario.may_upgrade() {
+    if may_upgrade(backend, file) {
         scenario.upgrade().check().map_err(usage)?;
         installed::check_change(scenario.topology(), &scenario.upgrade().values())
             .map_err(usage)?;
@@ -193,28 +206,38 @@ fn check_changes(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error
     Ok(())
 }
 
-/// Restricts the faults of `random` to those that the backend supports.
-fn fit_random(
+/// Whether a fault upgrades a host, or a seed may draw one that does.
+fn may_upgrade(backend: &dyn Backend, file: &ScenarioFile) -> bool {
+    let scenario = &file.scenario;
+    scenario.upgrades()
+        || (file.random().is_some() && !Repertoire::new(backend, file).changes(scenario).is_empty())
+}
+
+/// The scenario of a seed that fills every disk that it may. A backend may keep those in memory.
+fn with_full_disks(file: &ScenarioFile) -> Scenario {
+    let mut scenario = file.scenario.clone();
+    for victim in victims::all(&scenario) {
+        if file.random().is_some() && scenario.variant().tolerates("disk-full", victim) {
+            let fault = Fault::Disk { node: victim.into(), fault: DiskFault::Full };
+            scenario.faults.push(ScheduledFault::within(fault, Duration::ZERO, Duration::ZERO));
+        }
+    }
+    scenario
+}
+
+/// Checks that `random` has faults to draw, and all those that it names.
+fn check_random(
     backend: &dyn Backend,
     scenario: &Scenario,
-    mut limits: Random,
-) -> Result<Random, Error> {
-    limits.survey = Default::default(); // Each backend and each variant has its own.
-    if let Some(reason) = limits.at_steps.and_then(|fault| fault.why_impossible(scenario, &limits))
-    {
+    repertoire: &Repertoire,
+) -> Result<(), Error> {
+    if let Some(reason) = steps::why_impossible(scenario, repertoire) {
         return Err(refused_cluster(backend, scenario, reason));
     }
 
-    let capabilities = backend.capabilities();
-    limits.without_upgrades = Need::of_upgrades(&capabilities).is_some();
-    let mut lacking = scenario.drawn_disk_faults(&limits);
-    lacking.retain(|fault| fault.unmet_need(&capabilities).is_some());
-    limits.without_disk.extend(lacking);
-
-    let lacks = |kind: &FaultKind| kind.unmet_need(&capabilities).is_some();
-    limits.without = scenario.drawn_kinds(&limits).into_iter().filter(lacks).collect();
-    if scenario.drawn_names(&limits).is_empty() {
-        let reason = match &limits.kinds {
+    let possible = repertoire.names(scenario);
+    if possible.is_empty() {
+        let reason = match &repertoire.limits.kinds {
             Some(kinds) => format!("none of these faults is possible in it: {}", listed(kinds)),
             None if scenario.system().source == Source::Absent => {
                 "only virtual time can vary the schedule of threads; run no-faults".to_owned()
@@ -225,12 +248,13 @@ fn fit_random(
     }
 
     // A fault that the user has asked for by name must not be left out silently.
-    let possible = scenario.drawn_names(&limits);
-    if let Some(kind) = limits.kinds.iter().flatten().find(|kind| !possible.contains(kind)) {
+    if let Some(kind) =
+        repertoire.limits.kinds.iter().flatten().find(|kind| !possible.contains(kind))
+    {
         let reason = format!("the fault {kind} is not possible in this cluster; remove it");
         return Err(refused_cluster(backend, scenario, reason));
     }
-    Ok(limits)
+    Ok(())
 }
 
 /// Checks that the workload gives a verdict on at least one promise of the system.

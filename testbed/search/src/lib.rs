@@ -4,9 +4,15 @@
 
 pub mod batch;
 pub mod bisect;
+pub mod draw;
 pub mod finding;
+pub mod fit;
+pub mod planner;
 pub mod rate;
 pub mod regression;
+mod repertoire;
 mod second_run;
 pub mod shrink;
 pub mod soak;
+pub mod survey;
+mod victims;

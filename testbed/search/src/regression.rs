@@ -10,17 +10,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use parking_lot::Mutex;
+use testbed::error::Error;
 use testbed::judge::{Judge, Judgement, Outcome, Sought};
+use testbed::plan::Plan;
+use testbed::run::backend::Backend;
+use testbed::run::effect::fired;
 use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::run::runner::{check_not_aborted, check_started, run_plan};
+use testbed::spec::scenario::{Scenario, ScheduledFault};
+use testbed::workload::Check;
 
 use crate::finding::Manifest;
 use crate::second_run;
-use testbed::error::Error;
-use testbed::run::backend::Backend;
-use testbed::run::effect::fired;
-use testbed::run::runner::{check_not_aborted, check_started, run_seed};
-use testbed::spec::scenario::{Scenario, ScheduledFault};
-use testbed::workload::Check;
 
 /// A test runs at most this many seeds for each one that has to count.
 const ATTEMPTS_PER_SEED: usize = 4;
@@ -157,7 +158,7 @@ impl Regression<'_> {
         scenario: &Arc<Scenario>,
         seed: u64,
     ) -> Result<(Judgement, SeedResult), Error> {
-        let (report, result) = run_seed(self.backend, scenario, seed);
+        let (report, result) = run_plan(self.backend, &Plan::new(scenario.clone(), seed));
         check_not_aborted(&report)?;
         (self.progress)();
 

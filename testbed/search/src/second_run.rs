@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use testbed::error::Error;
 use testbed::output::run_dir::command;
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{self, suspects::Suspects};
 use testbed::run::result::{RunResult, SeedReport};
-use testbed::run::runner::{check_not_aborted, run_seed};
+use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::run::stacks;
 use testbed::spec::scenario::Scenario;
 
@@ -20,7 +21,7 @@ pub(crate) fn divergence(
     seed: u64,
     first: &RunResult,
 ) -> Result<Option<String>, Error> {
-    compare(scenario, seed, first, || run_seed(backend, &Arc::new(scenario.clone()), seed))
+    compare(scenario, seed, first, || run_plan(backend, &Plan::new(scenario.clone(), seed)))
 }
 
 /// Notes in a report where a second run differs. That run also [adds the stacks](stacks::add).
@@ -34,7 +35,7 @@ pub(crate) fn confirm_with_stacks(
     let mut taken = None;
     report.divergence = compare(scenario, report.seed, first, || {
         let (report, mut second) = stacks::run_again(backend, scenario, report, first, cores_in)
-            .unwrap_or_else(|| run_seed(backend, scenario, report.seed));
+            .unwrap_or_else(|| run_plan(backend, &Plan::new(scenario.clone(), report.seed)));
         taken = second.stacks.take();
         (report, second)
     })?;

@@ -35,22 +35,22 @@ use std::sync::Arc;
 use checker::EventKind;
 use checker::maelstrom::Promise;
 use rand::Rng as _;
+use testbed::error::Error;
+use testbed::output::run_dir::command;
+use testbed::plan::Plan;
+use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::run::runner::{check_not_aborted, check_started, run_plan};
+use testbed::seed::stream;
 use testbed::spec::scenario::{Cost, Expectation, Origin, Scenario};
+use testbed::workload::Check;
+use testbed::workload::settings::Setting;
 
 pub use self::ddmin::minimise;
 pub use self::shrunk::{Lasting, ShrinkResult, Size};
 pub use self::symptom::main_symptom;
 use crate::rate::Rate;
 use crate::second_run;
-use testbed::error::Error;
-use testbed::output::run_dir::command;
-use testbed::run::backend::Backend;
-use testbed::run::runner::{check_not_aborted, check_started, run_seed};
-use testbed::run::survey;
-use testbed::seed::stream;
-use testbed::workload::Check;
-use testbed::workload::settings::Setting;
 
 /// The effort that shrinking can afford.
 #[derive(Clone, Copy)]
@@ -128,13 +128,13 @@ pub struct Progress {
 /// does not work.
 pub fn shrink(
     backend: &dyn Backend,
-    scenario: &Scenario,
-    seed: u64,
+    plan: &Plan,
     options: Options,
     progress: &dyn Fn(Progress) -> ControlFlow<()>,
 ) -> Result<ShrinkResult, Error> {
-    let scenario = &*survey::drawn(backend, &Arc::new(scenario.clone()), seed);
-    let (report, result) = run_seed(backend, &Arc::new(scenario.clone()), seed);
+    let scenario = &*plan.scenario;
+    let seed = plan.seed;
+    let (report, result) = run_plan(backend, plan);
     check_not_aborted(&report)?;
     check_started(scenario, &report)?;
 
@@ -235,7 +235,7 @@ fn confirm(
 fn read_back(proposal: &Scenario) -> Option<Scenario> {
     let Scenario { sut, id, source, .. } = proposal;
     let read = sut.parse(id, source, &proposal.to_toml()).ok()?;
-    Some(Scenario { id: id.clone(), ..read })
+    Some(Scenario { id: id.clone(), ..read.scenario })
 }
 
 /// The search for a smaller scenario with the same symptom.
@@ -331,7 +331,7 @@ impl Shrinker<'_> {
             return None;
         }
 
-        let (report, result) = run_seed(self.backend, scenario, seed);
+        let (report, result) = run_plan(self.backend, &Plan::new(scenario.clone(), seed));
         self.runs += 1;
 
         if report.failures.iter().any(|failure| matches!(failure, Failure::BadWorkload { .. })) {

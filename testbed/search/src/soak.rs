@@ -30,12 +30,18 @@ mod trials;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use testbed::error::Error;
 use testbed::judge::Outcome;
+use testbed::plan::Plan;
+use testbed::problem::listed;
+use testbed::run::backend::Backend;
+use testbed::run::result::{Failure, SeedReport};
+use testbed::run::runner::{check_not_aborted, check_started, run_plan};
+use testbed::spec::scenario::{Scenario, ScenarioFile};
 
 pub use self::dir::{open, resume, tallies};
 pub use self::findings::Keep;
@@ -46,23 +52,17 @@ pub use self::report::{interim_report, merged_report, report};
 pub use self::tally::{FailureGroup, StricterFailure, Tally};
 use self::trials::Trials;
 pub use super::finding::Finding;
-use testbed::error::Error;
-use testbed::problem::listed;
-use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, SeedReport};
-use testbed::run::runner::{check_not_aborted, check_started, run_seed};
-use testbed::spec::scenario::Scenario;
 
 /// Time between two saves of the tally.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Scenarios, seeds and limits of a soak.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct Config {
     /// Scenarios, each with its variant. They take turns.
-    pub scenarios: Vec<Arc<Scenario>>,
+    pub scenarios: Vec<ScenarioFile>,
     /// For each workload, a scenario whose crash points are tried in between the others.
-    pub crash_points: Vec<Arc<Scenario>>,
+    pub crash_points: Vec<ScenarioFile>,
     /// Index of this slice of the seeds, and number of slices.
     pub slice: (u64, u64),
     /// Maximum number of further runs. `None` means no limit.
@@ -77,11 +77,12 @@ pub struct Plan {
     pub commit: String,
 }
 
-impl Plan {
+impl Config {
     /// What the soak tests, such as "etcd, register". Soaks of the same name share a page.
     #[must_use]
     pub fn name(&self) -> String {
-        let scenarios = || self.scenarios.iter().chain(&self.crash_points);
+        let scenarios =
+            || self.scenarios.iter().chain(&self.crash_points).map(|file| &file.scenario);
         let systems: BTreeSet<_> = scenarios().map(|scenario| scenario.label()).collect();
         let workloads: BTreeSet<_> =
             scenarios().map(|scenario| scenario.workload.kind.to_string()).collect();
@@ -96,9 +97,7 @@ impl Plan {
 struct Trial {
     /// Its number in this slice, from 0.
     number: u64,
-    /// Its scenario, with nothing left to draw.
-    scenario: Arc<Scenario>,
-    seed: u64,
+    plan: Plan,
     /// The number of its crash point, if it has one. All of these share a seed.
     crash_point: Option<u64>,
 }
@@ -127,31 +126,31 @@ pub trait Control: Sync {
     fn examined(&self) {}
 }
 
-/// Runs trials until `control` ends the soak or the plan is done, and adds them to a tally.
+/// Runs trials until `control` ends the soak or no trial is left, and adds them to a tally.
 ///
 /// # Errors
 /// If the directory has another version or cannot be written, or the system does not start.
 pub fn soak(
     backend: &dyn Backend,
-    plan: &Plan,
+    config: &Config,
     mut tally: Tally,
     control: &dyn Control,
 ) -> Result<Tally, Error> {
-    open(&plan.out)?;
-    tally.name = plan.name();
+    open(&config.out)?;
+    tally.name = config.name();
     tally.is_real_time = backend.is_real_time();
 
-    let trials = match Trials::new(backend, plan, &mut tally) {
+    let trials = match Trials::new(backend, config, &mut tally) {
         Ok(trials) => trials,
         Err(error) => {
             tally.elapsed += control.elapsed();
-            return finish(plan, tally, Some(error));
+            return finish(config, tally, Some(error));
         }
     };
 
     let soak = Soak {
         backend,
-        plan,
+        config,
         control,
         earlier: tally.elapsed,
         trials: Mutex::new(trials),
@@ -160,33 +159,33 @@ pub fn soak(
         error: Mutex::default(),
     };
     thread::scope(|scope| {
-        for _ in 0..plan.jobs.max(1) {
+        for _ in 0..config.jobs.max(1) {
             scope.spawn(|| soak.work());
         }
     });
 
     let mut tally = soak.tally.into_inner();
     tally.elapsed = soak.earlier + control.elapsed();
-    finish(plan, tally, soak.error.into_inner())
+    finish(config, tally, soak.error.into_inner())
 }
 
 /// Saves the tally with the error that has ended the soak, if there is one. So `merge` notices a
 /// soak that has broken down, or that has never got to a run.
-fn finish(plan: &Plan, mut tally: Tally, error: Option<Error>) -> Result<Tally, Error> {
+fn finish(config: &Config, mut tally: Tally, error: Option<Error>) -> Result<Tally, Error> {
     // Ctrl-C and `--for` are ordinary ways to end a soak.
     let error = error.filter(|error| !matches!(error, Error::Interrupted));
     if let Some(error) = &error {
         tally.error = Some(error.to_string());
     }
 
-    dir::save(plan, &tally)?;
+    dir::save(config, &tally)?;
     error.map_or(Ok(tally), Err)
 }
 
 /// The state that the workers of a soak share.
 struct Soak<'a> {
     backend: &'a dyn Backend,
-    plan: &'a Plan,
+    config: &'a Config,
     control: &'a dyn Control,
     /// The time that the soak had run before it was resumed.
     earlier: Duration,
@@ -214,7 +213,7 @@ impl Soak<'_> {
     }
 
     fn run(&self, trial: &Trial) -> Result<(), Error> {
-        let (report, result) = run_seed(self.backend, &trial.scenario, trial.seed);
+        let (report, result) = run_plan(self.backend, &trial.plan);
         let is_fatal =
             |failure: &_| matches!(failure, Failure::Interrupted | Failure::BadWorkload { .. });
         if report.failures.iter().any(is_fatal) {
@@ -224,13 +223,13 @@ impl Soak<'_> {
         // A system that does not start ends the soak only in the first run, and later just
         // one trial. With crash points, the first run was the one that listed them.
         let has_points = self.tally.lock().crash_points > 0;
-        if !has_points && self.tally.lock().runs_like(&trial.scenario) == 0 {
-            check_works(&trial.scenario, &report)?;
+        if !has_points && self.tally.lock().runs_like(&trial.plan.scenario) == 0 {
+            check_works(&trial.plan.scenario, &report)?;
         }
 
-        let Self { backend, plan, control, tally, .. } = self;
-        let triage = Triage { backend: *backend, plan, control: *control, tally, trial };
-        let judgement = plan.keep.judge(&trial.scenario, &report).run(&report);
+        let Self { backend, config, control, tally, .. } = self;
+        let triage = Triage { backend: *backend, config, control: *control, tally, trial };
+        let judgement = config.keep.judge(&trial.plan.scenario, &report).run(&report);
         match judgement.outcome {
             Outcome::Pass | Outcome::KnownFailure => triage.try_stricter_models(&result)?,
             Outcome::Inconclusive | Outcome::Error => triage.note_inconclusive(&report)?,
@@ -245,15 +244,15 @@ impl Soak<'_> {
                 *tally.known.entry(check).or_default() += 1;
             }
         }
-        if !backend.is_real_time() && !trial.scenario.profile().is_built_in {
-            tally.disk_models.insert(trial.scenario.disk_model());
+        if !backend.is_real_time() && !trial.plan.scenario.profile().is_built_in {
+            tally.disk_models.insert(trial.plan.scenario.disk_model());
         }
         control.progress(&tally);
 
         let mut saved_at = self.saved_at.lock();
         if control.elapsed() >= *saved_at + SAVE_INTERVAL {
             *saved_at = control.elapsed();
-            dir::save(plan, &tally)?;
+            dir::save(config, &tally)?;
             control.saved(&tally);
         }
         Ok(())
@@ -274,7 +273,7 @@ mod tests {
     #[test]
     fn saved_tally_passes_after_ctrl_c_but_not_after_an_error() {
         let out = tempfile::tempdir().unwrap();
-        let plan = Plan {
+        let config = Config {
             scenarios: Vec::new(),
             crash_points: Vec::new(),
             slice: (0, 1),
@@ -287,11 +286,11 @@ mod tests {
         let good_runs = Tally { runs: 3, ..Tally::default() };
         let saved_outcome = || tallies(out.path()).unwrap()[0].counts().judge().outcome;
 
-        assert!(finish(&plan, good_runs.clone(), Some(Error::Interrupted)).is_ok());
+        assert!(finish(&config, good_runs.clone(), Some(Error::Interrupted)).is_ok());
         assert_eq!(saved_outcome(), Outcome::Pass);
 
         let broken = Error::Backend("the generator has failed".to_owned());
-        assert!(finish(&plan, good_runs, Some(broken)).is_err());
+        assert!(finish(&config, good_runs, Some(broken)).is_err());
         assert_eq!(saved_outcome(), Outcome::Error);
     }
 }

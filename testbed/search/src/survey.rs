@@ -14,20 +14,23 @@ mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use checker::{Event, EventKind};
-
-use super::backend::Backend;
-use super::result::RunResult;
-use crate::cluster::Endpoint;
-use crate::cluster::calls::CallRecord;
-use crate::spec::scenario::{
-    Call, CallKind, Capability, End, Fault, Pick, Random, Scenario, ScheduledFault, Start, Survey,
-    Target, Transport,
+use testbed::cluster::Endpoint;
+use testbed::cluster::calls::CallRecord;
+use testbed::plan::Plan;
+use testbed::run::backend::Backend;
+use testbed::run::result::RunResult;
+use testbed::spec::scenario::{
+    Call, CallKind, End, Fault, Pick, Scenario, ScheduledFault, Start, Target, Transport,
 };
+
+pub use self::command::Baseline;
+pub use self::steps::Step;
+use crate::repertoire::Repertoire;
+use crate::victims;
 
 /// The time before, between and after the faults.
 const CALM: Duration = Duration::from_secs(3);
@@ -50,66 +53,88 @@ const STEPS: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(6
 /// Number of nodes that fail in turn, if it is unknown which one leads.
 const VICTIMS_MAX: usize = 3;
 
-/// Returns the scenario of a seed. If that is drawn for programs in virtual time, the first call
-/// surveys them.
-#[must_use]
-pub fn drawn(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Arc<Scenario> {
-    if backend.capabilities().contains(&Capability::SystemCalls) || scenario.command().is_some() {
-        survey(backend, scenario);
-    }
-    scenario.drawn(seed)
+/// What is known about a system from watching it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Survey {
+    /// The time from the start of the workload to its first acknowledged write.
+    pub warm_up: Duration,
+    /// The times that it takes to react to a fault, or to the end of one.
+    pub timeouts: Vec<Duration>,
+    /// The kinds of calls at which faults can have their points, sorted.
+    pub calls: Vec<CallKind>,
+    /// Those that only a fault has brought about.
+    pub of_failover: Vec<CallKind>,
+    /// The messages that only one node sends while all is calm.
+    pub of_one_node: Vec<CallKind>,
+    /// The last message before each of some acknowledged writes.
+    pub acknowledgements: Vec<CallKind>,
+    /// Whether a fault can find out which node leads.
+    pub knows_leaders: bool,
+    /// The requests between the machines of an application.
+    pub steps: Vec<Step>,
+    /// The same for each service. The calls above are those of the nodes.
+    pub of_services: BTreeMap<Target, Self>,
+    /// If the workload is a command, only this is known.
+    pub of_command: Baseline,
+    /// The same for test templates, by the load of a timeline.
+    pub of_templates: BTreeMap<String, Baseline>,
 }
 
-/// Surveys the system of a scenario with `random`, unless that has been done.
-///
-/// Whatever goes wrong in this run only leaves less known. The runs that follow report it.
-pub fn survey<'a>(backend: &dyn Backend, scenario: &'a Scenario) -> Option<&'a Survey> {
-    let limits = scenario.random.as_ref().filter(|_| !scenario.profile().is_built_in)?;
+impl Survey {
+    /// What is assumed of a system that has not been watched.
+    #[must_use]
+    pub fn assumed() -> Self {
+        Self { warm_up: Duration::from_secs(1), ..Self::default() }
+    }
 
-    Some(limits.survey.get_or_init(|| {
+    /// Watches a first run. Whatever goes wrong in it only leaves less known. The runs that follow
+    /// report it.
+    pub(crate) fn take(
+        backend: &dyn Backend,
+        scenario: &Scenario,
+        repertoire: &Repertoire,
+    ) -> Self {
         if scenario.command().is_some() {
             return command::survey(backend, scenario);
         }
 
-        let first = first_scenario(scenario, limits);
-
-        let result = run_aside(backend, &first, 0);
+        let first = first_scenario(scenario, repertoire);
+        let result = run_aside(backend, &Plan::new(first.clone(), 0));
 
         let of_services =
-            scenario.drawn_services().map(|service| (service, observe(&first, &result, service)));
-        let steps = steps::find(scenario, &result.wire, &STEPS);
-        Survey {
-            steps,
+            victims::services(scenario).map(|service| (service, observe(&first, &result, service)));
+        Self {
+            steps: steps::find(scenario, &result.wire, &STEPS),
             of_services: of_services.collect(),
             ..observe(&first, &result, Target::ALL)
         }
-    }))
+    }
 }
 
-fn run_aside(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> RunResult {
+fn run_aside(backend: &dyn Backend, plan: &Plan) -> RunResult {
     // A backend needs a new thread for each run.
-    let result = thread::scope(|scope| scope.spawn(|| backend.run_aside(scenario, seed)).join());
+    let result = thread::scope(|scope| scope.spawn(|| backend.run_aside(plan)).join());
     let result = result.unwrap_or_default();
     result.discard_data();
     result
 }
 
 /// The scenario of the survey: each victim fails in turn, then all nodes crash, then each service.
-fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
+fn first_scenario(scenario: &Scenario, repertoire: &Repertoire) -> Scenario {
     let victims = if scenario.cluster.nodes == 1 {
         Vec::new()
     } else if scenario.variant().always_shows_leader() {
         vec![Target::shard(0, Pick::Leader)]
-    } else if scenario.is_application() {
+    } else if victims::is_application(scenario) {
         Vec::new() // Its nodes have no failovers to watch.
     } else {
         scenario.topology().nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect()
     };
 
-    let mut first = Scenario { id: "survey".to_owned(), random: None, ..scenario.clone() };
+    let mut first = Scenario { id: "survey".to_owned(), ..scenario.clone() };
     // A node that is alone gets time for its rare steps, such as a snapshot.
     let mut at = if victims.is_empty() { 10 * CALM } else { CALM };
-    if scenario.is_application() {
+    if victims::is_application(scenario) {
         at = STEPS.end;
         // Some steps, such as filling a cache, need a key that has been written.
         first.workload.keys = first.workload.keys.min(3);
@@ -117,7 +142,7 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
 
     // Only faults that `random` may draw are allowed, so each step has alternatives.
     let mut add = |target, choices: &[Fault], lasts| {
-        let kinds = scenario.kinds_at(limits, target);
+        let kinds = repertoire.kinds_at(scenario, target);
         if let Some(fault) = choices.iter().find(|fault| kinds.contains(&fault.kind())) {
             first.faults.push(ScheduledFault::within(fault.clone(), at, at + lasts));
             at += lasts + CALM;
@@ -131,7 +156,7 @@ fn first_scenario(scenario: &Scenario, limits: &Random) -> Scenario {
 
     let crashes = [Fault::Kill, Fault::PowerLoss, Fault::Restart];
     // Restarts would double the cost for an application, whose steps show without them.
-    for target in scenario.drawn_targets().filter(|_| !scenario.is_application()) {
+    for target in victims::all(scenario).filter(|_| !victims::is_application(scenario)) {
         add(target, &crashes.map(|crash| crash(target.into())), TIMEOUT_MIN);
     }
 
@@ -171,7 +196,7 @@ fn observe(scenario: &Scenario, result: &RunResult, target: Target) -> Survey {
         !steady.contains_key(&*made.kind) && !is_of_workload(scenario, &made.kind)
     };
     let is_of_service = |crash: &&ScheduledFault| {
-        scenario.drawn_services().any(|service| crash.fault.targets() == [service.into()])
+        victims::services(scenario).any(|service| crash.fault.targets() == [service.into()])
     };
     let of_service = scenario.faults.iter().find(is_of_service);
     let end_of_nodes = of_service.map_or(scenario.workload.duration, ScheduledFault::due);

@@ -6,15 +6,15 @@
 //! a scenario file, and run the file twice: with the bug and without.
 
 use std::fmt::Write;
-use std::sync::Arc;
 
 use checker::Guarantee;
 use model::ghost::Property;
 use model::scenario_export;
 use sim::backend::SimBackend;
 use sim::system::store;
+use testbed::plan::Plan;
 use testbed::run::result::{Failure, SeedReport};
-use testbed::run::runner::run_seed;
+use testbed::run::runner::run_plan;
 
 use crate::catalogue::{self, Bug, with};
 
@@ -30,7 +30,7 @@ fn replay(file: &str) -> SeedReport {
     let scenario = store().parse("planted", "planted.toml", file);
     let scenario = scenario.unwrap_or_else(|error| panic!("{error}\n{file}"));
     let seed = scenario.seed.unwrap_or(1);
-    let (report, _) = run_seed(&SimBackend, &Arc::new(scenario), seed);
+    let (report, _) = run_plan(&SimBackend, &Plan::new(scenario, seed));
     report
 }
 

@@ -4,7 +4,7 @@ use kv_core::NodeId;
 use serde::Deserialize;
 use strum::VariantNames as _;
 use testbed::problem::{Located, Problem, Span, of_toml, out_of_range};
-use testbed::spec::scenario::Scenario;
+use testbed::spec::scenario::{Draws, Scenario};
 use testbed::workload::WorkloadKind;
 use testbed::workload::script::level;
 use toml::Spanned;
@@ -77,13 +77,13 @@ pub fn steps(scenario: &Scenario) -> Vec<DirectedStep> {
 
 /// Reads the steps of a file into its scenario, which gets one client for each operation. Refuses
 /// faults and a script next to them, and more than one shard.
-pub(in crate::system) fn read(text: &str, scenario: &mut Scenario) -> Located<()> {
+pub(in crate::system) fn read(text: &str, draws: &Draws, scenario: &mut Scenario) -> Located<()> {
     let file: File = toml::from_str(text).map_err(of_toml)?;
     let Some(first) = file.step.first().map(Spanned::span) else { return Ok(()) };
 
     let workload = &scenario.workload;
     let has_operations = !workload.script.is_empty() || workload.kind != WorkloadKind::REGISTER;
-    if !scenario.faults.is_empty() || scenario.random.is_some() || has_operations {
+    if !scenario.faults.is_empty() || matches!(draws, Draws::Random(_)) || has_operations {
         let why = "is all that happens in a directed run; remove the faults and the script";
         return Err((first, Problem::contradiction("step", why)));
     }

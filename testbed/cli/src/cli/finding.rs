@@ -5,7 +5,7 @@ use std::path::Path;
 use checker::text::counted;
 use search::finding::{self, ORIGINAL, SavedFinding, Subject};
 use testbed::error::Error;
-use testbed::spec::scenario::{Scenario, SystemUnderTest};
+use testbed::spec::scenario::{ScenarioFile, SystemUnderTest};
 use testbed::workload::WorkloadKind;
 
 use super::Host;
@@ -50,9 +50,9 @@ impl Source {
         Ok(Self { name: argument.to_owned(), finding: Some(saved), selection })
     }
 
-    pub(super) fn scenario(&self, sut: &SystemUnderTest) -> Result<Scenario, Error> {
+    pub(super) fn scenario(&self, sut: &SystemUnderTest) -> Result<ScenarioFile, Error> {
         match &self.finding {
-            Some(saved) => saved.scenario(sut, saved.file_named_by(&self.name)),
+            Some(saved) => saved.scenario(sut, saved.file_named_by(&self.name)).map(Into::into),
             None => Ok(sut.find(&self.name)?),
         }
     }

@@ -7,10 +7,11 @@ mod record;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use checker::text::quoted;
 use clap::Args;
+use search::fit;
+use search::planner::Planner;
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome, Replay, Sought};
 use testbed::output::report::Report;
@@ -18,10 +19,9 @@ use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::timeline::{self, Focus};
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
-use testbed::run::fit::fit;
 use testbed::run::result::{RunResult, SeedReport};
-use testbed::run::runner::{check_not_aborted, run_seed};
-use testbed::run::{stacks, survey};
+use testbed::run::runner::{check_not_aborted, run_plan};
+use testbed::run::stacks;
 use testbed::spec::scenario::Scenario;
 
 use self::bisect::BisectFlags;
@@ -92,18 +92,19 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
     let selected = selection.system(host, &OutputFlags { out: flags.out.clone(), keeps_data })?;
     let backend = &*backends(host).repeatable(selection, inspection)?;
 
-    let scenario = selected.under_one(source.scenario(&selected.sut)?)?;
-    let Some(seed) = flags.seed.or(scenario.seed) else {
+    let file = selected.under_one(source.scenario(&selected.sut)?)?;
+    let Some(seed) = flags.seed.or(file.scenario.seed) else {
         // The simulator needs no flags, and lets the file choose the variant.
         let command = if host.is_some() {
-            format!("{} replay {} --seed 1", program(host), quoted(&scenario.source))
+            format!("{} replay {} --seed 1", program(host), quoted(&file.scenario.source))
         } else {
-            run_dir::replay_command(&scenario, 1)
+            run_dir::replay_command(&file.scenario, 1)
         };
         return Err(Error::WhichSeed { command });
     };
-    let written = Arc::new(fit(backend, scenario, flags.limit.bytes)?);
-    let scenario = survey::drawn(backend, &written, seed);
+    fit::check(backend, &file, flags.limit.bytes)?;
+    let plan = Planner::new(backend, &file).plan(seed);
+    let scenario = plan.scenario.clone();
 
     // A path that cannot be written is reported before the run.
     if keeps_data {
@@ -124,13 +125,13 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
         )));
     }
 
-    let (mut report, mut result) = run_seed(backend, &scenario, seed);
+    let (mut report, mut result) = run_plan(backend, &plan);
 
     // Another run must not replace the recorded one.
     let record = Record::compare(source.finding.as_ref(), &out, &scenario, &report, &result);
     let out = if record.has_diverged() { out.join("diverged") } else { out };
 
-    let mut judge = Judge::of(&written);
+    let mut judge = Judge::of(&file.scenario);
     if let Some(saved) = &source.finding {
         judge = judge.seeking(Sought::Recorded(&saved.manifest.finding.what));
     }

@@ -1,8 +1,8 @@
 //! `run`: scenarios on systems, with a summary and the page that compares them.
 
+pub(super) mod agenda;
 mod findings;
 pub(super) mod library;
-pub(super) mod plan;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -22,7 +22,7 @@ use testbed::run::runner::Batch;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{Cost, suite};
 
-use self::plan::Plan;
+use self::agenda::Agenda;
 use super::backend::backends;
 use super::report::ReportFlags;
 use super::seeds::Seeds;
@@ -115,16 +115,16 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     let output = OutputFlags { out: flags.run.out.clone(), keeps_data: flags.keep_data };
     let systems = selection.systems(host, &output)?;
     let backend = backends(host).choose(selection, &systems)?;
-    execute(host, Plan::new(host, named, flags, &systems, &*backend)?)
+    execute(host, Agenda::new(host, named, flags, &systems, &*backend)?)
 }
 
-/// Performs the runs of a plan, prints their report, and writes their pages.
-fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
-    if let Some(code) = backends(host).enter(plan.backend)? {
+/// Performs the runs of an agenda, prints their report, and writes their pages.
+fn execute(host: Host, agenda: Agenda<'_>) -> Result<ExitCode, Error> {
+    if let Some(code) = backends(host).enter(agenda.backend)? {
         return Ok(code);
     }
-    plan.print_notes();
-    let Plan { flags, backend, is_suite, batches, left_out } = plan;
+    agenda.print_notes();
+    let Agenda { flags, backend, is_suite, batches, left_out } = agenda;
 
     let root = flags.run.out_dir();
     let unwritable = |source| Error::Unwritable { path: root.clone(), source };
@@ -136,7 +136,7 @@ fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
     let mut locks = Vec::new();
     if backend.is_real_time() {
         for batch in &batches {
-            locks.push(run_dir::lock(&out, &batch.scenario)?);
+            locks.push(run_dir::lock(&out, &batch.file.scenario)?);
         }
     }
     let config = runner_config(host, flags, backend, &batches, out);
@@ -226,14 +226,14 @@ fn run_with_progress(
     bar.set_style(style.expect("the template is right").progress_chars("=> "));
 
     let is_slow = backend.is_real_time()
-        || batches.iter().any(|batch| batch.scenario.profile().cost == Cost::High);
+        || batches.iter().any(|batch| batch.file.scenario.profile().cost == Cost::High);
     if is_slow {
         let runs = counted(total, "run");
         let seconds: u64 = batches
             .iter()
-            .map(|batch| batch.scenario.workload.duration.as_secs() * batch.seeds.len() as u64)
+            .map(|batch| batch.file.scenario.workload.duration.as_secs() * batch.seeds.len() as u64)
             .sum();
-        let has_command = batches.iter().any(|batch| batch.scenario.command().is_some());
+        let has_command = batches.iter().any(|batch| batch.file.scenario.command().is_some());
         let load = if has_command {
             "of the command".to_owned()
         } else {
@@ -281,11 +281,11 @@ pub fn write_pages(
         for (place, seed) in summary.pages.iter().enumerate() {
             // The page of a pass is not worth further replays.
             if summary.replay.is_some() {
-                let dir = run_dir::path(out, &batch.scenario, *seed);
-                run_dir::ask_for_leaders(backend, &dir, &batch.scenario, *seed)?;
+                let dir = run_dir::path(out, &batch.file.scenario, *seed);
+                run_dir::ask_for_leaders(backend, &dir, &batch.file.scenario, *seed)?;
             }
 
-            let page = run_dir::write_page(out, &batch.scenario, *seed)?;
+            let page = run_dir::write_page(out, &batch.file.scenario, *seed)?;
             if place == 0 && first.as_ref().is_none_or(|(worst, _)| rank > *worst) {
                 first = Some((rank, page));
             }

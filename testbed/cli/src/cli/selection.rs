@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Arg, Args};
+use search::fit::MEMORY_LIMIT;
 use testbed::error::Error;
 use testbed::name::Name;
 use testbed::problem::listed;
-use testbed::run::fit::MEMORY_LIMIT;
-use testbed::spec::scenario::{Scenario, SystemUnderTest, suite};
+use testbed::spec::scenario::{Scenario, ScenarioFile, SystemUnderTest, suite};
 use testbed::spec::system::{SHIPPED, System};
 use testbed::units::ByteSize;
 use testbed::workload::{CommandLine, WorkloadKind};
@@ -386,15 +386,15 @@ impl SelectedSystem {
     }
 
     /// Reads a scenario for a command that takes one variant.
-    pub(super) fn find_one(&self, name_or_file: &str) -> Result<Scenario, Error> {
+    pub(super) fn find_one(&self, name_or_file: &str) -> Result<ScenarioFile, Error> {
         self.under_one(self.sut.find(name_or_file)?)
     }
 
     /// Applies the variant of such a command.
-    pub(super) fn under_one(&self, scenario: Scenario) -> Result<Scenario, Error> {
+    pub(super) fn under_one(&self, file: ScenarioFile) -> Result<ScenarioFile, Error> {
         match self.variants[..] {
-            [] => Ok(scenario),
-            [variant] => Ok(scenario.under(&variant)),
+            [] => Ok(file),
+            [variant] => Ok(file.under(&variant)),
             _ => Err(Error::Usage("this command takes one variant; name one".to_owned())),
         }
     }

@@ -9,16 +9,17 @@ use std::sync::Arc;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use search::finding::{self, Draft, Evidence, Finding, LASTING, ORIGINAL, SHRUNK};
+use search::fit;
+use search::planner::Planner;
 use search::shrink::{Lasting, Options, ShrinkResult, main_symptom, shrink};
 use testbed::error::Error;
 use testbed::interrupt;
 use testbed::output::run_dir::write_file;
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
-use testbed::run::fit::fit;
 use testbed::run::result::Symptom;
-use testbed::run::runner::{check_not_aborted, run_seed};
-use testbed::run::survey;
-use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario};
+use testbed::run::runner::{check_not_aborted, run_plan};
+use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioFile};
 use testbed::workload::Check;
 
 use super::backend::{Inspection, backends};
@@ -76,7 +77,8 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let source = Source::open(host, &flags.scenario, &flags.selection)?;
     let selected = source.selection.system(host, &OutputFlags::default())?;
     let backend = &*backends(host).repeatable(&source.selection, &Inspection::default())?;
-    let scenario = source.scenario(&selected.sut)?;
+    let file = source.scenario(&selected.sut)?;
+    let scenario = &file.scenario;
     let earlier = source.finding.as_ref();
 
     let check = |name: &str| scenario.workload.kind.check(name);
@@ -89,8 +91,10 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     }
 
     let mut variants = Vec::new();
-    for variant in selected.variants_of(&scenario) {
-        variants.push(Arc::new(fit(backend, scenario.under(&variant), flags.limit.bytes)?));
+    for variant in selected.variants_of(scenario) {
+        let file = file.under(&variant);
+        fit::check(backend, &file, flags.limit.bytes)?;
+        variants.push(file);
     }
 
     // The program may have changed since a finding was made, so that another seed fails now.
@@ -98,7 +102,8 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     if seeds.is_empty() || (earlier.is_some() && flags.seed.is_none()) {
         seeds.extend(1..=SEEDS_TO_SHOW_VIOLATION as u64);
     }
-    let (scenario, seed) = failing_run(backend, &variants, &seeds, guarantee);
+    let plan = failing_run(backend, &variants, &seeds, guarantee);
+    let Plan { scenario, seed, .. } = plan.clone();
 
     let bar = ProgressBar::new_spinner(); // On stderr, and only if it is a terminal.
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
@@ -106,14 +111,14 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
 
     // Several tests of a command may fail, and a finding stays with its own.
     let own_test = earlier.filter(|_| scenario.command().is_some()).and_then(|saved| {
-        Symptom::named(&saved.manifest.finding.what, &run_seed(backend, &scenario, seed).0)
+        Symptom::named(&saved.manifest.finding.what, &run_plan(backend, &plan).0)
     });
     let options = Options {
         symptom: guarantee.map(Symptom::Violated).or(own_test),
         runs_max: flags.runs,
         makes_test: true,
     };
-    let shrunk = shrink(backend, &scenario, seed, options, &|progress| {
+    let shrunk = shrink(backend, &plan, options, &|progress| {
         bar.set_message(format!("{} runs: {}", progress.runs, progress.size));
         bar.tick();
         // Runs of servers are slow enough to need a line where no spinner is shown.
@@ -159,7 +164,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     } else {
         let commit = tested_commit(host, &selected.sut);
         let finding = Finding::new(&scenario, seed, &commit, &shrunk.symptom, &shrunk.report);
-        (finding, survey::drawn(backend, &scenario, seed))
+        (finding, scenario)
     };
     let evidence = Evidence::Shrunk(&shrunk);
     let draft = Draft { backend, finding, original: &original, evidence, doubt: None };
@@ -190,36 +195,30 @@ fn print_result(file: &str, shrunk: &ShrinkResult, path: &Path) {
 /// that fails. If none does, shrinking any of them reports that.
 fn failing_run(
     backend: &dyn Backend,
-    variants: &[Arc<Scenario>],
+    variants: &[ScenarioFile],
     seeds: &[u64],
     guarantee: Option<Check>,
-) -> (Arc<Scenario>, u64) {
-    if let ([only], [seed]) = (variants, seeds) {
-        return (only.clone(), *seed);
+) -> Plan {
+    let planners: Vec<_> = variants.iter().map(|file| Planner::new(backend, file)).collect();
+    if let ([only], [seed]) = (&planners[..], seeds) {
+        return only.plan(*seed);
     }
 
-    for &seed in seeds {
-        for scenario in variants {
-            if fails(backend, scenario, seed, guarantee) {
-                return (scenario.clone(), seed);
-            }
-        }
-    }
-    (variants[variants.len() - 1].clone(), seeds[0])
+    let mut plans =
+        seeds.iter().flat_map(|seed| planners.iter().map(|planner| planner.plan(*seed)));
+    plans
+        .find(|plan| fails(backend, plan, guarantee))
+        .unwrap_or_else(|| planners[planners.len() - 1].plan(seeds[0]))
 }
 
 /// Runs a seed. Returns whether it violates the guarantee or, without one, fails in any way.
-fn fails(
-    backend: &dyn Backend,
-    scenario: &Arc<Scenario>,
-    seed: u64,
-    guarantee: Option<Check>,
-) -> bool {
+fn fails(backend: &dyn Backend, plan: &Plan, guarantee: Option<Check>) -> bool {
+    let Plan { scenario, seed, .. } = plan;
     if scenario.profile().cost == Cost::High {
         eprintln!("looking for a failure of {} with seed {seed}", scenario.label());
     }
 
-    let (report, _) = run_seed(backend, scenario, seed);
+    let (report, _) = run_plan(backend, plan);
     if check_not_aborted(&report).is_err() {
         return true; // Shrinking it reports the reason.
     }

@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use checker::text::quoted;
 use clap::Args;
-use search::soak::{self, Keep, Plan, Tally};
+use search::soak::{self, Config, Keep, Tally};
 use serde_json::json;
 use testbed::error::Error;
 use testbed::output::report::Report;
@@ -152,12 +152,12 @@ fn run_on(
         return Ok(code);
     }
 
-    let scenarios = chosen.scenarios.iter().chain(&chosen.crash_points).map(AsRef::as_ref);
+    let scenarios = chosen.scenarios.iter().chain(&chosen.crash_points).map(|file| &file.scenario);
     selected.note_untested(&selected.untested_workloads(scenarios));
 
     let jobs = if backend.is_real_time() { 1 } else { search::batch::cores() };
     let tested = || tested_commit(host, &selected.sut);
-    let plan = Plan {
+    let config = Config {
         scenarios: chosen.scenarios,
         crash_points: chosen.crash_points,
         slice: (flags.slice.index, flags.slice.count),
@@ -167,41 +167,41 @@ fn run_on(
         out: flags.out_dir(),
         commit: flags.commit.clone().unwrap_or_else(tested),
     };
-    soak::open(&plan.out)?; // Before any output: a directory of another version is a usage error.
+    soak::open(&config.out)?; // Before any output: a directory of another version is a usage error.
 
     // Far from the small seeds that are usually tried, and short enough to type.
     let start = flags.start.unwrap_or_else(|| seeds::fresh() >> 24);
-    let tally = if flags.resume { soak::resume(&plan)? } else { Tally::starting_at(start) };
+    let tally = if flags.resume { soak::resume(&config)? } else { Tally::starting_at(start) };
     if flags.start.is_some_and(|start| start != tally.start) {
         let why = format!("the earlier soak began at seed {}; remove --start", tally.start);
         return Err(Error::Usage(why));
     }
 
-    let terminal = Terminal::new(flags, backend, &plan.out)?;
+    let terminal = Terminal::new(flags, backend, &config.out)?;
     let Slice { index, count } = flags.slice;
     let resumed =
         if flags.resume { format!(", after {}", tally.counted_runs()) } else { String::new() };
     terminal.print(&format!(
         "soak: seeds from {}, slice {index}/{count}, into {}{resumed}\n",
         tally.start,
-        plan.out.display()
+        config.out.display()
     ));
 
-    let ended = terminal.watch(|| soak::soak(backend, &plan, tally, &terminal));
+    let ended = terminal.watch(|| soak::soak(backend, &config, tally, &terminal));
     drop(terminal);
     let tally = ended.inspect_err(|error| {
         // The page must not keep an earlier outcome. This error matters more than another one.
-        if let Ok(mut saved) = soak::resume(&plan) {
+        if let Ok(mut saved) = soak::resume(&config) {
             saved.error = Some(error.to_string());
-            let report = soak::report(&saved, &plan.out);
-            let _ = soak::write_page(&saved.name, &report, &plan.out, &runs_dir());
+            let report = soak::report(&saved, &config.out);
+            let _ = soak::write_page(&saved.name, &report, &config.out, &runs_dir());
         }
     })?;
 
-    let report = soak::report(&tally, &plan.out);
+    let report = soak::report(&tally, &config.out);
     print(&report.to_string());
-    print(&line_about_page(&tally.name, &report, &plan.out));
-    flags.report.finish(&report, Some(&plan.out))
+    print(&line_about_page(&tally.name, &report, &config.out));
+    flags.report.finish(&report, Some(&config.out))
 }
 
 /// Publishes the page, and returns the line that names it. Without a page, the outcome still holds.

@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use checker::Verdict;
@@ -10,16 +9,17 @@ use checker::maelstrom::Promise;
 use checker::text::shortened;
 use hosts::stdio::Stdio;
 use search::batch::{RunnerConfig, cores, run_all};
+use search::fit::{self, MEMORY_LIMIT};
+use search::planner::Planner;
 use search::shrink::{Options, main_symptom, shrink};
 use serde::Serialize;
 use testbed::error::Error;
 use testbed::judge::Judge;
 use testbed::output::report::Report;
 use testbed::output::run_dir::{self, Reproduction};
-use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::run::result::{Failure, SeedReport, Symptom};
 use testbed::run::runner::Batch;
-use testbed::spec::scenario::{FaultKind, Scenario, SystemUnderTest};
+use testbed::spec::scenario::{Draws, FaultKind, Scenario, ScenarioFile, SystemUnderTest};
 use testbed::workload::{Check, WorkloadKind};
 
 use super::{Part, STAGES_DIR, Stage};
@@ -62,7 +62,7 @@ pub(crate) struct PartScore {
 
 /// A run that is not as its scenario expects.
 pub(crate) struct FailedRun {
-    pub(crate) scenario: Arc<Scenario>,
+    pub(crate) file: ScenarioFile,
     pub(crate) report: SeedReport,
 }
 
@@ -120,15 +120,15 @@ impl Scorer<'_> {
         let stage = part.from_stage.unwrap_or(self.stage.number);
         let text = Stage::file(stage, &part.name).expect("each part has its file");
         let source = format!("{STAGES_DIR}/{stage}/{}.toml", part.name);
-        let scenario = Arc::new(self.sut.parse(&part.name, &source, text)?);
+        let file = self.sut.parse(&part.name, &source, text)?;
 
         // One seed for each core at a time, so that few runs follow a failure.
         let seeds: Vec<u64> =
             (0..part.seeds).map(|offset| self.first_seed.wrapping_add(offset)).collect();
         for seeds in seeds.chunks(cores()) {
-            for report in self.run(&scenario, seeds, None)? {
-                if !Judge::of(&scenario).run(&report).outcome.is_success() {
-                    return Ok(Some(FailedRun { scenario, report }));
+            for report in self.run(&file, seeds, None)? {
+                if !Judge::of_file(&file).run(&report).outcome.is_success() {
+                    return Ok(Some(FailedRun { file, report }));
                 }
             }
         }
@@ -143,12 +143,12 @@ impl Scorer<'_> {
         }
 
         let loaded = self.sut.load(file.as_ref()).map_err(Error::from);
-        let mut scenario =
-            match loaded.and_then(|scenario| fit(&self.backend, scenario, MEMORY_LIMIT)) {
-                Ok(scenario) => scenario,
-                Err(error) => return Ok(Some(error.to_string())),
-            };
-        if !is_within_limits(&scenario) {
+        let fitted = |file| fit::check(&self.backend, &file, MEMORY_LIMIT).map(|()| file);
+        let ScenarioFile { mut scenario, draws } = match loaded.and_then(fitted) {
+            Ok(file) => file,
+            Err(error) => return Ok(Some(error.to_string())),
+        };
+        if draws != Draws::Nothing || !is_within_limits(&scenario) {
             return Ok(Some(format!(
                 "{file} must have {BREAK_NODES} nodes, the workload lin-kv for at most {} s and \
                  {BREAK_OPERATIONS_MAX} operations, and no faults but [[fault]] with `partition`",
@@ -163,7 +163,7 @@ impl Scorer<'_> {
             // It includes linearizability.
             report.verdict(Check::from(Promise::TruthfulErrors)).is_some_and(Verdict::is_violated)
         };
-        let reports = self.run(&Arc::new(scenario.clone()), &seeds, None)?;
+        let reports = self.run(&scenario.clone().into(), &seeds, None)?;
         let Some(&SeedReport { seed, .. }) = reports.iter().find(is_broken) else {
             let replay = run_dir::replay_command(&scenario, seeds[0]);
             return Ok(Some(format!(
@@ -179,7 +179,7 @@ impl Scorer<'_> {
             )));
         }
         scenario.faults.clear();
-        let without_faults = self.run(&Arc::new(scenario), &[seed], None)?;
+        let without_faults = self.run(&scenario.into(), &[seed], None)?;
         if without_faults.iter().any(|report| is_broken(&report)) {
             return Ok(Some(format!(
                 "{file} violates linearizability without its partitions, too"
@@ -196,11 +196,11 @@ impl Scorer<'_> {
 
     fn run(
         &self,
-        scenario: &Arc<Scenario>,
+        file: &ScenarioFile,
         seeds: &[u64],
         out: Option<&Path>,
     ) -> Result<Vec<SeedReport>, Error> {
-        let batch = Batch { scenario: scenario.clone(), seeds: seeds.to_vec() };
+        let batch = Batch { file: file.clone(), seeds: seeds.to_vec() };
         let out = out.map(Path::to_owned);
         let config =
             RunnerConfig { jobs: cores(), out, keep_all: true, again: Reproduction::Replayed };
@@ -214,16 +214,16 @@ impl Scorer<'_> {
     /// If a file cannot be written.
     pub(crate) fn smallest(
         &self,
-        scenario: &Arc<Scenario>,
+        file: &ScenarioFile,
         report: &SeedReport,
         time: Duration,
     ) -> Result<(String, PathBuf), Error> {
         // Every run that is small enough misses a limit.
-        let symptom = main_symptom(scenario, report)
+        let symptom = main_symptom(&file.scenario, report)
             .filter(|symptom| !matches!(symptom, Symptom::Violated(check) if check.is_limit()));
 
         let mut text = String::new();
-        let mut scenario = scenario.clone();
+        let mut file = file.clone();
         let mut seed = report.seed;
         if symptom.is_some() && report.divergence.is_none() && !time.is_zero() {
             let end = Instant::now() + time;
@@ -235,22 +235,23 @@ impl Scorer<'_> {
                 }
             };
             let options = Options { symptom, runs_max: None, makes_test: false };
-            let unlimited = Scenario { limits: Default::default(), ..(*scenario).clone() };
-            let shrunk = shrink(&self.backend, &unlimited, seed, options, &go_on)?;
+            file.scenario.limits = Default::default();
+            let plan = Planner::new(&self.backend, &file).plan(seed);
+            let shrunk = shrink(&self.backend, &plan, options, &go_on)?;
 
-            let path = self.out.join(format!("{}-smallest.toml", scenario.id));
+            let path = self.out.join(format!("{}-smallest.toml", file.scenario.id));
             run_dir::write_file(&path, &shrunk.file(&path.display().to_string()))?;
             text =
                 format!("Reduced from {} to {}: {}\n", shrunk.before, shrunk.after, path.display());
-            scenario = Arc::new(self.sut.load(&path)?);
+            file = self.sut.load(&path)?;
             seed = shrunk.seed;
         }
 
-        let again = self.run(&scenario, &[seed], Some(self.out))?.remove(0);
+        let again = self.run(&file, &[seed], Some(self.out))?.remove(0);
         // The first report shows where a nondeterministic run diverged.
         let shown = if report.divergence.is_some() { report } else { &again };
-        text += &summary(&scenario, shown).to_string();
-        Ok((text, run_dir::write_page(self.out, &scenario, seed)?))
+        text += &summary(&file, shown).to_string();
+        Ok((text, run_dir::write_page(self.out, &file.scenario, seed)?))
     }
 }
 
@@ -272,8 +273,6 @@ fn is_shown_linearizable(report: &SeedReport) -> bool {
 fn is_within_limits(scenario: &Scenario) -> bool {
     let workload = &scenario.workload;
     scenario.faults.iter().all(|scheduled| scheduled.fault.kind() == FaultKind::Partition)
-        && scenario.random.is_none()
-        && scenario.nemesis.is_none()
         && scenario.cluster.nodes == BREAK_NODES
         && workload.kind == WorkloadKind::LIN_KV
         && workload.duration <= BREAK_DURATION_MAX
@@ -281,14 +280,14 @@ fn is_within_limits(scenario: &Scenario) -> bool {
 }
 
 /// The summary of a single run.
-fn summary(scenario: &Arc<Scenario>, report: &SeedReport) -> Report {
-    let batch = Batch { scenario: scenario.clone(), seeds: vec![report.seed] };
+fn summary(file: &ScenarioFile, report: &SeedReport) -> Report {
+    let batch = Batch { file: file.clone(), seeds: vec![report.seed] };
     Report::of_runs(&[batch], &[vec![report.clone()]], &Reproduction::Replayed)
 }
 
 /// What is wrong with a run, in a line.
-fn reason(FailedRun { scenario, report }: &FailedRun) -> String {
-    let summary = summary(scenario, report);
+fn reason(FailedRun { file, report }: &FailedRun) -> String {
+    let summary = summary(file, report);
     let guarantees = &summary.batches[0].guarantees;
     let unexpected = || guarantees.iter().filter(|row| !row.outcome.is_success());
 

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use hosts::real::RealBackend::{Docker, Local, Plain};
 use hosts::traced::Virtual;
+use search::fit::{self, MEMORY_LIMIT};
 use testbed::run::backend::Backend as _;
-use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::spec::scenario::FaultKind;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::system::SHIPPED;
@@ -22,7 +22,7 @@ fn unsupported_fault_is_refused_with_a_remedy() {
         (Docker, "lossy-network", "network", "use the backend local"),
         (Docker, "disk-full-writer", "disk", "use the backend local"),
     ] {
-        let refused = fit(&backend, sut("kv").find(name).unwrap(), MEMORY_LIMIT);
+        let refused = fit::check(&backend, &sut("kv").find(name).unwrap(), MEMORY_LIMIT);
         let message = refused.unwrap_err().to_string();
 
         let backend = backend.name();
@@ -44,16 +44,19 @@ fn a_file_of_the_log_that_is_too_small_for_a_real_node_is_refused() {
 fn common_suite_is_valid_for_every_shipped_system() {
     for (system, _) in SHIPPED {
         for name in Suite::Common.names() {
-            let scenario = match sut(system).find(name) {
-                Ok(scenario) => scenario,
+            let file = match sut(system).find(name) {
+                Ok(file) => file,
                 // Some scenarios need a leader, or three nodes.
-                Err(_) if sut(system).find("random").unwrap().cluster.nodes < 3 => continue,
+                Err(_) if sut(system).find("random").unwrap().scenario.cluster.nodes < 3 => {
+                    continue;
+                }
                 Err(error) => panic!("{error}"),
             };
-            let again = scenario.sut.parse(name, name, &scenario.to_toml()).unwrap();
-            assert_eq!(again.faults, scenario.faults, "{name} on {system}");
+            let scenario = &file.scenario;
+            let again = scenario.sut.parse(name, name, &file.to_toml()).unwrap();
+            assert_eq!(again.scenario.faults, scenario.faults, "{name} on {system}");
 
-            let fitted = fit(&Virtual::default(), scenario.clone(), MEMORY_LIMIT);
+            let fitted = fit::check(&Virtual::default(), &file, MEMORY_LIMIT);
             if name == "bad-network" && scenario.cluster.nodes == 1 {
                 assert!(fitted.unwrap_err().to_string().contains("only one node"));
                 continue;
@@ -62,11 +65,11 @@ fn common_suite_is_valid_for_every_shipped_system() {
 
             let of_hardware =
                 ["leader-power-loss", "power-loss", "torn-writes", "clock-jumps", "slow-disk"];
-            match fit(&Local, scenario, MEMORY_LIMIT) {
+            match fit::check(&Local, &file, MEMORY_LIMIT) {
                 Err(refusal) if of_hardware.contains(&name) => {
                     assert!(refusal.to_string().contains("the backend virtual"), "{refusal}");
                 }
-                fitted => drop(fitted.unwrap()),
+                fitted => fitted.unwrap(),
             }
         }
     }

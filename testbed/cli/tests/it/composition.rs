@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::sync::Arc;
 
+use crate::plans;
 use crate::program::{Ended, Site};
+use search::survey::Survey;
 
 /// A placeholder for the application, whose clients use the service `db`.
 const APP: &str = "workload = 'set'\nkinds.web.run = 'exec sleep 1000'\n";
@@ -56,11 +57,11 @@ fn drawn_faults_reach_the_members_and_keep_to_what_each_system_tolerates() {
         "services = { db.system = 'postgres', bus.system = 'nats', store.system = 'kv' }";
     let site = site(&[APP, REDIS, "kinds.worker = { nodes = 2, run = 'x' }", services]);
     let sut = crate::sut(site.path("app.toml").to_str().unwrap());
-    let scenario = Arc::new(sut.find("random").unwrap());
+    let file = sut.find("random").unwrap();
 
     let mut hits = BTreeSet::new();
-    for drawn in (0..600).map(|seed| scenario.drawn(seed)) {
-        assert_eq!(sut.parse("x", "x", &drawn.to_toml()).unwrap().faults, drawn.faults);
+    for drawn in plans::drawn(&file, &Survey::assumed(), 600) {
+        assert_eq!(sut.parse("x", "x", &drawn.to_toml()).unwrap().scenario.faults, drawn.faults);
         assert_eq!(drawn.untolerated(), None);
         for scheduled in &drawn.faults {
             assert!(!scheduled.is_loss());

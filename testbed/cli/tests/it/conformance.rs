@@ -88,7 +88,7 @@ impl Case {
     fn parse(&self) -> Fault {
         let field = self.fault.replace('T', "'node(2)'");
         let text = format!("name = 'x'\n[[fault]]\nat = '1s'\n{field}\n");
-        sut("etcd").parse("x", "x.toml", &text).unwrap().faults.remove(0).fault
+        sut("etcd").parse("x", "x.toml", &text).unwrap().scenario.faults.remove(0).fault
     }
 
     fn tears_a_write(&self) -> bool {

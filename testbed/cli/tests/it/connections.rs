@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::process::Command;
-use std::sync::Arc;
 
-use testbed::spec::scenario::{Step, Survey, Target};
+use search::survey::{Step, Survey};
+use testbed::spec::scenario::Target;
 
+use crate::plans;
 use crate::program::{Ended, Site};
 
 const OBSERVER: &str = "
@@ -105,14 +106,16 @@ fn faults_at_steps_are_valid_and_tolerated() {
     let steps = links.map(|(from, to)| Step { from, to, request: None, count: 9 }).to_vec();
 
     for name in ["random", "lost-reply", "connection-reset", "held-request", "worker-killed"] {
-        let scenario = Arc::new(sut.find(name).unwrap());
+        let file = sut.find(name).unwrap();
         let survey = Survey { steps: steps.clone(), ..Survey::default() };
-        scenario.random.as_ref().unwrap().survey.set(survey).unwrap();
 
-        for drawn in (0..22).map(|seed| scenario.drawn(seed)) {
+        for drawn in plans::drawn(&file, &survey, 22) {
             assert!(!drawn.faults.is_empty());
             assert_eq!(drawn.untolerated(), None);
-            assert_eq!(sut.parse(name, name, &drawn.to_toml()).unwrap().faults, drawn.faults);
+            assert_eq!(
+                sut.parse(name, name, &drawn.to_toml()).unwrap().scenario.faults,
+                drawn.faults
+            );
         }
     }
 }

@@ -162,7 +162,7 @@ fn torn_write_at_a_point_takes_that_write() {
 
 #[test]
 fn pattern_and_model_are_checked_and_written_back() {
-    let parse = |text: &str| sut("etcd").parse("x", "x.toml", text);
+    let parse = |text: &str| sut("etcd").parse("x", "x.toml", text).map(|file| file.scenario);
     let with = |fields: &str| {
         parse(&format!(
             "name = 'x'\ndisk_model = 'strict'\ncrash_state = 'all-but-one'\n[[fault]]\nat = '1s'\n\

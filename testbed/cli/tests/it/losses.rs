@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use search::survey::Survey;
 use testbed::spec::scenario::{Scenario, ScheduledFault};
 
 use crate::program::Site;
-use crate::sut;
+use crate::{plans, sut};
 
 const PRIMARY: &str = "--bin ./primary.py -w set --jobs 1";
 
@@ -33,8 +34,8 @@ fn site() -> Site {
 fn drawn(system: &str, seeds: u64) -> Vec<Arc<Scenario>> {
     let site = Site::new();
     site.write("x.toml", system);
-    let random = Arc::new(sut(site.path("x.toml").to_str().unwrap()).find("random").unwrap());
-    (0..seeds).map(|seed| random.drawn(seed)).collect()
+    let file = sut(site.path("x.toml").to_str().unwrap()).find("random").unwrap();
+    plans::drawn(&file, &Survey::assumed(), seeds)
 }
 
 fn faults(scenarios: &[Arc<Scenario>]) -> impl Iterator<Item = &ScheduledFault> {
@@ -56,8 +57,11 @@ fn can_lose_follows_from_the_cluster_unless_it_is_stated() {
         ("kv", "replication_factor = 5, election_quorum = 4", 1),
     ] {
         let sut = sut(system);
-        let read = sut.parse("x", "x", &format!("name = 'x'\ncluster = {{ {cluster} }}")).unwrap();
-        let again = sut.parse("x", "x", &read.to_toml()).unwrap();
+        let read = sut
+            .parse("x", "x", &format!("name = 'x'\ncluster = {{ {cluster} }}"))
+            .unwrap()
+            .scenario;
+        let again = sut.parse("x", "x", &read.to_toml()).unwrap().scenario;
         assert_eq!(again.can_lose(), wanted, "{system}, {cluster}");
     }
 }

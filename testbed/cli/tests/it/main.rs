@@ -31,6 +31,7 @@ mod libraries;
 mod losses;
 mod nodes;
 mod own_system;
+mod plans;
 mod points;
 mod probes;
 mod program;

@@ -153,7 +153,7 @@ fn only_commands_that_obey_real_time_list_it() {
 
 #[test]
 fn only_a_default_min_ok_follows_the_rate() {
-    let read = |text: &str| crate::sut("etcd").parse("x", "x", text).unwrap().workload;
+    let read = |text: &str| crate::sut("etcd").parse("x", "x", text).unwrap().scenario.workload;
     let default = read(SHORT).min_ok();
 
     for (line, follows) in [(String::new(), true), (format!("min_ok = {default}"), false)] {

@@ -12,19 +12,20 @@ mod shrinking;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 
 use checker::{EventKind, Guarantee, NodeEvent, NodeEventKind};
 use fake::{FakeBackend, Flaw};
 use search::batch::{RunnerConfig, run_all};
+use search::fit::{self, MEMORY_LIMIT};
+use search::planner::Planner;
 use testbed::cluster::Endpoint::Node;
 use testbed::judge::Outcome;
 use testbed::output::report::Report;
 use testbed::output::run_dir::Reproduction;
-use testbed::run::fit::{MEMORY_LIMIT, fit};
+use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult, SeedReport};
-use testbed::run::runner::{Batch, run_seed};
-use testbed::spec::scenario::{Scenario, SystemUnderTest};
+use testbed::run::runner::{Batch, run_plan};
+use testbed::spec::scenario::{ScenarioFile, SystemUnderTest};
 use testbed::spec::system::{SHIPPED, System};
 use testbed::workload::Check;
 use testbed::workload::limits::PROGRESS;
@@ -33,20 +34,20 @@ use crate::sut;
 
 /// A scenario for our store, whose nodes stop when their disk fails, as those of the backend do.
 /// Drawn faults hit only its nodes.
-fn scenario(faults: &str) -> Arc<Scenario> {
+fn scenario(faults: &str) -> ScenarioFile {
     let (name, file) = SHIPPED.into_iter().find(|(name, _)| *name == "kv").unwrap();
     let changes = "disk.stops_on_error = true\nservices.coordination.tolerates = []";
     let system = System::parse(name, name, &[file, changes]).unwrap();
     let text = format!("name = \"a test\"\n{faults}");
-    Arc::new(SystemUnderTest::new(system).parse("test", "test.toml", &text).unwrap())
+    SystemUnderTest::new(system).parse("test", "test.toml", &text).unwrap()
 }
 
 fn run(flaw: Flaw, faults: &str) -> (SeedReport, RunResult) {
     run_seed(&FakeBackend(flaw), &scenario(faults), 7)
 }
 
-fn summary(flaw: Flaw, scenario: &Arc<Scenario>, seeds: u64) -> Report {
-    let batch = Batch { scenario: scenario.clone(), seeds: (1..=seeds).collect() };
+fn summary(flaw: Flaw, scenario: &ScenarioFile, seeds: u64) -> Report {
+    let batch = Batch { file: scenario.clone(), seeds: (1..=seeds).collect() };
     let options =
         RunnerConfig { jobs: 2, out: None, keep_all: false, again: Reproduction::Replayed };
     let batches = [batch];
@@ -74,6 +75,11 @@ fn faults(result: &RunResult) -> Vec<FaultEvent> {
     result.events.iter().filter_map(fault).collect()
 }
 
+/// Runs the plan that a seed draws from a file.
+fn run_seed(backend: &dyn Backend, file: &ScenarioFile, seed: u64) -> (SeedReport, RunResult) {
+    run_plan(backend, &Planner::new(backend, file).plan(seed))
+}
+
 #[test]
 fn a_right_backend_passes_simple_scenarios() {
     // The others depend on elections, links between nodes and rollbacks, which the fake backend
@@ -86,9 +92,9 @@ fn a_right_backend_passes_simple_scenarios() {
         "lossy-network",
         "pause-past-lease",
     ] {
-        let scenario = sut("kv").find(name).unwrap();
-        let (report, result) =
-            run_seed(&FakeBackend(Flaw::Nothing), &Arc::new(scenario.clone()), 3);
+        let file = sut("kv").find(name).unwrap();
+        let scenario = &file.scenario;
+        let (report, result) = run_seed(&FakeBackend(Flaw::Nothing), &file, 3);
 
         assert_eq!(report.failures, [], "{}", scenario.id);
         assert!(Guarantee::ALL.into_iter().all(|guarantee| report.verdict(guarantee).is_some()));
@@ -259,7 +265,7 @@ fn session_continues_as_a_new_process_after_an_unknown_outcome() {
 fn a_fault_that_the_backend_lacks_is_refused_before_the_start() {
     let bent = scenario("[[fault]]\nat = \"1s\"\nclock = { node = \"any\", offset = \"1s\" }\n");
 
-    let refused = fit(&FakeBackend(Flaw::Nothing), (*bent).clone(), MEMORY_LIMIT).unwrap_err();
+    let refused = fit::check(&FakeBackend(Flaw::Nothing), &bent, MEMORY_LIMIT).unwrap_err();
     assert_eq!(
         refused.to_string(),
         "the backend \"fake\" does not support the fault clock of test: all its processes share \
@@ -290,8 +296,8 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
         let out = tempfile::tempdir().unwrap();
         let lossy = scenario("[[fault]]\nat = \"5s\"\npause = \"writer(0)\"\nuntil = \"12s\"\n");
         let batches = [
-            Batch { scenario: Arc::new(lossy.under("none")), seeds: (1..=6).collect() },
-            Batch { scenario: lossy, seeds: (4..=9).collect() },
+            Batch { file: lossy.under("none"), seeds: (1..=6).collect() },
+            Batch { file: lossy, seeds: (4..=9).collect() },
         ];
         let options = RunnerConfig {
             jobs,
@@ -327,7 +333,7 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
 #[test]
 fn the_dir_of_a_run_runs_again_by_itself() {
     let out = tempfile::tempdir().unwrap();
-    let batches = [Batch { scenario: Arc::new(scenario("").under("none")), seeds: vec![5] }];
+    let batches = [Batch { file: scenario("").under("none"), seeds: vec![5] }];
     let options = RunnerConfig {
         jobs: 1,
         out: Some(out.path().to_owned()),
@@ -338,8 +344,8 @@ fn the_dir_of_a_run_runs_again_by_itself() {
 
     let dir = out.path().join("test/kv-none/5");
     let again = sut("kv").load(&dir.join("scenario.toml")).unwrap();
-    assert_eq!((again.seed, again.variant.as_str()), (Some(5), "none"));
-    let (report, result) = run_seed(&FakeBackend(Flaw::LosesWrites), &Arc::new(again), 5);
+    assert_eq!((again.scenario.seed, again.scenario.variant.as_str()), (Some(5), "none"));
+    let (report, result) = run_seed(&FakeBackend(Flaw::LosesWrites), &again, 5);
     assert_eq!(report, reports[0][0]);
 
     let history = checker::History::read(&dir.join("history.jsonl")).unwrap();

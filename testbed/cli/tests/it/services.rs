@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::sync::Arc;
 
+use search::survey::Survey;
 use testbed::spec::scenario::Fault;
 
+use crate::plans;
 use crate::program::{Ended, Site};
 
 const FORGETFUL: &str = include_str!("../files/forgetful-service.toml");
@@ -135,11 +136,11 @@ fn drawn_for_service(tolerates: &str, faults: &str) -> String {
     let site = site(&[("[services.db]", &format!("[services.db]\n{tolerates}"))]);
     let sut = crate::sut(site.path("mini.toml").to_str().unwrap());
     let text = format!("name = 'x'\nworkload.duration = '30s'\n{faults}");
-    let scenario = Arc::new(sut.parse("x", "x", &text).unwrap());
+    let file = sut.parse("x", "x", &text).unwrap();
 
     let mut names = BTreeSet::new();
-    for drawn in (0..90).map(|seed| scenario.drawn(seed)) {
-        assert_eq!(sut.parse("x", "x", &drawn.to_toml()).unwrap().faults, drawn.faults);
+    for drawn in plans::drawn(&file, &Survey::assumed(), 90) {
+        assert_eq!(sut.parse("x", "x", &drawn.to_toml()).unwrap().scenario.faults, drawn.faults);
         let faults = drawn.faults.iter().map(|scheduled| &scheduled.fault);
         names.extend(
             faults

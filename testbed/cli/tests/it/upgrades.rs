@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::sync::Arc;
 
+use search::survey::Survey;
 use testbed::spec::scenario::{Change, FaultKind, SystemUnderTest};
 use testbed::spec::system::System;
 
+use crate::plans;
 use crate::program::{Ended, Site};
 
 const SYSTEM: &str = r#"
@@ -124,12 +125,12 @@ fn every_seed_upgrades_and_none_rolls_back_unless_that_is_tolerated() {
     let mut etcd = System::find("etcd").unwrap();
     etcd.set_upgrade("program", "new-etcd").unwrap();
     let sut = SystemUnderTest::new(etcd);
-    let random = Arc::new(sut.find("random").unwrap());
+    let file = sut.find("random").unwrap();
 
     let mut shutdowns = BTreeSet::new();
-    for drawn in (0..60).map(|seed| random.drawn(seed)) {
-        assert_eq!(sut.parse("random", "random", &drawn.to_toml()).unwrap(), *drawn);
-        assert!(drawn.may_upgrade());
+    for drawn in plans::drawn(&file, &Survey::assumed(), 60) {
+        assert_eq!(sut.parse("random", "random", &drawn.to_toml()).unwrap().scenario, *drawn);
+        assert!(drawn.upgrades());
 
         for scheduled in drawn.faults.iter().filter(|scheduled| scheduled.change.is_some()) {
             assert_eq!(scheduled.change, Some(Change::Upgrade));

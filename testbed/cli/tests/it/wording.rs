@@ -16,7 +16,10 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/files/faults.txt"
 fn scenario(system: &str, fault: &str) -> Scenario {
     let cluster = if system == "etcd" { "cluster.nodes = 5" } else { "" };
     let text = format!("name = 'x'\n{cluster}\nfault = [{{ {fault} }}]");
-    sut(system).parse("x", "x.toml", &text).unwrap_or_else(|error| panic!("{fault}: {error}"))
+    sut(system)
+        .parse("x", "x.toml", &text)
+        .unwrap_or_else(|error| panic!("{fault}: {error}"))
+        .scenario
 }
 
 /// The sentences of the first fault: in a summary, at its start, and at its end.

@@ -13,8 +13,9 @@ use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 
 use super::record::{ClientId, RunRecorder};
+use crate::plan::{Omitted, Plan};
 use crate::seed::stream;
-use crate::spec::scenario::{Omitted, Scenario};
+use crate::spec::scenario::Scenario;
 use crate::workload::{Client, Completion, Function, Generator, Invocation, Operations};
 
 /// Maximum time that a client with a steady rate makes up for, after a slow operation.
@@ -25,7 +26,7 @@ const GRACE: Duration = Duration::from_secs(10);
 
 /// Session of one client with the system.
 pub struct Session {
-    scenario: Arc<Scenario>,
+    plan: Plan,
     record: Arc<RunRecorder>,
     client: Box<dyn Client>,
     operations: Operations,
@@ -42,20 +43,20 @@ impl Session {
     pub fn new(
         operations: &Operations,
         session: u64,
-        scenario: Arc<Scenario>,
+        plan: Plan,
         record: Arc<RunRecorder>,
         client: Box<dyn Client>,
-        seed: u64,
     ) -> Self {
+        let scenario = plan.scenario.clone();
         let workload = &scenario.workload;
         Self {
             client: adapted(operations, client, &scenario, &record),
             operations: operations.clone(),
             generator: operations.generator(record.shared.clone(), workload.is_reader(session)),
-            rng: stream(seed, "session", session),
+            rng: stream(plan.seed, "session", session),
             has_forked: false,
             client_id: ClientId { session, process: session },
-            scenario,
+            plan,
             record,
         }
     }
@@ -87,13 +88,13 @@ impl Session {
 
     /// Continues with another client.
     pub(crate) fn reconnect(&mut self, client: Box<dyn Client>) {
-        self.client = adapted(&self.operations, client, &self.scenario, &self.record);
+        self.client = adapted(&self.operations, client, &self.plan.scenario, &self.record);
     }
 
     /// Performs operations until the workload is over: those of the script if there is one,
     /// otherwise random ones.
     pub async fn work(&mut self) {
-        if self.scenario.workload.script.is_empty() {
+        if self.plan.scenario.workload.script.is_empty() {
             self.draw_operations().await;
         } else {
             self.follow_script().await;
@@ -101,7 +102,7 @@ impl Session {
     }
 
     async fn follow_script(&mut self) {
-        let scenario = self.scenario.clone();
+        let scenario = self.plan.scenario.clone();
         let workload = &scenario.workload;
         let end = workload.duration;
         let session = self.number();
@@ -118,9 +119,10 @@ impl Session {
     }
 
     async fn draw_operations(&mut self) {
-        let end = self.scenario.workload.duration;
-        let is_steady = self.scenario.variant().client().has_steady_rate();
-        let has_beat = self.scenario.workload.together || self.scenario.workload.burst > 1;
+        let end = self.plan.scenario.workload.duration;
+        let is_steady = self.plan.scenario.variant().client().has_steady_rate();
+        let has_beat =
+            self.plan.scenario.workload.together || self.plan.scenario.workload.burst > 1;
         let mut due = Duration::ZERO;
         let mut rest_of_burst = 0;
 
@@ -131,7 +133,7 @@ impl Session {
                 rest_of_burst -= 1;
                 think = Duration::ZERO;
             } else if has_beat {
-                rest_of_burst = self.scenario.workload.burst.saturating_sub(1);
+                rest_of_burst = self.plan.scenario.workload.burst.saturating_sub(1);
                 think = self.time_until_beat();
             } else if is_steady {
                 // As in Jepsen, the rate counts from one request to the next.
@@ -155,7 +157,7 @@ impl Session {
             if self.record.shared.breakdown().is_some() {
                 return;
             }
-            if self.now() < self.scenario.workload.skip {
+            if self.now() < self.plan.scenario.workload.skip {
                 continue;
             }
             self.perform(&invocation).await;
@@ -166,12 +168,12 @@ impl Session {
     /// Whether the time for the operations of the workload is over.
     fn is_over(&self) -> bool {
         let now = self.now();
-        now >= self.scenario.workload.duration || self.scenario.omits(Omitted::Operations, now)
+        now >= self.plan.scenario.workload.duration || self.plan.omits(Omitted::Operations, now)
     }
 
     /// Changes to another random stream once the run has reached its fork.
     fn follow_fork(&mut self) {
-        if let Some(fork) = self.scenario.fork
+        if let Some(fork) = self.plan.fork
             && !self.has_forked
             && fork.at <= self.now()
         {
@@ -183,9 +185,9 @@ impl Session {
     /// If the run forks within a wait, sleeps until then, and draws the rest of it anew. The
     /// generator's `pause` stays. Otherwise a request would be certain long before it is sent.
     async fn think_until_fork(&mut self, wait: Duration, pause: Duration) -> Option<Duration> {
-        let fork = self.scenario.fork.filter(|_| !self.has_forked)?;
+        let fork = self.plan.fork.filter(|_| !self.has_forked)?;
         let until_fork = fork.at.saturating_sub(self.now());
-        if wait <= until_fork || self.scenario.workload.duration <= fork.at {
+        if wait <= until_fork || self.plan.scenario.workload.duration <= fork.at {
             return None;
         }
         self.record.sleep_in_workload(until_fork).await;
@@ -205,13 +207,13 @@ impl Session {
     /// Returns a time between zero and twice the mean, evenly distributed, so that clients are not
     /// synchronized.
     fn think_time(&mut self) -> Duration {
-        let mean = 1.0 / self.scenario.workload.ops_per_second;
+        let mean = 1.0 / self.plan.scenario.workload.ops_per_second;
         Duration::from_secs_f64(self.rng.random_range(0.0..=2.0 * mean))
     }
 
     /// The time until the next of the moments at which all idle clients send.
     fn time_until_beat(&self) -> Duration {
-        let workload = &self.scenario.workload;
+        let workload = &self.plan.scenario.workload;
         let period = Duration::from_secs_f64(f64::from(workload.burst) / workload.ops_per_second);
         let since_last_ns = self.now().as_nanos() % period.as_nanos();
         period - Duration::from_nanos(since_last_ns as u64)
@@ -250,7 +252,7 @@ impl Session {
 
         // With this step, no two sessions ever use the same process number.
         if completion.kind == EventKind::Info {
-            self.client_id.process += self.scenario.sessions().count();
+            self.client_id.process += self.plan.scenario.sessions().count();
         }
         completion
     }

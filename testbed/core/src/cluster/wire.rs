@@ -34,7 +34,7 @@ pub struct Transfer {
 
 impl Wire {
     /// The times at which clients have sent something to a node or a service.
-    pub(crate) fn times_of_clients(&self) -> impl Iterator<Item = Duration> {
+    pub fn times_of_clients(&self) -> impl Iterator<Item = Duration> {
         let is_client = |party: &Party| matches!(party, Party::Client { .. });
         let messages = self.0.iter().map(|transfer| &transfer.message);
         messages

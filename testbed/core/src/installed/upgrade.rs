@@ -8,7 +8,7 @@ use crate::problem::Problem;
 use crate::spec::scenario::{Parameters, Scenario, Topology, Upgrade, assignments};
 
 /// Checks that this machine has the programs that hosts need with these values.
-pub(crate) fn check_change(topology: Topology<'_>, values: &Parameters) -> Result<(), Problem> {
+pub fn check_change(topology: Topology<'_>, values: &Parameters) -> Result<(), Problem> {
     let refuse =
         |why| Err(Problem::Invalid(format!("cannot change to {}: {why}", assignments(values))));
     if let Some(Err(missing)) = version_with(topology, values) {
@@ -32,20 +32,16 @@ pub(crate) fn check_change(topology: Topology<'_>, values: &Parameters) -> Resul
     Ok(())
 }
 
-/// A sentence with the new values and any change of the version, if there is an upgrade.
+/// A sentence with the new values and any change of the version.
 #[must_use]
-pub fn describe_upgrade(scenario: &Scenario) -> Option<String> {
-    if !scenario.may_upgrade() {
-        return None;
-    }
-
+pub fn describe_upgrade(scenario: &Scenario) -> String {
     let topology = scenario.topology();
     let values = scenario.upgrade().values();
     let versions = match (version(topology), version_with(topology, &values)) {
         (Some(Ok(old)), Some(Ok(new))) if old != new => format!(", from \"{old}\" to \"{new}\""),
         _ => String::new(),
     };
-    Some(format!("the upgrade sets {}{versions}", assignments(&values)))
+    format!("the upgrade sets {}{versions}", assignments(&values))
 }
 
 /// The versions in a cluster that has these values from the start.

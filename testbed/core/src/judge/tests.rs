@@ -16,6 +16,10 @@ const SHRUNK: &str = "seed = 0\norigin = 'shrunk'";
 
 /// A scenario with each kind of expectation.
 fn scenario(head: &str) -> Scenario {
+    file(head).scenario
+}
+
+fn file(head: &str) -> ScenarioFile {
     let text = format!(
         "{head}\nname = 'x'\n[expect]\n\
          no_lost_write = 'holds'\nlinearizable = 'violated'\nmonotonic_reads = 'any'"
@@ -141,15 +145,15 @@ fn expected_violation_must_show_within_enough_seeds() {
 
 #[test]
 fn another_seed_waives_unknown_progress_only_if_the_load_is_drawn() {
-    let drawn = scenario("random = { faults = 1, quiet_period = '5s' }");
-    let outcome = |scenario: &Scenario, check: Check| {
-        Judge::of(scenario).batch(&[unknown(check), with(check, Verdict::Holds)]).outcome
+    let drawn = file("random = { faults = 1, quiet_period = '5s' }");
+    let outcome = |file: &ScenarioFile, check: Check| {
+        Judge::of_file(file).batch(&[unknown(check), with(check, Verdict::Holds)]).outcome
     };
 
     assert_eq!(outcome(&drawn, PROGRESS), Pass);
     assert_eq!(outcome(&drawn, NoLostWrite.into()), Inconclusive);
-    assert_eq!(outcome(&scenario(""), PROGRESS), Inconclusive);
-    assert_eq!(Judge::of(&drawn).batch(&[unknown(PROGRESS)]).outcome, Inconclusive);
+    assert_eq!(outcome(&file(""), PROGRESS), Inconclusive);
+    assert_eq!(Judge::of_file(&drawn).batch(&[unknown(PROGRESS)]).outcome, Inconclusive);
 }
 
 #[test]

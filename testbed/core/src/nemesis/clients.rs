@@ -112,12 +112,12 @@ impl Nemesis {
         let concerns_clients = |scheduled: &ScheduledFault| match &scheduled.fault {
             Fault::Kill(group) | Fault::Pause(group) => group.0.contains(&Target::Clients),
             Fault::Disk { node, fault: DiskFault::Full } => {
-                !self.scenario.variant().disk.stops_on_error
+                !self.plan.scenario.variant().disk.stops_on_error
                     || !node.0.iter().all(|target| target.is_node())
             }
             _ => false,
         };
-        if !self.scenario.faults.iter().any(concerns_clients) {
+        if !self.plan.scenario.faults.iter().any(concerns_clients) {
             return create(client);
         }
 

@@ -50,7 +50,7 @@ impl Nemesis {
         fault: DiskFault,
         hosts: Vec<Endpoint>,
     ) -> FaultResult {
-        let scheduled = &self.scenario.faults[index];
+        let scheduled = &self.plan.scenario.faults[index];
         let disks: Vec<Disk> = hosts.into_iter().map(|host| Disk { index, host, fault }).collect();
 
         let start_timeout = self.start_timeout(index);
@@ -115,7 +115,7 @@ impl Nemesis {
             DiskFault::OldCopy(_) => {
                 Some("no data was replaced; let the fault last longer than the age of its copy")
             }
-            DiskFault::Full if !self.scenario.variant().disk.stops_on_error => Some(NOT_MET),
+            DiskFault::Full if !self.plan.scenario.variant().disk.stops_on_error => Some(NOT_MET),
             _ => None,
         }
     }
@@ -166,7 +166,7 @@ impl Nemesis {
 
     /// Whether a host must exit after a failed write or sync. Only nodes can promise that.
     pub(super) fn stops_on_error(&self, host: Endpoint) -> bool {
-        host.node().is_some() && self.scenario.variant().disk.stops_on_error
+        host.node().is_some() && self.plan.scenario.variant().disk.stops_on_error
     }
 
     /// Breaks a disk, and describes its failure once the backend or a client has seen it.

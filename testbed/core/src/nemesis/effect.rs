@@ -54,7 +54,7 @@ impl Nemesis {
     /// Notes that a scripted fault begins only now, if it was due noticeably earlier.
     pub(super) fn note_if_late(&self, index: usize, due: Duration, why: &str) {
         let now = self.record.now();
-        if now < due + LATE || self.scenario.generated.contains(index) {
+        if now < due + LATE || self.plan.scenario.generated.contains(index) {
             return;
         }
 

@@ -29,7 +29,7 @@ impl Nemesis {
     /// exception: it counts as healed only when it answers, because the guarantees that depend on
     /// it apply from then on.
     pub(super) fn note_links_of(&self, active: &mut ActiveFaults) {
-        let links = self.health(active).into_event(&self.scenario);
+        let links = self.health(active).into_event(&self.plan.scenario);
         if active.recorded.as_ref() != Some(&links) {
             self.record.note(None, links.clone());
             active.recorded = Some(links);
@@ -39,7 +39,7 @@ impl Nemesis {
     fn health(&self, active: &ActiveFaults) -> Health {
         let mut health = Health { down: active.starting.clone(), ..Health::default() };
         for fault in active.faults() {
-            health.add(fault, &self.scenario);
+            health.add(fault, &self.plan.scenario);
         }
 
         // A node that is stopping may still serve, but need not, like one with a slow disk.
@@ -65,7 +65,7 @@ impl Nemesis {
             if let ResolvedFault::Machine(node, MachineFault::Clone) = *fault
                 && health.down.remove(&node)
             {
-                for service in self.scenario.topology().services() {
+                for service in self.plan.scenario.topology().services() {
                     health.cut.insert((node, service));
                 }
             }

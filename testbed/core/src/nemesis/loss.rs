@@ -33,7 +33,7 @@ impl Nemesis {
     /// Records the nodes of a fault as lost, or says why they cannot be.
     async fn reserve(&self, index: usize, targets: &ResolvedTargets) -> Result<(), String> {
         let active = self.active.lock().await;
-        let scheduled = &self.scenario.faults[index];
+        let scheduled = &self.plan.scenario.faults[index];
 
         // An action may have taken a member out, and may need the victim to bring it back.
         let has_action = active.faults().any(|fault| matches!(fault, ResolvedFault::Action(_)));
@@ -48,14 +48,14 @@ impl Nemesis {
             return Err("only nodes can be lost, and a service has reached the point".to_owned());
         }
 
-        let most = usize::from(self.scenario.can_lose());
+        let most = usize::from(self.plan.scenario.can_lose());
         for members in targets.shards() {
             if members.iter().filter(|member| lost.contains(member)).count() > most {
                 return Err(self.too_many_losses());
             }
         }
 
-        for kind in self.scenario.topology().scope().kinds() {
+        for kind in self.plan.scenario.topology().scope().kinds() {
             if kind.hosts.iter().all(|node| lost.contains(node)) {
                 return Err(format!("no node of the kind {} would be left", kind.name));
             }
@@ -66,16 +66,19 @@ impl Nemesis {
     }
 
     pub(super) fn too_many_losses(&self) -> String {
-        format!("the system cannot lose that many nodes (can_lose is {})", self.scenario.can_lose())
+        format!(
+            "the system cannot lose that many nodes (can_lose is {})",
+            self.plan.scenario.can_lose()
+        )
     }
 
     /// The result of a loss that does not take place. The user is told unless it was drawn.
     pub(super) fn omit_loss(&self, index: usize, why: String) -> FaultResult {
-        if self.scenario.faults[index].start_by.is_none() {
+        if self.plan.scenario.faults[index].start_by.is_none() {
             return FaultResult::NoEffect(why);
         }
 
-        if !self.scenario.generated.contains(index) {
+        if !self.plan.scenario.generated.contains(index) {
             let what = self.describe(index);
             self.findings.omit(index, format!("fault {} ({what}) was left out: {why}", index + 1));
         }

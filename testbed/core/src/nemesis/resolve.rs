@@ -11,7 +11,7 @@ type Link = (Endpoint, Endpoint);
 
 /// What the nemesis does for a fault.
 #[derive(Debug)]
-pub(super) enum Plan {
+pub(super) enum Injection {
     /// Injects these faults, and heals them at the end.
     Hold(Vec<ResolvedFault>),
     /// Injects these faults, which need no healing.
@@ -24,7 +24,7 @@ pub(super) enum Plan {
     Perform(Vec<Action<Endpoint>>),
 }
 
-impl Plan {
+impl Injection {
     /// Whether it affects nothing.
     pub(super) fn is_empty(&self) -> bool {
         match self {
@@ -37,14 +37,14 @@ impl Plan {
 }
 
 /// Resolves a fault to single endpoints. A partition becomes one-way cuts of single links.
-pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
+pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Injection {
     let endpoints = |group: &Group| targets.endpoints(group);
     let hosts = |group: &Group| endpoints(group).into_iter();
     let cuts = |links: Vec<Link>| {
         links.into_iter().map(|(from, to)| ResolvedFault::Cut { from, to }).collect()
     };
 
-    Plan::Hold(match fault {
+    Injection::Hold(match fault {
         Fault::Isolate { group, from } => {
             let inside = endpoints(group);
             cuts(both_ways(&inside, &others(from.as_ref(), targets, &inside)))
@@ -60,7 +60,7 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
             let hit = |&connection| ResolvedFault::Connection(connection, *change);
             let faults = targets.connections.iter().map(hit).collect();
             if fault.is_instantaneous() {
-                return Plan::Inject(faults);
+                return Injection::Inject(faults);
             }
             faults
         }
@@ -77,9 +77,9 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
             hosts(group).flat_map(of_host).collect()
         }
 
-        Fault::Restart(group) => return Plan::Restart(hosts(group).collect()),
-        Fault::Disk { node, fault } => return Plan::BreakDisks(*fault, hosts(node).collect()),
-        Fault::Action(action) => return Plan::Perform(actions(action, targets)),
+        Fault::Restart(group) => return Injection::Restart(hosts(group).collect()),
+        Fault::Disk { node, fault } => return Injection::BreakDisks(*fault, hosts(node).collect()),
+        Fault::Action(action) => return Injection::Perform(actions(action, targets)),
     })
 }
 
@@ -219,7 +219,8 @@ mod tests {
             other => panic!("{other:?} is no cut"),
         };
 
-        let Plan::Hold(faults) = resolve(&scenario.faults[0].fault, &targets(&scenario)) else {
+        let Injection::Hold(faults) = resolve(&scenario.faults[0].fault, &targets(&scenario))
+        else {
             panic!("a partition lasts");
         };
         let mut cuts: Vec<String> = faults.into_iter().map(cut).collect();

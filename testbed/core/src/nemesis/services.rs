@@ -29,7 +29,7 @@ impl Nemesis {
 
     async fn wait_for_service(&self, service: Endpoint) -> Option<FaultResult> {
         // Other faults may slow its start down until the workload ends.
-        let timeout = self.scenario.variant().start_timeout();
+        let timeout = self.plan.scenario.variant().start_timeout();
         let give_up_at = self.record.now() + self.time_left() + timeout;
         let mut delay = RETRY_MIN;
 
@@ -47,8 +47,8 @@ impl Nemesis {
                 active.starting.remove(&service);
                 let timeout = HumanDuration(timeout);
                 let what = format!("{service} is not ready {timeout} after the last fault: {why}");
-                let must_answer =
-                    self.scenario.promises().must_recover() && !active.damaged.contains(&service);
+                let must_answer = self.plan.scenario.promises().must_recover()
+                    && !active.damaged.contains(&service);
                 return must_answer.then_some(FaultResult::NotRecovered(what));
             }
             drop(active);

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use checker::NodeEventKind;
 use futures::future::join_all;
 
-use super::resolve::{Plan, resolve};
+use super::resolve::{Injection, resolve};
 use super::targets::ResolvedTargets;
 use super::{FaultResult, Nemesis, fault_event, wanted};
 use crate::cluster::{Cluster, Roles};
@@ -44,7 +44,7 @@ async fn crash(
 
     let caller = cluster.reach(targets.point(point, &scheduled.fault)).await.ok()?;
     targets.set_caller(caller, &scheduled.fault);
-    let Plan::Hold(faults) = resolve(&scheduled.fault, &targets) else { return None };
+    let Injection::Hold(faults) = resolve(&scheduled.fault, &targets) else { return None };
 
     note(fault_event(scenario, Phase::Begin, index, &targets));
     for fault in &faults {
@@ -62,7 +62,7 @@ impl Nemesis {
     pub(super) fn result_of_start_up(&self, index: usize) -> FaultResult {
         if self.record.has_healed(index) {
             FaultResult::Fired
-        } else if self.scenario.faults[index].start_by.is_some() {
+        } else if self.plan.scenario.faults[index].start_by.is_some() {
             FaultResult::Skipped
         } else {
             FaultResult::Never

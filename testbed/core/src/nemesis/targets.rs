@@ -212,7 +212,10 @@ pub(super) mod tests {
     use crate::spec::system::System;
 
     pub(in crate::nemesis) fn scenario(text: &str) -> Scenario {
-        SystemUnderTest::new(System::find("kv").unwrap()).parse("x", "x.toml", text).unwrap()
+        SystemUnderTest::new(System::find("kv").unwrap())
+            .parse("x", "x.toml", text)
+            .unwrap()
+            .scenario
     }
 
     /// Resolved targets of a scenario's first fault. The writer of n1 to n3 is n1, and the writer

@@ -21,7 +21,7 @@ pub(super) struct Changes {
 impl Nemesis {
     /// Lets the hosts of a fault get its change, if it has one, at their next start.
     pub(super) fn announce_change(&self, index: usize, hosts: impl Iterator<Item = Endpoint>) {
-        if self.scenario.faults[index].change.is_some() {
+        if self.plan.scenario.faults[index].change.is_some() {
             for host in hosts {
                 self.changes.lock().pending.entry(host).or_default().push(index);
             }
@@ -36,9 +36,9 @@ impl Nemesis {
         let before = changes.present.get(&host).cloned().unwrap_or_default();
         let after = pending
             .iter()
-            .filter_map(|index| self.scenario.faults[*index].change.as_ref())
+            .filter_map(|index| self.plan.scenario.faults[*index].change.as_ref())
             .fold(before.clone(), |values, change| {
-                self.scenario.upgrade().changed(host, &values, change)
+                self.plan.scenario.upgrade().changed(host, &values, change)
             });
         if after == before {
             return;
@@ -50,7 +50,7 @@ impl Nemesis {
         changes.present.insert(host, after);
 
         // After a command, no final reads would test the new version.
-        if self.scenario.command().is_none() || !self.time_left().is_zero() {
+        if self.plan.scenario.command().is_none() || !self.time_left().is_zero() {
             changes.effective.extend(pending);
         }
     }
@@ -58,7 +58,7 @@ impl Nemesis {
     /// Corrects the result of a fault whose change has had no effect, once all faults have ended.
     /// An optional one may have none, as long as another has.
     pub(crate) fn with_effect_of_change(&self, index: usize, result: FaultResult) -> FaultResult {
-        let scheduled = &self.scenario.faults[index];
+        let scheduled = &self.plan.scenario.faults[index];
         let changes = self.changes.lock();
         let is_excused = scheduled.start_by.is_some() && !changes.effective.is_empty();
         let is_missed = scheduled.change.is_some() && !changes.effective.contains(&index);

@@ -407,7 +407,7 @@ impl<'a> VerdictFile<'a> {
         let kinds = scenario.topology().scope().kinds();
         Self {
             scenario: &scenario.id,
-            title: match installed::describe_upgrade(scenario) {
+            title: match scenario.upgrades().then(|| installed::describe_upgrade(scenario)) {
                 Some(upgrade) => format!("{}; {upgrade}", scenario.title),
                 None => scenario.title.clone(),
             },

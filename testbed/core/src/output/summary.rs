@@ -137,14 +137,14 @@ fn note_on_cost(reports: &[SeedReport]) -> Vec<String> {
 
 impl BatchSummary {
     pub(super) fn new(batch: &Batch, reports: &[SeedReport], again: &Reproduction) -> Self {
-        let scenario = &batch.scenario;
+        let scenario = &batch.file.scenario;
         let repeats = *again == Reproduction::Replayed;
         let is_row = scenario.profile().cost == Cost::Low;
         let only_seed = if let [only] = reports { Some(only.seed) } else { None };
 
-        let mut guarantees = tallies(scenario, reports);
+        let mut guarantees = tallies(batch, reports);
         let failed = failed_seeds(reports);
-        let judge = Judge::of(scenario);
+        let judge = Judge::of_file(&batch.file);
 
         let first = first_of_interest(&guarantees, &failed);
         let mut pages = representatives(reports, first);
@@ -169,7 +169,8 @@ impl BatchSummary {
             label: scenario.label(),
             dir: run_dir::of_batch(scenario),
             repeats,
-            disk_model: (repeats && depends_on_disk_model(batch)).then(|| scenario.disk_model()),
+            disk_model: (repeats && depends_on_disk_model(scenario, reports))
+                .then(|| scenario.disk_model()),
             seeds: reports.len(),
             ok_min: oks.clone().min().unwrap_or(0),
             ok_mean: oks.sum::<u64>() as f64 / reports.len().max(1) as f64,
@@ -182,7 +183,12 @@ impl BatchSummary {
             stacks: shown.map(|report| report.stacks.clone()).unwrap_or_default(),
             notes: [
                 notes(shown.into_iter().chain(reports)),
-                Vec::from_iter(installed::describe_upgrade(scenario)),
+                Vec::from_iter(
+                    reports
+                        .iter()
+                        .any(|report| report.upgrades)
+                        .then(|| installed::describe_upgrade(scenario)),
+                ),
                 unmet_assertions(reports),
                 note_on_cost(reports),
                 Vec::from_iter(judge.is_weak_pass(reports).then(|| WEAK_PASS.to_owned())),
@@ -215,23 +221,21 @@ impl BatchSummary {
 }
 
 /// Whether a reader needs the disk model to understand the results of a batch in virtual time.
-fn depends_on_disk_model(Batch { scenario, seeds }: &Batch) -> bool {
-    let cuts_power = |seed: &u64| {
-        scenario.drawn(*seed).faults.iter().any(|scheduled| scheduled.fault.cuts_power())
-    };
+fn depends_on_disk_model(scenario: &Scenario, reports: &[SeedReport]) -> bool {
     !scenario.profile().is_built_in
-        && (scenario.disk_model.is_some() || seeds.iter().any(cuts_power))
+        && (scenario.disk_model.is_some() || reports.iter().any(|report| report.cuts_power))
 }
 
 /// The results of each check of a scenario.
-fn tallies(scenario: &Scenario, reports: &[SeedReport]) -> Vec<Tally> {
+fn tallies(batch: &Batch, reports: &[SeedReport]) -> Vec<Tally> {
+    let scenario = &batch.file.scenario;
     // Only a system that reports its leaders, or asserts something, gets a verdict on that.
     let optional = [Check::ONE_LEADER_PER_TERM, Check::ASSERTIONS];
     let applies = |check: &Check| {
         !optional.contains(check) || reports.iter().any(|report| report.verdict(*check).is_some())
     };
 
-    let tally = |check| Tally::new(check, scenario, reports);
+    let tally = |check| Tally::new(check, &batch.file, reports);
     scenario.checks().all().into_iter().filter(applies).map(tally).collect()
 }
 

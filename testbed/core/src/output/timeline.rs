@@ -214,7 +214,7 @@ impl TimelineWriter {
     fn head(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
         let text = self.text.part(LineKind::Plain);
         writeln!(text, "{}: {}", scenario.id, scenario.title)?;
-        if let Some(upgrade) = installed::describe_upgrade(scenario) {
+        if let Some(upgrade) = scenario.upgrades().then(|| installed::describe_upgrade(scenario)) {
             writeln!(text, "{upgrade}")?;
         }
 

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::plan::Plan;
 use crate::run::result::RunResult;
 use crate::run::result::stacks::StackRequest;
 use crate::spec::scenario::{Capability, Scenario};
@@ -38,26 +39,26 @@ pub trait Backend: Send + Sync {
         0
     }
 
-    /// Starts the scenario's cluster, runs the scenario on it, and removes the cluster.
+    /// Starts the plan's cluster, runs the plan on it, and removes the cluster.
     ///
     /// Each call runs on a new thread, and must create its own runtime. Unless the backend uses
-    /// real time, the same scenario and seed give the same result.
-    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult;
+    /// real time, the same plan gives the same result.
+    fn run(&self, plan: &Plan) -> RunResult;
 
     /// Replays a run up to a time of its workload, runs the probe of the role `leader`, and stops.
     /// The answers are among the result's claims. `None` if the backend cannot do that.
-    fn ask_leaders(&self, _scenario: &Scenario, _seed: u64, _at: Duration) -> Option<RunResult> {
+    fn ask_leaders(&self, _plan: &Plan, _at: Duration) -> Option<RunResult> {
         None
     }
 
     /// Repeats a run whose result has [`incidents`](RunResult::incidents), and takes its stacks.
-    fn run_with_stacks(&self, scenario: &Scenario, seed: u64, _: &StackRequest) -> RunResult {
-        self.run(scenario, seed)
+    fn run_with_stacks(&self, plan: &Plan, _: &StackRequest) -> RunResult {
+        self.run(plan)
     }
 
     /// Like [`run`](Self::run), for a run that the user has not asked for. Flags that look into a
     /// run do not apply.
-    fn run_aside(&self, scenario: &Scenario, seed: u64) -> RunResult {
-        self.run(scenario, seed)
+    fn run_aside(&self, plan: &Plan) -> RunResult {
+        self.run(plan)
     }
 }

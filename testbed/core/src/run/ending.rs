@@ -31,8 +31,8 @@ use super::result::Failure;
 use crate::cluster::record::RunRecorder;
 use crate::cluster::session::Session;
 use crate::cluster::{Cluster, Endpoint};
+use crate::plan::Plan;
 use crate::seed::stream;
-use crate::spec::scenario::Scenario;
 use crate::spec::system::Serves;
 use crate::units::nanoseconds;
 use crate::workload::Invocation;
@@ -74,13 +74,12 @@ pub trait Ending: Sync {
 
 /// The last phase of one run.
 pub(super) struct FinalPhase<'a> {
-    pub(super) scenario: &'a Arc<Scenario>,
+    pub(super) plan: &'a Plan,
     pub(super) record: &'a Arc<RunRecorder>,
     pub(super) cluster: &'a dyn Cluster,
     pub(super) ending: &'a dyn Ending,
     /// Hosts that may refuse to run, because a bit of their data has flipped.
     pub(super) damaged: &'a BTreeSet<Endpoint>,
-    pub(super) seed: u64,
 }
 
 /// A final read did not succeed in time.
@@ -108,7 +107,7 @@ impl FinalPhase<'_> {
     /// Returns what has not worked in time. `watchers` are the sessions of the workload that have a
     /// stream.
     pub(super) async fn run(&self, mut watchers: Vec<Session>) -> Vec<Failure> {
-        let workload = &self.scenario.workload;
+        let workload = &self.plan.scenario.workload;
         let probes = match self.ending.settle(self.record).await {
             Ok(probes) => probes,
             Err(failure) => return vec![failure],
@@ -129,7 +128,7 @@ impl FinalPhase<'_> {
             // The workload may have ended too soon to show that a fault has killed a stream.
             if failures.is_empty() {
                 watchers.retain(|watcher| {
-                    self.is_intact(self.scenario.sessions().node_of(watcher.number()))
+                    self.is_intact(self.plan.scenario.sessions().node_of(watcher.number()))
                 });
                 self.follow_streams(&mut watchers).await;
             }
@@ -142,7 +141,7 @@ impl FinalPhase<'_> {
             }
 
             // The last writes, and the probes, may need this time to reach all nodes.
-            let settle = self.scenario.variant().settle.0;
+            let settle = self.plan.scenario.variant().settle.0;
             if !settle.is_zero() {
                 sleep(settle).await;
             }
@@ -152,14 +151,14 @@ impl FinalPhase<'_> {
             is_readable = unreadable.is_none();
 
             // Without events, the check `answers_again` tells of this, and names the node.
-            if failures.is_empty() && self.scenario.variant().events.is_some() {
+            if failures.is_empty() && self.plan.scenario.variant().events.is_some() {
                 failures.extend(unreadable.map(Failure::from));
             }
         }
 
         failures.extend(self.ending.inspect(self.record, failures.is_empty()).await);
 
-        if failures.is_empty() && is_readable && self.scenario.checks().has_answers_again() {
+        if failures.is_empty() && is_readable && self.plan.scenario.checks().has_answers_again() {
             failures.extend(self.revive(sessions).await);
         }
         failures
@@ -168,7 +167,7 @@ impl FinalPhase<'_> {
     /// If only the leaders serve and one has changed, binds the sessions to the present ones. An
     /// election may well come after the last fault. Returns whether it has done so.
     async fn follow_leaders(&self, sessions: &mut [Session]) -> bool {
-        let has_moved = self.scenario.variant().client().serves == Some(Serves::Leader)
+        let has_moved = self.plan.scenario.variant().client().serves == Some(Serves::Leader)
             && self.ending.has_new_leader().await;
         if has_moved {
             for session in sessions {
@@ -184,7 +183,7 @@ impl FinalPhase<'_> {
             return false;
         }
 
-        let patience = self.scenario.checks().claims().recovery;
+        let patience = self.plan.scenario.checks().claims().recovery;
         let streams = std::mem::take(sessions).into_iter().map(|mut session| {
             self.on_machine_of(session.number(), async move {
                 catch_up(&mut session, patience).await;
@@ -198,31 +197,28 @@ impl FinalPhase<'_> {
     /// A session for each node that should serve. Their order differs between seeds, so that no
     /// node is always the last to be read.
     async fn sessions(&self) -> Vec<Session> {
-        let Some(operations) = self.scenario.workload.kind.operations() else { return Vec::new() };
+        let Some(operations) = self.plan.scenario.workload.kind.operations() else {
+            return Vec::new();
+        };
 
-        let mut numbers: Vec<u64> =
-            (self.scenario.workload.clients.into()..self.scenario.sessions().count()).collect();
-        let seed = self.scenario.seed_at(self.seed, self.record.now());
+        let mut numbers: Vec<u64> = (self.plan.scenario.workload.clients.into()
+            ..self.plan.scenario.sessions().count())
+            .collect();
+        let seed = self.plan.seed_at(self.record.now());
         numbers.shuffle(&mut stream(seed, "final reads", 0));
-        if self.scenario.variant().serves() == Serves::All {
+        if self.plan.scenario.variant().serves() == Serves::All {
             let lost = self.record.lost();
-            numbers.retain(|session| !lost.contains(&self.scenario.sessions().node_of(*session)));
+            numbers
+                .retain(|session| !lost.contains(&self.plan.scenario.sessions().node_of(*session)));
         }
-        if !self.damaged.is_empty() && self.scenario.variant().serves() == Serves::All {
+        if !self.damaged.is_empty() && self.plan.scenario.variant().serves() == Serves::All {
             self.spare_damaged(&mut numbers).await;
         }
 
         let ready = numbers.into_iter().map(|number| async move {
             let mut client = self.cluster.client(number);
             client.prepare().await;
-            Session::new(
-                operations,
-                number,
-                self.scenario.clone(),
-                self.record.clone(),
-                client,
-                self.seed,
-            )
+            Session::new(operations, number, self.plan.clone(), self.record.clone(), client)
         });
         join_all(ready).await
     }
@@ -237,7 +233,7 @@ impl FinalPhase<'_> {
     async fn spare_damaged(&self, sessions: &mut Vec<u64>) {
         let exited = self.cluster.exited().await;
         let should_serve = |session: &u64| {
-            let node = Endpoint::Node(self.scenario.sessions().node_of(*session));
+            let node = Endpoint::Node(self.plan.scenario.sessions().node_of(*session));
             !(self.damaged.contains(&node) && exited.contains_key(&node))
         };
 
@@ -249,7 +245,7 @@ impl FinalPhase<'_> {
     /// Writes to each shard until that is `ok`. The sessions take turns, since a replica that
     /// serves reads may refuse writes.
     async fn probe(&self, sessions: &mut Vec<Session>, probes: &[(u32, String)]) -> Vec<Failure> {
-        let within = self.scenario.workload.recovery_timeout;
+        let within = self.plan.scenario.workload.recovery_timeout;
         let give_up_at = self.record.now() + within;
         for (shard, key) in probes.iter().cloned() {
             let session = sessions[0].number();
@@ -265,7 +261,7 @@ impl FinalPhase<'_> {
 
                 // Each session gets a turn, even if the others have used up the time.
                 if self.record.now() >= give_up_at && attempts >= sessions.len() {
-                    let has_shards = self.scenario.variant().sharding.is_some();
+                    let has_shards = self.plan.scenario.variant().sharding.is_some();
                     let shard = has_shards.then_some(u64::from(*shard));
                     failures.push(Failure::NotRecovered { shard, error });
                     break;
@@ -299,8 +295,9 @@ impl FinalPhase<'_> {
         sessions: &mut Vec<Session>,
         probed: &[String],
     ) -> Result<(), Unreadable> {
-        let workload = &self.scenario.workload;
-        let has_rounds = self.scenario.promises().may_be_stale() && !workload.kind.is_eventual();
+        let workload = &self.plan.scenario.workload;
+        let has_rounds =
+            self.plan.scenario.promises().may_be_stale() && !workload.kind.is_eventual();
         let give_up_at = self.record.now() + workload.recovery_timeout;
         let mut agreement: Option<Agreement> = None;
 
@@ -348,8 +345,9 @@ impl FinalPhase<'_> {
     fn is_data_missing(&self) -> bool {
         // The checks report a history that contradicts itself.
         let Ok(history) = self.record.with_history(History::from_events) else { return false };
-        let judge = match self.scenario.workload.kind.data() {
+        let judge = match self.plan.scenario.workload.kind.data() {
             Data::Nothing => self
+                .plan
                 .scenario
                 .checks()
                 .judges()

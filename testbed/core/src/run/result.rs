@@ -126,6 +126,10 @@ impl RunResult {
 pub struct SeedReport {
     /// The seed.
     pub seed: u64,
+    /// Whether its plan has a fault that cuts the power.
+    pub cuts_power: bool,
+    /// Whether its plan upgrades a host.
+    pub upgrades: bool,
     /// Number of reads of the workload that were `ok`.
     pub ok_reads: u64,
     /// Number of writes of the workload that were `ok`.

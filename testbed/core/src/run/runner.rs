@@ -1,11 +1,11 @@
-//! Runs one seed, and checks what it has recorded.
+//! Runs a plan, and checks what it has recorded.
 //!
 //! Some randomness belongs to a thread, such as the order of hash maps. A new thread for each seed
 //! keeps it the same in every run of that seed.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Once};
+use std::sync::Once;
 use std::thread;
 
 use checker::maelstrom::Promise;
@@ -14,10 +14,11 @@ use checker::{History, Verdict, outcome};
 use super::backend::Backend;
 use super::result::{Failure, RunResult, SeedReport};
 use super::statistics::Statistics;
-use super::{cause, commands, progress, survey};
+use super::{cause, commands, progress};
 use crate::error::Error;
 use crate::fault_event::{FaultEvent, Phase};
-use crate::spec::scenario::{Expectation, Scenario};
+use crate::plan::Plan;
+use crate::spec::scenario::{Expectation, Scenario, ScenarioFile};
 use crate::workload::Check;
 use crate::workload::check::{RunRecord, UnknownReason};
 use crate::workload::limits::PROGRESS;
@@ -27,27 +28,21 @@ use crate::{installed, wording};
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The scenario.
-    pub scenario: Arc<Scenario>,
+    pub file: ScenarioFile,
     /// Seeds to run.
     pub seeds: Vec<u64>,
 }
 
-/// Runs one seed on a new thread, and checks the result.
+/// Runs a plan on a new thread, and checks the result.
 #[must_use]
-pub fn run_seed(
-    backend: &dyn Backend,
-    scenario: &Arc<Scenario>,
-    seed: u64,
-) -> (SeedReport, RunResult) {
-    let scenario = &survey::drawn(backend, scenario, seed);
-    run_checked(backend, scenario, seed, || backend.run(scenario, seed))
+pub fn run_plan(backend: &dyn Backend, plan: &Plan) -> (SeedReport, RunResult) {
+    run_checked(backend, plan, || backend.run(plan))
 }
 
 /// Calls a backend on a new thread, and checks the result.
 pub(super) fn run_checked(
     backend: &dyn Backend,
-    scenario: &Scenario,
-    seed: u64,
+    &Plan { ref scenario, seed, .. }: &Plan,
     run: impl FnOnce() -> RunResult + Send,
 ) -> (SeedReport, RunResult) {
     quiet_panics();
@@ -72,6 +67,8 @@ fn checked(
 ) -> (SeedReport, RunResult) {
     let mut report = SeedReport {
         seed,
+        cuts_power: scenario.faults.iter().any(|scheduled| scheduled.fault.cuts_power()),
+        upgrades: scenario.upgrades(),
         ok_reads: result.ok_reads,
         ok_writes: result.ok_writes,
         failures: result.failures.clone(),

@@ -20,6 +20,7 @@ use super::repeat;
 use super::result::stacks::{Incidents, ProcessStacks, StackRequest, Stacks};
 use super::result::{Failure, RunResult, SeedReport};
 use super::runner::{is_stuck, run_checked};
+use crate::plan::Plan;
 use crate::spec::scenario::Scenario;
 
 /// The variable that names gdb. If it is empty, no stacks are taken.
@@ -78,9 +79,9 @@ pub fn run_again(
     let crashes = incidents.crashes.clone();
     let request = StackRequest { crashes, at_end, gdb: gdb.into(), dir: dir.path().to_owned() };
 
-    let seed = report.seed;
-    let run = || backend.run_with_stacks(scenario, seed, &request);
-    let (report, mut second) = run_checked(backend, scenario, seed, run);
+    let plan = Plan::new(scenario.clone(), report.seed);
+    let run = || backend.run_with_stacks(&plan, &request);
+    let (report, mut second) = run_checked(backend, &plan, run);
     second.discard_data();
 
     let has_diverged = repeat::divergence(first, &second).is_some();

@@ -19,7 +19,6 @@ mod error;
 mod expect;
 mod fault;
 mod file;
-mod fork;
 mod origin;
 mod periodic;
 mod pick;
@@ -41,7 +40,7 @@ mod validate;
 mod write;
 
 pub(crate) use self::change::assignments;
-pub use self::change::{Change, Parameters};
+pub use self::change::{Change, Parameters, ROLLBACK, UPGRADE};
 pub use self::checks::Checks;
 pub use self::crash_state::CrashState;
 pub use self::endpoint::Endpoint;
@@ -57,16 +56,14 @@ pub use self::fault::lookup::DEFAULT_FAULTS;
 pub(crate) use self::fault::lookup::fault_names;
 pub use self::fault::machine::{Holds, MachineFault};
 pub use self::fault::{Action, Fault, LinkConditions};
-pub use self::fork::{Fork, Omitted};
+pub use self::file::{Dimension, StepFault};
 pub use self::origin::Origin;
 pub use self::periodic::{Periodic, PeriodicFault};
 pub use self::pick::{PartId, Pick};
 pub use self::point::{Call, CallKind, Point, Side};
 pub use self::profile::{Cost, Profile, Transport};
 pub use self::promises::Promises;
-pub use self::random::{
-    Baseline, Dimension, GeneratedFaults, Generator, Random, Rhythm, Step, StepFault, Survey,
-};
+pub use self::random::{GeneratedFaults, Random};
 pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, UnknownCount};
 pub use self::sessions::Sessions;
 pub use self::sut::{SystemHooks, SystemUnderTest};
@@ -80,7 +77,56 @@ use crate::workload::limits::Limits;
 use crate::workload::settings::{ClientCapabilities, WorkloadSettings};
 use crate::workload::templates::Templates;
 
-/// A valid scenario.
+/// A valid scenario file: what it settles, and what it leaves to each seed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ScenarioFile {
+    /// What the file settles. To run only this would leave out the drawn faults.
+    pub scenario: Scenario,
+    /// What each seed adds to that.
+    pub draws: Draws,
+}
+
+/// What a file leaves to each seed.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Draws {
+    /// The file states all its faults.
+    Nothing,
+    /// All faults, and some settings of the cluster and the workload.
+    Random(Random),
+    /// Faults that recur, beside the stated ones.
+    Periodic(Periodic),
+}
+
+impl ScenarioFile {
+    /// The text of the file. Reading it gives an equal value.
+    #[must_use]
+    pub fn to_toml(&self) -> String {
+        write::write(&self.scenario, &self.draws)
+    }
+
+    /// The same file [under another variant](Scenario::under).
+    #[must_use]
+    pub fn under(&self, variant: &str) -> Self {
+        Self { scenario: self.scenario.under(variant), draws: self.draws.clone() }
+    }
+
+    /// The limits of `random`, if the file has that field.
+    #[must_use]
+    pub fn random(&self) -> Option<&Random> {
+        match &self.draws {
+            Draws::Random(limits) => Some(limits),
+            Draws::Nothing | Draws::Periodic(_) => None,
+        }
+    }
+}
+
+impl From<Scenario> for ScenarioFile {
+    fn from(scenario: Scenario) -> Self {
+        Self { scenario, draws: Draws::Nothing }
+    }
+}
+
+/// A valid scenario, with all its faults. With a seed, it is a [`Plan`](crate::plan::Plan).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scenario {
     /// What the scenario was read for.
@@ -97,13 +143,6 @@ pub struct Scenario {
     pub seed: Option<u64>,
     /// What has written the file, if that was because its seed has failed.
     pub origin: Option<Origin>,
-    /// Where the run departs from that of its seed. Only programs in virtual time follow it.
-    pub fork: Option<Fork>,
-    /// Limits for what each seed draws. If set, `faults` is still empty, and cluster and workload
-    /// are not final.
-    pub random: Option<Random>,
-    /// Faults that each seed adds to `faults`.
-    pub nemesis: Option<Periodic>,
     /// The faults that a seed has added.
     pub generated: GeneratedFaults,
     /// The model of the disks, in place of the system's.
@@ -128,7 +167,7 @@ impl Scenario {
     /// Converts the scenario to the text of a file. Reading that text gives an equal scenario.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        write::write(self)
+        write::write(self, &Draws::Nothing)
     }
 
     /// The system under test.
@@ -295,12 +334,10 @@ impl Scenario {
         Upgrade { topology: self.topology() }
     }
 
-    /// Whether a fault upgrades a host, or a seed may draw one that does.
+    /// Whether a fault upgrades a host.
     #[must_use]
-    pub fn may_upgrade(&self) -> bool {
-        let upgrades = |scheduled: &ScheduledFault| scheduled.change == Some(Change::Upgrade);
-        self.faults.iter().any(upgrades)
-            || self.random.as_ref().is_some_and(|limits| !self.drawn_changes(limits).is_empty())
+    pub fn upgrades(&self) -> bool {
+        self.faults.iter().any(|scheduled| scheduled.change == Some(Change::Upgrade))
     }
 
     /// What the system's client can do.

@@ -547,7 +547,7 @@ impl Description {
     }
 
     /// Whether a leader need not report itself, so that faults aim at [`LEADER_OR_ANY`].
-    pub(crate) fn may_hide_leader(&self) -> bool {
+    pub fn may_hide_leader(&self) -> bool {
         self.roles.get(&LEADER_OR_ANY).is_some()
     }
 

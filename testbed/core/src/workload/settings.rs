@@ -9,7 +9,7 @@ use super::operation::Function;
 use super::script::Step;
 
 /// Time for which a system must serve without a fault and without an error to count as recovered.
-pub(crate) const CALM_PERIOD: Duration = Duration::from_secs(2);
+pub const CALM_PERIOD: Duration = Duration::from_secs(2);
 
 /// Operations of the clients: random operations in closed loops, or a script.
 #[derive(Clone, Debug, PartialEq)]

@@ -122,14 +122,13 @@ impl Phases for ServerCluster {
             return RunResult { events: self.drain(), ..RunResult::failed(failure) };
         }
 
-        let scenario = self.layout().scenario().clone();
-        let first =
-            Run::first_command(scenario.clone(), self.clone(), self.clone(), self.layout().seed());
+        let plan = self.layout().plan();
+        let first = Run::first_command(plan.clone(), self.clone(), self.clone());
         if let Some(failed) = first.await {
             return failed;
         }
 
-        let mut run = Run::begin_with_clients(scenario, self.clone(), self.layout().seed()).await;
+        let mut run = Run::begin_with_clients(plan.clone(), self.clone()).await;
         self.state().answers.begin();
         let phases = async {
             run.workload(self.clone()).await;
@@ -143,7 +142,7 @@ impl Phases for ServerCluster {
             () = self.poll_leaders() => None,
         };
 
-        if let Some(failure) = self.alarm.wrong_mapping(&run.scenario, broken.is_none()) {
+        if let Some(failure) = self.alarm.wrong_mapping(&run.plan.scenario, broken.is_none()) {
             return RunResult::failed(failure);
         }
 

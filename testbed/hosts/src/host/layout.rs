@@ -24,6 +24,7 @@ use nix::unistd::getuid;
 use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::installed::search_path;
+use testbed::plan::Plan;
 use testbed::run::assertions::Assertions;
 use testbed::spec::scenario::{Parameters, Scenario, Scope};
 use testbed::spec::system::{NodeCommand, PartSection, Probe, Template, Variant};
@@ -66,9 +67,8 @@ pub struct Layout {
     given: Mutex<BTreeMap<Endpoint, Listing>>,
     /// The parameters in which each host differs from its first start.
     changed: Mutex<BTreeMap<Endpoint, Parameters>>,
-    scenario: Arc<Scenario>,
+    plan: Plan,
     subnet: [u8; 3],
-    seed: u64,
     sandbox: Sandbox,
     /// The path at which programs see the sandbox.
     seen_at: PathBuf,
@@ -87,16 +87,11 @@ fn shared_dir(scope: Scope<'_>) -> PathBuf {
 
 impl Layout {
     /// Creates the directories of all hosts.
-    pub(crate) fn create(
-        scenario: Arc<Scenario>,
-        sandbox: Sandbox,
-        subnet: [u8; 3],
-        seed: u64,
-    ) -> Result<Self, Error> {
+    pub(crate) fn create(plan: Plan, sandbox: Sandbox, subnet: [u8; 3]) -> Result<Self, Error> {
         let seen_at = sandbox.dir().to_owned();
-        let mut layout = Self::mounted(scenario, sandbox, seen_at, subnet, seed)?;
+        let mut layout = Self::mounted(plan, sandbox, seen_at, subnet)?;
 
-        for scope in layout.scenario.topology().scopes() {
+        for scope in layout.plan.scenario.topology().scopes() {
             if let Some(name) = scope.user().filter(|_| getuid().is_root()) {
                 let sandbox = layout.sandbox.dir();
                 let user = User::admit(name, sandbox, &sandbox.join(shared_dir(scope)))?;
@@ -108,17 +103,15 @@ impl Layout {
 
     /// The same for programs that see the sandbox at another path, and own it whatever their user.
     pub(crate) fn mounted(
-        scenario: Arc<Scenario>,
+        plan: Plan,
         sandbox: Sandbox,
         seen_at: PathBuf,
         subnet: [u8; 3],
-        seed: u64,
     ) -> Result<Self, Error> {
         let layout = Self {
-            services: scenario.topology().services().collect(),
-            scenario,
+            services: plan.scenario.topology().services().collect(),
+            plan,
             subnet,
-            seed,
             sandbox,
             seen_at,
             users: BTreeMap::new(),
@@ -133,7 +126,7 @@ impl Layout {
     /// Creates the directories that are missing.
     pub(crate) fn create_dirs(&self) -> Result<(), Error> {
         let data = self.hosts().map(|host| self.data(host));
-        let shared = self.scenario.topology().scopes().into_iter().map(shared_dir);
+        let shared = self.plan.scenario.topology().scopes().into_iter().map(shared_dir);
         for dir in data.chain(shared.map(|dir| self.sandbox.dir().join(dir))) {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unusable(&dir))?;
         }
@@ -141,21 +134,21 @@ impl Layout {
     }
 
     pub(crate) fn scenario(&self) -> &Arc<Scenario> {
-        &self.scenario
+        &self.plan.scenario
     }
 
     pub(crate) fn system(&self) -> &Variant {
-        self.scenario.variant()
+        self.plan.scenario.variant()
     }
 
     /// The file whose commands a host runs.
     pub(crate) fn scope(&self, host: Endpoint) -> Scope<'_> {
-        self.scenario.topology().scope_of(host)
+        self.plan.scenario.topology().scope_of(host)
     }
 
     /// The entry of a host's kind or service in that file, if it has one.
     pub(crate) fn section(&self, host: Endpoint) -> Option<&PartSection> {
-        self.scenario.topology().section_of(host)
+        self.plan.scenario.topology().section_of(host)
     }
 
     /// That file, if the host is one of its nodes.
@@ -166,11 +159,15 @@ impl Layout {
 
     /// The program of the nodes, if it takes the place of the processes of a system file.
     pub(crate) fn node_command(&self) -> Option<&NodeCommand> {
-        self.scenario.system().node_command()
+        self.plan.scenario.system().node_command()
+    }
+
+    pub(crate) fn plan(&self) -> &Plan {
+        &self.plan
     }
 
     pub(crate) fn seed(&self) -> u64 {
-        self.seed
+        self.plan.seed
     }
 
     /// The sandbox that has the directories of all hosts.
@@ -179,7 +176,7 @@ impl Layout {
     }
 
     pub(crate) fn nodes(&self) -> impl Iterator<Item = Endpoint> + Clone + use<> {
-        self.scenario.topology().nodes().map(Endpoint::Node)
+        self.plan.scenario.topology().nodes().map(Endpoint::Node)
     }
 
     pub(crate) fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
@@ -333,7 +330,7 @@ impl Layout {
 
     /// The directory in which commands run.
     pub(crate) fn working_dir(&self) -> &Path {
-        self.scenario.system().dir.as_deref().unwrap_or(Path::new("."))
+        self.plan.scenario.system().dir.as_deref().unwrap_or(Path::new("."))
     }
 
     /// The processes of a host.
@@ -383,7 +380,8 @@ impl Layout {
 
     /// Whether the `setup` of a host may rely on running services.
     pub(crate) fn is_set_up_late(&self, host: Endpoint) -> bool {
-        let Some(service) = host.service().and_then(|name| self.scenario.topology().part(&name))
+        let Some(service) =
+            host.service().and_then(|name| self.plan.scenario.topology().part(&name))
         else {
             return true;
         };
@@ -392,7 +390,7 @@ impl Layout {
 
     /// The `files` of a host by their paths. Those of its kind come before those of all nodes.
     pub(crate) fn files(&self, host: Endpoint) -> impl Iterator<Item = (&str, &Template)> {
-        self.scenario.topology().files_of(host)
+        self.plan.scenario.topology().files_of(host)
     }
 
     /// Writes the missing files of all hosts.

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use testbed::spec::scenario::Scenario;
+use testbed::plan::Plan;
 
 /// Real time after which a run shows its progress.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
@@ -33,7 +33,8 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Performs a run, and shows its progress meanwhile.
-    pub(crate) fn show<T>(scenario: &Scenario, seed: u64, run: impl FnOnce(&Arc<Self>) -> T) -> T {
+    pub(crate) fn show<T>(plan: &Plan, run: impl FnOnce(&Arc<Self>) -> T) -> T {
+        let Plan { scenario, seed, .. } = plan;
         let title = format!("{} on {}, seed {seed}", scenario.id, scenario.label());
         let progress = &Arc::new(Self {
             state: Mutex::new("in the start-up".to_owned()),

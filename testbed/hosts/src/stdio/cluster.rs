@@ -88,7 +88,7 @@ impl Phases for StdioCluster {
 
         let origin = self.now();
         self.hosts.router.lock().transcript.origin = Some(origin);
-        let mut run = Run::begin(self.scenario.clone(), self.clone(), self.hosts.layout().seed());
+        let mut run = Run::begin(self.hosts.layout().plan().clone(), self.clone());
         let phases = async {
             run.workload(Arc::new(course::Operator(self.hosts.clone()))).await;
             run.final_checks(&**self).await;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use testbed::spec::scenario::Fork;
 use tracer::Tracer;
 
 use crate::host::points::Points;
 use crate::host::relay::Relay;
+use testbed::plan::Fork;
 
 /// Follows a run up to its fork. Times count from the start of the workload.
 pub(super) struct Forking {

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use testbed::plan::Plan;
 use testbed::run::cost::CallCounts;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::stacks::StackRequest;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::until::Until;
-use testbed::spec::scenario::Scenario;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tracer::Config;
@@ -37,12 +37,11 @@ pub(super) fn probe() -> Result<(), NoVirtualTime> {
 /// Runs a scenario on the calling thread. An error means that its cluster was not created.
 pub(super) fn run<C: Phases>(
     backend: &Virtual,
-    scenario: &Scenario,
-    seed: u64,
+    plan: &Plan,
     progress: &Arc<Progress>,
     new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
 ) -> Result<RunResult, Failure> {
-    let layout = lay_out(scenario, seed)?;
+    let layout = lay_out(plan)?;
 
     // The paused clock jumps to the next timer whenever all tasks wait.
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
@@ -57,10 +56,10 @@ pub(super) fn run<C: Phases>(
 }
 
 /// Creates the directories and the files of all hosts.
-fn lay_out(scenario: &Scenario, seed: u64) -> Result<Layout, Error> {
+fn lay_out(plan: &Plan) -> Result<Layout, Error> {
     let sandbox = Sandbox::private()?;
     let seen_at = seen_sandbox(sandbox.dir());
-    let layout = Layout::mounted(Arc::new(scenario.clone()), sandbox, seen_at, OWN_SUBNET, seed)?;
+    let layout = Layout::mounted(plan.clone(), sandbox, seen_at, OWN_SUBNET)?;
     layout.write_all_files()?;
     Ok(layout)
 }
@@ -143,7 +142,7 @@ async fn time_workload(machines: &Machines, until: Option<&Until>) {
     machines.driver.get().origin = Some(now);
     machines.disks.begin(now);
     machines.points.begin(now);
-    if let Some(fork) = machines.layout().scenario().fork {
+    if let Some(fork) = machines.layout().plan().fork {
         let mut driver = machines.driver.get();
         driver.forking = Some(Forking::new(fork, machines.points.clone(), &driver.tracer));
     }

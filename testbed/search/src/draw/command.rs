@@ -5,23 +5,24 @@
 //! while the command was using the system. The command sets its own pace, and mostly ends at its
 //! first error, so a seed has few faults.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-
-use super::generator::Generator;
-use super::{GeneratedFaults, Random, members, services, steps};
-use crate::seed::{one_of, stream};
-use crate::spec::scenario::upgrade::rollout;
-use crate::spec::scenario::{
-    CallKind, CrashState, End, Fault, FaultKind, Group, Holds, MachineFault, PartId, Pick, Point,
+use testbed::seed::{one_of, stream};
+use testbed::spec::scenario::{
+    End, Fault, FaultKind, GeneratedFaults, Group, Holds, MachineFault, PartId, Pick, Point,
     Scenario, ScheduledFault, Side, Start, Target,
 };
-use crate::spec::system::Source;
-use crate::units::millis;
+use testbed::spec::system::Source;
+use testbed::units::millis;
+
+use super::generator::Generator;
+use super::{draw_crash_state, members, rollout, services, steps};
+use crate::repertoire::Repertoire;
+use crate::survey::{Baseline, Survey};
+use crate::victims;
 
 /// The lengths of faults, in milliseconds: from a blip to more than the usual timeouts of requests.
 const LENGTHS_MS: [u64; 6] = [20, 200, 1_000, 1_000, 3_000, 7_000];
@@ -35,20 +36,13 @@ const SPARE_TIME: Duration = Duration::from_secs(60);
 /// The least time of a rollout, so that each host is back before the next one stops.
 const ROLLOUT_MIN: Duration = Duration::from_secs(15);
 
-/// What a command does without faults.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Baseline {
-    /// The time that it takes.
-    pub(crate) length: Duration,
-    /// The requests between the machines meanwhile, if the system is an application.
-    pub(crate) steps: Vec<steps::Step>,
-    /// For the command, the nodes and each service: the kinds of their calls while the system is in
-    /// use, each with the numbers that such calls have had.
-    pub(crate) calls: BTreeMap<Target, BTreeMap<CallKind, Vec<u32>>>,
-}
-
 /// Draws the scenario of a seed.
-pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
+pub(super) fn draw(
+    mut scenario: Scenario,
+    repertoire: &Repertoire,
+    survey: &Survey,
+    seed: u64,
+) -> Scenario {
     let rng = &mut stream(seed, "scenario", 0);
     scenario.generated = GeneratedFaults::after(&scenario);
 
@@ -67,11 +61,10 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
         return scenario;
     }
 
-    let unknown = Baseline::default();
-    let baseline = limits.survey.get().map_or(&unknown, |survey| match &timeline {
+    let baseline = match &timeline {
         Some(timeline) => &survey.of_templates[timeline.load()],
         None => &survey.of_command,
-    });
+    };
     let time = Duration::from_secs(2 * baseline.length.as_secs()) + SPARE_TIME;
     if !repeats {
         scenario.workload.duration = time.min(DURATION_MAX);
@@ -81,17 +74,17 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
         scenario.workload.timeout.get_or_insert(time);
     }
 
-    let kinds = scenario.drawn_kinds(limits);
+    let kinds = repertoire.kinds(&scenario);
     let count = if kinds.is_empty() {
         0
     } else {
         one_of(if repeats { &[2, 4, 6, 8] } else { &[1, 1, 2, 3] }, rng)
     };
-    let mut count = count.min(limits.faults);
-    if limits.at_steps.is_some() || matches!(seed % 5, 0 | 3) {
+    let mut count = count.min(repertoire.limits.faults);
+    if repertoire.limits.at_steps.is_some() || matches!(seed % 5, 0 | 3) {
         scenario.faults = steps::for_command(
             &scenario,
-            limits,
+            repertoire,
             &baseline.steps,
             count as usize,
             &mut stream(seed, "steps", 0),
@@ -112,28 +105,31 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
             .filter(|kind| number == 0 && kinds.contains(kind))
             .unwrap_or_else(|| one_of(&kinds, rng));
 
-        let mut fault = fault(&scenario, limits, baseline, kind, rng);
+        let mut fault = fault(&scenario, repertoire, baseline, kind, rng);
         fault.fault = at_members(&fault, &scenario, rng);
         if !scenario.faults.contains(&fault) {
             scenario.faults.push(fault);
         }
     }
 
-    add_rollout(&mut scenario, limits, baseline, &mut stream(seed, "rollout", 0));
+    add_rollout(&mut scenario, repertoire, baseline, &mut stream(seed, "rollout", 0));
 
-    let cuts_power = scenario.faults.iter().any(|drawn| drawn.fault.kind() == FaultKind::PowerLoss);
-    if cuts_power && scenario.crash_state.is_none() {
-        scenario.crash_state = CrashState::draw(scenario.disk_model(), rng);
-    }
+    draw_crash_state(&mut scenario, rng);
     scenario
 }
 
 /// Adds the restarts of an upgrade, if there is one. They begin while the command runs.
-fn add_rollout(scenario: &mut Scenario, limits: &Random, baseline: &Baseline, rng: &mut StdRng) {
+fn add_rollout(
+    scenario: &mut Scenario,
+    repertoire: &Repertoire,
+    baseline: &Baseline,
+    rng: &mut StdRng,
+) {
     let mut paced = scenario.clone();
     paced.workload.duration = baseline.length.clamp(ROLLOUT_MIN, DURATION_MAX);
-    let limits = Random { quiet_period: Duration::ZERO, ..limits.clone() };
-    rollout::draw(&paced, &limits, &mut scenario.faults, rng);
+    let mut without_quiet = repertoire.clone();
+    without_quiet.limits.quiet_period = Duration::ZERO;
+    rollout::draw(&paced, &without_quiet, &mut scenario.faults, rng);
 
     let latest = Duration::from_millis(millis(baseline.length) / 2);
     let mut lead = None;
@@ -146,28 +142,20 @@ fn add_rollout(scenario: &mut Scenario, limits: &Random, baseline: &Baseline, rn
     }
 }
 
-impl Holds {
-    /// Frequent short holds reorder neighbouring calls, and rare long ones let a thread miss a
-    /// sleep or a poll of another. A busy machine does the same.
-    pub const OF_COMMANDS: [Self; 6] = [
-        Self::of(1, 2),
-        Self::of(1, 10),
-        Self::of(2, 30),
-        Self::of(1, 30),
-        Self::of(3, 150),
-        Self::of(5, 10),
-    ];
+/// Frequent short holds reorder neighbouring calls, and rare long ones let a thread miss a
+/// sleep or a poll of another. A busy machine does the same.
+pub(crate) const HOLDS_OF_COMMANDS: [Holds; 6] =
+    [holds(1, 2), holds(1, 10), holds(2, 30), holds(1, 30), holds(3, 150), holds(5, 10)];
 
-    const fn of(one_in: u32, delay_ms: u64) -> Self {
-        Self { one_in, delay: Duration::from_millis(delay_ms) }
-    }
+const fn holds(one_in: u32, delay_ms: u64) -> Holds {
+    Holds { one_in, delay: Duration::from_millis(delay_ms) }
 }
 
 /// Holds of threads for the whole run.
 fn slow_threads(group: Group, rng: &mut StdRng) -> ScheduledFault {
     // Those of servers are not rationed, so they must be mild.
     let is_alone = group == Target::Clients.into();
-    let choices = Holds::OF_COMMANDS
+    let choices = HOLDS_OF_COMMANDS
         .iter()
         .filter(|holds| is_alone || millis(holds.delay) <= 2 * u64::from(holds.one_in));
     let holds = *choices.choose(rng).expect("some are mild");
@@ -183,21 +171,20 @@ fn slow_threads(group: Group, rng: &mut StdRng) -> ScheduledFault {
 /// A fault of a kind, for the nodes or for a service.
 fn fault(
     scenario: &Scenario,
-    limits: &Random,
+    repertoire: &Repertoire,
     baseline: &Baseline,
     kind: FaultKind,
     rng: &mut StdRng,
 ) -> ScheduledFault {
-    let victims = scenario
-        .drawn_targets()
-        .filter(|target| scenario.kinds_at(limits, *target).contains(&kind));
+    let victims = victims::all(scenario)
+        .filter(|target| repertoire.kinds_at(scenario, *target).contains(&kind));
     let victim = victims.choose(rng).expect("some target tolerates a drawn kind");
     if kind == FaultKind::SlowThreads {
         return slow_threads(Group(vec![victim, Target::Clients]), rng);
     }
 
-    let mut generator = Generator::new(scenario, limits, rng);
-    generator.disk_faults = scenario.disk_faults_at(limits, victim);
+    let mut generator = Generator::new(scenario, repertoire.limits.quiet_period, rng);
+    generator.disk_faults = repertoire.disk_faults_at(scenario, victim);
     let duration = scenario.workload.duration;
     let mut scheduled = ScheduledFault::within(generator.fault(kind), Duration::ZERO, duration);
     if !scheduled.fault.is_instantaneous() {
@@ -237,7 +224,7 @@ fn point(baseline: &Baseline, victim: Target, rng: &mut StdRng) -> Option<Point>
 fn at_nodes(fault: Fault, has_caller: bool, scenario: &Scenario, rng: &mut StdRng) -> Fault {
     let node = Group::from(if has_caller { Target::Caller } else { Target::ANY });
     let has_peers =
-        scenario.cluster.nodes > 1 && !scenario.is_application() && rng.random_bool(0.5);
+        scenario.cluster.nodes > 1 && !victims::is_application(scenario) && rng.random_bool(0.5);
     let peers = Group::from(if has_peers { Target::ALL } else { Target::Clients });
 
     match fault {

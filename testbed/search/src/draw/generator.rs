@@ -9,16 +9,15 @@ use std::time::Duration;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
+use testbed::name::Name;
+use testbed::spec::scenario::{
+    Action, ConnectionFault, DiskFault, Fault, FaultKind, Group, Holds, LinkConditions,
+    MachineFault, PartId, Pick, Scenario, Target, Transport,
+};
+use testbed::spec::system::{ArgumentKind, LEADER_OR_ANY};
+use testbed::units::{Bandwidth, Offset, millis};
 
 pub use self::timing::Rhythm;
-use super::Random;
-use crate::name::Name;
-use crate::spec::scenario::{
-    Action, DiskFault, Fault, FaultKind, Group, Holds, LinkConditions, PartId, Pick, Scenario,
-    Target, Transport,
-};
-use crate::spec::system::{ArgumentKind, LEADER_OR_ANY};
-use crate::units::{Bandwidth, Offset, millis};
 
 /// The timeout of a system that has shown none.
 const USUAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,18 +62,18 @@ pub struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    /// Creates a generator that stays within what the system tolerates.
-    pub fn new(scenario: &'a Scenario, limits: &Random, rng: &'a mut StdRng) -> Self {
+    /// Creates a generator whose faults end before the quiet period.
+    pub fn new(scenario: &'a Scenario, quiet_period: Duration, rng: &'a mut StdRng) -> Self {
         Self {
             rng,
             earliest_ms: 1_000,
-            latest_ms: millis(scenario.workload.duration.saturating_sub(limits.quiet_period)),
+            latest_ms: millis(scenario.workload.duration.saturating_sub(quiet_period)),
             changes_ms: Vec::new(),
             timeouts: vec![USUAL_TIMEOUT],
             near_share: 0.75,
             role: None,
             service: None,
-            disk_faults: scenario.drawn_disk_faults(limits),
+            disk_faults: Vec::new(),
             drift_ppm_max: 0,
             has_sure_leaders: false,
             scenario,
@@ -86,7 +85,7 @@ impl<'a> Generator<'a> {
     /// # Panics
     /// If there are none.
     pub fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
-        crate::seed::one_of(choices, self.rng)
+        testbed::seed::one_of(choices, self.rng)
     }
 
     /// The kinds of faults of one seed: at least one.
@@ -104,7 +103,28 @@ impl<'a> Generator<'a> {
     /// # Panics
     /// If the kind is an action that the system lacks.
     pub fn fault(&mut self, kind: FaultKind) -> Fault {
-        kind.draw(self)
+        match kind {
+            FaultKind::Partition => self.partition(),
+            FaultKind::Network => self.network(),
+            FaultKind::PowerLoss => Fault::PowerLoss(self.group()),
+            FaultKind::Kill => Fault::Kill(self.process()),
+            FaultKind::Restart => Fault::Restart(self.group()),
+            FaultKind::Stop => Fault::Stop(self.group()),
+            FaultKind::Pause => Fault::Pause(self.process()),
+            FaultKind::Suspend => Fault::Machine(self.group(), MachineFault::Suspend),
+            FaultKind::Clone => Fault::Machine(self.one_node(), MachineFault::Clone),
+            FaultKind::Clock => self.clock(),
+            FaultKind::SlowDisk => {
+                Fault::Machine(self.group(), MachineFault::SlowDisk(self.delay(5..=300)))
+            }
+            FaultKind::Disk => Fault::Disk { node: self.group(), fault: self.disk_fault() },
+            FaultKind::SlowThreads => {
+                Fault::Machine(self.group(), MachineFault::SlowThreads(self.holds()))
+            }
+            FaultKind::Reset => Fault::Connections(Some(self.group()), ConnectionFault::Reset),
+            FaultKind::Hold => Fault::Connections(Some(self.group()), ConnectionFault::Hold),
+            FaultKind::Action(name) => self.action(&name),
+        }
     }
 
     /// The system's action of this name.
@@ -143,10 +163,13 @@ impl<'a> Generator<'a> {
     }
 
     /// A step of a wall clock, of up to ten seconds. One back does nothing in the simulator.
-    pub(crate) fn clock_step(&mut self) -> Offset {
+    fn clock(&mut self) -> Fault {
+        let node = self.group();
         let nanos = self.rng.random_range(1..=10_000) * 1_000_000_i64;
         let is_back = !self.scenario.profile().is_built_in && self.rng.random_bool(0.5);
-        Offset { nanos: if is_back { -nanos } else { nanos } }
+        let offset = Offset { nanos: if is_back { -nanos } else { nanos } };
+        let drift_ppm = self.rng.random_range(-self.drift_ppm_max..=self.drift_ppm_max);
+        Fault::Machine(node, MachineFault::Clock { offset, drift_ppm })
     }
 
     pub(crate) fn disk_fault(&mut self) -> DiskFault {
@@ -306,6 +329,31 @@ impl<'a> Generator<'a> {
             Target::Of(PartId::Shard(_), Pick::Follower(_)) => Target::nodes(Pick::Follower(0)),
             Target::Of(PartId::Shard(_), pick) => Target::nodes(pick),
             _ => target,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use testbed::seed::stream;
+    use testbed::spec::scenario::SystemUnderTest;
+    use testbed::spec::system::System;
+
+    #[test]
+    fn each_kind_is_drawn_and_read_back() {
+        let etcd = || SystemUnderTest::new(System::find("etcd").unwrap());
+        let scenario = etcd().find("no-faults").unwrap().scenario;
+        let mut rng = stream(1, "rows", 0);
+        let mut generator = Generator::new(&scenario, Duration::ZERO, &mut rng);
+        generator.disk_faults = DiskFault::drawable();
+
+        for kind in FaultKind::COMMON {
+            let fault = generator.fault(kind);
+            assert_eq!(fault.kind(), kind);
+
+            let text = format!("name = 'x'\n[[fault]]\nat = '1s'\n{kind} = {}", fault.to_toml());
+            assert_eq!(etcd().parse("x", "x", &text).unwrap().scenario.faults[0].fault, fault);
         }
     }
 }

@@ -5,19 +5,14 @@
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
-
-use crate::seed::{one_of, stream};
-use crate::spec::scenario::{Fault, Group, Part, PartId, Pick, Scenario, ScheduledFault, Target};
+use testbed::seed::{one_of, stream};
+use testbed::spec::scenario::{Fault, Group, Part, PartId, Pick, Scenario, ScheduledFault, Target};
 
 /// Share of the faults of a service's links that hit those between its members.
 const INTERNAL_SHARE: f64 = 0.5;
 
 /// Narrows the faults that aim at a whole replicated service.
-pub(in crate::spec::scenario) fn aim(
-    faults: &mut [ScheduledFault],
-    scenario: &Scenario,
-    seed: u64,
-) {
+pub(super) fn aim(faults: &mut [ScheduledFault], scenario: &Scenario, seed: u64) {
     let mut rng = stream(seed, "members", 0);
     for service in
         scenario.topology().scope().all_services().iter().filter(|part| part.hosts.len() > 1)

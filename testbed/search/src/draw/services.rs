@@ -5,10 +5,11 @@
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use testbed::spec::scenario::{Fault, FaultKind, Group, Scenario, ScheduledFault, Target};
 
-use super::Random;
 use super::style::Style;
-use crate::spec::scenario::{Fault, FaultKind, Group, Scenario, ScheduledFault, Target};
+use crate::repertoire::Repertoire;
+use crate::victims;
 
 /// The styles that take turns at a service. It has no failovers, so no ambush can wait for one.
 const STYLES: [Style; 5] =
@@ -24,9 +25,9 @@ pub(super) struct Aim {
 }
 
 /// The one or two aims of a seed. Consecutive seeds take turns: the nodes, a service, and both.
-pub(super) fn aims(scenario: &Scenario, limits: &Random, seed: u64) -> Vec<Aim> {
-    let can_fail = |target: &Target| !scenario.kinds_at(limits, *target).is_empty();
-    let services: Vec<Target> = scenario.drawn_services().filter(can_fail).collect();
+pub(super) fn aims(scenario: &Scenario, repertoire: &Repertoire, seed: u64) -> Vec<Aim> {
+    let can_fail = |target: &Target| !repertoire.kinds_at(scenario, *target).is_empty();
+    let services: Vec<Target> = victims::services(scenario).filter(can_fail).collect();
 
     let at_nodes =
         |is_shared| Aim { target: Target::ALL, style: Style::of(seed, scenario), is_shared };
@@ -44,14 +45,14 @@ pub(super) fn aims(scenario: &Scenario, limits: &Random, seed: u64) -> Vec<Aim> 
             vec![at_nodes(false)]
         }
         0 if can_fail(&Target::ALL) => vec![at_nodes(false)],
-        2 if limits.faults > 1 => vec![at_service(true), at_nodes(true)],
+        2 if repertoire.limits.faults > 1 => vec![at_service(true), at_nodes(true)],
         _ => vec![at_service(false)],
     }
 }
 
 /// Lets a fault that was drawn for nodes hit a service, or its links. Its point counts the calls of
 /// that service.
-pub(in crate::spec::scenario) fn redirect(
+pub(super) fn redirect(
     scheduled: &mut ScheduledFault,
     service: Target,
     scenario: &Scenario,
@@ -86,7 +87,7 @@ fn peers(service: Target, scenario: &Scenario, rng: &mut StdRng) -> Group {
     if scenario.cluster.nodes > 1 && rng.random_bool(0.5) {
         return Target::ANY.into();
     }
-    let mut peers: Vec<_> = scenario.drawn_targets().filter(|peer| *peer != service).collect();
+    let mut peers: Vec<_> = victims::all(scenario).filter(|peer| *peer != service).collect();
 
     // Observers share the machine of the clients, so its links fail only if the clients need them.
     let client = scenario.variant().client();

@@ -3,31 +3,12 @@
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use serde::{Deserialize, Serialize};
+use testbed::seed::one_of;
+use testbed::spec::scenario::{Dimension, Expectation, Random, Scenario, Transport};
+use testbed::workload::limits::PROGRESS;
+use testbed::workload::settings::{Setting, Values};
 
-use super::Random;
 use super::style::Style;
-use crate::seed::one_of;
-use crate::spec::scenario::{Expectation, Scenario, Transport};
-use crate::workload::limits::PROGRESS;
-use crate::workload::settings::{Setting, Values};
-
-/// Settings that a seed can draw. What `--set` states is never drawn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-pub enum Dimension {
-    /// The number of nodes, from `sizes` of the system.
-    Nodes,
-    /// The latency of stdio nodes and their services. Servers get theirs as a fault `network`.
-    Latency,
-    /// The rate, the number and the deadline of the clients, as multiples of the stated ones.
-    Rate,
-    /// The numbers of keys and of readers, and whether requests arrive together.
-    Contention,
-    /// The values, as far as the checks of the workload allow, and their size.
-    Values,
-}
 
 /// Draws the settings that `vary` names, in the order in which it names them.
 pub(super) fn draw(scenario: &mut Scenario, limits: &Random, style: Style, rng: &mut StdRng) {

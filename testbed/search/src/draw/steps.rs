@@ -11,22 +11,25 @@
 //! costs more than many requests do, so one run goes through all steps, with each sort of fault.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use serde::{Deserialize, Serialize};
+use testbed::seed::one_of;
+use testbed::spec::pattern::Pattern;
+use testbed::spec::scenario::StepFault::{ConnectionReset, HeldRequest, LostReply, WorkerKilled};
+use testbed::spec::scenario::{
+    Call, ConnectionFault, Fault, FaultKind, Point, Scenario, ScheduledFault, Side, StepFault,
+    Target,
+};
+use testbed::units::millis;
 
-use super::Random;
 use super::generator::Generator;
 use super::generator::timing::between;
-use crate::seed::one_of;
-use crate::spec::pattern::Pattern;
-use crate::spec::scenario::{
-    Call, ConnectionFault, End, Fault, FaultKind, Point, Scenario, ScheduledFault, Side, Target,
-};
-use crate::units::millis;
+use super::points::{PointFault, PointGenerator, Strike};
+use crate::repertoire::Repertoire;
+use crate::survey::{Step, Survey};
+use crate::victims;
 
 /// Whether each of some consecutive seeds aims at the steps. Their number is a prime that the other
 /// styles do not use, so that slices, workloads and those styles all get their turns.
@@ -65,52 +68,6 @@ const LIKELY_TURNS: usize = 4;
 /// Number of steps of wall clocks in a run that has any.
 const CLOCK_STEPS: usize = 3;
 
-/// Requests that are alike, such as one SQL statement with any values.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Step {
-    /// The senders: all nodes, a service, or the clients.
-    pub from: Target,
-    /// The receivers.
-    pub to: Target,
-    /// `None` if the requests have no words, as under TLS.
-    pub request: Option<Pattern>,
-    /// Their number in the first run; at least 1.
-    pub count: u32,
-}
-
-/// The faults of applications.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum StepFault {
-    /// A request has had its effect, and its connection is reset in place of the reply.
-    LostReply,
-    /// A connection is reset as a request is about to use it, or all those of a service are.
-    ConnectionReset,
-    /// A request or its reply is late, while those on other connections overtake it.
-    HeldRequest,
-    /// A process is killed after one step, and before the next or its own reply.
-    WorkerKilled,
-}
-
-/// A fault, with the message that it waits for.
-#[derive(Clone)]
-struct Strike {
-    fault: Fault,
-    point: Option<Point>,
-}
-
-impl Strike {
-    /// Lets it fire within these milliseconds.
-    fn within(self, window: Range<u64>, lasts_ms: u64) -> ScheduledFault {
-        let mut scheduled = between(self.fault, window.start, window.end);
-        if !scheduled.fault.is_instantaneous() {
-            scheduled.end = End::For(Duration::from_millis(lasts_ms));
-        }
-        ScheduledFault { point: self.point, ..scheduled }
-    }
-}
-
 impl Step {
     /// The moment before a request leaves. The calls of clients have no points.
     fn before_request(&self) -> Option<Point> {
@@ -121,16 +78,6 @@ impl Step {
     /// The moment before its reply leaves.
     fn before_reply(&self) -> Point {
         Point { reply_to: self.request.clone(), ..message(self.to, self.from) }
-    }
-
-    /// Whether its link may get a fault. The link of a node with a service is the service's.
-    fn allows(&self, kind: FaultKind, scenario: &Scenario, limits: &Random) -> bool {
-        let mut owners: Vec<_> = scenario.drawn_services().collect();
-        owners.retain(|service| [self.from, self.to].contains(service));
-        if owners.is_empty() {
-            owners.push(Target::ALL);
-        }
-        owners.into_iter().all(|owner| scenario.kinds_at(limits, owner).contains(&kind))
     }
 }
 
@@ -143,159 +90,124 @@ fn message(from: Target, to: Target) -> Point {
     Point { to: Some(to.into()), ..Point::new(Side::Before, Call::Send, 1, from.into()) }
 }
 
-/// The target for the one among some hosts that has reached a point.
-fn caller_among(hosts: Target) -> Target {
-    if hosts.is_node() { Target::Caller } else { hosts }
-}
-
 /// The steps that any application may have. Faults at them fire only if it does.
 fn assumed_steps(scenario: &Scenario) -> Vec<Step> {
-    let links = scenario.drawn_services().map(|service| (Target::ALL, service));
+    let links = victims::services(scenario).map(|service| (Target::ALL, service));
     links
         .chain([(Target::Clients, Target::ALL)])
         .map(|(from, to)| Step { from, to, request: None, count: 1 })
         .collect()
 }
 
-impl StepFault {
-    pub(super) fn kind(self) -> FaultKind {
-        match self {
-            Self::LostReply | Self::ConnectionReset => FaultKind::Reset,
-            Self::HeldRequest => FaultKind::Hold,
-            Self::WorkerKilled => FaultKind::Kill,
-        }
+fn period_ms(sort: StepFault) -> u64 {
+    match sort {
+        LostReply | ConnectionReset => RESET_PERIOD_MS,
+        HeldRequest => HOLD_PERIOD_MS,
+        WorkerKilled => CRASH_PERIOD_MS,
+    }
+}
+
+fn length_ms(sort: StepFault, rng: &mut StdRng) -> u64 {
+    if sort == HeldRequest { one_of(&HOLDS_MS, rng) } else { DOWNTIME_MS }
+}
+
+/// Whether a fault is likely to do harm at a point. A write does if it is late, missing or
+/// repeated, and a read if its result is stale.
+fn is_likely_to_harm(sort: StepFault, point: &Point) -> bool {
+    match (&point.matching, &point.reply_to) {
+        (Some(request), _) => !is_read(request),
+        (_, Some(request)) if sort == HeldRequest => is_read(request),
+        (_, Some(request)) => sort == LostReply && !is_read(request),
+        (None, None) => false,
+    }
+}
+
+/// All the ways in which one sort of fault may hit these steps.
+fn strikes(sort: StepFault, steps: &[Step], points: &PointGenerator) -> Vec<Strike> {
+    let fault = match sort {
+        LostReply | ConnectionReset => PointFault::Connection(ConnectionFault::Reset),
+        HeldRequest => PointFault::Connection(ConnectionFault::Hold),
+        WorkerKilled => PointFault::Kill,
+    };
+
+    let mut strikes = Vec::new();
+    for step in steps {
+        let hits_reply = match sort {
+            LostReply => true,
+            ConnectionReset => false,
+            // A late reply to a client changes nothing within the application.
+            HeldRequest => step.from != Target::Clients || !step.to.is_node(),
+            WorkerKilled => step.to.is_node(),
+        };
+        let request = step.before_request().filter(|_| sort != LostReply);
+        let reply = hits_reply.then(|| step.before_reply());
+        strikes.extend(request.into_iter().chain(reply).filter_map(|at| points.strike(fault, at)));
+    }
+    strikes
+}
+
+/// Why a scenario cannot draw the fault of its `at_steps`, if that is so.
+pub(crate) fn why_impossible(scenario: &Scenario, repertoire: &Repertoire) -> Option<String> {
+    let sort = repertoire.limits.at_steps?;
+    if !victims::is_application(scenario) {
+        let why = "it aims at the requests of an application, which is a system with [services] \
+                   and without shards; use `random`";
+        return Some(why.to_owned());
     }
 
-    fn period_ms(self) -> u64 {
-        match self {
-            Self::LostReply | Self::ConnectionReset => RESET_PERIOD_MS,
-            Self::HeldRequest => HOLD_PERIOD_MS,
-            Self::WorkerKilled => CRASH_PERIOD_MS,
-        }
-    }
+    let kind = sort.kind();
+    let why = format!("it needs the fault {kind}; allow that in `tolerates` and in --faults");
+    let points = PointGenerator::new(scenario, repertoire);
+    strikes(sort, &assumed_steps(scenario), &points).is_empty().then_some(why)
+}
 
-    fn length_ms(self, rng: &mut StdRng) -> u64 {
-        if self == Self::HeldRequest { one_of(&HOLDS_MS, rng) } else { DOWNTIME_MS }
-    }
-
-    /// These steps, unless a scenario with `at_steps` could hit none. It would then draw no fault,
-    /// and pass.
-    fn or_assumed(self, steps: Vec<Step>, scenario: &Scenario, limits: &Random) -> Vec<Step> {
-        let can_hit =
-            self.strikes(&steps, scenario, limits).iter().any(|strike| strike.point.is_some());
-        if can_hit || limits.at_steps.is_none() { steps } else { assumed_steps(scenario) }
-    }
-
-    /// Whether it is likely to do harm at a point. A write does if it is late, missing or repeated,
-    /// and a read if its result is stale.
-    fn is_likely_to_harm(self, point: &Point) -> bool {
-        match (&point.matching, &point.reply_to) {
-            (Some(request), _) => !is_read(request),
-            (_, Some(request)) if self == Self::HeldRequest => is_read(request),
-            (_, Some(request)) => self == Self::LostReply && !is_read(request),
-            (None, None) => false,
-        }
-    }
-
-    /// Why a scenario cannot draw this fault, if that is so.
-    pub(crate) fn why_impossible(self, scenario: &Scenario, limits: &Random) -> Option<String> {
-        if !scenario.is_application() {
-            let why = "it aims at the requests of an application, which is a system with \
-                       [services] and without shards; use `random`";
-            return Some(why.to_owned());
-        }
-
-        let kind = self.kind();
-        let why = format!("it needs the fault {kind}; allow that in `tolerates` and in --faults");
-        self.strikes(&assumed_steps(scenario), scenario, limits).is_empty().then_some(why)
-    }
-
-    /// All the ways in which it may hit these steps.
-    fn strikes(self, steps: &[Step], scenario: &Scenario, limits: &Random) -> Vec<Strike> {
-        let reset = Fault::Connections(None, ConnectionFault::Reset);
-        let hold = Fault::Connections(None, ConnectionFault::Hold);
-        let at = |point, fault: &Fault| Strike { fault: fault.clone(), point: Some(point) };
-        let allows = |hosts| scenario.kinds_at(limits, hosts).contains(&self.kind());
-
-        let mut strikes = Vec::new();
-        for step in steps {
-            let request = step.before_request();
-            let reply = step.before_reply();
-            match self {
-                Self::WorkerKilled => {
-                    let kill = |hosts| Fault::Kill(caller_among(hosts).into());
-                    if allows(step.from) {
-                        strikes.extend(request.map(|point| at(point, &kill(step.from))));
-                    }
-                    if step.to.is_node() && allows(step.to) {
-                        strikes.push(at(reply, &kill(step.to)));
-                    }
-                }
-                _ if !step.allows(self.kind(), scenario, limits) => {}
-                Self::LostReply => strikes.push(at(reply, &reset)),
-                Self::ConnectionReset => strikes.extend(request.map(|point| at(point, &reset))),
-                // A late reply to a client changes nothing within the application.
-                Self::HeldRequest if request.is_none() && step.to.is_node() => {}
-                Self::HeldRequest => {
-                    strikes
-                        .extend(request.into_iter().chain([reply]).map(|point| at(point, &hold)));
-                }
-            }
-        }
-
-        if self == Self::ConnectionReset {
-            for service in scenario.drawn_services().filter(|service| allows(*service)) {
-                let fault = Fault::Connections(Some(service.into()), ConnectionFault::Reset);
-                strikes.push(Strike { fault, point: None });
-            }
-        }
-        strikes
-    }
+/// These steps, unless a scenario with `at_steps` could hit none. It would then draw no fault, and
+/// pass.
+fn or_assumed(steps: Vec<Step>, scenario: &Scenario, repertoire: &Repertoire) -> Vec<Step> {
+    let misses =
+        |sort| strikes(sort, &steps, &PointGenerator::new(scenario, repertoire)).is_empty();
+    if repertoire.limits.at_steps.is_some_and(misses) { assumed_steps(scenario) } else { steps }
 }
 
 /// Whether a seed aims at the steps.
-pub(super) fn has_turn(scenario: &Scenario, limits: &Random, seed: u64) -> bool {
-    use StepFault::{HeldRequest, LostReply, WorkerKilled};
-
-    let can_hit =
-        |fault: StepFault| !fault.strikes(seen_steps(limits), scenario, limits).is_empty();
-    limits.at_steps.is_some()
+pub(super) fn has_turn(
+    scenario: &Scenario,
+    repertoire: &Repertoire,
+    survey: &Survey,
+    seed: u64,
+) -> bool {
+    let points = PointGenerator::new(scenario, repertoire);
+    let can_hit = |sort| !strikes(sort, &survey.steps, &points).is_empty();
+    repertoire.limits.at_steps.is_some()
         || (TURNS[(seed % TURNS.len() as u64) as usize]
             && [LostReply, HeldRequest, WorkerKilled].into_iter().any(can_hit))
-}
-
-fn seen_steps(limits: &Random) -> &[Step] {
-    limits.survey.get().map_or(&[], |survey| &survey.steps)
 }
 
 /// Faults of one sort for a command, at up to `most` steps. Each waits for one of the requests that
 /// the first run has had, since a command may be over before any drawn time.
 pub(super) fn for_command(
     scenario: &Scenario,
-    limits: &Random,
+    repertoire: &Repertoire,
     seen: &[Step],
     most: usize,
     rng: &mut StdRng,
 ) -> Vec<ScheduledFault> {
-    use StepFault::{ConnectionReset, HeldRequest, LostReply, WorkerKilled};
-
     let sorts = [LostReply, LostReply, ConnectionReset, HeldRequest, WorkerKilled];
-    let sort = limits.at_steps.unwrap_or_else(|| one_of(&sorts, rng));
-    let mut steps = sort.or_assumed(seen.to_vec(), scenario, limits);
+    let sort = repertoire.limits.at_steps.unwrap_or_else(|| one_of(&sorts, rng));
+    let mut steps = or_assumed(seen.to_vec(), scenario, repertoire);
     steps.shuffle(rng);
 
+    let points = PointGenerator::new(scenario, repertoire);
     let at_step = |step: &Step| {
-        let mut strikes = sort.strikes(std::slice::from_ref(step), scenario, limits);
-        strikes.retain(|strike| strike.point.is_some());
-        let mut strike = strikes.choose(rng)?.clone();
+        let mut strike = strikes(sort, std::slice::from_ref(step), &points).choose(rng)?.clone();
         strike.point.as_mut()?.nth = rng.random_range(1..=step.count);
-        Some(strike.within(0..millis(scenario.workload.duration), sort.length_ms(rng)))
+        Some(strike.within(0..millis(scenario.workload.duration), length_ms(sort, rng)))
     };
     let mut faults: Vec<_> = steps.iter().filter_map(at_step).collect();
 
     if rng.random_ratio(2, 3) {
         faults.sort_by_key(|fault| {
-            !fault.point.as_ref().is_some_and(|point| sort.is_likely_to_harm(point))
+            !fault.point.as_ref().is_some_and(|point| is_likely_to_harm(sort, point))
         });
     }
     faults.truncate(most);
@@ -303,18 +215,29 @@ pub(super) fn for_command(
 }
 
 /// Draws the faults of a seed that aims at the steps.
-pub(super) struct StepComposer<'a> {
-    pub(super) generator: Generator<'a>,
-    pub(super) limits: &'a Random,
+pub(super) fn faults(
+    scenario: &Scenario,
+    repertoire: &Repertoire,
+    survey: &Survey,
+    rng: &mut StdRng,
+) -> Vec<ScheduledFault> {
+    let generator = Generator::new(scenario, repertoire.limits.quiet_period, rng);
+    let points = PointGenerator::new(scenario, repertoire);
+    StepComposer { generator, points, repertoire, survey }.faults()
+}
+
+struct StepComposer<'a> {
+    generator: Generator<'a>,
+    points: PointGenerator,
+    repertoire: &'a Repertoire,
+    survey: &'a Survey,
 }
 
 impl StepComposer<'_> {
-    pub(super) fn faults(mut self) -> Vec<ScheduledFault> {
-        use StepFault::{ConnectionReset, HeldRequest, LostReply, WorkerKilled};
-
+    fn faults(mut self) -> Vec<ScheduledFault> {
         let Generator { earliest_ms, latest_ms, .. } = self.generator;
         let after = |percent: u64| earliest_ms + (latest_ms - earliest_ms) * percent / 100;
-        if let Some(fault) = self.limits.at_steps {
+        if let Some(fault) = self.repertoire.limits.at_steps {
             return self.burst(fault, after(0)..after(100));
         }
 
@@ -331,12 +254,12 @@ impl StepComposer<'_> {
         ];
         parts.retain(|part| !part.is_empty());
         parts.shuffle(self.generator.rng);
-        parts.truncate(self.limits.faults as usize);
+        parts.truncate(self.repertoire.limits.faults as usize);
         parts.concat()
     }
 
     fn allows(&self, kind: FaultKind, target: Target) -> bool {
-        self.generator.scenario.kinds_at(self.limits, target).contains(&kind)
+        self.points.allows(kind.name(), target)
     }
 
     /// One fault after the other within these milliseconds. The steps take turns.
@@ -345,24 +268,32 @@ impl StepComposer<'_> {
 
         // A rare step is often the login on a new connection. A fault there fails the very retry
         // that an earlier fault has provoked, so most bursts leave those steps alone.
-        let mut steps = seen_steps(self.limits).to_vec();
+        let mut steps = self.survey.steps.clone();
         let is_usual = |step: &Step| step.count >= USUAL_COUNT;
         let has_usual = steps.iter().any(|step| is_usual(step) && !step.to.is_node());
         if has_usual && self.generator.rng.random_ratio(2, 3) {
             steps.retain(is_usual);
         }
 
-        let steps = sort.or_assumed(steps, scenario, self.limits);
+        let steps = or_assumed(steps, scenario, self.repertoire);
+        let mut distinct = strikes(sort, &steps, &self.points);
+        for service in victims::services(scenario) {
+            if sort == ConnectionReset && self.allows(FaultKind::Reset, service) {
+                let fault = Fault::Connections(Some(service.into()), ConnectionFault::Reset);
+                distinct.push(Strike { fault, point: None });
+            }
+        }
+
         let mut strikes = Vec::new();
-        for strike in sort.strikes(&steps, scenario, self.limits) {
+        for strike in distinct {
             let is_likely =
-                strike.point.as_ref().is_some_and(|point| sort.is_likely_to_harm(point));
+                strike.point.as_ref().is_some_and(|point| is_likely_to_harm(sort, point));
             strikes.extend(vec![strike; if is_likely { LIKELY_TURNS } else { 1 }]);
         }
         strikes.shuffle(self.generator.rng);
 
         let span = window.end - window.start;
-        let count = (span / sort.period_ms()).clamp(1, BURST_MAX);
+        let count = (span / period_ms(sort)).clamp(1, BURST_MAX);
         let period = span / count;
         let round = strikes.len() as u64;
 
@@ -371,7 +302,7 @@ impl StepComposer<'_> {
             let at = window.start + turn * period + self.generator.rng.random_range(0..=period / 2);
 
             // Holds that pile up block all threads of a small server, and nothing overtakes them.
-            let mut lasts = sort.length_ms(self.generator.rng);
+            let mut lasts = length_ms(sort, self.generator.rng);
             if turn + LONG_HOLDS < count {
                 lasts = lasts.min(period);
             }
@@ -409,16 +340,14 @@ impl StepComposer<'_> {
     /// Cuts a host off from a dependency as it is about to use that. Unlike after a reset, a new
     /// connection does not help.
     fn outage(&mut self, window: Range<u64>) -> Vec<ScheduledFault> {
-        let mut steps = seen_steps(self.limits).to_vec();
-        steps.retain(|step| {
-            !step.to.is_node()
-                && step.allows(FaultKind::Partition, self.generator.scenario, self.limits)
-        });
-        let Some(step) = steps.choose(self.generator.rng) else { return Vec::new() };
+        let cut = |step: &Step| {
+            let strike = self.points.strike(PointFault::Cut, message(step.from, step.to))?;
+            Some(Strike { point: step.before_request(), ..strike })
+        };
+        let to_services = self.survey.steps.iter().filter(|step| !step.to.is_node());
+        let cuts: Vec<_> = to_services.filter_map(cut).collect();
+        let Some(strike) = cuts.choose(self.generator.rng).cloned() else { return Vec::new() };
 
-        let fault =
-            Fault::Isolate { group: caller_among(step.from).into(), from: Some(step.to.into()) };
-        let strike = Strike { fault, point: step.before_request() };
         let at = self.generator.rng.random_range(window.start..=window.end);
         let lasts = self.generator.one_of(&OUTAGES_MS);
         Vec::from_iter(self.schedule(strike, at..u64::MAX, lasts))
@@ -440,12 +369,11 @@ impl StepComposer<'_> {
 
     /// A power loss at the end, which shows whether the application relies on unsynced data.
     fn last_power_loss(&mut self) -> Vec<ScheduledFault> {
-        let mut targets: Vec<_> = self.generator.scenario.drawn_targets().collect();
+        let mut targets: Vec<_> = victims::all(self.generator.scenario).collect();
         targets.retain(|target| self.allows(FaultKind::PowerLoss, *target));
 
         // To nodes without files it is only a kill, and starting them all is costly.
-        let mut calls = self.limits.survey.get().into_iter().flat_map(|survey| &survey.calls);
-        if targets.len() > 1 && calls.all(|kind| kind.call != Call::Write) {
+        if targets.len() > 1 && self.survey.calls.iter().all(|kind| kind.call != Call::Write) {
             targets.retain(|target| !target.is_node());
         }
 

@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-
-use self::absence::Victim;
-use super::Survey;
-use super::generator::Generator;
-use super::generator::timing::{Rhythm, SECOND_MS, between, is_certain};
-use crate::spec::scenario::FaultKind::{self, Disk, Kill, Partition, Pause, PowerLoss, Restart};
-use crate::spec::scenario::{
+use testbed::spec::scenario::FaultKind::{self, Disk, Kill, Partition, Pause, PowerLoss, Restart};
+use testbed::spec::scenario::{
     CallKind, Fault, Group, LinkConditions, MachineFault, Pick, Point, Scenario, ScheduledFault,
     Side, Target, Transport,
 };
-use crate::units::millis;
+use testbed::units::millis;
+
+use self::absence::Victim;
+use super::generator::Generator;
+use super::generator::timing::{Rhythm, SECOND_MS, between, is_certain};
+use crate::survey::Survey;
 
 /// The length of a crash after which the node is back before any other has noticed, in timeouts.
 const BRIEF: f64 = 0.005;

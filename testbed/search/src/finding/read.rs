@@ -5,16 +5,16 @@ use std::{env, fs, io};
 
 use checker::text::printable;
 use serde_json::Value;
-
-use super::{
-    FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Subject, checksum, is_unfinished,
-};
 use testbed::error::{Error, FindingError};
 use testbed::output::run_dir::PAGE;
 use testbed::run::redaction::placeholder;
 use testbed::run::repeat::hash;
-use testbed::spec::scenario::{Scenario, SystemUnderTest, suite};
+use testbed::spec::scenario::{Draws, Scenario, ScenarioFile, SystemUnderTest, suite};
 use testbed::spec::system::SHIPPED;
+
+use super::{
+    FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Subject, checksum, is_unfinished,
+};
 
 /// A directory with one of these files is a finding, or what is left of one.
 const OWN_FILES: [&str; 6] = [MANIFEST, ORIGINAL, SHRUNK, LASTING, PAGE, "history.jsonl"];
@@ -134,7 +134,13 @@ impl SavedFinding {
     pub fn scenario(&self, sut: &SystemUnderTest, file: &str) -> Result<Scenario, Error> {
         let bytes = read_file(&self.dir, file).map_err(|problem| problem.of(&self.dir))?;
         let text = self.with_values(&String::from_utf8_lossy(&bytes));
-        let scenario = sut.parse("", &self.dir.join(file).to_string_lossy(), &text)?;
+        let source = self.dir.join(file).display().to_string();
+        let ScenarioFile { scenario, draws: Draws::Nothing } = sut.parse("", &source, &text)?
+        else {
+            return Err(Error::Usage(format!(
+                "{source} draws its faults, but a finding states them; remove `random` or `nemesis`"
+            )));
+        };
 
         let dir = self.dir.canonicalize().unwrap_or_default();
         let name = dir.file_name().unwrap_or_default().display();

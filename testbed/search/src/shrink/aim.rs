@@ -4,11 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Shrinker, candidates, fresh};
 use testbed::cluster::Endpoint;
 use testbed::cluster::calls::CallRecord;
 use testbed::fault_event::FaultEvent;
 use testbed::spec::scenario::{Call, End, Group, Pick, Point, ScheduledFault, Side, Start, Target};
+
+use super::{Shrinker, candidates, fresh};
+use crate::victims;
 
 /// Number of calls on each side of a crash that may stand for its moment.
 const NEIGHBOURS: usize = 2;
@@ -25,7 +27,7 @@ impl Shrinker<'_> {
 
         let mut roles = [Pick::Leader, Pick::Follower(0)].map(Target::nodes).to_vec();
         roles.extend(
-            self.best.drawn_roles().into_iter().map(|role| Target::nodes(Pick::Role(role))),
+            victims::roles(&self.best).into_iter().map(|role| Target::nodes(Pick::Role(role))),
         );
 
         for index in 0..self.best.faults.len() {

@@ -9,11 +9,13 @@
 
 use std::sync::Arc;
 
-use super::{Lasting, Shrinker, fresh};
-use crate::rate::Rate;
 use testbed::spec::scenario::{Expectation, Fault, Holds, MachineFault, Scenario, Target};
 use testbed::spec::system::Source;
 use testbed::workload::limits::PROGRESS;
+
+use super::{Lasting, Shrinker, fresh};
+use crate::draw::HOLDS_OF_COMMANDS;
+use crate::rate::Rate;
 
 /// With this many failures, a rate is known well enough. Fewer will do if no seed has passed.
 const FAILURES_WANTED: u32 = 6;
@@ -63,7 +65,7 @@ impl Shrinker<'_> {
     /// The scenarios that compete, the simplest first.
     fn proposals(&self, original: &Scenario, reduced: &Scenario) -> Vec<Scenario> {
         if original.system().source == Source::Absent && original.generated.contains(0) {
-            let others = Holds::OF_COMMANDS[..3].iter().map(|holds| with_holds(original, *holds));
+            let others = HOLDS_OF_COMMANDS[..3].iter().map(|holds| with_holds(original, *holds));
             return [reduced.clone(), original.clone()].into_iter().chain(others).collect();
         }
         if !self.may_start_afresh() {

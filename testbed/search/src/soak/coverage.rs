@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use checker::NodeEvent;
 use checker::text::counted;
 use serde::{Deserialize, Serialize};
-
 use testbed::cluster::Endpoint;
 use testbed::fault_event::{FaultEvent, Phase};
 use testbed::problem::listed;
 use testbed::spec::scenario::{DEFAULT_FAULTS, Pick, Scenario, ScheduledFault, Target};
+
+use crate::victims;
 
 /// The part of a tally from which the summary says what was never drawn.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,10 +32,6 @@ pub(super) struct Coverage {
 impl Coverage {
     /// Adds what the seeds of a scenario could draw.
     pub(super) fn expect(&mut self, scenario: &Scenario) {
-        if scenario.random.is_none() {
-            return;
-        }
-
         let system = scenario.variant();
         let of_services = system.services.entries().flat_map(|(_, service)| &service.tolerates);
         let tolerated = system.tolerates.iter().chain(of_services).flatten();
@@ -44,8 +41,8 @@ impl Coverage {
             self.declared.extend(system.actions.names().map(str::to_owned));
         }
 
-        self.targets.extend(scenario.drawn_services().filter_map(name));
-        self.targets.extend(scenario.drawn_roles().iter().map(ToString::to_string));
+        self.targets.extend(victims::services(scenario).filter_map(name));
+        self.targets.extend(victims::roles(scenario).iter().map(ToString::to_string));
         for id in scenario.topology().nodes().filter(|_| scenario.can_lose() > 0) {
             self.was_lost.entry(Endpoint::Node(id).to_string()).or_default();
         }

@@ -18,17 +18,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::crashes::{Crash, Stage, Tolerated};
-use self::steps::{Signature, Step};
-use super::{Control, Plan, check_works};
 use testbed::error::Error;
 use testbed::fault_event::FaultEvent;
 use testbed::judge::{Judge, Outcome};
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult, SeedReport};
-use testbed::run::runner::{check_not_aborted, run_seed};
-use testbed::run::survey::survey;
-use testbed::spec::scenario::{Call, Scenario, Survey, Target};
+use testbed::run::runner::{check_not_aborted, run_plan};
+use testbed::spec::scenario::{Call, Scenario, ScenarioFile, Target};
+
+use self::crashes::{Crash, Stage};
+use self::steps::{Signature, Step};
+use super::{Config, Control, check_works};
+use crate::draw::points::PointGenerator;
+use crate::planner::Planner;
+use crate::survey::Survey;
+use crate::victims;
 
 /// A soak tries this many points before it makes the runs that list those of recoveries and of rare
 /// steps. A brief soak would spend most of its time on these runs.
@@ -37,10 +42,10 @@ const EARLY_POINTS: usize = 8;
 /// The crash points of a scenario.
 pub(super) struct CrashPoints<'a> {
     backend: &'a dyn Backend,
-    plan: &'a Plan,
-    scenario: &'a Scenario,
+    config: &'a Config,
+    file: &'a ScenarioFile,
     seed: u64,
-    tolerated: Tolerated,
+    generator: PointGenerator,
     /// The short run with its steps, until the further runs have been derived from it.
     short: Option<(Arc<Scenario>, Vec<Step>)>,
     /// The points of all slices, in their order.
@@ -72,29 +77,30 @@ struct Rank {
 impl<'a> CrashPoints<'a> {
     /// Runs a scenario without a crash, and lists its crash points.
     pub(super) fn find(
-        backend: &'a dyn Backend,
-        scenario: &'a Arc<Scenario>,
+        planner: &Planner<'a>,
         start: u64,
-        plan: &'a Plan,
+        config: &'a Config,
     ) -> Result<Self, Error> {
+        let Planner { backend, file, .. } = *planner;
+        let scenario = &file.scenario;
         let seed = scenario.seed.unwrap_or(start);
-        let tolerated = Tolerated::by(scenario);
+        let generator = PointGenerator::new(scenario, &planner.repertoire);
         let mut points = Self {
             backend,
-            plan,
-            scenario,
+            config,
+            file,
             seed,
-            tolerated,
+            generator,
             short: None,
             entries: Vec::new(),
             repetitions: BTreeMap::new(),
         };
-        if survey(backend, scenario).is_some_and(|survey| !points.may_have_any(survey)) {
+        if planner.survey().is_some_and(|survey| !points.may_have_any(survey)) {
             return Ok(points);
         }
 
-        let short = Arc::new(runs::short(backend, scenario, seed));
-        let (report, result) = run_seed(backend, &short, seed);
+        let short = Arc::new(runs::short(planner, &points.generator, seed));
+        let (report, result) = run_plan(backend, &Plan::new(short.clone(), seed));
         check_works(&short, &report)?;
 
         let mut steps = steps::of_workload(&short, &result.calls);
@@ -106,7 +112,7 @@ impl<'a> CrashPoints<'a> {
         points.short = Some((short, steps));
 
         // Beside other scenarios, crash points are only a part of the search.
-        if !plan.scenarios.is_empty() {
+        if !config.scenarios.is_empty() {
             return Ok(points);
         }
 
@@ -129,14 +135,15 @@ impl<'a> CrashPoints<'a> {
 
     /// Whether other trials crash an application at its messages, many times in each run.
     fn is_beside_steps(&self) -> bool {
-        self.scenario.is_application() && !self.plan.scenarios.is_empty()
+        victims::is_application(&self.file.scenario) && !self.config.scenarios.is_empty()
     }
 
     /// Whether such calls are worth a run each. The files of a shipped database say little about
     /// the application on top of it.
     fn is_wanted(&self, hosts: Target, call: Call) -> bool {
         let is_on_file = !matches!(call, Call::Send | Call::Log);
-        !self.is_beside_steps() || (is_on_file && !self.scenario.is_shipped_service(hosts))
+        !self.is_beside_steps()
+            || (is_on_file && !victims::is_shipped_service(&self.file.scenario, hosts))
     }
 
     /// Whether the runs that list points are worth their time.
@@ -148,9 +155,9 @@ impl<'a> CrashPoints<'a> {
             })
     }
 
-    /// Number of the points of the plan's slice that have been listed so far.
+    /// Number of the points of the config's slice that have been listed so far.
     pub(super) fn count(&self) -> u64 {
-        let (slice, slices) = self.plan.slice;
+        let (slice, slices) = self.config.slice;
         (self.entries.len() as u64).saturating_sub(slice).div_ceil(slices)
     }
 
@@ -174,7 +181,7 @@ impl<'a> CrashPoints<'a> {
 
     /// The number of a point of this slice among those of all slices.
     fn number(&self, index: u64) -> u64 {
-        let (slice, slices) = self.plan.slice;
+        let (slice, slices) = self.config.slice;
         index.saturating_mul(slices).saturating_add(slice)
     }
 
@@ -184,7 +191,7 @@ impl<'a> CrashPoints<'a> {
         let Some((short, steps)) = self.short.take() else { return Ok(()) };
         let known: BTreeSet<&Signature> = steps.iter().map(|step| &step.signature).collect();
 
-        for (host, base) in runs::recoveries(&short, &steps, &self.tolerated) {
+        for (host, base) in runs::recoveries(&short, &steps, &self.generator) {
             let base = Arc::new(base);
             let result = self.run(&base, control)?;
             let mut faults = result.events.iter().filter_map(FaultEvent::beginning);
@@ -197,7 +204,7 @@ impl<'a> CrashPoints<'a> {
         }
 
         // A scenario with faults and operations of its own says itself how far to go.
-        if self.scenario.random.is_some() {
+        if self.file.random().is_some() {
             let base = Arc::new(runs::long(&short));
             let steps = steps::of_workload(&base, &self.run(&base, control)?.calls);
             self.add(&base, Stage::Rare, &steps::rare(steps, &known));
@@ -213,7 +220,7 @@ impl<'a> CrashPoints<'a> {
             return Err(Error::Interrupted);
         }
 
-        let (report, result) = run_seed(self.backend, base, self.seed);
+        let (report, result) = run_plan(self.backend, &Plan::new(base.clone(), self.seed));
         check_not_aborted(&report)?;
         self.add_if_failed(base, &report);
         Ok(result)
@@ -241,7 +248,7 @@ impl<'a> CrashPoints<'a> {
 
             // The last one comes first, since it has most data to lose.
             for (repetition, step) in (earlier..).zip(steps.into_iter().rev()) {
-                let crashes = crashes::at(step, stage, base, &self.tolerated);
+                let crashes = crashes::at(step, stage, base, &self.generator);
                 self.entries.extend(crashes.into_iter().enumerate().map(|(index, crash)| Entry {
                     rank: Rank { repetition, crash: index, turn },
                     base: base.clone(),

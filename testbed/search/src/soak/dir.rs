@@ -15,12 +15,12 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-
-use super::{Plan, Tally};
-use crate::finding::{Finding, MANIFEST, is_unfinished};
 use testbed::error::{Error, SoakDirError};
 use testbed::output::run_dir::write_file;
 use testbed::run::repeat::hash;
+
+use super::{Config, Tally};
+use crate::finding::{Finding, MANIFEST, is_unfinished};
 
 /// Version of the directory's layout. It changes with every change of a file in it.
 const FORMAT: u32 = 8;
@@ -85,34 +85,34 @@ pub(super) fn check_version(dir: &Path) -> Result<(), SoakDirError> {
     Ok(())
 }
 
-/// The file of a plan's tally. Soaks of other programs, scenarios or slices have their own.
-fn tally_file(plan: &Plan) -> PathBuf {
-    let scenarios: Vec<String> = plan
+/// The file of a config's tally. Soaks of other programs, scenarios or slices have their own.
+fn tally_file(config: &Config) -> PathBuf {
+    let scenarios: Vec<String> = config
         .scenarios
         .iter()
-        .chain(&plan.crash_points)
+        .chain(&config.crash_points)
         .map(|scenario| scenario.to_toml())
         .collect();
-    let name = hash((scenarios, plan.scenarios.len(), plan.slice, &plan.commit));
-    plan.out.join(format!("tally-{name}.json"))
+    let name = hash((scenarios, config.scenarios.len(), config.slice, &config.commit));
+    config.out.join(format!("tally-{name}.json"))
 }
 
-/// Writes the tally of a plan, for [`resume`] and [`tallies`].
-pub(super) fn save(plan: &Plan, tally: &Tally) -> Result<(), Error> {
-    write_file(&tally_file(plan), &format!("{}\n", serde_json::json!(tally)))
+/// Writes the tally of a config, for [`resume`] and [`tallies`].
+pub(super) fn save(config: &Config, tally: &Tally) -> Result<(), Error> {
+    write_file(&tally_file(config), &format!("{}\n", serde_json::json!(tally)))
 }
 
-/// The tally of the last soak with the same plan.
+/// The tally of the last soak with the same config.
 ///
 /// # Errors
 /// If there has been none, or its file is damaged.
-pub fn resume(plan: &Plan) -> Result<Tally, Error> {
-    let file = tally_file(plan);
+pub fn resume(config: &Config) -> Result<Tally, Error> {
+    let file = tally_file(config);
     let Ok(text) = fs::read_to_string(&file) else {
         return Err(Error::Usage(format!(
             "{} has no soak of this program with these scenarios and flags; repeat the earlier \
              command, or remove --resume",
-            plan.out.display()
+            config.out.display()
         )));
     };
     Ok(read(&file, &text)?)

@@ -10,26 +10,27 @@ use std::path::{Path, PathBuf};
 use checker::text::{counted, quoted};
 use clap::ValueEnum;
 use parking_lot::Mutex;
+use testbed::error::Error;
 use testbed::judge::{Judge, Outcome, Sought};
+use testbed::output::run_dir::{self, command, replay_command};
+use testbed::plan::Plan;
+use testbed::run::backend::Backend;
+use testbed::run::effect::fired;
+use testbed::run::redaction::{Redaction, from_shell};
 use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::run::runner::run_plan;
 use testbed::spec::scenario::{Origin, Scenario};
 use testbed::wording;
 use testbed::wording::Wording;
+use testbed::workload::Check;
 
 use super::dir::{self, Repeat};
 use super::tally::{FailureGroup, Tally};
-use super::{Control, Plan, Trial};
+use super::{Config, Control, Trial};
 use crate::finding::{Draft, Evidence, Finding, Subject};
 use crate::rate::Rate;
 use crate::second_run;
 use crate::shrink::{self, ShrinkResult, shrink};
-use testbed::error::Error;
-use testbed::output::run_dir::{self, command, replay_command};
-use testbed::run::backend::Backend;
-use testbed::run::effect::fired;
-use testbed::run::redaction::{Redaction, from_shell};
-use testbed::run::runner::run_seed;
-use testbed::workload::Check;
 
 /// A new failure that cannot be replayed is tried with more seeds, until it has recurred
 /// [`RECURRENCES`] times.
@@ -84,7 +85,7 @@ struct Diagnosis {
 /// Keeps what one trial has shown.
 pub(super) struct Triage<'a> {
     pub(super) backend: &'a dyn Backend,
-    pub(super) plan: &'a Plan,
+    pub(super) config: &'a Config,
     pub(super) control: &'a dyn Control,
     pub(super) tally: &'a Mutex<Tally>,
     pub(super) trial: &'a Trial,
@@ -93,12 +94,12 @@ pub(super) struct Triage<'a> {
 impl Triage<'_> {
     /// Counts a run that has shown nothing. The first one for each reason is saved.
     pub(super) fn note_inconclusive(&self, report: &SeedReport) -> Result<(), Error> {
-        let judge = Judge::of(&self.trial.scenario);
+        let judge = Judge::of(&self.trial.plan.scenario);
         let causes = judge.causes(report);
         let symptom = causes.iter().find(|cause| judge.is_serious(cause)).unwrap_or(&causes[0]);
 
         let mut tally = self.tally.lock();
-        if let Some(runs) = tally.workloads.get_mut(self.trial.scenario.workload.kind.name()) {
+        if let Some(runs) = tally.workloads.get_mut(self.trial.plan.scenario.workload.kind.name()) {
             runs.inconclusive += 1;
         }
 
@@ -121,19 +122,19 @@ impl Triage<'_> {
         report: &SeedReport,
     ) -> Result<Vec<String>, Error> {
         let finding = self.finding(symptom, report);
-        let path = self.plan.out.join(subdirectory).join(finding.dir_name() + ".toml");
-        let has_failed = Judge::of(&self.trial.scenario).symptom(symptom) == Outcome::Fail;
+        let path = self.config.out.join(subdirectory).join(finding.dir_name() + ".toml");
+        let has_failed = Judge::of(&self.trial.plan.scenario).symptom(symptom) == Outcome::Fail;
         let with_seed = Scenario {
-            seed: Some(self.trial.seed),
+            seed: Some(self.trial.plan.seed),
             origin: has_failed.then_some(Origin::Soak),
-            ..Scenario::clone(&self.trial.scenario)
+            ..Scenario::clone(&self.trial.plan.scenario)
         };
         run_dir::write_file(&path, &with_seed.to_toml())?;
 
         // The page of the soak keeps these lines.
-        let redaction = Redaction::of(&self.trial.scenario);
-        let mut again = self.again(&self.trial.scenario, self.trial.seed, &path);
-        for (name, value) in Subject::of(&self.trial.scenario).env {
+        let redaction = Redaction::of(&self.trial.plan.scenario);
+        let mut again = self.again(&self.trial.plan.scenario, self.trial.plan.seed, &path);
+        for (name, value) in Subject::of(&self.trial.plan.scenario).env {
             if redaction.hides(&name, &value) {
                 again = again.replace(&*quoted(&format!("{name}={value}")), &from_shell(&name));
             }
@@ -143,10 +144,10 @@ impl Triage<'_> {
 
     /// Counts a failing run, and writes a finding if its failure is new.
     pub(super) fn keep(&self, report: &SeedReport, result: &RunResult) -> Result<(), Error> {
-        let judge = self.plan.keep.judge(&self.trial.scenario, report);
+        let judge = self.config.keep.judge(&self.trial.plan.scenario, report);
         let symptoms = distinct_causes(judge, report);
         let failed_checks = judge.run(report).failed_checks;
-        let faults: BTreeSet<String> = fired(&self.trial.scenario, &result.events)
+        let faults: BTreeSet<String> = fired(&self.trial.plan.scenario, &result.events)
             .iter()
             .flat_map(|scheduled| scheduled.names())
             .collect();
@@ -162,7 +163,7 @@ impl Triage<'_> {
         let has_several = !tally.workloads.is_empty();
         let workload = |symptom: &Symptom| {
             (has_several && matches!(symptom, Symptom::Violated(check) if !check.is_required()))
-                .then(|| self.trial.scenario.workload.kind.to_string())
+                .then(|| self.trial.plan.scenario.workload.kind.to_string())
         };
         let known = |symptom: &Symptom| {
             tally.distinct.iter().position(|known| {
@@ -179,7 +180,7 @@ impl Triage<'_> {
             let known = &mut tally.distinct[index];
             known.count += 1;
             known.failed_checks.extend(failed_checks);
-            return Repeat { run: name, finding: known.dir.clone() }.append(&self.plan.out);
+            return Repeat { run: name, finding: known.dir.clone() }.append(&self.config.out);
         }
 
         // Until it is shrunk, it stands for all runs with its symptom.
@@ -188,7 +189,7 @@ impl Triage<'_> {
         let index = begun.unwrap_or(tally.distinct.len());
         if begun.is_none() {
             let what = symptom.name();
-            let why = Redaction::of(&self.trial.scenario).text(&finding.why);
+            let why = Redaction::of(&self.trial.plan.scenario).text(&finding.why);
             let lines = vec![why, format!("in {}", dir.display())];
             tally.distinct.push(FailureGroup {
                 what,
@@ -207,7 +208,7 @@ impl Triage<'_> {
         let draft = Draft {
             backend: self.backend,
             finding,
-            original: &self.trial.scenario,
+            original: &self.trial.plan.scenario,
             evidence: evidence(Rate::default()),
             doubt: None,
         };
@@ -236,7 +237,7 @@ impl Triage<'_> {
         mut report: SeedReport,
         mut result: RunResult,
     ) -> Result<Diagnosis, Error> {
-        let scenario = &self.trial.scenario;
+        let scenario = &self.trial.plan.scenario;
         let confirmed =
             second_run::confirm_with_stacks(self.backend, scenario, &mut report, &mut result, None);
 
@@ -283,7 +284,6 @@ impl Triage<'_> {
 
     /// Shrinks the trial. Returns `None` if that is pointless, or if there is no time for it.
     fn shrink(&self, symptom: &Symptom) -> Result<Option<ShrinkResult>, Error> {
-        let Trial { scenario, seed, .. } = self.trial;
         if symptom.is_vacuous() || self.control.stops_shrinking() {
             return Ok(None);
         }
@@ -298,19 +298,20 @@ impl Triage<'_> {
                 ControlFlow::Continue(())
             }
         };
-        shrink(self.backend, scenario, *seed, options, &go_on).map(Some)
+        shrink(self.backend, &self.trial.plan, options, &go_on).map(Some)
     }
 
     /// Measures how often a failure that cannot be replayed recurs with the same faults.
     fn retry(&self, symptom: &Symptom) -> Rate {
-        let Trial { scenario, seed, .. } = self.trial;
+        let Plan { scenario, seed, .. } = &self.trial.plan;
         let mut rate = Rate::default();
         for retry in 1..=RETRIES_MAX {
             if rate.failed == RECURRENCES || self.control.stops_shrinking() {
                 break;
             }
 
-            let (again, _) = run_seed(self.backend, scenario, seed.wrapping_add(retry));
+            let (again, _) =
+                run_plan(self.backend, &Plan::new(scenario.clone(), seed.wrapping_add(retry)));
             if !again.failures.contains(&Failure::Interrupted) {
                 rate.runs += 1;
                 rate.failed += u32::from(symptom.why(&again).is_some());
@@ -331,13 +332,13 @@ impl Triage<'_> {
     }
 
     fn finding(&self, symptom: &Symptom, report: &SeedReport) -> Finding {
-        let Trial { scenario, seed, crash_point, .. } = self.trial;
-        let finding = Finding::new(scenario, *seed, &self.plan.commit, symptom, report);
+        let Trial { plan: Plan { scenario, seed, .. }, crash_point, .. } = self.trial;
+        let finding = Finding::new(scenario, *seed, &self.config.commit, symptom, report);
         Finding { crash_point: *crash_point, ..finding }
     }
 
     fn dir(&self, finding: &Finding) -> PathBuf {
-        dir::found(&self.plan.out).join(finding.dir_name())
+        dir::found(&self.config.out).join(finding.dir_name())
     }
 }
 

@@ -3,21 +3,20 @@
 //! What fails only there breaks no promise of the system, but would lose data on another file
 //! system. So it is listed apart, and does not change the outcome of the soak.
 
-use std::sync::Arc;
-
 use rand::Rng as _;
+use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
+use testbed::plan::Plan;
+use testbed::run::effect::fired;
+use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::runner::{check_not_aborted, run_plan};
+use testbed::seed::stream;
+use testbed::spec::scenario::{CrashState, Scenario, Start};
+use testbed::spec::system::DiskModel;
 
 use super::findings::Triage;
 use super::tally::StricterFailure;
 use super::{Trial, dir};
-use testbed::error::Error;
-use testbed::run::effect::fired;
-use testbed::run::result::{RunResult, SeedReport};
-use testbed::run::runner::{check_not_aborted, run_seed};
-use testbed::seed::stream;
-use testbed::spec::scenario::{CrashState, Scenario, Start};
-use testbed::spec::system::DiskModel;
 
 /// Of the trials of one node with a power loss, those with a lower number are all repeated. Of the
 /// later ones, and of the costly ones of clusters, one in [`REPEATED_ONE_IN`] is.
@@ -34,7 +33,7 @@ struct Failed {
 impl Triage<'_> {
     /// Repeats the trial, which has passed with this result, if a stricter model may make it fail.
     pub(super) fn try_stricter_models(&self, result: &RunResult) -> Result<(), Error> {
-        let Trial { scenario, seed, number, .. } = self.trial;
+        let Trial { plan: Plan { scenario, seed, .. }, number, .. } = self.trial;
         if scenario.profile().is_built_in {
             return Ok(()); // Simulated disks have a model of their own.
         }
@@ -98,22 +97,23 @@ impl Triage<'_> {
         model: DiskModel,
         crash_state: Option<CrashState>,
     ) -> Result<Option<Failed>, Error> {
-        let scenario = Scenario::clone(&self.trial.scenario);
-        let scenario = Arc::new(Scenario { disk_model: Some(model), crash_state, ..scenario });
-        let (report, result) = run_seed(self.backend, &scenario, self.trial.seed);
+        let scenario = Scenario::clone(&self.trial.plan.scenario);
+        let stricter = Scenario { disk_model: Some(model), crash_state, ..scenario };
+        let plan = Plan::new(stricter, self.trial.plan.seed);
+        let (report, result) = run_plan(self.backend, &plan);
         check_not_aborted(&report)?;
 
-        if Judge::of(&scenario).run(&report).outcome != Outcome::Fail {
+        if Judge::of(&plan.scenario).run(&report).outcome != Outcome::Fail {
             return Ok(None);
         }
-        let trial = Trial { scenario, ..*self.trial };
+        let trial = Trial { plan, ..*self.trial };
         Ok(Some(Failed { trial, report, result }))
     }
 
     /// Counts the run. The first one of each model and symptom is saved.
     fn note_stricter(&self, Failed { trial, report, .. }: &Failed) -> Result<(), Error> {
-        let symptom = &Judge::of(&trial.scenario).causes(report)[0];
-        let model = trial.scenario.disk_model();
+        let symptom = &Judge::of(&trial.plan.scenario).causes(report)[0];
+        let model = trial.plan.scenario.disk_model();
         let what = symptom.name();
 
         let failures = &mut self.tally.lock().stricter;

@@ -6,11 +6,8 @@ use std::time::Duration;
 use checker::text::counted;
 use checker::{EventKind, NodeEvent};
 use serde::{Deserialize, Serialize};
-use testbed::judge::{SoakCounts, WorkloadRuns};
-
-use super::Trial;
-use super::coverage::Coverage;
 use testbed::fault_event::FaultEvent;
+use testbed::judge::{SoakCounts, WorkloadRuns};
 use testbed::run::assertions::Assertions;
 use testbed::run::commands;
 use testbed::run::cost::CallCounts;
@@ -20,10 +17,13 @@ use testbed::spec::scenario::{Call, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::workload::templates::{Templates, short_name};
 
+use super::Trial;
+use super::coverage::Coverage;
+
 /// The results of a soak so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// The system and the workload, as [`Plan::name`](super::Plan::name) gives them.
+    /// The system and the workload, as [`Config::name`](super::Config::name) gives them.
     #[serde(default)]
     pub name: String,
     /// Whether the runs are in real time.
@@ -156,7 +156,7 @@ impl Tally {
         self.open.remove(&trial.number);
 
         self.runs += 1;
-        let workload = trial.scenario.workload.kind.name();
+        let workload = trial.plan.scenario.workload.kind.name();
         let mut prefix = String::new();
         if let Some(runs) = self.workloads.get_mut(workload) {
             runs.all += 1;
@@ -165,28 +165,30 @@ impl Tally {
 
         self.cost = self.cost.plus(result.cost);
         if trial.crash_point.is_some() {
-            self.add_crash_point(&trial.scenario, result);
+            self.add_crash_point(&trial.plan.scenario, result);
         }
-        let (low, high) = self.seeds.unwrap_or((trial.seed, trial.seed));
-        self.seeds = Some((low.min(trial.seed), high.max(trial.seed)));
+        let (low, high) = self.seeds.unwrap_or((trial.plan.seed, trial.plan.seed));
+        self.seeds = Some((low.min(trial.plan.seed), high.max(trial.plan.seed)));
 
         self.tested += Duration::from_nanos(result.history.last().map_or(0, |event| event.time));
         for event in &result.history {
             // A function that never succeeds gets an entry too, which the judge looks for.
-            if trial.scenario.sessions().is_of_workload(event.process) {
+            if trial.plan.scenario.sessions().is_of_workload(event.process) {
                 let ok = self.operations.entry(format!("{prefix}{}", event.f)).or_default();
                 *ok += u64::from(event.kind == EventKind::Ok);
             }
         }
 
-        for path in trial.scenario.templates().into_iter().flat_map(Templates::paths) {
+        for path in trial.plan.scenario.templates().into_iter().flat_map(Templates::paths) {
             self.commands.entry(short_name(path)).or_default();
         }
-        for (name, passes) in commands::passes(&trial.scenario, trial.seed, &result.history) {
+        for (name, passes) in
+            commands::passes(&trial.plan.scenario, trial.plan.seed, &result.history)
+        {
             *self.commands.entry(name).or_default().get_or_insert(0) += passes;
         }
 
-        for scheduled in fired(&trial.scenario, &result.events) {
+        for scheduled in fired(&trial.plan.scenario, &result.events) {
             for name in scheduled.names() {
                 *self.faults.entry(name).or_default() += 1;
             }
@@ -194,9 +196,9 @@ impl Tally {
             self.faults_at_points += u64::from(scheduled.point.is_some());
         }
 
-        self.coverage.add(&fired(&trial.scenario, &result.events), &result.events);
+        self.coverage.add(&fired(&trial.plan.scenario, &result.events), &result.events);
         self.leader_changes += leader_changes(&result.events);
-        if trial.scenario.topology().services().next().is_none() {
+        if trial.plan.scenario.topology().services().next().is_none() {
             let writes = result.calls.kinds().map(|kind| kind.call == Call::Write).max();
             self.writes_files = self.writes_files.max(writes);
         }

@@ -6,20 +6,22 @@
 
 use std::sync::Arc;
 
+use testbed::error::Error;
+use testbed::plan::Plan;
+use testbed::run::backend::Backend;
+use testbed::spec::scenario::{ScenarioFile, ScheduledFault};
+
 use super::crash_points::CrashPoints;
 use super::tally::Tally;
-use super::{Control, Plan, Trial};
-use testbed::error::Error;
-use testbed::run::backend::Backend;
-use testbed::run::survey::survey;
-use testbed::spec::scenario::{Scenario, ScheduledFault};
+use super::{Config, Control, Trial};
+use crate::planner::Planner;
 
 /// One in this many trials is a crash point, as long as some are left.
 const CRASH_POINT_ONE_IN: u64 = 4;
 
 /// The source of a soak's trials.
 pub(super) struct Trials<'a> {
-    plan: &'a Plan,
+    config: &'a Config,
     /// They take turns.
     lanes: Vec<Lane<'a>>,
     /// The trials that an earlier command has left unfinished.
@@ -29,7 +31,7 @@ pub(super) struct Trials<'a> {
 
 /// The trials of one workload. They are the same as in a soak that has only this one.
 struct Lane<'a> {
-    scenarios: Vec<&'a Arc<Scenario>>,
+    planners: Vec<Arc<Planner<'a>>>,
     crash_points: Option<CrashPoints<'a>>,
 }
 
@@ -37,21 +39,29 @@ impl<'a> Trials<'a> {
     /// Makes the runs that show where to aim, and notes their results in the tally.
     pub(super) fn new(
         backend: &'a dyn Backend,
-        plan: &'a Plan,
+        config: &'a Config,
         tally: &mut Tally,
     ) -> Result<Self, Error> {
-        for scenario in &plan.scenarios {
-            if let Some(survey) = survey(backend, scenario) {
+        // A file may have several turns, and crash points too. It is surveyed only once.
+        let mut planners: Vec<Arc<Planner<'a>>> = Vec::new();
+        for file in config.scenarios.iter().chain(&config.crash_points) {
+            let known = planners.iter().find(|planner| planner.file == file).cloned();
+            planners.push(known.unwrap_or_else(|| Arc::new(Planner::new(backend, file))));
+        }
+        let (of_seeds, of_points) = planners.split_at(config.scenarios.len());
+
+        for planner in of_seeds {
+            let scenario = &planner.file.scenario;
+            if let Some(survey) = planner.survey() {
                 tally.timeouts.extend(&survey.timeouts);
+                tally.coverage.expect(scenario);
             }
             if scenario.profile().is_built_in {
                 continue;
             }
 
-            tally.coverage.expect(scenario);
-
             // So a kind that never fires is listed, too.
-            let drawn = scenario.random.iter().flat_map(|limits| scenario.drawn_names(limits));
+            let drawn = planner.drawn_names().into_iter();
             let scripted = scenario.faults.iter().flat_map(ScheduledFault::names);
             for name in drawn.chain(scripted) {
                 tally.faults.entry(name).or_default();
@@ -59,7 +69,7 @@ impl<'a> Trials<'a> {
         }
 
         let mut workloads = Vec::new();
-        for scenario in plan.scenarios.iter().chain(&plan.crash_points) {
+        for ScenarioFile { scenario, .. } in config.scenarios.iter().chain(&config.crash_points) {
             if !workloads.contains(&&scenario.sut.workload) {
                 workloads.push(&scenario.sut.workload);
             }
@@ -72,20 +82,21 @@ impl<'a> Trials<'a> {
 
         let mut lanes = Vec::new();
         for workload in workloads {
-            let has_it = |scenario: &&Arc<Scenario>| scenario.sut.workload == *workload;
-            let find = |scenario| CrashPoints::find(backend, scenario, tally.start, plan);
+            let has_it =
+                |planner: &&Arc<Planner<'_>>| planner.file.scenario.sut.workload == *workload;
+            let find = |planner: &Arc<_>| CrashPoints::find(planner, tally.start, config);
             lanes.push(Lane {
-                scenarios: plan.scenarios.iter().filter(has_it).collect(),
-                crash_points: plan.crash_points.iter().find(has_it).map(find).transpose()?,
+                planners: of_seeds.iter().filter(has_it).cloned().collect(),
+                crash_points: of_points.iter().find(has_it).map(find).transpose()?,
             });
         }
         tally.crash_points = lanes.iter().map(Lane::point_count).sum();
 
         Ok(Self {
-            plan,
+            config,
             lanes,
             interrupted: tally.open.iter().copied().collect(),
-            runs_left: plan.runs_max.unwrap_or(u64::MAX),
+            runs_left: config.runs_max.unwrap_or(u64::MAX),
         })
     }
 
@@ -110,7 +121,7 @@ impl<'a> Trials<'a> {
             if let Some(points) = &mut lane.crash_points {
                 points.list_up_to(index, control).inspect_err(|_| self.runs_left = 0)?;
             }
-            let trial = lane.trial(self.plan, number / lanes, tally.start);
+            let trial = lane.trial(self.config, number / lanes, tally.start);
             tally.crash_points = self.lanes.iter().map(Lane::point_count).sum();
 
             if let Some(trial) = trial {
@@ -129,26 +140,30 @@ impl Lane<'_> {
     }
 
     fn crash_point_one_in(&self) -> u64 {
-        if self.scenarios.is_empty() { 1 } else { CRASH_POINT_ONE_IN }
+        if self.planners.is_empty() { 1 } else { CRASH_POINT_ONE_IN }
     }
 
     /// The trial of a number in this lane. `None` if it has only crash points, and none is left.
-    fn trial(&self, plan: &Plan, number: u64, start: u64) -> Option<Trial> {
-        let scenarios = &self.scenarios;
-        let (slice, slices) = &plan.slice;
+    fn trial(&self, config: &Config, number: u64, start: u64) -> Option<Trial> {
+        let planners = &self.planners;
+        let (slice, slices) = &config.slice;
         let one_in = self.crash_point_one_in();
         if (number + 1).is_multiple_of(one_in)
             && let Some(points) = &self.crash_points
             && let Some((crash_point, scenario)) = points.get(number / one_in)
         {
             let seed = scenario.seed.unwrap_or(start);
-            return Some(Trial { number, scenario, seed, crash_point: Some(crash_point) });
+            return Some(Trial {
+                number,
+                plan: Plan::new(scenario, seed),
+                crash_point: Some(crash_point),
+            });
         }
 
         // The crash points so far have used neither a turn nor a seed.
         let turn = number - self.point_count().min(number / one_in);
-        let scenario = &scenarios[turn.checked_rem(scenarios.len() as u64)? as usize];
+        let planner = &planners[turn.checked_rem(planners.len() as u64)? as usize];
         let seed = start.wrapping_add(turn.wrapping_mul(*slices)).wrapping_add(*slice);
-        Some(Trial { number, scenario: scenario.drawn(seed), seed, crash_point: None })
+        Some(Trial { number, plan: planner.plan(seed), crash_point: None })
     }
 }

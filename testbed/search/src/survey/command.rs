@@ -3,12 +3,27 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::run::backend::Backend;
-use crate::spec::scenario::{Baseline, Call, CallKind, Scenario, Survey, Target};
-use crate::spec::system::Source;
+use testbed::plan::Plan;
+use testbed::run::backend::Backend;
+use testbed::spec::scenario::{Call, CallKind, Scenario, Target};
+use testbed::spec::system::Source;
+
+use super::{Step, Survey};
 
 /// Time after a message of the command in which the calls of the system count as its effects.
 const EFFECTS_LAST: Duration = Duration::from_secs(2);
+
+/// What a command does without faults.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Baseline {
+    /// The time that it takes.
+    pub(crate) length: Duration,
+    /// The requests between the machines meanwhile, if the system is an application.
+    pub(crate) steps: Vec<Step>,
+    /// For the command, the nodes and each service: the kinds of their calls while the system is in
+    /// use, each with the numbers that such calls have had.
+    pub(crate) calls: BTreeMap<Target, BTreeMap<CallKind, Vec<u32>>>,
+}
 
 pub(super) fn survey(backend: &dyn Backend, scenario: &Scenario) -> Survey {
     let Some(templates) = scenario.templates() else {
@@ -28,8 +43,8 @@ fn baseline(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Baseline {
         return Baseline::default();
     }
 
-    let first = Scenario { id: "survey".to_owned(), random: None, ..scenario.clone() };
-    let result = super::run_aside(backend, &first, seed);
+    let first = Scenario { id: "survey".to_owned(), ..scenario.clone() };
+    let result = super::run_aside(backend, &Plan::new(first, seed));
 
     // The last command of a template meets no faults, so its two events do not count.
     let has_last = scenario.templates().is_some_and(|all| all.timeline(seed).last.is_some());

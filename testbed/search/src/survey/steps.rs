@@ -8,9 +8,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::cluster::messages::Party;
-use crate::cluster::wire::{Transfer, Wire};
-use crate::spec::scenario::{Scenario, Step, Target};
+use testbed::cluster::messages::Party;
+use testbed::cluster::wire::{Transfer, Wire};
+use testbed::spec::pattern::Pattern;
+use testbed::spec::scenario::{Scenario, Target};
+
+use crate::victims;
 
 /// Number of words that tell two requests apart.
 const WORDS_MAX: usize = 4;
@@ -18,9 +21,22 @@ const WORDS_MAX: usize = 4;
 /// Maximum number of steps. The most frequent ones are kept.
 const STEPS_MAX: usize = 40;
 
+/// Requests that are alike, such as one SQL statement with any values.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Step {
+    /// The senders: all nodes, a service, or the clients.
+    pub from: Target,
+    /// The receivers.
+    pub to: Target,
+    /// `None` if the requests have no words, as under TLS.
+    pub request: Option<Pattern>,
+    /// Their number in the first run; at least 1.
+    pub count: u32,
+}
+
 /// The distinct requests within some time of a run.
 pub(super) fn find(scenario: &Scenario, wire: &Wire, period: &Range<Duration>) -> Vec<Step> {
-    if !scenario.is_application() {
+    if !victims::is_application(scenario) {
         return Vec::new();
     }
 
@@ -43,7 +59,7 @@ pub(super) fn find(scenario: &Scenario, wire: &Wire, period: &Range<Duration>) -
         if let Some(from) = target(scenario, &message.from)
             && let Some(to) = target(scenario, &message.to)
             && to != Target::Clients
-            && !scenario.is_shipped_service(from)
+            && !victims::is_shipped_service(scenario, from)
             && (from != to || from.is_node())
         {
             let request = pattern(head, |word| occurrences[word] > 1);

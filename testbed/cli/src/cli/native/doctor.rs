@@ -98,11 +98,11 @@ fn scenarios(flags: &Flags) -> Result<Vec<Scenario>, Error> {
     selection.system.clone_from(&flags.system);
     selection.set.clone_from(&flags.set);
     let systems = selection.systems(None, &OutputFlags::default())?;
-    systems.iter().map(|selected| selected.find_one(SCENARIO)).collect()
+    systems.iter().map(|selected| Ok(selected.find_one(SCENARIO)?.scenario)).collect()
 }
 
 fn shipped(name: &str) -> Result<Scenario, Error> {
-    Ok(SystemUnderTest::new(Arc::new(System::find(name)?)).find(SCENARIO)?)
+    Ok(SystemUnderTest::new(Arc::new(System::find(name)?)).find(SCENARIO)?.scenario)
 }
 
 /// Starts a probe on a new thread, and returns a function that waits for its result.

@@ -142,8 +142,8 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     let total = json!({ "points": points, "points_max": points_max, "parts": parts });
     write_file(&result, &format!("{total:#}\n"))?;
 
-    if let Some(FailedRun { scenario, report }) = parts.iter().find_map(|part| part.run.as_ref()) {
-        let (text, page) = scorer.smallest(scenario, report, flags.shrink_for)?;
+    if let Some(FailedRun { file, report }) = parts.iter().find_map(|part| part.run.as_ref()) {
+        let (text, page) = scorer.smallest(file, report, flags.shrink_for)?;
         print(&format!("\n{text}    page: {}\n", page.display()));
         if manifest.needs_build() {
             let build = format!("splitbrain project build {}", stage.number);

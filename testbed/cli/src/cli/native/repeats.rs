@@ -4,21 +4,21 @@ use std::fs::{self, File};
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::thread;
 
 use checker::text::{counted, printable};
 use clap::Args;
 use search::batch::cores;
+use search::fit;
+use search::planner::Planner;
 use testbed::error::Error;
 use testbed::output::run_dir;
-use testbed::run::fit::fit;
+use testbed::plan::Plan;
 use testbed::run::repeat::calls::{self, Comparison};
 use testbed::run::repeat::divergence;
 use testbed::run::repeat::suspects::Suspects;
 use testbed::run::result::RunResult;
-use testbed::run::runner::{check_not_aborted, run_seed};
-use testbed::spec::scenario::Scenario;
+use testbed::run::runner::{check_not_aborted, run_plan};
 
 use crate::cli::backend::Inspection;
 use crate::cli::backend::programs::in_virtual_time;
@@ -63,8 +63,10 @@ enum Pair {
 pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
     let selected = flags.selection.system(None, &OutputFlags::default())?;
     let backend = in_virtual_time(&flags.selection, &Inspection::default())?;
-    let scenario =
-        &Arc::new(fit(&*backend, selected.find_one(&flags.scenario)?, flags.limit.bytes)?);
+    let file = selected.find_one(&flags.scenario)?;
+    fit::check(&*backend, &file, flags.limit.bytes)?;
+    let planner = &Planner::new(&*backend, &file);
+    let scenario = &file.scenario;
     let label = scenario.label();
 
     let single = flags.seed.or(scenario.seed).map(|seed| Seeds::counted(seed, 1));
@@ -75,7 +77,7 @@ pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
 
     for seeds in seeds.chunks(flags.jobs.map_or(cores(), usize::from)) {
         let pairs: Vec<_> = thread::scope(|scope| {
-            let start = |&seed| scope.spawn(move || run_twice(flags, scenario, seed));
+            let start = |&seed| scope.spawn(move || run_twice(flags, &planner.plan(seed)));
             let threads: Vec<_> = seeds.iter().map(start).collect();
             threads
                 .into_iter()
@@ -101,18 +103,18 @@ pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
 }
 
 /// Runs a seed twice. The logs of the calls are kept only if the runs differ.
-fn run_twice(flags: &Flags, scenario: &Arc<Scenario>, seed: u64) -> Result<Pair, Error> {
+fn run_twice(flags: &Flags, plan: &Plan) -> Result<Pair, Error> {
     let out = flags.out.clone().unwrap_or_else(|| runs_dir().join("repeats"));
-    let dir = run_dir::path(&out, scenario, seed);
+    let dir = run_dir::path(&out, &plan.scenario, plan.seed);
     let unwritable = |source| Error::Unwritable { path: dir.clone(), source };
     fs::create_dir_all(&dir).map_err(unwritable)?;
     let first_log = dir.join("first.log");
     let second_log = dir.join("second.log");
 
     // One after the other, so that the second run meets what the first has left behind.
-    let first = run_with_log(flags, scenario, seed, &first_log)?;
+    let first = run_with_log(flags, plan, &first_log)?;
     let suspects = Suspects::new(&first.inputs.clone().unwrap_or_default().files);
-    let second = run_with_log(flags, scenario, seed, &second_log)?;
+    let second = run_with_log(flags, plan, &second_log)?;
 
     let open = |path| File::open(path).map(BufReader::new).map_err(unwritable);
     let comparison = calls::compare(open(&first_log)?, open(&second_log)?).map_err(unwritable)?;
@@ -129,21 +131,16 @@ fn run_twice(flags: &Flags, scenario: &Arc<Scenario>, seed: u64) -> Result<Pair,
     Ok(Pair::Different { explanation })
 }
 
-fn run_with_log(
-    flags: &Flags,
-    scenario: &Arc<Scenario>,
-    seed: u64,
-    log: &Path,
-) -> Result<RunResult, Error> {
+fn run_with_log(flags: &Flags, plan: &Plan, log: &Path) -> Result<RunResult, Error> {
     let inspection = Inspection { calls: Some(log.to_owned()), ..Inspection::default() };
     let backend = in_virtual_time(&flags.selection, &inspection)?;
-    let (report, result) = run_seed(&*backend, scenario, seed);
+    let (report, result) = run_plan(&*backend, plan);
     check_not_aborted(&report)?;
 
     // Two runs that do not get going are equal, but say nothing about the system.
     match report.failures.first() {
         Some(failure) if report.ok() == 0 && !failure.is_of_command() => {
-            Err(Error::Backend(format!("seed {seed}: {failure}")))
+            Err(Error::Backend(format!("seed {}: {failure}", plan.seed)))
         }
         _ => Ok(result),
     }

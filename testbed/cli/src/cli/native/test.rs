@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use checker::Consistency;
 use clap::Args;
+use search::draw::periodic;
 use testbed::error::Error;
 use testbed::output::run_dir::write_file;
 use testbed::run::repeat::hash;
@@ -186,9 +187,9 @@ fn write_and_run(flags: Flags) -> Result<ExitCode, Error> {
     // The expectations depend on the checks, which only the parsed scenario knows.
     let mut text = scenario::text(&flags, &system.base().client().capabilities(&flags.workload))?;
     let tested = SystemUnderTest { workload: own_workload.clone(), ..SystemUnderTest::new(system) };
-    let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?;
+    let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?.scenario;
     text += &scenario::expectations(&flags, &scenario.checks().all())?;
-    if flags.nemesis.iter().any(|fault| !fault.affects(&scenario)) {
+    if flags.nemesis.iter().any(|fault| !periodic::affects(*fault, &scenario)) {
         eprintln!("note: a single node has no links, so network faults have no effect");
     }
 

@@ -17,12 +17,12 @@ use hosts::real::layout::Layout;
 use hosts::real::sandbox::{Sandbox, SandboxState};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use search::fit::{self, MEMORY_LIMIT};
 use serde::{Deserialize, Serialize};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use testbed::error::Error;
 use testbed::problem::listed;
 use testbed::run::backend::Backend as _;
-use testbed::run::fit::{MEMORY_LIMIT, fit};
 
 use crate::cli::backend::backends;
 use crate::cli::backend::programs::{Time, in_real_time, requested_time};
@@ -131,10 +131,9 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
 
     let systems = [flags.selection.system(None, &OutputFlags::default())?];
     let backend = in_real_time(&flags.selection, &systems)?;
-    let mut scenario = systems[0].find_one(&flags.scenario)?;
+    let mut scenario = systems[0].find_one(&flags.scenario)?.scenario;
     scenario.faults.clear();
-    scenario.random = None;
-    let scenario = fit(&backend, scenario, MEMORY_LIMIT)?;
+    fit::check(&backend, &scenario.clone().into(), MEMORY_LIMIT)?;
     if let Some(code) = backends(None).enter(&backend)? {
         return Ok(code);
     }

@@ -8,10 +8,11 @@ use search::finding::SavedFinding;
 use search::shrink::main_symptom;
 use testbed::error::Error;
 use testbed::interrupt;
+use testbed::plan::Omitted;
 use testbed::run::backend::Backend;
 use testbed::run::result::{RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, check_started};
-use testbed::spec::scenario::{Omitted, Scenario};
+use testbed::spec::scenario::Scenario;
 
 use crate::cli::print;
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use indicatif::{ProgressBar, ProgressStyle};
 use search::batch::cores;
 use search::finding::{self, ORIGINAL, SavedFinding, Subject};
+use search::fit;
 use search::regression::{FailedRun, Regression};
 use testbed::error::Error;
 use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::run::backend::Backend;
-use testbed::run::fit::fit;
 use testbed::run::stacks;
 
 use super::Flags;
@@ -143,12 +143,14 @@ impl FindingTest {
         };
 
         let read = |file: &str| {
-            let mut scenario = selected.under_one(saved.scenario(&selected.sut, file)?)?;
+            let mut scenario =
+                selected.under_one(saved.scenario(&selected.sut, file)?.into())?.scenario;
             if scenario.profile().is_built_in {
                 // The simulator's shrunk files expect their violations.
                 scenario.expect = saved.scenario(&selected.sut, ORIGINAL)?.expect;
             }
-            fit(backend, scenario, flags.run.limit.bytes).map(Arc::new)
+            fit::check(backend, &scenario.clone().into(), flags.run.limit.bytes)
+                .map(|()| Arc::new(scenario))
         };
         let mut recorded = vec![saved.recorded_file()];
         recorded.extend(wants_original.then_some(ORIGINAL));

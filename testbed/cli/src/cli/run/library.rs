@@ -8,7 +8,7 @@ use testbed::error::Error;
 use testbed::output::report::Report;
 use testbed::workload::WorkloadKind;
 
-use super::plan::Plan;
+use super::agenda::Agenda;
 use super::{Flags, findings, runner_config, write_pages};
 use crate::cli::backend::{Inspection, backends};
 use crate::cli::selection::OutputFlags;
@@ -42,10 +42,10 @@ pub(crate) fn report_of(
     let systems =
         flags.selection.systems(None, &OutputFlags { out: out.clone(), keeps_data: false })?;
     let backend = &*backends(None).repeatable(&flags.selection, &Inspection::default())?;
-    let plan = Plan::new(None, named, &flags, &systems, backend)?;
-    plan.print_notes();
+    let agenda = Agenda::new(None, named, &flags, &systems, backend)?;
+    agenda.print_notes();
 
-    let batches = &plan.batches;
+    let batches = &agenda.batches;
     let config =
         RunnerConfig { out, ..runner_config(None, &flags, backend, batches, flags.run.out_dir()) };
     let runs = run_all(backend, batches, &config, &|_, _| {})?;

@@ -1,15 +1,14 @@
 //! Chooses the scenarios of a soak.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use search::fit;
 use testbed::error::Error;
 use testbed::run::backend::Backend;
-use testbed::run::fit::fit;
-use testbed::spec::scenario::{Capability, Fault, Scenario};
+use testbed::spec::scenario::{Capability, Draws, Fault, Random, Scenario, ScenarioFile};
 
 use super::SoakFlags;
-use crate::cli::run::plan::adjust_rate;
+use crate::cli::run::agenda::adjust_rate;
 use crate::cli::selection::SelectedSystem;
 use crate::cli::{Host, default_suite};
 
@@ -19,10 +18,10 @@ const TURNS_OF_RANDOM: usize = 10;
 /// Time without faults at the end of a run of `random`.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
-/// The fields of a plan with the same names.
+/// The fields of a config with the same names.
 pub(super) struct SoakScenarios {
-    pub(super) scenarios: Vec<Arc<Scenario>>,
-    pub(super) crash_points: Vec<Arc<Scenario>>,
+    pub(super) scenarios: Vec<ScenarioFile>,
+    pub(super) crash_points: Vec<ScenarioFile>,
 }
 
 /// The scenarios that the flags name, or else the default for this program and backend.
@@ -34,7 +33,7 @@ pub(super) fn choose(
 ) -> Result<SoakScenarios, Error> {
     let read = |name: &str| -> Result<Vec<_>, Error> {
         let systems = selected.for_each_workload(name)?;
-        systems.iter().map(|system| read(name, flags, system, backend).map(Arc::new)).collect()
+        systems.iter().map(|system| read(name, flags, system, backend)).collect()
     };
     let suite = default_suite(host).names();
 
@@ -54,7 +53,7 @@ pub(super) fn choose(
         };
         if crash_points
             .iter()
-            .any(|scenario| scenario.upgrade().is_required() && scenario.random.is_some())
+            .any(|file| file.scenario.upgrade().is_required() && file.random().is_some())
         {
             return Err(usage("--crash-points with --upgrade needs a scenario; name one"));
         }
@@ -80,18 +79,18 @@ pub(super) fn choose(
 
     // A system may survive the loss of a disk only if nothing else fails, so `random` has none.
     let random = read("random")?;
-    let random = Vec::from_iter(random.iter().map(|one| Arc::new(with_short_quiet_period(one))));
+    let random = Vec::from_iter(random.into_iter().map(with_short_quiet_period));
     let mut scenarios = vec![random.clone(); TURNS_OF_RANDOM].concat();
     scenarios.extend(
         suite
             .flat_map(read)
             .flatten()
-            .filter(|scenario| replaces_data(scenario) && scenario.untolerated().is_none()),
+            .filter(|file| replaces_data(&file.scenario) && file.scenario.untolerated().is_none()),
     );
 
     // Crash points would test only the old version.
     let has_points = backend.capabilities().contains(&Capability::SystemCalls)
-        && !random[0].upgrade().is_required();
+        && !random[0].scenario.upgrade().is_required();
     Ok(SoakScenarios { scenarios, crash_points: if has_points { random } else { Vec::new() } })
 }
 
@@ -101,33 +100,36 @@ fn read(
     flags: &SoakFlags,
     selected: &SelectedSystem,
     backend: &dyn Backend,
-) -> Result<Scenario, Error> {
-    let mut scenario = selected.find_one(name)?;
+) -> Result<ScenarioFile, Error> {
+    let ScenarioFile { mut scenario, mut draws } = selected.find_one(name)?;
     if selected.variants.is_empty() && scenario.profile().is_built_in {
         scenario = scenario.under(&selected.sut.system.base().name);
     }
     adjust_rate(&mut scenario, backend);
 
     if let Some(kinds) = &flags.faults {
-        scenario.check_drawable(kinds).map_err(|problem| usage(&format!("--faults: {problem}")))?;
-        let Some(random) = &mut scenario.random else {
+        Random::check_drawable(&scenario, kinds)
+            .map_err(|problem| usage(&format!("--faults: {problem}")))?;
+        let Draws::Random(random) = &mut draws else {
             return Err(usage(&format!("{name} has faults of its own; remove --faults")));
         };
         random.kinds = Some(kinds.clone());
     }
-    fit(backend, scenario, flags.limit.bytes)
+
+    let file = ScenarioFile { scenario, draws };
+    fit::check(backend, &file, flags.limit.bytes)?;
+    Ok(file)
 }
 
 /// A single run needs a long quiet period, to be sure of enough operations. A soak has them from
 /// its other runs, and the end of each run shows whether the system recovers.
-fn with_short_quiet_period(random: &Scenario) -> Scenario {
-    let mut scenario = random.clone();
-    let limits = scenario.random.as_mut().expect("it draws its faults");
-
-    scenario.workload.duration -= limits.quiet_period - QUIET_PERIOD;
-    scenario.workload.stated_min_ok = Some(1);
-    limits.quiet_period = QUIET_PERIOD;
-    scenario
+fn with_short_quiet_period(mut file: ScenarioFile) -> ScenarioFile {
+    if let Draws::Random(limits) = &mut file.draws {
+        file.scenario.workload.duration -= limits.quiet_period - QUIET_PERIOD;
+        file.scenario.workload.stated_min_ok = Some(1);
+        limits.quiet_period = QUIET_PERIOD;
+    }
+    file
 }
 
 fn replaces_data(scenario: &Scenario) -> bool {

@@ -2,14 +2,12 @@
 //!
 //! Goal: a run passes only if its faults took effect, and a skipped drawn fault is no alarm.
 
-use std::sync::Arc;
-
 use checker::{Event, EventKind};
+use search::planner::Planner;
 use testbed::run::result::Failure;
-use testbed::run::runner::run_seed;
 
 use super::fake::{FakeBackend, Flaw};
-use super::{faults, run, scenario, summary};
+use super::{faults, run, run_seed, scenario, summary};
 use crate::sut;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -34,7 +32,8 @@ fn drawn_fault_without_a_target_is_skipped_and_never_overlaps_the_next() {
     assert!(report.notes.is_empty());
 
     let phases = faults(&result);
-    assert!(phases.len() < 2 * scenario(recurring).drawn(7).faults.len(), "none was skipped");
+    let plan = Planner::new(&FakeBackend(Flaw::Nothing), &scenario(recurring)).plan(7);
+    assert!(phases.len() < 2 * plan.scenario.faults.len(), "none was skipped");
     for pair in phases.chunks(2) {
         assert_eq!([&pair[0].phase, &pair[1].phase], ["\"begin\"", "\"end\""], "{phases:?}");
     }
@@ -81,7 +80,7 @@ fn power_loss_is_vacuous_only_before_the_first_operation() {
 #[test]
 fn full_disk_that_no_write_meets_is_vacuous() {
     let text = "name = 'x'\n[[fault]]\nat = '2s'\ndisk = { node = 'leader', fault = 'full' }\n";
-    let scenario = Arc::new(sut("kv").parse("x", "x.toml", text).unwrap());
+    let scenario = sut("kv").parse("x", "x.toml", text).unwrap();
     let (report, _) = run_seed(&FakeBackend(Flaw::DisksHold), &scenario, 7);
     assert!(matches!(report.failures[..], [Failure::NoEffect { .. }]), "{:?}", report.failures);
 }

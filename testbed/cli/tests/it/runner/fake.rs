@@ -17,6 +17,7 @@ use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{self, Cluster, Endpoint, ResolvedFault, Roles, Unsupported};
 use testbed::name::Name;
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
@@ -76,13 +77,13 @@ impl Backend for FakeBackend {
         Capability::ALL.iter().copied().filter(|capability| !lacking.contains(capability)).collect()
     }
 
-    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
+    fn run(&self, plan: &Plan) -> RunResult {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
             .unwrap();
-        let scenario = Arc::new(scenario.clone());
+        let scenario = plan.scenario.clone();
         let flaw = self.0;
 
         runtime.block_on(async move {
@@ -90,7 +91,7 @@ impl Backend for FakeBackend {
                 start: Instant::now(),
                 state: Arc::new(Mutex::new(State::new(&scenario, flaw))),
                 scenario,
-                seed,
+                seed: plan.seed,
                 flaw,
             };
             if flaw == Flaw::NeverReady {
@@ -98,7 +99,7 @@ impl Backend for FakeBackend {
             }
 
             let cluster = Arc::new(cluster);
-            let mut run = Run::begin(cluster.scenario.clone(), cluster.clone(), seed);
+            let mut run = Run::begin(plan.clone(), cluster.clone());
             run.workload(cluster.clone()).await;
             run.final_checks(&*cluster).await;
             run.finish(cluster.exited().await, Vec::new())

@@ -3,15 +3,12 @@
 //! Goal: a fault lasts from its start to its end, whatever other faults affect the same node in the
 //! meantime.
 
-use std::sync::Arc;
-
 use checker::NodeEventKind;
 use testbed::cluster::Endpoint::Node;
 use testbed::run::result::{Failure, RunResult};
-use testbed::run::runner::run_seed;
 
 use super::fake::{FakeBackend, Flaw};
-use super::run;
+use super::{run, run_seed};
 use crate::sut;
 
 /// Calls of the nemesis to the cluster, each with the second in which it happened.
@@ -348,7 +345,7 @@ fn node_that_need_not_stop_after_a_disk_failure_is_down_only_while_it_is_paused(
         pause = "node(2)"
         until = "8s"
     "#;
-    let scenario = Arc::new(sut("kv").parse("test", "test.toml", text).unwrap());
+    let scenario = sut("kv").parse("test", "test.toml", text).unwrap();
     let (report, result) = run_seed(&FakeBackend(Flaw::NodeGoesOn), &scenario, 7);
     assert_eq!(report.failures, []);
 

@@ -6,23 +6,22 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use checker::Guarantee;
 use search::shrink::{Options, Progress, ShrinkResult, shrink};
-use search::soak::{self, Control, Finding, Keep, Plan, Tally};
+use search::soak::{self, Config, Control, Finding, Keep, Tally};
 use testbed::cluster::Endpoint::Node;
 use testbed::error::Error;
 use testbed::judge::Outcome;
+use testbed::plan::Plan;
 use testbed::run::result::{Failure, Symptom};
-use testbed::run::runner::run_seed;
-use testbed::spec::scenario::{End, Scenario, Start, SystemHooks};
+use testbed::spec::scenario::{End, Scenario, ScenarioFile, Start, SystemHooks};
 use testbed::units::HumanDuration;
 
 use super::fake::{FakeBackend, Flaw};
-use super::scenario;
+use super::{run_seed, scenario};
 use crate::sut;
 
 /// A failover, and many unrelated faults. The event does not occur at a round time.
@@ -42,12 +41,12 @@ const CROWDED: &str = r#"
 
 fn shrunk(
     flaw: Flaw,
-    scenario: &Scenario,
+    file: &ScenarioFile,
     symptom: Option<Symptom>,
 ) -> Result<ShrinkResult, Error> {
     let options = Options { symptom, runs_max: Some(1000), makes_test: true };
     let go_on = |_: Progress| ControlFlow::Continue(());
-    shrink(&FakeBackend(flaw), scenario, 7, options, &go_on)
+    shrink(&FakeBackend(flaw), &Plan::new(file.scenario.clone(), 7), options, &go_on)
 }
 
 /// All times in a scenario that shrinking may have changed.
@@ -69,9 +68,9 @@ fn times(scenario: &Scenario) -> Vec<Duration> {
 /// Parses the written file and runs it, as a user with only that file would.
 fn again(flaw: Flaw, shrunk: &ShrinkResult) -> Option<String> {
     let file = shrunk.file("small.toml");
-    let scenario = sut("kv").parse("small", "small.toml", &file).unwrap();
-    assert_eq!(scenario.seed, Some(shrunk.seed), "{file}");
-    let (report, _) = run_seed(&FakeBackend(flaw), &Arc::new(scenario), shrunk.seed);
+    let read = sut("kv").parse("small", "small.toml", &file).unwrap();
+    assert_eq!(read.scenario.seed, Some(shrunk.seed), "{file}");
+    let (report, _) = run_seed(&FakeBackend(flaw), &read, shrunk.seed);
     shrunk.symptom.why(&report)
 }
 
@@ -87,9 +86,9 @@ impl SystemHooks for BuiltIn {
 #[test]
 fn a_violation_shrinks_to_the_fault_and_the_operation_that_it_needs() {
     let flaw = Flaw::ForgetsAtFailover;
-    let costly = Scenario::clone(&scenario(CROWDED));
+    let costly = scenario(CROWDED);
     let mut cheap = costly.clone();
-    cheap.sut.hooks = &BuiltIn;
+    cheap.scenario.sut.hooks = &BuiltIn;
 
     for crowded in [costly, cheap] {
         let small = shrunk(flaw, &crowded, None).unwrap();
@@ -164,14 +163,16 @@ fn interrupted_shrinking_returns_the_smallest_scenario_so_far() {
         if progress.runs < 5 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     let flaw = Flaw::ForgetsAtFailover;
-    let small = shrink(&FakeBackend(flaw), &scenario(CROWDED), 7, options, &few).unwrap();
+    let small =
+        shrink(&FakeBackend(flaw), &Plan::new(scenario(CROWDED).scenario, 7), options, &few)
+            .unwrap();
     assert!(!small.is_finished);
     assert_eq!(small.runs, 5);
     assert_eq!(again(flaw, &small), Some(small.why.clone()));
 }
 
-fn plan(faults: &str, out: &Path, keep: Keep, runs_max: u64) -> Plan {
-    Plan {
+fn config(faults: &str, out: &Path, keep: Keep, runs_max: u64) -> Config {
+    Config {
         scenarios: vec![scenario(faults)],
         crash_points: Vec::new(),
         slice: (1, 2),
@@ -200,8 +201,8 @@ impl<F: Fn() -> bool + Sync> Control for Stop<F> {
     }
 }
 
-fn soaked(flaw: Flaw, plan: &Plan) -> Tally {
-    soak::soak(&FakeBackend(flaw), plan, Tally::starting_at(100), &Stop(|| false)).unwrap()
+fn soaked(flaw: Flaw, config: &Config) -> Tally {
+    soak::soak(&FakeBackend(flaw), config, Tally::starting_at(100), &Stop(|| false)).unwrap()
 }
 
 #[test]
@@ -213,7 +214,7 @@ fn every_kind_of_failure_is_kept_and_tallied() {
         [(Flaw::LosesWrites, only_linearizable, "linearizable"), (Flaw::Panics, "", panic)]
     {
         let out = tempfile::tempdir().unwrap();
-        let tally = soaked(flaw, &plan(workload, out.path(), Keep::Unexpected, 2));
+        let tally = soaked(flaw, &config(workload, out.path(), Keep::Unexpected, 2));
         assert_eq!((tally.runs, tally.found), (2, 2));
         assert_eq!(tally.seeds, Some((101, 103)), "every second seed");
         let kinds: Vec<&String> = tally.distinct.iter().map(|failure| &failure.what).collect();
@@ -231,11 +232,11 @@ fn every_kind_of_failure_is_kept_and_tallied() {
 #[test]
 fn cluster_that_never_starts_ends_a_soak_with_an_error() {
     let out = tempfile::tempdir().unwrap();
-    let plan = plan("", out.path(), Keep::Unexpected, 2);
+    let config = config("", out.path(), Keep::Unexpected, 2);
     let backend = FakeBackend(Flaw::NeverReady);
 
-    assert!(soak::soak(&backend, &plan, Tally::starting_at(100), &Stop(|| false)).is_err());
-    assert_eq!(soak::report(&soak::resume(&plan).unwrap(), out.path()).outcome, Outcome::Error);
+    assert!(soak::soak(&backend, &config, Tally::starting_at(100), &Stop(|| false)).is_err());
+    assert_eq!(soak::report(&soak::resume(&config).unwrap(), out.path()).outcome, Outcome::Error);
 }
 
 #[test]
@@ -245,7 +246,7 @@ fn soak_of_runs_that_show_too_little_is_inconclusive() {
         (Flaw::Nothing, "[workload]\nmin_ok = 900", "too few operations succeeded"),
     ] {
         let out = tempfile::tempdir().unwrap();
-        let tally = soaked(flaw, &plan(workload, out.path(), Keep::Unexpected, 2));
+        let tally = soaked(flaw, &config(workload, out.path(), Keep::Unexpected, 2));
         let report = soak::report(&tally, out.path());
         assert_eq!((report.outcome, tally.inconclusive[what].count), (Outcome::Inconclusive, 2));
         assert!(out.path().join("inconclusive/test-kv_epoch-101-abc.toml").exists());
@@ -255,9 +256,9 @@ fn soak_of_runs_that_show_too_little_is_inconclusive() {
 #[test]
 fn resumed_soak_equals_one_without_a_break() {
     let [whole, parts] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let whole = soaked(Flaw::Nothing, &plan("", whole.path(), Keep::Unexpected, 4));
+    let whole = soaked(Flaw::Nothing, &config("", whole.path(), Keep::Unexpected, 4));
 
-    let half = plan("", parts.path(), Keep::Unexpected, 2);
+    let half = config("", parts.path(), Keep::Unexpected, 2);
     assert!(soak::resume(&half).is_err());
     soaked(Flaw::Nothing, &half);
     let earlier = soak::resume(&half).unwrap();
@@ -265,7 +266,7 @@ fn resumed_soak_equals_one_without_a_break() {
         soak::soak(&FakeBackend(Flaw::Nothing), &half, earlier, &Stop(|| false)).unwrap(),
         whole
     );
-    assert!(soak::resume(&Plan { slice: (0, 2), ..half }).is_err(), "each slice has its own");
+    assert!(soak::resume(&Config { slice: (0, 2), ..half }).is_err(), "each slice has its own");
 }
 
 #[test]
@@ -276,7 +277,7 @@ fn expected_violations_are_kept_only_on_request() {
         [(Keep::Unexpected, 0, Outcome::KnownFailure), (Keep::Violated, 2, Outcome::Fail)]
     {
         let out = tempfile::tempdir().unwrap();
-        let tally = soaked(Flaw::LosesWrites, &plan(expected, out.path(), keep, 2));
+        let tally = soaked(Flaw::LosesWrites, &config(expected, out.path(), keep, 2));
         assert_eq!((tally.found, tally.runs), (found, 2), "{:?}", tally.distinct);
         assert_eq!(soak::report(&tally, out.path()).outcome, outcome);
     }
@@ -285,7 +286,7 @@ fn expected_violations_are_kept_only_on_request() {
 #[test]
 fn soak_stopped_during_shrinking_keeps_its_finding() {
     let out = tempfile::tempdir().unwrap();
-    let plan = plan(CROWDED, out.path(), Keep::Unexpected, 1_000_000);
+    let config = config(CROWDED, out.path(), Keep::Unexpected, 1_000_000);
 
     // `stop` is called before the first run, before its shrinking, and after each run of the
     // shrinking.
@@ -293,7 +294,7 @@ fn soak_stopped_during_shrinking_keeps_its_finding() {
     let stop = || asked.fetch_add(1, Ordering::Relaxed) > 6;
 
     let backend = FakeBackend(Flaw::LosesWrites);
-    let tally = soak::soak(&backend, &plan, Tally::starting_at(100), &Stop(stop)).unwrap();
+    let tally = soak::soak(&backend, &config, Tally::starting_at(100), &Stop(stop)).unwrap();
     assert_eq!((tally.runs, tally.found), (1, 1));
 
     let dir = out.path().join("found/test-kv_epoch-101-abc");

@@ -13,6 +13,7 @@ use report::{CLAIMS_FILE, Claim, ClaimSource, Run};
 
 use crate::error::Error;
 use crate::interrupt;
+use crate::plan::Plan;
 use crate::run::backend::Backend;
 use crate::run::repeat;
 use crate::run::result::RunResult;
@@ -102,7 +103,8 @@ pub(super) fn ask(
         && !interrupt::is_requested()
         && calls < CALLS_MAX
         && let Some(time) = run.next_question(&asked)
-        && let Some(replay) = backend.ask_leaders(scenario, seed, Duration::from_nanos(time))
+        && let Some(replay) =
+            backend.ask_leaders(&Plan::new(scenario.clone(), seed), Duration::from_nanos(time))
     {
         replay.discard_data();
 

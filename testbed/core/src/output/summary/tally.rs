@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 use crate::judge::{Judge, Outcome};
 use crate::problem::listed;
 use crate::run::result::SeedReport;
-use crate::spec::scenario::{Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario};
+use crate::spec::scenario::{Expectation, SEEDS_TO_SHOW_VIOLATION, ScenarioFile};
 use crate::workload::Check;
 
 /// Maximum number of violating seeds that are listed.
@@ -52,7 +52,7 @@ fn as_word<S: Serializer>(expected: &Expectation, serializer: S) -> Result<S::Ok
 }
 
 impl Tally {
-    pub(super) fn new(guarantee: Check, scenario: &Scenario, reports: &[SeedReport]) -> Self {
+    pub(super) fn new(guarantee: Check, file: &ScenarioFile, reports: &[SeedReport]) -> Self {
         let mut holds = 0;
         let mut violated = Vec::new();
         let mut unknown = Vec::new();
@@ -65,7 +65,8 @@ impl Tally {
             }
         }
 
-        let judge = Judge::of(scenario);
+        let scenario = &file.scenario;
+        let judge = Judge::of_file(file);
         if judge.waives_unknown(guarantee, reports) {
             unknown.clear();
         }

@@ -68,7 +68,7 @@ impl FinalPhase<'_> {
         // The checks report a history that contradicts itself.
         let history = self.record.with_history(History::from_events).ok()?;
         let faults = self.record.with_events(FaultPeriods::of);
-        let mut duties = duties::open(self.scenario, &history, &faults);
+        let mut duties = duties::open(&self.plan.scenario, &history, &faults);
         drop(history);
 
         duties.retain(|duty| duty.node.is_none_or(|node| self.is_intact(node)));
@@ -79,7 +79,7 @@ impl FinalPhase<'_> {
             sessions = self.sessions().await;
         }
         // The nodes would report writes that the history lacks.
-        if self.scenario.variant().events.is_some() {
+        if self.plan.scenario.variant().events.is_some() {
             self.record.ignore_nodes();
         }
 
@@ -89,7 +89,7 @@ impl FinalPhase<'_> {
             // The final reads have used up the old generator.
             session.renew_generator();
             let number = session.number();
-            self.on_machine_of(number, draw(session, self.scenario.clone(), findings.clone()))
+            self.on_machine_of(number, draw(session, self.plan.scenario.clone(), findings.clone()))
         });
         let stuck = join_all(tries).await;
 
@@ -114,8 +114,9 @@ impl FinalPhase<'_> {
             printable(error)
         );
 
-        let has_commands = self.scenario.faults.iter().any(|planned| planned.fault.is_command());
-        let doubt = if has_failed && self.scenario.workload.kind.is_custom() {
+        let has_commands =
+            self.plan.scenario.faults.iter().any(|planned| planned.fault.is_command());
+        let doubt = if has_failed && self.plan.scenario.workload.kind.is_custom() {
             "if it is right to refuse, say so in a reply that is ok"
         } else if duty.node.is_some() && has_commands {
             "check whether an action has told the node to refuse"

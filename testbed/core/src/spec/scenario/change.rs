@@ -10,8 +10,8 @@ use crate::spec::system::text;
 pub type Parameters = BTreeMap<String, toml::Value>;
 
 /// The names of changes in summaries, in `tolerates` and in `--faults`.
-pub(crate) const UPGRADE: &str = "upgrade";
-pub(crate) const ROLLBACK: &str = "rollback";
+pub const UPGRADE: &str = "upgrade";
+pub const ROLLBACK: &str = "rollback";
 
 /// The parameters with which the hosts of a fault start again, and which they then keep.
 #[derive(Clone, Debug, PartialEq)]

@@ -43,7 +43,7 @@ impl Checks<'_> {
     }
 
     /// The checks of the workload, and those of its final reads.
-    pub(crate) fn judges(&self) -> Vec<Judge> {
+    pub fn judges(&self) -> Vec<Judge> {
         let kind = &self.workload.kind;
         let claims = self.claims();
         let mut judges = kind.checks(&claims);
@@ -155,7 +155,7 @@ impl Checks<'_> {
 
     /// The promises in the system file, if neither they nor the scenario ask for any check of the
     /// workload. Such a run could not fail.
-    pub(crate) fn uncheckable_promises(&self) -> Option<Vec<Check>> {
+    pub fn uncheckable_promises(&self) -> Option<Vec<Check>> {
         let promises: Vec<Check> = self.promises.named().collect();
         let counts = |judge: &Judge| !judge.check.is_required() && self.promises.has(judge.check);
         let can_fail = self.promises.stated.is_some() || self.judges().iter().any(counts);

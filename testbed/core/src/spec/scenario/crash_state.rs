@@ -3,8 +3,6 @@
 //! A disk can be left in far too many states to try them all. Few of them tell much, as Pillai et
 //! al. found ("All file systems are not created equal", OSDI 2014).
 
-use rand::Rng;
-use rand::seq::IndexedRandom as _;
 use serde::Deserialize;
 
 use crate::spec::system::DiskModel;
@@ -37,13 +35,5 @@ impl CrashState {
             vec![Self::Nothing, Self::LastWrite, Self::AllButOne, Self::Torn, Self::Subset];
         all.extend((model >= DiskModel::Writeback).then_some(Self::Sizes));
         all
-    }
-
-    /// Draws the state of a run. Half of all runs keep the default, which best shows the most
-    /// common flaw, a missing sync.
-    pub(super) fn draw(model: DiskModel, rng: &mut impl Rng) -> Option<Self> {
-        let mut others = Self::all(model);
-        others.retain(|state| *state != Self::Nothing);
-        if rng.random() { others.choose(rng).copied() } else { None }
     }
 }

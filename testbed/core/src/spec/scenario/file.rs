@@ -11,7 +11,6 @@ use toml::Spanned;
 use self::fault::FaultFields;
 use super::crash_state::CrashState;
 use super::origin::Origin;
-use super::random::Dimension;
 use crate::spec::system::{DiskModel, OrderedTable};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::limits::Limits;
@@ -67,7 +66,39 @@ pub(super) struct Random {
     /// The faults to draw from, by their names in `tolerates`; default those that are tolerated.
     pub(super) kinds: Option<Vec<String>>,
     /// The one fault to draw, for each kind of request between the machines of an application.
-    pub(super) at_steps: Option<super::StepFault>,
+    pub(super) at_steps: Option<StepFault>,
+}
+
+/// Settings that a seed can draw. What `--set` states is never drawn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum Dimension {
+    /// The number of nodes, from `sizes` of the system.
+    Nodes,
+    /// The latency of stdio nodes and their services. Servers get theirs as a fault `network`.
+    Latency,
+    /// The rate, the number and the deadline of the clients, as multiples of the stated ones.
+    Rate,
+    /// The numbers of keys and of readers, and whether requests arrive together.
+    Contention,
+    /// The values, as far as the checks of the workload allow, and their size.
+    Values,
+}
+
+/// The faults of applications.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum StepFault {
+    /// A request has had its effect, and its connection is reset in place of the reply.
+    LostReply,
+    /// A connection is reset as a request is about to use it, or all those of a service are.
+    ConnectionReset,
+    /// A request or its reply is late, while those on other connections overtake it.
+    HeldRequest,
+    /// A process is killed after one step, and before the next or its own reply.
+    WorkerKilled,
 }
 
 /// `rolling = {…}`: a rolling upgrade.

@@ -70,7 +70,7 @@ pub enum Pick {
 
 impl Pick {
     /// The roles that the hosts of a part can have.
-    pub(crate) fn roles(part: &PartSection) -> Vec<Self> {
+    pub fn roles(part: &PartSection) -> Vec<Self> {
         let Some(included) = &part.included else { return Vec::new() };
         let system = included.variant();
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use checker::Event;
 
-use super::{Fault, Random, Scenario, ScenarioError, ScheduledFault, random, suite, validate};
+use super::{
+    Draws, Fault, Random, Scenario, ScenarioError, ScenarioFile, ScheduledFault, suite, validate,
+};
 use crate::problem::{Located, Problem, listed};
 use crate::spec::system::{DiskModel, System};
 use crate::workload::{WorkloadError, WorkloadKind};
@@ -55,7 +57,7 @@ pub trait SystemHooks: Sync {
     }
 
     /// Whether the services are models, and not machines. They can then only be killed, paused and
-    /// cut off, and only [`draw`](Self::draw) aims at them.
+    /// cut off, and only its own [`generator`](Self::generator) aims at them.
     fn models_services(&self) -> bool {
         false
     }
@@ -69,13 +71,14 @@ pub trait SystemHooks: Sync {
     ///
     /// # Errors
     /// The first invalid value.
-    fn read_sections(&self, _text: &str, _scenario: &mut Scenario) -> Located<()> {
+    fn read_sections(&self, _text: &str, _draws: &Draws, _scenario: &mut Scenario) -> Located<()> {
         Ok(())
     }
 
-    /// Draws the scenario of a seed. `scenario` has no faults yet.
-    fn draw(&self, scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
-        random::draw(scenario, limits, seed)
+    /// The system's own generator for `random`, which needs no survey. It adds the faults of a seed
+    /// to a scenario that has none.
+    fn generator(&self) -> Option<fn(Scenario, &Random, u64) -> Scenario> {
+        None
     }
 
     /// Describes the cluster in a sentence, for the head of a timeline.
@@ -137,7 +140,7 @@ impl SystemUnderTest {
     ///
     /// # Errors
     /// One line that names the file, the line, the invalid value and the allowed ones.
-    pub fn load(&self, path: &Path) -> Result<Scenario, ScenarioError> {
+    pub fn load(&self, path: &Path) -> Result<ScenarioFile, ScenarioError> {
         let text = std::fs::read_to_string(path).map_err(|source| ScenarioError::Unreadable {
             path: path.to_owned(),
             source,
@@ -152,7 +155,7 @@ impl SystemUnderTest {
     ///
     /// # Errors
     /// As [`SystemUnderTest::load`].
-    pub fn parse(&self, id: &str, file: &str, text: &str) -> Result<Scenario, ScenarioError> {
+    pub fn parse(&self, id: &str, file: &str, text: &str) -> Result<ScenarioFile, ScenarioError> {
         Ok(validate::parse(self, id, file, text)?)
     }
 
@@ -161,8 +164,9 @@ impl SystemUnderTest {
     /// # Errors
     /// If no scenario has the name and it does not look like a path; otherwise as
     /// [`SystemUnderTest::load`].
-    pub fn find(&self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
-        Ok(self.overridden(self.find_as_written(name_or_file)?))
+    pub fn find(&self, name_or_file: &str) -> Result<ScenarioFile, ScenarioError> {
+        let file = self.find_as_written(name_or_file)?;
+        Ok(ScenarioFile { scenario: self.overridden(file.scenario), ..file })
     }
 
     /// The id of a scenario with this name. It includes a workload that has been selected.
@@ -208,11 +212,12 @@ impl SystemUnderTest {
         scenario
     }
 
-    fn find_as_written(&self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
+    fn find_as_written(&self, name_or_file: &str) -> Result<ScenarioFile, ScenarioError> {
         if let Some(suite::ShippedScenario { dir, text }) = suite::find(name_or_file) {
             let file = format!("scenarios/suite/{dir}/{name_or_file}.toml");
-            let scenario = self.parse(name_or_file, &file, text)?;
-            return Ok(Scenario { source: name_or_file.to_owned(), ..scenario });
+            let mut shipped = self.parse(name_or_file, &file, text)?;
+            shipped.scenario.source = name_or_file.to_owned();
+            return Ok(shipped);
         }
 
         // A bare word that names no file is more likely a misspelled scenario.

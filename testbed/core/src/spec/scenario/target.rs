@@ -435,7 +435,8 @@ mod tests {
 
     #[test]
     fn targets_exist_only_within_the_cluster() {
-        let scenario = SystemUnderTest::new(kv()).parse("x", "x.toml", "name = \"x\"").unwrap();
+        let scenario =
+            SystemUnderTest::new(kv()).parse("x", "x.toml", "name = \"x\"").unwrap().scenario;
         let check =
             |text: &str| Target::parse(scenario.system(), text).unwrap().check(scenario.topology());
         for text in ["writer(1)", "replica(1,1)", "node(6)", "minority(0)", "clients"] {

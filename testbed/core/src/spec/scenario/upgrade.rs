@@ -4,7 +4,7 @@
 //! A scenario only says which hosts get them, and when. It may also state values of its own, under
 //! the same rules as in `[cluster]`.
 
-pub(super) mod rollout;
+use std::time::Duration;
 
 use super::change::assignments;
 use super::{Change, Endpoint, Parameters, Scope, Topology};
@@ -17,6 +17,18 @@ pub struct Upgrade<'a> {
 }
 
 impl Upgrade<'_> {
+    /// Time before the first restart, in which the old version writes some data.
+    pub const LEAD_IN: Duration = Duration::from_secs(3);
+
+    /// The upgrades of these hosts, and then perhaps their rollbacks in the opposite order.
+    pub fn steps(hosts: &[Endpoint], rolls_back: bool) -> Vec<(Endpoint, Change)> {
+        let mut steps: Vec<_> = hosts.iter().map(|host| (*host, Change::Upgrade)).collect();
+        if rolls_back {
+            steps.extend(hosts.iter().rev().map(|host| (*host, Change::Rollback)));
+        }
+        steps
+    }
+
     /// The new values of the upgrade. Empty if none is given.
     #[must_use]
     pub fn values(&self) -> Parameters {
@@ -47,7 +59,7 @@ impl Upgrade<'_> {
     }
 
     /// The hosts that the upgrade changes, the services first.
-    pub(crate) fn hosts(&self) -> Vec<Endpoint> {
+    pub fn hosts(&self) -> Vec<Endpoint> {
         self.topology.hosts().filter(|host| !self.upgrade_of(*host).is_empty()).collect()
     }
 
@@ -71,7 +83,7 @@ impl Upgrade<'_> {
     }
 
     /// Checks that an upgrade is given, and that restarts can bring it about.
-    pub(crate) fn check(&self) -> Result<(), Problem> {
+    pub fn check(&self) -> Result<(), Problem> {
         let upgrade = self.values();
         if upgrade.is_empty() {
             return Err(Problem::invalid(

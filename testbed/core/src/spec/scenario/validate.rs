@@ -17,7 +17,7 @@ use toml::de::DeTable;
 
 use super::file::{self, WrittenPeriodic};
 use super::origin::Origin;
-use super::{Cluster, Periodic, Random, Scenario, SystemUnderTest, Transport};
+use super::{Cluster, Draws, Periodic, Random, Scenario, ScenarioFile, SystemUnderTest, Transport};
 use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
 use crate::schema::Format;
 use crate::spec::system::Source;
@@ -34,12 +34,12 @@ pub(super) fn parse(
     id: &str,
     file: &str,
     text: &str,
-) -> Result<Scenario, LineError> {
+) -> Result<ScenarioFile, LineError> {
     scenario(sut, id, file, text)
         .map_err(|error| LineError::new(Format::Scenario, file, text, error))
 }
 
-fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Located<Scenario> {
+fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Located<ScenarioFile> {
     let mut document = DeTable::parse(text).map_err(of_toml)?;
 
     // The format refuses unknown fields, so those that it cannot know are taken out first.
@@ -65,11 +65,8 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         title: written.name.into_inner(),
         seed: written.seed,
         origin: written.origin.or_else(|| Origin::of_comment(text)),
-        random: None,
-        nemesis: None,
         disk_model: written.disk_model,
         crash_state: written.crash_state,
-        fork: None,
         generated: super::GeneratedFaults::default(),
         limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },
@@ -91,11 +88,12 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
     if let Some(written) = written.rolling {
         scenario.faults = upgrade::rolling(&mut scenario, written)?;
     }
+    let mut draws = Draws::Nothing;
     if let Some(written) = written.random {
-        scenario.random = Some(random(written, has_faults, &scenario)?);
+        draws = Draws::Random(random(written, has_faults, &scenario)?);
     }
     if let Some(written) = written.nemesis {
-        scenario.nemesis = Some(nemesis(written, &scenario)?);
+        draws = Draws::Periodic(nemesis(written, &draws, &scenario)?);
     }
     if let Some(written) = written.limits {
         scenario.limits = limits(written, &scenario)?;
@@ -103,12 +101,12 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
 
     scenario.faults = faults::all(&scenario, written.fault, kinds)?;
     if has_sections {
-        sut.hooks.read_sections(text, &mut scenario)?;
+        sut.hooks.read_sections(text, &draws, &mut scenario)?;
     }
     if let Some(expect) = expect {
         scenario.expect = expect::all(&scenario, &expect, is_replaced)?;
     }
-    Ok(scenario)
+    Ok(ScenarioFile { scenario, draws })
 }
 
 fn random(
@@ -137,19 +135,23 @@ fn random(
     }
 
     if let Some(kinds) = &kinds
-        && let Err(problem) = scenario.check_drawable(kinds)
+        && let Err(problem) = Random::check_drawable(scenario, kinds)
     {
         return refuse(problem);
     }
-    Ok(Random { faults, quiet_period: quiet_period.0, vary, kinds, at_steps, ..Random::default() })
+    Ok(Random { faults, quiet_period: quiet_period.0, vary, kinds, at_steps })
 }
 
-fn nemesis(written: Spanned<WrittenPeriodic>, scenario: &Scenario) -> Located<Periodic> {
+fn nemesis(
+    written: Spanned<WrittenPeriodic>,
+    draws: &Draws,
+    scenario: &Scenario,
+) -> Located<Periodic> {
     let span = written.span();
     let nemesis =
         written.into_inner().read(scenario.system()).map_err(|problem| (span.clone(), problem))?;
 
-    let problem = if scenario.random.is_some() {
+    let problem = if *draws != Draws::Nothing {
         Problem::contradiction("nemesis", "generates faults, and so does random; remove one")
     } else if scenario.system().source == Source::Absent {
         Problem::contradiction("nemesis", "needs a system; add --system")

@@ -6,7 +6,7 @@
 use std::fmt::{self, Write};
 
 use super::fault::written::inline;
-use super::{End, Scenario, ScheduledFault, Start};
+use super::{Draws, End, Scenario, ScheduledFault, Start};
 use crate::spec::system::CAN_LOSE;
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::limits::Limits;
@@ -15,14 +15,14 @@ use crate::workload::settings::{
 };
 
 /// The text of a scenario's file.
-pub(super) fn write(scenario: &Scenario) -> String {
+pub(super) fn write(scenario: &Scenario, draws: &Draws) -> String {
     let mut text = String::new();
-    sections(&mut text, scenario).expect("writing to a string cannot fail");
+    sections(&mut text, scenario, draws).expect("writing to a string cannot fail");
     text
 }
 
-fn sections(text: &mut String, scenario: &Scenario) -> fmt::Result {
-    head(text, scenario)?;
+fn sections(text: &mut String, scenario: &Scenario, draws: &Draws) -> fmt::Result {
+    head(text, scenario, draws)?;
     cluster(text, scenario)?;
     workload(text, &scenario.workload, &scenario.client_capabilities())?;
     limits(text, scenario.limits)?;
@@ -35,7 +35,7 @@ fn sections(text: &mut String, scenario: &Scenario) -> fmt::Result {
 }
 
 /// Writes the fields before the first table.
-fn head(text: &mut String, scenario: &Scenario) -> fmt::Result {
+fn head(text: &mut String, scenario: &Scenario, draws: &Draws) -> fmt::Result {
     writeln!(text, "name = {}", inline(&scenario.title))?;
     if let Some(seed) = scenario.seed {
         writeln!(text, "seed = {seed}")?;
@@ -43,11 +43,10 @@ fn head(text: &mut String, scenario: &Scenario) -> fmt::Result {
     if let Some(origin) = &scenario.origin {
         writeln!(text, "origin = {}", inline(origin))?;
     }
-    if let Some(random) = &scenario.random {
-        writeln!(text, "{}", random.to_toml())?;
-    }
-    if let Some(nemesis) = &scenario.nemesis {
-        writeln!(text, "{}", nemesis.to_toml())?;
+    match draws {
+        Draws::Nothing => {}
+        Draws::Random(random) => writeln!(text, "{}", random.to_toml())?,
+        Draws::Periodic(nemesis) => writeln!(text, "{}", nemesis.to_toml())?,
     }
     if let Some(state) = scenario.crash_state {
         writeln!(text, "crash_state = \"{state}\"")?;

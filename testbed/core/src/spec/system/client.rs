@@ -138,7 +138,7 @@ impl Client {
     }
 
     /// Whether it obeys `value_bytes`. Without a client in between, a node gets values as they are.
-    pub(crate) fn pads_values(&self) -> bool {
+    pub fn pads_values(&self) -> bool {
         !self.is_http() && (self.builtin.is_some() || self.run.is_some())
     }
 

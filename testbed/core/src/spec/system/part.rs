@@ -129,7 +129,7 @@ impl Description {
     }
 
     /// The names of all services, with those within included systems.
-    pub(crate) fn service_names(&self) -> Vec<String> {
+    pub fn service_names(&self) -> Vec<String> {
         let mut names = Vec::new();
         for (name, service) in self.services.entries() {
             let inner = service.included.iter().flat_map(|inner| inner.variant().service_names());
@@ -153,7 +153,7 @@ impl Description {
     }
 
     /// The same for a service, or whether a word of the text may be one of its host names.
-    pub(crate) fn may_name(&self, template: &Template, service: &str) -> bool {
+    pub fn may_name(&self, template: &Template, service: &str) -> bool {
         let aliases = self.services.get(service).map_or(&[][..], |section| &section.aliases);
         let is_host = |word: &str| {
             word.split(NESTING).next() == Some(service)

@@ -39,7 +39,7 @@ pub(crate) enum Prefix {
 
 /// An executable file of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TestCommand {
+pub struct TestCommand {
     pub(crate) prefix: Prefix,
     /// It begins with the directory as the user has named it.
     pub(crate) path: String,
@@ -47,7 +47,7 @@ pub(crate) struct TestCommand {
 
 /// The commands of one run, all from the same template.
 #[derive(Clone, Debug)]
-pub(crate) struct Timeline {
+pub struct Timeline {
     pub(crate) first: Option<TestCommand>,
     /// One singleton driver, or else all parallel and serial ones.
     pub(crate) drivers: Vec<TestCommand>,
@@ -55,16 +55,17 @@ pub(crate) struct Timeline {
     /// Whether the commands that still run at the end of the workload are killed.
     pub(crate) kills: bool,
     /// The command that runs after the faults.
-    pub(crate) last: Option<TestCommand>,
+    pub last: Option<TestCommand>,
 }
 
 impl Timeline {
-    pub(crate) fn singleton(&self) -> Option<&TestCommand> {
+    /// The driver, if it runs alone and only once.
+    pub fn singleton(&self) -> Option<&TestCommand> {
         self.drivers.first().filter(|driver| driver.prefix == Prefix::SingletonDriver)
     }
 
     /// A name that the timelines share which put the same load on the system.
-    pub(crate) fn load(&self) -> &str {
+    pub fn load(&self) -> &str {
         &self.drivers.iter().chain(&self.anytime).next().expect("a template has one").path
     }
 }
@@ -160,7 +161,7 @@ impl Templates {
     }
 
     /// The timeline of a seed.
-    pub(crate) fn timeline(&self, seed: u64) -> &Timeline {
+    pub fn timeline(&self, seed: u64) -> &Timeline {
         let count = self.timeline_count();
         let turn = seed.wrapping_sub(1);
 

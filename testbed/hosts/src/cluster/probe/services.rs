@@ -203,7 +203,8 @@ fn trial(included: &Included) -> Option<Value> {
         Some(Builtin::Postgres | Builtin::Mysql) => Some(sql("select 1")),
         Some(_) => Some(json!({ "type": "read", "key": "splitbrain-ready" })),
         None => {
-            let alone = SystemUnderTest::new(included.system.clone()).find("no-faults").ok()?;
+            let alone =
+                SystemUnderTest::new(included.system.clone()).find("no-faults").ok()?.scenario;
             let workload = &alone.workload.kind;
             Some(protocol::request(workload, &workload.readiness(&alone.client_capabilities())))
         }

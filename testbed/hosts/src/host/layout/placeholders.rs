@@ -49,9 +49,9 @@ impl Layout {
             "first_ip" => self.ip(*scope.nodes().first()?).to_string(),
             "shared" => self.seen_shared(scope).display().to_string(),
             "variant" => scope.variant.name.to_string(),
-            "seed" => self.seed.to_string(),
+            "seed" => self.plan.seed.to_string(),
             "user" => format!("{}:{}", getuid(), getgid()),
-            "timeout_ms" => self.scenario.workload.deadline.as_millis().to_string(),
+            "timeout_ms" => self.plan.scenario.workload.deadline.as_millis().to_string(),
             _ if let Some(list) = scope.variant.lists.get(name) => self.list(scope, list, more)?,
             _ if let Some(hosts) = part_before("_ip") => self.ip(hosts[0]).to_string(),
             _ if let Some(hosts) = part_before("_ips") => {
@@ -87,7 +87,7 @@ impl Layout {
         };
 
         // An included file keeps the names that it has when it is tested alone.
-        for scope in [self.scenario.topology().scope(), self.scope(at)] {
+        for scope in [self.plan.scenario.topology().scope(), self.scope(at)] {
             for node in scope.nodes() {
                 define(Endpoint::Node(node.number()).to_string(), node);
             }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
-
-use super::Generator;
-use crate::spec::scenario::{
+use testbed::spec::scenario::{
     Cost, End, Fault, FaultKind, PartId, Pick, ScheduledFault, Start, Target,
 };
-use crate::spec::system::LEADER_OR_ANY;
-use crate::units::millis;
+use testbed::spec::system::LEADER_OR_ANY;
+use testbed::units::millis;
+
+use super::Generator;
 
 pub(crate) const SECOND_MS: u64 = 1_000;
 

@@ -2,15 +2,15 @@
 
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
+use testbed::spec::scenario::FaultKind::{Kill, Partition, Pause, PowerLoss, Restart, Stop};
+use testbed::spec::scenario::{End, Fault, PartId, Pick, ScheduledFault, Target};
+use testbed::units::millis;
 
 use super::{Composer, Generator, Part, between};
-use crate::spec::scenario::FaultKind::{Kill, Partition, Pause, PowerLoss, Restart, Stop};
-use crate::spec::scenario::{End, Fault, PartId, Pick, ScheduledFault, Target};
-use crate::units::millis;
 
 /// The nodes that a run loses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::spec::scenario::random) enum Victim {
+pub(in crate::draw) enum Victim {
     /// One leader after the other.
     Leader,
     /// The nodes that have this turn. A system may depend on any one of them, which a random

@@ -3,14 +3,15 @@
 //! A kill keeps all that was written, and a power loss only what was synced. In between are the
 //! crash states and the torn writes, which keep a part.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::steps::Step;
-use testbed::spec::scenario::{
-    Call, CrashState, DiskFault, End, Fault, Scenario, ScheduledFault, Side, Start, Target,
-};
+use testbed::cluster::calls::CallRecord;
+use testbed::spec::scenario::{Call, CrashState, Scenario, ScheduledFault, Side, Start};
 use testbed::spec::system::DiskModel;
+
+use super::steps::Step;
+use crate::draw::partial_states;
+use crate::draw::points::{PointFault, PointGenerator, Strike};
 
 /// Time before the end of the workload at which a crash of the start-up is repeated.
 const REPEATED_BEFORE_END: Duration = Duration::from_millis(10);
@@ -28,49 +29,30 @@ pub(super) enum Stage {
     Rare,
 }
 
-/// The names of the faults that the nodes and each service may get.
-pub(super) struct Tolerated(BTreeMap<Target, Vec<String>>);
-
-impl Tolerated {
-    pub(super) fn by(scenario: &Scenario) -> Self {
-        let limits = scenario.random.clone().unwrap_or_default();
-        let names = |target| (target, scenario.names_at(&limits, target));
-        Self(scenario.drawn_targets().map(names).collect())
-    }
-
-    pub(super) fn allows(&self, crash: &Crash) -> bool {
-        let names = self.0.get(&crash.step.made.host.with_peers());
-        names.is_some_and(|names| names.contains(&crash.fault().name()))
-    }
-}
-
-/// The way in which a host crashes.
-#[derive(Clone, Copy)]
-pub(super) enum Manner {
-    Kill,
-    /// Without a state, it has that of the scenario.
-    PowerLoss(Option<CrashState>),
-    TornWrite,
-}
-
 /// A crash at a step.
 pub(super) struct Crash {
-    pub(super) step: Step,
-    pub(super) stage: Stage,
-    pub(super) side: Side,
-    pub(super) manner: Manner,
+    strike: Strike,
+    /// What a power loss leaves, if that differs from the scenario.
+    state: Option<CrashState>,
+    stage: Stage,
+    pub(super) call: CallRecord,
 }
 
 /// The crashes to try at a step of a run, the most telling first.
-pub(super) fn at(step: &Step, stage: Stage, base: &Scenario, tolerated: &Tolerated) -> Vec<Crash> {
-    let crash = |side, manner| Crash { step: step.clone(), stage, side, manner };
-    let power_loss = crash(Side::After, Manner::PowerLoss(None));
+pub(super) fn at(
+    step: &Step,
+    stage: Stage,
+    base: &Scenario,
+    points: &PointGenerator,
+) -> Vec<Crash> {
+    let crash = |side, fault| Crash::new(step, stage, side, fault, points);
+    let power_loss = crash(Side::After, PointFault::PowerLoss);
 
     // A state applies to all power losses of a run, so another one would change a recovery.
     let chooses_state =
-        stage != Stage::Recovery && base.crash_state.is_none() && tolerated.allows(&power_loss);
+        stage != Stage::Recovery && base.crash_state.is_none() && power_loss.is_some();
 
-    let mut crashes = vec![power_loss, crash(Side::After, Manner::Kill)];
+    let mut crashes = vec![power_loss, crash(Side::After, PointFault::Kill)];
     if chooses_state {
         // Well-known engines rely on the write that creates their file to be atomic. To tear it
         // is left to the stricter models, so that it does not hide their other failures.
@@ -81,16 +63,17 @@ pub(super) fn at(step: &Step, stage: Stage, base: &Scenario, tolerated: &Tolerat
 
         for state in states {
             let side = telling_side(step, state);
-            crashes.extend(side.map(|side| crash(side, Manner::PowerLoss(Some(state)))));
+            crashes.push(
+                side.and_then(|side| Some(crash(side, PointFault::PowerLoss)?.leaving(state))),
+            );
         }
     } else if step.can_tear() && stage != Stage::StartUp {
-        crashes.push(crash(Side::Before, Manner::TornWrite));
+        crashes.push(crash(Side::Before, PointFault::TornWrite));
     }
 
-    crashes.push(crash(Side::Before, Manner::PowerLoss(None)));
-    crashes.push(crash(Side::Before, Manner::Kill));
-    crashes.retain(|crash| tolerated.allows(crash));
-    crashes
+    crashes.push(crash(Side::Before, PointFault::PowerLoss));
+    crashes.push(crash(Side::Before, PointFault::Kill));
+    crashes.into_iter().flatten().collect()
 }
 
 /// The side of a step on which a crash state may show something new, if there is one.
@@ -104,34 +87,30 @@ fn telling_side(step: &Step, state: CrashState) -> Option<Side> {
     }
 }
 
-/// The crash states of a scenario's disks in which something survives that was not synced.
-pub(super) fn partial_states(scenario: &Scenario) -> Vec<CrashState> {
-    let mut states = CrashState::all(scenario.disk_model());
-    states.retain(|state| *state != CrashState::Nothing);
-    states
-}
-
 impl Crash {
-    fn fault(&self) -> Fault {
-        let host = self.step.made.host;
-        let caller = Target::from(host).into();
-        match self.manner {
-            Manner::Kill => Fault::Kill(caller),
-            // Replicas would hide what one node loses.
-            Manner::PowerLoss(_) => Fault::PowerLoss(host.with_peers().into()),
-            Manner::TornWrite => Fault::Disk { node: caller, fault: DiskFault::TornTail },
-        }
+    /// `None` if the host of the step may not get this fault.
+    pub(super) fn new(
+        step: &Step,
+        stage: Stage,
+        side: Side,
+        fault: PointFault,
+        points: &PointGenerator,
+    ) -> Option<Self> {
+        let strike = points.strike(fault, step.point(side))?;
+        Some(Self { strike, state: None, stage, call: step.made.clone() })
+    }
+
+    pub(super) fn leaving(self, state: CrashState) -> Self {
+        Self { state: Some(state), ..self }
     }
 
     /// The scenario that has listed the step, with this crash as its last fault.
     pub(super) fn added_to(&self, base: &Scenario) -> Scenario {
         let mut scenario = base.clone();
-        if let Manner::PowerLoss(Some(state)) = self.manner {
-            scenario.crash_state = Some(state);
-        }
+        scenario.crash_state = self.state.or(base.crash_state);
         if self.stage == Stage::Rare {
             // All later operations would only fail.
-            scenario.workload.duration = Duration::from_secs(self.step.made.time.as_secs() + 1);
+            scenario.workload.duration = Duration::from_secs(self.call.time.as_secs() + 1);
         }
 
         // The crash may leave the other faults without a target.
@@ -143,21 +122,14 @@ impl Crash {
         let start = if self.stage == Stage::StartUp {
             // A server may run on half-made files, and be unable to read them at its next start.
             let at = duration.saturating_sub(REPEATED_BEFORE_END);
-            scenario.faults.push(ScheduledFault::within(self.fault(), at, duration));
+            scenario.faults.push(ScheduledFault::within(self.strike.fault.clone(), at, duration));
             Start::StartUp
         } else {
             Start::At(Duration::ZERO)
         };
 
         // Within the workload, the hosts stay down until its end, so no later write covers a loss.
-        scenario.faults.push(ScheduledFault {
-            start,
-            point: Some(self.step.point(self.side)),
-            start_by: Some(duration),
-            fault: self.fault(),
-            change: None,
-            end: End::WithTheWorkload,
-        });
+        scenario.faults.push(self.strike.clone().until_the_end(start, duration));
         scenario
     }
 }

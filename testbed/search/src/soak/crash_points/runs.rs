@@ -4,16 +4,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::crashes::{Crash, Manner, Stage, Tolerated, partial_states};
-use super::steps::Step;
 use testbed::cluster::Endpoint;
-use testbed::run::backend::Backend;
-use testbed::run::survey::survey;
 use testbed::spec::scenario::{
     End, Expectation, Fault, FaultKind, Group, MachineFault, Scenario, ScheduledFault, Side, Target,
 };
 use testbed::workload::limits::PROGRESS;
 use testbed::workload::settings::Setting;
+
+use super::crashes::{Crash, Stage};
+use super::steps::Step;
+use crate::draw::partial_states;
+use crate::draw::points::{PointFault, PointGenerator};
+use crate::planner::Planner;
+use crate::victims;
 
 /// The short run that stands in for `random` has operations for this long.
 const LENGTH: Duration = Duration::from_millis(1_500);
@@ -36,10 +39,10 @@ const LONG_LENGTH: Duration = Duration::from_secs(35);
 const LONG_OPERATIONS: f64 = 3_000.0;
 
 /// The run in which every call gets crashes.
-pub(super) fn short(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Scenario {
-    let mut base = match survey(backend, scenario) {
-        Some(survey) => without_random(scenario, survey.warm_up + LENGTH),
-        None => Scenario::clone(&scenario.drawn(seed)),
+pub(super) fn short(planner: &Planner<'_>, points: &PointGenerator, seed: u64) -> Scenario {
+    let mut base = match planner.survey() {
+        Some(survey) => without_random(&planner.file.scenario, points, survey.warm_up + LENGTH),
+        None => Arc::unwrap_or_clone(planner.plan(seed).scenario),
     };
 
     // The first points come before any operation has succeeded.
@@ -49,8 +52,8 @@ pub(super) fn short(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) 
 }
 
 /// The short run that stands in for a scenario with `random`.
-fn without_random(scenario: &Scenario, duration: Duration) -> Scenario {
-    let mut short = Scenario { random: None, ..scenario.clone() };
+fn without_random(scenario: &Scenario, points: &PointGenerator, duration: Duration) -> Scenario {
+    let mut short = scenario.clone();
     short.title = "a crash at one system call".to_owned();
     short.workload.duration = duration;
     if short.workload.kind.obeys(Setting::Keys, &short.client_capabilities()) {
@@ -58,10 +61,8 @@ fn without_random(scenario: &Scenario, duration: Duration) -> Scenario {
     }
 
     // On a fast disk, a sync is over before any other node has acted on what came before it.
-    let limits = scenario.random.clone().unwrap_or_default();
-    let may_be_slow =
-        |target: &Target| short.kinds_at(&limits, *target).contains(&FaultKind::SlowDisk);
-    let targets: Vec<_> = short.drawn_targets().filter(may_be_slow).collect();
+    let may_be_slow = |target: &Target| points.allows(FaultKind::SlowDisk.name(), *target);
+    let targets: Vec<_> = victims::all(scenario).filter(may_be_slow).collect();
     if !targets.is_empty() {
         let slow = Fault::Machine(Group(targets), MachineFault::SlowDisk(SYNC_DELAY));
         short.faults.push(ScheduledFault::within(slow, Duration::ZERO, duration));
@@ -83,17 +84,17 @@ pub(super) fn long(short: &Scenario) -> Scenario {
 pub(super) fn recoveries(
     short: &Scenario,
     steps: &[Step],
-    tolerated: &Tolerated,
+    points: &PointGenerator,
 ) -> Vec<(Endpoint, Scenario)> {
     let mut longer = short.clone();
     longer.workload.duration += RECOVERY_LENGTH;
 
     let mut runs = Vec::new();
-    for peers in short.drawn_targets() {
-        for crash in first_crashes(short, &interrupted(steps, peers), tolerated) {
+    for peers in victims::all(short) {
+        for crash in first_crashes(short, &interrupted(steps, peers), points) {
             let mut run = crash.added_to(&longer);
             run.faults.last_mut().expect("it is the crash").end = End::For(DOWNTIME);
-            runs.push((crash.step.made.host, run));
+            runs.push((crash.call.host, run));
         }
     }
     runs
@@ -114,24 +115,23 @@ fn interrupted(steps: &[Step], peers: Target) -> Vec<&Step> {
 
 /// The harshest crash that is tolerated at each of these steps. The first step also gets each crash
 /// state, which then applies to the crashes in its recovery, too.
-fn first_crashes(short: &Scenario, steps: &[&Step], tolerated: &Tolerated) -> Vec<Crash> {
-    let crash = |step: &Step, side, manner| {
-        let crash = Crash { step: step.clone(), stage: Stage::Workload, side, manner };
-        tolerated.allows(&crash).then_some(crash)
-    };
+fn first_crashes(short: &Scenario, steps: &[&Step], points: &PointGenerator) -> Vec<Crash> {
+    let crash = |step, side, fault| Crash::new(step, Stage::Workload, side, fault, points);
 
     let mut crashes = Vec::new();
-    for step in steps {
-        let harshest = crash(step, Side::Before, Manner::TornWrite)
+    for &step in steps {
+        let harshest = crash(step, Side::Before, PointFault::TornWrite)
             .filter(|_| step.can_tear())
-            .or_else(|| crash(step, Side::After, Manner::PowerLoss(None)))
-            .or_else(|| crash(step, Side::After, Manner::Kill));
+            .or_else(|| crash(step, Side::After, PointFault::PowerLoss))
+            .or_else(|| crash(step, Side::After, PointFault::Kill));
         crashes.extend(harshest);
     }
 
-    if let Some(step) = steps.first().filter(|_| short.crash_state.is_none()) {
+    if let Some(&step) = steps.first().filter(|_| short.crash_state.is_none()) {
         for state in partial_states(short) {
-            crashes.extend(crash(step, Side::After, Manner::PowerLoss(Some(state))));
+            crashes.extend(
+                crash(step, Side::After, PointFault::PowerLoss).map(|crash| crash.leaving(state)),
+            );
         }
     }
     crashes

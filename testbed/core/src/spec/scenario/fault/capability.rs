@@ -80,7 +80,7 @@ pub struct Need {
 
 impl Need {
     /// What a backend with these capabilities lacks to change the parameters of a host.
-    pub(crate) fn of_upgrades(capabilities: &[Capability]) -> Option<Self> {
+    pub fn of_upgrades(capabilities: &[Capability]) -> Option<Self> {
         let need = Capability::Upgrades.or("use the backend virtual, local or plain");
         Self::first_unmet(&[need], capabilities)
     }

@@ -165,7 +165,7 @@ impl TryFrom<String> for DiskFault {
 
 impl DiskFault {
     /// Name in `tolerates`, such as `disk-full`.
-    pub(crate) fn full_name(self) -> String {
+    pub fn full_name(self) -> String {
         format!("disk-{}", self.name())
     }
 

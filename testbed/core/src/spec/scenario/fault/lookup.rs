@@ -9,7 +9,7 @@ use super::table::{DISK_FAULTS, FAULTS, needs_of_values};
 use crate::name::Name;
 use crate::problem::Located;
 use crate::spec::scenario::change::ROLLBACK;
-use crate::spec::scenario::{DiskFault, Fault, FaultKind, Generator, Scenario, Target};
+use crate::spec::scenario::{DiskFault, Fault, FaultKind, Scenario, Target};
 use crate::spec::system::{Description, FaultNames, NESTING, PartSection};
 
 /// Stands in `tolerates` for the faults that a system without that field tolerates.
@@ -81,7 +81,7 @@ impl Description {
     }
 
     /// Whether the target is a service that itself rules a fault out.
-    pub(crate) fn rules_out(&self, fault: &str, target: Target) -> bool {
+    pub fn rules_out(&self, fault: &str, target: Target) -> bool {
         matches!(self.tolerance(fault, target), Tolerance::Stated(false))
     }
 
@@ -136,15 +136,8 @@ impl FaultKind {
     }
 
     /// The common kinds that `random` can draw for a system file.
-    pub(crate) fn drawable() -> impl Iterator<Item = Self> {
+    pub fn drawable() -> impl Iterator<Item = Self> {
         FAULTS.iter().filter(|row| row.tolerated != Tolerated::Never).map(|row| row.kind)
-    }
-
-    pub(crate) fn draw(self, generator: &mut Generator<'_>) -> Fault {
-        match self.row() {
-            Some(row) => (row.draw)(generator),
-            None => generator.action(self.name()),
-        }
     }
 
     /// What a backend lacks, if it can inject no fault of this kind at all.
@@ -171,12 +164,12 @@ impl DiskFault {
     }
 
     /// The faults that `random` can draw.
-    pub(crate) fn drawable() -> Vec<Self> {
+    pub fn drawable() -> Vec<Self> {
         DISK_FAULTS.iter().filter(|row| row.is_drawn).map(|row| row.fault).collect()
     }
 
     /// What a backend lacks to inject it.
-    pub(crate) fn unmet_need(self, capabilities: &[Capability]) -> Option<Need> {
+    pub fn unmet_need(self, capabilities: &[Capability]) -> Option<Need> {
         let row = DISK_FAULTS.iter().find(|row| row.fault.name() == self.name());
         Need::first_unmet(row.expect("each fault of a disk has a row").needs, capabilities)
     }
@@ -219,31 +212,6 @@ impl Field<'_> {
         match self.kind.row() {
             Some(row) => (row.read)(self, scenario),
             None => read::action(self, scenario),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::seed::stream;
-    use crate::spec::scenario::{Random, SystemUnderTest};
-    use crate::spec::system::System;
-
-    #[test]
-    fn each_row_draws_and_reads_faults_of_its_own_kind() {
-        let etcd = || SystemUnderTest::new(System::find("etcd").unwrap());
-        let scenario = etcd().find("no-faults").unwrap();
-        let mut rng = stream(1, "rows", 0);
-        let mut generator = Generator::new(&scenario, &Random::default(), &mut rng);
-        generator.disk_faults = DiskFault::drawable();
-
-        for kind in FaultKind::COMMON {
-            let fault = generator.fault(kind);
-            assert_eq!(fault.kind(), kind);
-
-            let text = format!("name = 'x'\n[[fault]]\nat = '1s'\n{kind} = {}", fault.to_toml());
-            assert_eq!(etcd().parse("x", "x", &text).unwrap().faults[0].fault, fault);
         }
     }
 }

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
 use super::read::WrittenFault;
 use super::written::{Names, inline};
 use crate::problem::{Located, Problem};
-use crate::spec::scenario::{Fault, FaultKind, Generator};
+use crate::spec::scenario::{Fault, FaultKind};
 use crate::units::{HumanDuration, Offset};
 
 /// Maximum time for which a thread is held back. A hold may outlast its fault.
@@ -177,11 +176,4 @@ pub(super) fn read_slow_threads(written: Spanned<SlowThreads>) -> Located<Writte
     }
     let holds = Holds { one_in, delay: delay.0 };
     Ok(Spanned::new(span, Fault::Machine(node, MachineFault::SlowThreads(holds))))
-}
-
-pub(super) fn draw_clock(generator: &mut Generator<'_>) -> Fault {
-    let node = generator.group();
-    let offset = generator.clock_step();
-    let drift_ppm = generator.rng.random_range(-generator.drift_ppm_max..=generator.drift_ppm_max);
-    Fault::Machine(node, MachineFault::Clock { offset, drift_ppm })
 }

@@ -3,7 +3,7 @@
 use super::capability::Need;
 use super::read::{Field, WrittenFault};
 use crate::problem::Located;
-use crate::spec::scenario::{DiskFault, Fault, FaultKind, Generator, Scenario};
+use crate::spec::scenario::{DiskFault, FaultKind, Scenario};
 
 /// The facts about a kind of fault.
 pub(super) struct Row {
@@ -15,8 +15,6 @@ pub(super) struct Row {
     pub(super) tolerated: Tolerated,
     /// Reads its field, and checks the values.
     pub(super) read: fn(Field<'_>, &Scenario) -> Located<WrittenFault>,
-    /// Draws its targets and its values.
-    pub(super) draw: fn(&mut Generator<'_>) -> Fault,
 }
 
 /// The facts about a fault of a disk.

@@ -1,4 +1,4 @@
-//! The table of faults. Scenario files, `tolerates`, the refusals of backends and the generator all
+//! The table of faults. Scenario files, `tolerates`, the refusals of backends and the drawn kinds all
 //! follow from it. `row.rs` explains the columns, and `docs/code.md` how to add a fault.
 //!
 //! Messages list the faults in the order of the rows, and seeds depend on it, so append new ones.
@@ -30,7 +30,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Any,
         tolerated: Tolerated::ByDefault,
         read: |field, _| read::partition(field.parse()?),
-        draw: |draw| draw.partition(),
     },
     Row {
         kind: FaultKind::Network,
@@ -38,7 +37,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Machines,
         tolerated: Tolerated::ByDefault,
         read: |field, _| read::network(field.parse()?),
-        draw: |draw| draw.network(),
     },
     Row {
         kind: FaultKind::PowerLoss,
@@ -46,7 +44,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Hosts,
         tolerated: Tolerated::ByDefault,
         read: |field, _| field.targets(Fault::PowerLoss),
-        draw: |draw| Fault::PowerLoss(draw.group()),
     },
     Row {
         kind: FaultKind::Kill,
@@ -54,7 +51,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Any,
         tolerated: Tolerated::ByDefault,
         read: |field, _| field.targets(Fault::Kill),
-        draw: |draw| Fault::Kill(draw.process()),
     },
     Row {
         kind: FaultKind::Restart,
@@ -62,7 +58,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Hosts,
         tolerated: Tolerated::ByDefault,
         read: |field, _| field.targets(Fault::Restart),
-        draw: |draw| Fault::Restart(draw.group()),
     },
     Row {
         kind: FaultKind::Stop,
@@ -70,7 +65,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Hosts,
         tolerated: Tolerated::ByDefault,
         read: |field, _| field.targets(Fault::Stop),
-        draw: |draw| Fault::Stop(draw.group()),
     },
     Row {
         kind: FaultKind::Pause,
@@ -78,7 +72,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Any,
         tolerated: Tolerated::ByDefault,
         read: |field, _| field.targets(Fault::Pause),
-        draw: |draw| Fault::Pause(draw.process()),
     },
     Row {
         kind: FaultKind::Suspend,
@@ -86,7 +79,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Hosts,
         tolerated: Tolerated::IfListed,
         read: |field, _| field.targets(|node| Fault::Machine(node, MachineFault::Suspend)),
-        draw: |draw| Fault::Machine(draw.group(), MachineFault::Suspend),
     },
     Row {
         kind: FaultKind::Clone,
@@ -94,7 +86,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Nodes,
         tolerated: Tolerated::Never,
         read: |field, _| field.targets(|node| Fault::Machine(node, MachineFault::Clone)),
-        draw: |draw| Fault::Machine(draw.one_node(), MachineFault::Clone),
     },
     Row {
         kind: FaultKind::Clock,
@@ -102,7 +93,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Hosts,
         tolerated: Tolerated::IfListed,
         read: |field, _| machine::read_clock(field.parse()?),
-        draw: machine::draw_clock,
     },
     Row {
         kind: FaultKind::SlowDisk,
@@ -110,7 +100,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Hosts,
         tolerated: Tolerated::IfListed,
         read: |field, _| machine::read_slow_disk(field.parse()?),
-        draw: |draw| Fault::Machine(draw.group(), MachineFault::SlowDisk(draw.delay(5..=300))),
     },
     Row {
         kind: FaultKind::Disk,
@@ -118,7 +107,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Hosts,
         tolerated: Tolerated::PerDiskFault,
         read: |field, scenario| read::disk(scenario, field.parse()?),
-        draw: |draw| Fault::Disk { node: draw.group(), fault: draw.disk_fault() },
     },
     Row {
         kind: FaultKind::SlowThreads,
@@ -127,7 +115,6 @@ pub(super) const FAULTS: &[Row] = &[
         // What may happen to all threads at once may happen to one.
         tolerated: Tolerated::With(FaultKind::Pause),
         read: |field, _| machine::read_slow_threads(field.parse()?),
-        draw: |draw| Fault::Machine(draw.group(), MachineFault::SlowThreads(draw.holds())),
     },
     // A partition, too, delays the messages of a connection, and ends it if it lasts.
     Row {
@@ -136,7 +123,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Machines,
         tolerated: Tolerated::With(FaultKind::Partition),
         read: |field, scenario| ConnectionFault::Reset.read(field, scenario),
-        draw: |draw| Fault::Connections(Some(draw.group()), ConnectionFault::Reset),
     },
     Row {
         kind: FaultKind::Hold,
@@ -144,7 +130,6 @@ pub(super) const FAULTS: &[Row] = &[
         targets: Targets::Machines,
         tolerated: Tolerated::With(FaultKind::Partition),
         read: |field, scenario| ConnectionFault::Hold.read(field, scenario),
-        draw: |draw| Fault::Connections(Some(draw.group()), ConnectionFault::Hold),
     },
 ];
 

@@ -1,16 +1,23 @@
 //! Validates `rolling`, and the field `parameters` of a fault.
 
+use std::time::Duration;
+
 use toml::{Spanned, Value};
 
 use super::trust;
 use super::workload::HOUR;
 use crate::problem::{Located, Problem};
-use crate::spec::scenario::upgrade::rollout::{DOWNTIME, Rolling};
 use crate::spec::scenario::{
-    Change, Fault, Parameters, Scenario, ScheduledFault, Start, Target, file,
+    Change, End, Fault, Parameters, Scenario, ScheduledFault, Start, Target, Upgrade, file,
 };
 use crate::spec::system::flattened;
 use crate::units::HumanDuration;
+
+/// Time for which a host of `rolling` is down, unless it takes longer to stop.
+const DOWNTIME: Duration = Duration::from_secs(1);
+
+/// Default time between two restarts. A host may take ten seconds to stop, and must then start.
+const INTERVAL: Duration = Duration::from_secs(15);
 
 /// Returns the faults of `rolling`, and extends the workload to their end.
 pub(super) fn rolling(
@@ -25,14 +32,27 @@ pub(super) fn rolling(
     }
     scenario.upgrade().check().map_err(|problem| (span.clone(), problem))?;
 
-    let rolling = Rolling::of(scenario, interval.map(|interval| interval.0), rollback);
-    if rolling.end > HOUR {
+    let interval = interval.map_or(INTERVAL + scenario.variant().settle.0, |stated| stated.0);
+    let mut faults = Vec::new();
+    let mut end = Upgrade::LEAD_IN;
+    for (host, change) in Upgrade::steps(&scenario.upgrade().hosts(), rollback) {
+        faults.push(ScheduledFault {
+            start: Start::At(end),
+            point: None,
+            start_by: None,
+            fault: Fault::Stop(Target::from(host).into()),
+            change: Some(change),
+            end: End::Until(end + DOWNTIME),
+        });
+        end += interval;
+    }
+    if end > HOUR {
         let why = "would take more than an hour; give a shorter interval";
         return Err((span, Problem::contradiction("rolling", why)));
     }
 
-    scenario.workload.duration = scenario.workload.duration.max(rolling.end);
-    Ok(rolling.faults)
+    scenario.workload.duration = scenario.workload.duration.max(end);
+    Ok(faults)
 }
 
 /// Reads the field `parameters` of a fault.

@@ -1,16 +1,15 @@
-//! The plan of `run`: which scenarios run on which systems with which seeds, and what is left out.
+//! The agenda of `run`: the scenarios, systems and seeds to run, and what is left out.
 
 use std::path::Path;
-use std::sync::Arc;
 
+use search::fit;
 use testbed::error::Error;
 use testbed::output::matrix::Row;
 use testbed::output::run_dir;
 use testbed::run::backend::Backend;
-use testbed::run::fit::fit;
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::{
-    Cost, Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError,
+    Cost, Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError, ScenarioFile,
 };
 use testbed::spec::system::{Source, Suite};
 
@@ -36,7 +35,7 @@ pub(in crate::cli) fn adjust_rate(scenario: &mut Scenario, backend: &dyn Backend
 }
 
 /// What is run, and what is left out.
-pub(super) struct Plan<'a> {
+pub(super) struct Agenda<'a> {
     pub(super) flags: &'a Flags,
     pub(super) backend: &'a dyn Backend,
     pub(super) is_suite: bool,
@@ -44,8 +43,8 @@ pub(super) struct Plan<'a> {
     pub(super) left_out: Vec<Row>,
 }
 
-impl<'a> Plan<'a> {
-    /// Plans the named scenarios, or else the suite.
+impl<'a> Agenda<'a> {
+    /// Lists the named scenarios, or else the suite.
     pub(super) fn new(
         host: Host,
         named: &[String],
@@ -57,13 +56,14 @@ impl<'a> Plan<'a> {
         let fits_command =
             named.is_empty() && flags.suite.is_none() && flags.selection.has_command();
         let is_suite = named.is_empty() && !fits_command;
-        let mut plan = Self { flags, backend, is_suite, batches: Vec::new(), left_out: Vec::new() };
+        let mut agenda =
+            Self { flags, backend, is_suite, batches: Vec::new(), left_out: Vec::new() };
         for name in named {
-            plan.add(name, systems)?;
+            agenda.add(name, systems)?;
         }
         if fits_command {
             let is_calm = backend.is_real_time() && systems[0].sut.system.source == Source::Absent;
-            plan.add(if is_calm { "no-faults" } else { "random" }, systems)?;
+            agenda.add(if is_calm { "no-faults" } else { "random" }, systems)?;
         }
         if is_suite {
             let upgrades = systems.iter().any(|selected| !selected.sut.system.upgrade.is_empty());
@@ -72,34 +72,34 @@ impl<'a> Plan<'a> {
 
             // An upgrade that cannot run is an error, and no reason to leave scenarios out.
             for selected in systems.iter().filter(|_| suite == Suite::Upgrade) {
-                plan.batch(selected.sut.find("rolling-upgrade")?)?;
+                agenda.batch(selected.sut.find("rolling-upgrade")?)?;
             }
             for name in suite.names() {
-                plan.add(name, systems)?;
+                agenda.add(name, systems)?;
             }
         }
 
-        if plan.batches.is_empty()
-            && let Some(Row { why: Some(why), .. }) = plan.left_out.first()
+        if agenda.batches.is_empty()
+            && let Some(Row { why: Some(why), .. }) = agenda.left_out.first()
         {
             return Err(Error::Usage(format!("no scenario of the suite applies: {why}")));
         }
 
         for selected in systems {
-            plan.check_workloads(selected)?;
+            agenda.check_workloads(selected)?;
         }
 
         // A simulator's suite has scenarios for only one variant. They need no notice.
         if host.is_some() && is_suite {
-            plan.left_out.clear();
+            agenda.left_out.clear();
         }
-        Ok(plan)
+        Ok(agenda)
     }
 
-    /// Refuses a plan in which one of several workloads has been left out of every scenario. If the
+    /// Refuses an agenda in which one of several workloads has been left out of every scenario. If the
     /// scenarios name other workloads, a note is enough.
     fn check_workloads(&self, selected: &SelectedSystem) -> Result<(), Error> {
-        let scenarios = self.batches.iter().map(|batch| &*batch.scenario);
+        let scenarios = self.batches.iter().map(|batch| &batch.file.scenario);
         let untested = selected.untested_workloads(scenarios);
 
         for kind in &untested {
@@ -119,8 +119,8 @@ impl<'a> Plan<'a> {
             eprintln!("left out: {scenario} on {system}: {}", why.as_deref().unwrap_or_default());
         }
 
-        for Batch { scenario, seeds } in &self.batches {
-            if let Some(templates) = scenario.templates()
+        for Batch { file, seeds } in &self.batches {
+            if let Some(templates) = file.scenario.templates()
                 && (seeds.len() as u64) < templates.timeline_count()
             {
                 let count = templates.timeline_count();
@@ -130,7 +130,7 @@ impl<'a> Plan<'a> {
             }
         }
 
-        let scenarios = self.batches.iter().map(|batch| &batch.scenario);
+        let scenarios = self.batches.iter().map(|batch| &batch.file.scenario);
         for scenario in scenarios.filter(|scenario| scenario.system().text.is_some()) {
             let id = &scenario.id;
             let label = scenario.label();
@@ -164,8 +164,8 @@ impl<'a> Plan<'a> {
         }
 
         for selected in &with_workloads {
-            let scenario = match selected.sut.find(name) {
-                Ok(scenario) => scenario,
+            let file = match selected.sut.find(name) {
+                Ok(file) => file,
                 // A line that is invalid for this system may be valid for another.
                 Err(error @ ScenarioError::Line(_)) => {
                     let error = Error::from(error);
@@ -178,13 +178,13 @@ impl<'a> Plan<'a> {
                 Err(error) => return Err(error.into()),
             };
 
-            for variant in selected.variants_of(&scenario) {
-                let under_variant = scenario.under(&variant);
-                let label = under_variant.label();
+            for variant in selected.variants_of(&file.scenario) {
+                let under_variant = file.under(&variant);
+                let label = under_variant.scenario.label();
                 match self.batch(under_variant) {
                     Ok(batch) => self.add_batch(batch)?,
                     Err(error) => {
-                        self.leave_out(&scenario.id, label, &error);
+                        self.leave_out(&file.scenario.id, label, &error);
                         first_error.get_or_insert(error);
                     }
                 }
@@ -209,10 +209,10 @@ impl<'a> Plan<'a> {
 
     fn add_batch(&mut self, batch: Batch) -> Result<(), Error> {
         // Two batches with one directory would overwrite each other's runs.
-        let dir = run_dir::of_batch(&batch.scenario);
-        if self.batches.iter().any(|other| run_dir::of_batch(&other.scenario) == dir) {
-            let id = &batch.scenario.id;
-            let label = batch.scenario.label();
+        let dir = run_dir::of_batch(&batch.file.scenario);
+        if self.batches.iter().any(|other| run_dir::of_batch(&other.file.scenario) == dir) {
+            let id = &batch.file.scenario.id;
+            let label = batch.file.scenario.label();
             return Err(Error::Usage(format!(
                 "{id} on {label} is named twice; remove one, or rename its file"
             )));
@@ -223,10 +223,11 @@ impl<'a> Plan<'a> {
     }
 
     /// Fits a scenario to the backend, and chooses its seeds. An error says why it is left out.
-    fn batch(&self, mut scenario: Scenario) -> Result<Batch, Error> {
-        let seeds = self.seeds(&scenario);
-        adjust_rate(&mut scenario, self.backend);
-        let scenario = fit(self.backend, scenario, self.flags.run.limit.bytes)?;
+    fn batch(&self, mut file: ScenarioFile) -> Result<Batch, Error> {
+        let seeds = self.seeds(&file);
+        adjust_rate(&mut file.scenario, self.backend);
+        fit::check(self.backend, &file, self.flags.run.limit.bytes)?;
+        let scenario = &file.scenario;
 
         if self.is_suite
             && !scenario.profile().is_built_in
@@ -237,29 +238,30 @@ impl<'a> Plan<'a> {
                 scenario.system().name
             )));
         }
-        Ok(Batch { scenario: Arc::new(scenario), seeds })
+        Ok(Batch { file, seeds })
     }
 
     /// The seeds that the flags name, or else the one in the file, or else the default.
-    fn seeds(&self, scenario: &Scenario) -> Vec<u64> {
-        match (self.flags.run.seed, self.flags.run.seeds, scenario.seed) {
+    fn seeds(&self, file: &ScenarioFile) -> Vec<u64> {
+        match (self.flags.run.seed, self.flags.run.seeds, file.scenario.seed) {
             (Some(seed), _, _) | (None, None, Some(seed)) => vec![seed],
             (None, Some(seeds), _) => seeds.iter().collect(),
-            (None, None, None) => (1..=self.default_runs(scenario)).collect(),
+            (None, None, None) => (1..=self.default_runs(file)).collect(),
         }
     }
 
-    fn default_runs(&self, scenario: &Scenario) -> u64 {
+    fn default_runs(&self, file: &ScenarioFile) -> u64 {
+        let scenario = &file.scenario;
         if let Some(templates) = scenario.templates() {
             return templates.timeline_count();
         }
 
         match scenario.profile().cost {
             _ if self.backend.is_real_time() => 1,
-            _ if scenario.system().source == Source::Absent && scenario.random.is_some() => {
+            _ if scenario.system().source == Source::Absent && file.random().is_some() => {
                 PROGRAM_RUNS
             }
-            _ if scenario.command().is_some() && scenario.random.is_some() => SUITE_RUNS,
+            _ if scenario.command().is_some() && file.random().is_some() => SUITE_RUNS,
             Cost::High => 1,
             _ if self.is_suite && !self.flags.matrix => SUITE_RUNS,
             Cost::Medium => PROGRAM_RUNS,
@@ -271,7 +273,9 @@ impl<'a> Plan<'a> {
 /// The label of a system whose scenario is invalid. It is taken from an empty scenario.
 fn label_of(selected: &SelectedSystem) -> String {
     match selected.sut.parse("", "", "name = \"x\"") {
-        Ok(empty) => empty.under(selected.variants.first().unwrap_or(&empty.variant)).label(),
+        Ok(ScenarioFile { scenario: empty, .. }) => {
+            empty.under(selected.variants.first().unwrap_or(&empty.variant)).label()
+        }
         Err(_) => selected.sut.system.name.clone(),
     }
 }

@@ -1,0 +1,68 @@
+//! Turns a scenario file and a seed into a plan.
+
+use std::sync::OnceLock;
+
+use testbed::plan::Plan;
+use testbed::run::backend::Backend;
+use testbed::spec::scenario::{Capability, Draws, ScenarioFile};
+
+use crate::draw::{self, periodic};
+use crate::repertoire::Repertoire;
+use crate::survey::Survey;
+
+/// Makes the plans of one file on one backend. All its seeds share one survey.
+pub struct Planner<'a> {
+    pub(crate) backend: &'a dyn Backend,
+    pub(crate) file: &'a ScenarioFile,
+    pub(crate) repertoire: Repertoire,
+    survey: OnceLock<Survey>,
+}
+
+impl<'a> Planner<'a> {
+    /// Creates a planner. It runs nothing until a plan needs the survey.
+    #[must_use]
+    pub fn new(backend: &'a dyn Backend, file: &'a ScenarioFile) -> Self {
+        Self { backend, file, repertoire: Repertoire::new(backend, file), survey: OnceLock::new() }
+    }
+
+    /// The plan of a seed. The first call may survey the system.
+    #[must_use]
+    pub fn plan(&self, seed: u64) -> Plan {
+        // Without system calls, a survey shows only times. The faults of a command need those. For
+        // others they are worth a run only in a soak, which has asked for them.
+        let needs_survey = self.backend.capabilities().contains(&Capability::SystemCalls)
+            || self.file.scenario.command().is_some();
+        let survey = if needs_survey { self.survey() } else { self.survey.get() };
+
+        self.draw(survey.unwrap_or(&Survey::assumed()), seed)
+    }
+
+    /// The plan of a seed, given what is known about the system. This runs nothing.
+    #[must_use]
+    pub fn draw(&self, survey: &Survey, seed: u64) -> Plan {
+        let settled = self.file.scenario.clone();
+        let scenario = match &self.file.draws {
+            Draws::Nothing => settled,
+            Draws::Periodic(nemesis) => periodic::draw(nemesis, settled, seed),
+            Draws::Random(limits) => match settled.sut.hooks.generator() {
+                Some(own_generator) => own_generator(settled, limits, seed),
+                None => draw::random(settled, &self.repertoire, survey, seed),
+            },
+        };
+        Plan::new(scenario, seed)
+    }
+
+    /// The names of the faults that `random` may draw, as `tolerates` has them.
+    #[must_use]
+    pub fn drawn_names(&self) -> Vec<String> {
+        self.file.random().map(|_| self.repertoire.names(&self.file.scenario)).unwrap_or_default()
+    }
+
+    /// Surveys the system, unless that has been done. `None` if no generator would use the result.
+    pub(crate) fn survey(&self) -> Option<&Survey> {
+        let scenario = &self.file.scenario;
+        let is_used = self.file.random().is_some() && scenario.sut.hooks.generator().is_none();
+        let take = || Survey::take(self.backend, scenario, &self.repertoire);
+        is_used.then(|| self.survey.get_or_init(take))
+    }
+}
