@@ -671,8 +671,6 @@ fn storage(scenario: &Scenario, settings: &Settings, seed: u64) -> Storage {
 
 /// Converts link conditions to those of the simulated network.
 fn simulated_conditions(conditions: LinkConditions) -> network::LinkConditions {
-    let scenario = &plan.scenario;
-    let seed = plan.seed;
     let healthy = network::LinkConditions::default();
     let queue = conditions.queue.unwrap_or(LinkConditions::QUEUE);
     let capacity = conditions.bandwidth.map(|bandwidth| network::Capacity { bandwidth, queue });

@@ -79,7 +79,7 @@ fn run(
     backend: &dyn Backend,
 ) -> Result<Report, Error> {
     let scenarios: Vec<&[Batch]> =
-        all_batches.chunk_by(|one, next| one.scenario.id == next.scenario.id).collect();
+        all_batches.chunk_by(|one, next| one.file.scenario.id == next.file.scenario.id).collect();
     let mut summaries = Vec::new();
     let mut example = None;
 
@@ -161,7 +161,7 @@ fn lost_write(backend: &dyn Backend, file: &ScenarioFile, seed: u64) -> Option<S
     let mut events = lost.events.map_lines(|line| wrapped(line, TIMELINE_INDENT)).for_stdout();
     events += &wrapped(&format!("So {}.", lost.why), "So ".len());
 
-    let id = &scenario.id;
+    let id = &file.scenario.id;
     Some(format!(
         "\nA lost write without fencing ({id}, seed {seed}):\n{events}\
          Replay it: {replay} --around verdict\n"

@@ -46,7 +46,7 @@ impl Tally {
         if batch.variant == Fencing::Epoch.name() {
             self.fenced_runs += batch.seeds;
             if !violated.is_empty() {
-                self.with_broken_clocks.push(batch.file.scenario.clone());
+                self.with_broken_clocks.push(batch.scenario.clone());
             }
         } else {
             let has_lost = violated.iter().any(|check| check.guarantee == Guarantee::NoLostWrite);
@@ -61,7 +61,7 @@ impl Tally {
 
         for batch in self.surprises.iter().take(SURPRISES_MAX) {
             let reason = batch.reason().unwrap_or_default();
-            writeln!(f, "  {} with --fencing {}: {reason}", batch.file.scenario, batch.variant)?;
+            writeln!(f, "  {} with --fencing {}: {reason}", batch.scenario, batch.variant)?;
             if let Some(replay) = &batch.replay {
                 writeln!(f, "    {replay}")?;
             }
