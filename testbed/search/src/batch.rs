@@ -5,10 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 
-use parking_lot::Mutex;
 use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::plan::Plan;
@@ -20,6 +17,7 @@ use testbed::run::stacks;
 use testbed::spec::scenario::Scenario;
 
 use crate::planner::Planner;
+use crate::pool;
 use crate::second_run;
 
 /// Config of the runner.
@@ -33,11 +31,6 @@ pub struct RunnerConfig {
     pub keep_all: bool,
     /// Way to reproduce the result of a run.
     pub again: Reproduction,
-}
-
-/// Number of cores: the default number of runs at the same time in virtual time.
-pub fn cores() -> usize {
-    thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
 /// Runs all seeds of all batches, at most `config.jobs` at the same time. Calls `done` after each
@@ -54,45 +47,25 @@ pub fn run_all(
     done: &(dyn Fn(&Scenario, &SeedReport) + Sync),
 ) -> Result<Vec<Vec<SeedReport>>, Error> {
     let planners: Vec<_> = batches.iter().map(|batch| Planner::new(backend, &batch.file)).collect();
-    let work: Vec<(usize, u64)> = batches
+    let work = batches
         .iter()
         .enumerate()
-        .flat_map(|(index, batch)| batch.seeds.iter().map(move |seed| (index, *seed)))
-        .collect();
-    let next = AtomicUsize::new(0);
-    let results = Mutex::new(vec![Vec::new(); batches.len()]);
-    let first_error = Mutex::new(None);
+        .flat_map(|(index, batch)| batch.seeds.iter().map(move |seed| (index, *seed)));
+    let run = |(batch, seed): (usize, u64)| -> Result<_, Error> {
+        let plan = planners[batch].plan(seed);
 
-    let worker = || {
-        while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let plan = planners[*batch].plan(*seed);
-
-            // The cores of a hundred seeds could fill the disk.
-            let cores_in = config.out.as_deref().filter(|_| batches[*batch].seeds[0] == *seed);
-            match run_and_keep(backend, config, &plan, cores_in) {
-                Ok(report) => {
-                    done(&plan.scenario, &report);
-                    results.lock()[*batch].push(report);
-                }
-                Err(error) => {
-                    next.store(work.len(), Ordering::Relaxed); // The others stop, too.
-                    first_error.lock().get_or_insert(error);
-                    return;
-                }
-            }
-        }
+        // The cores of a hundred seeds could fill the disk.
+        let cores_in = config.out.as_deref().filter(|_| batches[batch].seeds[0] == seed);
+        let report = run_and_keep(backend, config, &plan, cores_in)?;
+        done(&plan.scenario, &report);
+        Ok((batch, report))
     };
-    thread::scope(|scope| {
-        for _ in 0..config.jobs.clamp(1, work.len().max(1)) {
-            scope.spawn(worker);
-        }
-    });
 
-    if let Some(error) = first_error.into_inner() {
-        return Err(error);
+    let mut results = vec![Vec::new(); batches.len()];
+    for result in pool::map_until(config.jobs, work, run, Result::is_err) {
+        let (batch, report) = result?;
+        results[batch].push(report);
     }
-
-    let mut results = results.into_inner();
     for reports in &mut results {
         reports.sort_by_key(|report| report.seed);
     }

@@ -13,7 +13,6 @@
 mod curve;
 
 use std::collections::BTreeSet;
-use std::thread;
 use std::time::Duration;
 
 use checker::text::{counted, listed};
@@ -32,6 +31,7 @@ use testbed::spec::scenario::Scenario;
 use testbed::units::{HumanDuration, millis, nanoseconds};
 
 use self::curve::{Curve, Sample};
+use crate::pool;
 use crate::second_run;
 
 /// Minimum number of forks in a round.
@@ -209,18 +209,12 @@ impl<'a> Forks<'a> {
     /// Runs a fork at each of these times.
     fn run_round(&mut self, times: &[u64]) -> Result<(), Error> {
         for times in times.chunks(self.search.jobs) {
-            let forks = &*self;
-            let reports: Result<Vec<SeedReport>, Error> = thread::scope(|scope| {
-                let start = |(&at, number)| scope.spawn(move || forks.run_one(at, number));
-                let threads: Vec<_> = times.iter().zip(forks.count..).map(start).collect();
-                threads
-                    .into_iter()
-                    .map(|run| run.join().expect("a run catches its panic"))
-                    .collect()
-            });
+            let forks = times.iter().copied().zip(self.count..);
+            let run = |(at, number)| self.run_one(at, number);
+            let reports = pool::map_until(times.len(), forks, run, Result::is_err);
 
-            for (&at, report) in times.iter().zip(reports?) {
-                self.add(at, &report);
+            for (&at, report) in times.iter().zip(reports) {
+                self.add(at, &report?);
             }
             (self.search.progress)(self.count);
         }

@@ -8,6 +8,7 @@ pub mod draw;
 pub mod finding;
 pub mod fit;
 pub mod planner;
+pub mod pool;
 pub mod rate;
 pub mod regression;
 mod repertoire;

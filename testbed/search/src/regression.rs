@@ -6,10 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 
-use parking_lot::Mutex;
 use testbed::error::Error;
 use testbed::judge::{Judge, Judgement, Outcome, Sought};
 use testbed::plan::Plan;
@@ -21,6 +18,7 @@ use testbed::spec::scenario::{Scenario, ScheduledFault};
 use testbed::workload::Check;
 
 use crate::finding::Manifest;
+use crate::pool;
 use crate::second_run;
 
 /// A test runs at most this many seeds for each one that has to count.
@@ -121,24 +119,10 @@ impl Regression<'_> {
 
     /// Runs new seeds side by side, and adds their results up to the first failure.
     fn run_all(&self, seeds: &[u64], test: &mut TestResult) -> Result<(), Error> {
-        let next = AtomicUsize::new(0);
-        let results = Mutex::new(BTreeMap::new());
-        let worker = || {
-            while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-                let result = self.run_one(&self.scenario, seed);
-                if matches!(result, Err(_) | Ok((_, SeedResult::Failed(_)))) {
-                    next.store(seeds.len(), Ordering::Relaxed); // The others stop, too.
-                }
-                results.lock().insert(seed, result);
-            }
-        };
-        thread::scope(|scope| {
-            for _ in 0..self.jobs.min(seeds.len()) {
-                scope.spawn(worker);
-            }
-        });
+        let run = |seed: &u64| self.run_one(&self.scenario, *seed);
+        let is_last = |result: &_| matches!(result, Err(_) | Ok((_, SeedResult::Failed(_))));
 
-        for result in results.into_inner().into_values() {
+        for result in pool::map_until(self.jobs, seeds.iter(), run, is_last) {
             let (judgement, result) = result?;
             test.runs.push(judgement);
             match result {

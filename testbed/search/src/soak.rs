@@ -30,7 +30,6 @@ mod trials;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -52,6 +51,7 @@ pub use self::report::{interim_report, merged_report, report};
 pub use self::tally::{FailureGroup, StricterFailure, Tally};
 use self::trials::Trials;
 pub use super::finding::Finding;
+use crate::pool;
 
 /// Time between two saves of the tally.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -140,7 +140,7 @@ pub fn soak(
     tally.name = config.name();
     tally.is_real_time = backend.is_real_time();
 
-    let trials = match Trials::new(backend, config, &mut tally) {
+    let mut trials = match Trials::new(backend, config, &mut tally) {
         Ok(trials) => trials,
         Err(error) => {
             tally.elapsed += control.elapsed();
@@ -153,27 +153,32 @@ pub fn soak(
         config,
         control,
         earlier: tally.elapsed,
-        trials: Mutex::new(trials),
         tally: Mutex::new(tally),
         saved_at: Mutex::default(),
-        error: Mutex::default(),
     };
-    thread::scope(|scope| {
-        for _ in 0..config.jobs.max(1) {
-            scope.spawn(|| soak.work());
+    let next = || {
+        if control.is_over() {
+            None
+        } else {
+            trials.next(&mut soak.tally.lock(), control).transpose()
         }
-    });
+    };
+    let errors = pool::for_each(config.jobs, std::iter::from_fn(next), |trial| soak.run(&trial?));
 
     let mut tally = soak.tally.into_inner();
     tally.elapsed = soak.earlier + control.elapsed();
-    finish(config, tally, soak.error.into_inner())
+    finish(config, tally, errors)
 }
 
 /// Saves the tally with the error that has ended the soak, if there is one. So `merge` notices a
 /// soak that has broken down, or that has never got to a run.
-fn finish(config: &Config, mut tally: Tally, error: Option<Error>) -> Result<Tally, Error> {
-    // Ctrl-C and `--for` are ordinary ways to end a soak.
-    let error = error.filter(|error| !matches!(error, Error::Interrupted));
+fn finish(
+    config: &Config,
+    mut tally: Tally,
+    errors: impl IntoIterator<Item = Error>,
+) -> Result<Tally, Error> {
+    // Ctrl-C and `--for` are ordinary ways to end a soak. Its open trials are left for `resume`.
+    let error = errors.into_iter().find(|error| !matches!(error, Error::Interrupted));
     if let Some(error) = &error {
         tally.error = Some(error.to_string());
     }
@@ -189,29 +194,11 @@ struct Soak<'a> {
     control: &'a dyn Control,
     /// The time that the soak had run before it was resumed.
     earlier: Duration,
-    trials: Mutex<Trials<'a>>,
     tally: Mutex<Tally>,
     saved_at: Mutex<Duration>,
-    /// The first error. It stops all workers.
-    error: Mutex<Option<Error>>,
 }
 
 impl Soak<'_> {
-    /// Runs one trial after the other, until the soak ends.
-    fn work(&self) {
-        while !self.control.is_over() && self.error.lock().is_none() {
-            let next = self.trials.lock().next(&mut self.tally.lock(), self.control);
-            let Some(trial) = next.transpose() else { return };
-            match trial.and_then(|trial| self.run(&trial)) {
-                Ok(()) => {}
-                Err(Error::Interrupted) => return, // The trial stays open, for `resume`.
-                Err(error) => {
-                    self.error.lock().get_or_insert(error);
-                }
-            }
-        }
-    }
-
     fn run(&self, trial: &Trial) -> Result<(), Error> {
         let (report, result) = run_plan(self.backend, &trial.plan);
         let is_fatal =

@@ -11,7 +11,8 @@ use std::time::Duration;
 use checker::text::counted;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use search::batch::{RunnerConfig, cores, run_all};
+use search::batch::{RunnerConfig, run_all};
+use search::pool;
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
 use testbed::output::matrix::{Matrix, Row};
@@ -174,11 +175,10 @@ fn runner_config(
     out: PathBuf,
 ) -> RunnerConfig {
     let is_real_time = backend.is_real_time();
-    let default_jobs = if is_real_time { 1 } else { cores() };
     let has_single_run = host.is_none() && batches.iter().any(|batch| batch.seeds.len() == 1);
 
     RunnerConfig {
-        jobs: flags.run.jobs.map_or(default_jobs, usize::from),
+        jobs: pool::jobs(backend, flags.run.jobs),
         keep_all: flags.run.keep_all || flags.keep_data || is_real_time || has_single_run,
         again: if is_real_time {
             Reproduction::Checked(out.clone())

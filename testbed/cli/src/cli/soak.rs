@@ -9,6 +9,7 @@ use std::str::FromStr;
 
 use checker::text::quoted;
 use clap::Args;
+use search::pool;
 use search::soak::{self, Config, Keep, Tally};
 use serde_json::json;
 use testbed::error::Error;
@@ -155,14 +156,13 @@ fn run_on(
     let scenarios = chosen.scenarios.iter().chain(&chosen.crash_points).map(|file| &file.scenario);
     selected.note_untested(&selected.untested_workloads(scenarios));
 
-    let jobs = if backend.is_real_time() { 1 } else { search::batch::cores() };
     let tested = || tested_commit(host, &selected.sut);
     let config = Config {
         scenarios: chosen.scenarios,
         crash_points: chosen.crash_points,
         slice: (flags.slice.index, flags.slice.count),
         runs_max: flags.runs,
-        jobs: flags.jobs.map_or(jobs, usize::from),
+        jobs: pool::jobs(backend, flags.jobs),
         keep: flags.keep,
         out: flags.out_dir(),
         commit: flags.commit.clone().unwrap_or_else(tested),

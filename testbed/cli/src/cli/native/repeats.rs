@@ -4,13 +4,12 @@ use std::fs::{self, File};
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::thread;
 
 use checker::text::{counted, printable};
 use clap::Args;
-use search::batch::cores;
 use search::fit;
 use search::planner::Planner;
+use search::pool;
 use testbed::error::Error;
 use testbed::output::run_dir;
 use testbed::plan::Plan;
@@ -75,15 +74,9 @@ pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
     let all = counted(seeds.len(), "seed");
     eprintln!("{all} of {} on {label}, each run twice", scenario.id);
 
-    for seeds in seeds.chunks(flags.jobs.map_or(cores(), usize::from)) {
-        let pairs: Vec<_> = thread::scope(|scope| {
-            let start = |&seed| scope.spawn(move || run_twice(flags, &planner.plan(seed)));
-            let threads: Vec<_> = seeds.iter().map(start).collect();
-            threads
-                .into_iter()
-                .map(|thread| thread.join().expect("a run catches its panics"))
-                .collect()
-        });
+    for seeds in seeds.chunks(pool::jobs(&*backend, flags.jobs)) {
+        let run = |seed: &u64| run_twice(flags, &planner.plan(*seed));
+        let pairs = pool::map_until(seeds.len(), seeds.iter(), run, Result::is_err);
 
         for (seed, pair) in seeds.iter().zip(pairs) {
             match pair? {

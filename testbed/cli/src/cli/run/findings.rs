@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use search::batch::cores;
 use search::finding::{self, ORIGINAL, SavedFinding, Subject};
 use search::fit;
+use search::pool;
 use search::regression::{FailedRun, Regression};
 use testbed::error::Error;
 use testbed::output::report::{Case, Report};
@@ -167,14 +167,13 @@ impl FindingTest {
         };
 
         let range = flags.run.seeds.map(|seeds| seeds.iter().collect());
-        let default_jobs = if backend.is_real_time() { 1 } else { cores() };
         let regression = Regression {
             backend,
             manifest: &saved.manifest,
             recorded: recorded.into_iter().map(read).collect::<Result<_, _>>()?,
             scenario: read(&saved.manifest.test.file)?,
             seeds: range.or(flags.run.seed.map(|seed| vec![seed])),
-            jobs: flags.run.jobs.map_or(default_jobs, usize::from),
+            jobs: pool::jobs(backend, flags.run.jobs),
             progress: &progress,
         };
         let result = regression.run();

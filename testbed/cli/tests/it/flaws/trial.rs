@@ -1,7 +1,5 @@
 //! One run of the store in `tests/flaws/`, as nodes or as servers, and the verdict it must get.
 
-use std::sync::Mutex;
-
 use serde_json::Value;
 
 use crate::program::Site;
@@ -140,22 +138,9 @@ fn findings(batch: &Value) -> Vec<String> {
 #[track_caller]
 pub(crate) fn assert_verdicts(trials: &[Trial], ways: &[Way]) {
     let runs = trials.iter().flat_map(|trial| ways.iter().map(move |way| (trial, *way)));
-    let waiting = Mutex::new(runs);
-    let next_run = || waiting.lock().unwrap().next();
-    let wrong = Mutex::new(Vec::new());
+    let run = |(trial, way): (&Trial, Way)| trial.run(&site(), way);
+    let results = search::pool::map_until(PARALLEL_RUNS, runs, run, |_| false);
 
-    std::thread::scope(|scope| {
-        for _ in 0..PARALLEL_RUNS {
-            scope.spawn(|| {
-                while let Some((trial, way)) = next_run() {
-                    if let Err(report) = trial.run(&site(), way) {
-                        wrong.lock().unwrap().push(report);
-                    }
-                }
-            });
-        }
-    });
-
-    let wrong = wrong.into_inner().unwrap();
+    let wrong: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     assert!(wrong.is_empty(), "{} wrong verdicts:\n\n{}", wrong.len(), wrong.join("\n"));
 }
