@@ -579,7 +579,7 @@ impl SimCluster {
         } else {
             stopped.join("; ")
         };
-        Err(Failure::NotReady { why })
+        Err(Failure::not_ready(why))
     }
 
     /// A shard, from the newest published record.

@@ -44,7 +44,7 @@ pub enum TestError {
     /// The runs have ended with another outcome than a pass.
     #[error("the test has not passed\n{0}")]
     NotPassed(Box<Report>),
-    /// A file or a setting is wrong, there is no seed, or virtual time is unavailable.
+    /// A file or a setting is wrong, the cluster does not start, or virtual time is unavailable.
     #[error(transparent)]
     NotRun(#[from] Error),
 }

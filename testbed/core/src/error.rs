@@ -4,12 +4,15 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::name::Name;
+use crate::problem::{Problem, listed};
 use crate::spec::scenario::{FaultKind, ScenarioError};
 use crate::spec::system::SystemError;
 use crate::units::ByteSize;
+use crate::workload::Check;
 
 /// Error that prevents a run, or that prevents writing its results.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// A scenario is unknown or invalid.
     #[error(transparent)]
@@ -17,15 +20,10 @@ pub enum Error {
     /// A system is unknown or invalid.
     #[error(transparent)]
     System(#[from] SystemError),
-    /// The flags do not fit together, or not this program. The text says what to do.
+    /// The arguments are wrong, and the text says what to write. Only the command line creates
+    /// this error.
     #[error("{0}")]
     Usage(String),
-    /// A replay needs a seed.
-    #[error("no seed given; choose a run with --seed N: `{command}`")]
-    WhichSeed {
-        /// The command with some seed.
-        command: String,
-    },
     /// The run to shrink does not violate the guarantee.
     #[error("nothing to shrink: the run does not {wanted}; find a seed that does with `{command}`")]
     NothingToShrink {
@@ -40,14 +38,24 @@ pub enum Error {
         /// The error.
         error: checker::Error,
     },
-    /// The run does not contain the focus that `--around` names.
+    /// The run to bisect has no moment at which it could fork.
     #[error(
-        "there is nothing around \"{around}\" in this run; name `verdict` (if something is \
-         violated), a key such as k0, a time such as 12.5s, or the index of an event"
+        "nothing to bisect: the run fails before its workload begins; replay it without --bisect"
     )]
-    NothingThere {
-        /// Value of `--around`.
-        around: String,
+    NothingToBisect,
+    /// Two runs of one seed differ, so there is nothing to shrink or to bisect.
+    #[error("the run is not deterministic, so it cannot be shrunk or bisected: {why}")]
+    NotRepeatable {
+        /// The difference.
+        why: String,
+    },
+    /// The crash points of a scenario cannot be listed.
+    #[error("cannot try the crash points of {scenario}: {why}")]
+    NoCrashPoints {
+        /// The scenario.
+        scenario: String,
+        /// Reason, and what to do.
+        why: String,
     },
     /// The directory does not belong to a soak, or was written by another version.
     #[error(transparent)]
@@ -87,6 +95,46 @@ pub enum Error {
         /// The flag that selects a variant with the action.
         flag: String,
     },
+    /// Neither a client nor a command would test the system.
+    #[error(
+        "{system} has no [client], so nothing would send requests; add one, or name a command that \
+         tests the system, as in `-- pytest tests/`"
+    )]
+    NoClient {
+        /// The system, as the user has named it.
+        system: String,
+    },
+    /// The workload gives a verdict on no promise of the system.
+    #[error(
+        "the workload {workload} of {scenario} can check none of the promises of {system}: \
+         {promises}; choose another with --workload, or promise one of its checks: {checks}",
+        promises = listed(promises),
+        checks = listed(checks)
+    )]
+    NothingToCheck {
+        /// The workload.
+        workload: String,
+        /// The scenario.
+        scenario: String,
+        /// System and variant.
+        system: String,
+        /// What the system promises.
+        promises: Box<[Check]>,
+        /// What the workload checks.
+        checks: Box<[Check]>,
+    },
+    /// The system cannot be upgraded as requested.
+    #[error("{0}")]
+    BadUpgrade(Problem),
+    /// An upgrade was requested, but the scenario has none.
+    #[error(
+        "{scenario} upgrades nothing; run rolling-upgrade, add parameters = \"new\" to a restart, \
+         or remove --upgrade"
+    )]
+    NoUpgrade {
+        /// The scenario.
+        scenario: String,
+    },
     /// A run would need too much memory.
     #[error(
         "a run of {scenario} needs about {needed} of memory, and the limit is {limit}; use fewer \
@@ -110,15 +158,55 @@ pub enum Error {
         /// Reason, and what to do.
         reason: String,
     },
-    /// This machine cannot start a cluster.
-    #[error("{0}")]
-    Backend(String),
-    /// A program cannot run in virtual time, for this reason.
-    #[error("{0}\nTo do without virtual time, pass --real-time to `run`, `test` or `soak`")]
-    NeedsRealTime(String),
+    /// This machine cannot provide something, such as a namespace, a container or a process.
+    #[error(transparent)]
+    Machine(Box<dyn std::error::Error + Send + Sync>),
+    /// A program of the system is missing.
+    #[error("{why}")]
+    NotInstalled {
+        /// The system, and how to install it.
+        why: String,
+    },
+    /// The cluster did not start.
+    #[error("the cluster never became ready: {why}")]
+    NotStarted {
+        /// The missing condition, or the error.
+        why: String,
+    },
+    /// No operation of a run has succeeded, as when its client does not work.
+    #[error("seed {seed}: {why}")]
+    NotWorking {
+        /// The seed of the run.
+        seed: u64,
+        /// Its first failure.
+        why: String,
+    },
+    /// The user's generator, check or command does not work.
+    #[error("seed {seed}: {why}")]
+    BadWorkload {
+        /// The seed of the run.
+        seed: u64,
+        /// The program, and what it did.
+        why: String,
+    },
+    /// This machine or a program does not allow virtual time.
+    #[error("{why}\nTo do without virtual time, pass --real-time to `run`, `test` or `soak`")]
+    NeedsRealTime {
+        /// What is missing, or what the program did.
+        why: String,
+    },
     /// Ctrl-C or SIGTERM interrupted the program.
     #[error("interrupted: all started processes were stopped")]
     Interrupted,
+    /// Another command has locked the directory of the runs.
+    #[error(
+        "another command is writing to {}; wait for it, or name another directory with --out",
+        dir.display()
+    )]
+    Locked {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// A result cannot be written.
     #[error(
         "cannot write {}: {source}; use --out to name a writable directory with free space",
@@ -153,6 +241,13 @@ pub enum SoakDirError {
         /// Version of this program.
         known: String,
     },
+    /// It has no soak that these arguments could resume.
+    #[error("{} has no soak of this program with these scenarios and flags; repeat the earlier \
+             command, or remove --resume", dir.display())]
+    NothingToResume {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// A file in it is damaged.
     #[error("{}: {why}; remove the damaged file and try again", file.display())]
     Damaged {
@@ -176,6 +271,12 @@ pub enum FindingError {
     /// The directory has nothing of a finding.
     #[error("there is no finding in this directory; name one that `soak` or `shrink` has written")]
     Absent,
+    /// Its directory would replace something else.
+    #[error("this exists and is not a finding; name a new directory with --out")]
+    Taken,
+    /// This scenario of it has no fixed faults.
+    #[error("{0} draws its faults, but a finding states them; remove `random` or `nemesis`")]
+    Draws(String),
     /// A scenario file lies among the findings.
     #[error("a scenario alone is not a finding; make one of it with `shrink`, or move it away")]
     LoneScenario,

@@ -12,7 +12,7 @@ pub use self::docker::DockerError;
 pub use self::not_yet::NotYet;
 pub(crate) use self::not_yet::of_host;
 use testbed::cluster::Endpoint;
-use testbed::run::result::Failure;
+use testbed::run::result::{Cause, Failure};
 use testbed::spec::scenario::ScenarioError;
 use testbed::spec::system::SystemError;
 use testbed::units::HumanDuration;
@@ -105,13 +105,17 @@ pub(crate) fn cannot_start(name: impl ToString) -> impl Fn(io::Error) -> Error {
 /// For errors before the workload begins.
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self::NotReady { why: error.to_string() }
+        let cause = match error {
+            Error::Exited { host, .. } => Cause::Exited(host),
+            _ => Cause::Other,
+        };
+        Self::NotReady { why: error.to_string(), cause }
     }
 }
 
 impl From<Error> for testbed::error::Error {
     fn from(error: Error) -> Self {
-        Self::Backend(error.to_string())
+        Self::Machine(error.into())
     }
 }
 
@@ -132,6 +136,6 @@ pub enum NoVirtualTime {
 
 impl From<NoVirtualTime> for testbed::error::Error {
     fn from(error: NoVirtualTime) -> Self {
-        Self::NeedsRealTime(format!("{error}; {SEE_DOCTOR}"))
+        Self::NeedsRealTime { why: format!("{error}; {SEE_DOCTOR}") }
     }
 }

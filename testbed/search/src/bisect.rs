@@ -103,7 +103,7 @@ impl Search<'_> {
             }
             Err(error) => return error,
         };
-        Error::Backend(format!("cannot bisect a run that does not repeat: {why}"))
+        Error::NotRepeatable { why }
     }
 }
 
@@ -134,11 +134,7 @@ impl<'a> Forks<'a> {
         }
 
         let Some(end) = whole.digests.keys().next_back().map(|end| millis(*end) + 1) else {
-            return Err(Error::Usage(
-                "nothing to bisect: the run fails before its workload begins; replay it without \
-                 --bisect"
-                    .to_owned(),
-            ));
+            return Err(Error::NothingToBisect);
         };
         let without = search.without.unwrap_or(Omitted::Nothing);
         Ok(Self {

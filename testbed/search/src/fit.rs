@@ -6,7 +6,7 @@ use std::time::Duration;
 use testbed::error::Error;
 use testbed::installed;
 use testbed::name::Name;
-use testbed::problem::{Problem, listed};
+use testbed::problem::listed;
 use testbed::run::backend::Backend;
 use testbed::spec::scenario::{
     Capability, Change, DiskFault, Draws, Fault, Need, Point, Scenario, ScenarioFile,
@@ -63,11 +63,7 @@ fn check_client(scenario: &Scenario) -> Result<(), Error> {
     if scenario.variant().has_client() || scenario.command().is_some() {
         return Ok(());
     }
-    Err(Error::Usage(format!(
-        "{} has no [client], so nothing would send requests; add one, or name a command that \
-         tests the system, as in `-- pytest tests/`",
-        scenario.system().as_written()
-    )))
+    Err(Error::NoClient { system: scenario.system().as_written().to_string() })
 }
 
 /// Checks that the variant of the system has every action that the scenario needs.
@@ -179,28 +175,23 @@ fn check_changes(backend: &dyn Backend, file: &ScenarioFile) -> Result<(), Error
         return Err(refused_cluster(backend, scenario, need.to_string()));
     }
 
-    let usage = |problem: Problem| Error::Usage(problem.to_string());
     if scenario.upgrade().is_required() && !may_upgrade(backend, file) {
-        scenario.upgrade().check().map_err(usage)?;
+        scenario.upgrade().check().map_err(Error::BadUpgrade)?;
 
         // Shrinking may have shown that a failure needs no upgrade.
         if scenario.origin.is_none() {
-            return Err(Error::Usage(format!(
-                "{} upgrades nothing; run rolling-upgrade, add parameters = \"new\" to a restart, \
-                 or remove --upgrade",
-                scenario.id
-            )));
+            return Err(Error::NoUpgrade { scenario: scenario.id.clone() });
         }
     }
 
     if may_upgrade(backend, file) {
-        scenario.upgrade().check().map_err(usage)?;
+        scenario.upgrade().check().map_err(Error::BadUpgrade)?;
         installed::check_change(scenario.topology(), &scenario.upgrade().values())
-            .map_err(usage)?;
+            .map_err(Error::BadUpgrade)?;
     }
     for change in changes {
         if let Change::Set(values) = change {
-            installed::check_change(scenario.topology(), values).map_err(usage)?;
+            installed::check_change(scenario.topology(), values).map_err(Error::BadUpgrade)?;
         }
     }
     Ok(())
@@ -261,15 +252,13 @@ fn check_random(
 fn check_promises(scenario: &Scenario) -> Result<(), Error> {
     let Some(promises) = scenario.checks().uncheckable_promises() else { return Ok(()) };
 
-    Err(Error::Usage(format!(
-        "the workload {} of {} can check none of the promises of {}: {}; choose another with \
-         --workload, or promise one of its checks: {}",
-        scenario.workload.kind,
-        scenario.id,
-        scenario.label(),
-        listed(promises),
-        listed(scenario.checks().judges().iter().map(|judge| judge.check)),
-    )))
+    Err(Error::NothingToCheck {
+        workload: scenario.workload.kind.to_string(),
+        scenario: scenario.id.clone(),
+        system: scenario.label(),
+        promises: promises.into_iter().collect(),
+        checks: scenario.checks().judges().iter().map(|judge| judge.check).collect(),
+    })
 }
 
 fn refused_cluster(backend: &dyn Backend, scenario: &Scenario, reason: String) -> Error {

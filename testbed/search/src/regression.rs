@@ -201,7 +201,9 @@ impl Regression<'_> {
 /// Fails if the servers or the clients do not work at all, as when a program is missing.
 fn check_set_up(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
     match report.failures.first() {
-        Some(Failure::Broken { what }) if report.ok() == 0 => Err(Error::Backend(what.clone())),
+        Some(Failure::Broken { what }) if report.ok() == 0 => {
+            Err(Error::NotWorking { seed: report.seed, why: what.clone() })
+        }
         _ => check_started(scenario, report),
     }
 }

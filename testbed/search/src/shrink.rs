@@ -223,10 +223,9 @@ fn confirm(
 ) -> Result<(), Error> {
     match second_run::divergence(backend, scenario, seed, first)? {
         None => Ok(()),
-        Some(divergence) => Err(Error::Usage(format!(
-            "the run is not deterministic, so it cannot be shrunk: a second run of seed {seed} \
-             {divergence}"
-        ))),
+        Some(divergence) => {
+            Err(Error::NotRepeatable { why: format!("a second run of seed {seed} {divergence}") })
+        }
     }
 }
 

@@ -276,7 +276,7 @@ mod tests {
         assert!(finish(&config, good_runs.clone(), Some(Error::Interrupted)).is_ok());
         assert_eq!(saved_outcome(), Outcome::Pass);
 
-        let broken = Error::Backend("the generator has failed".to_owned());
+        let broken = Error::BadWorkload { seed: 1, why: "the generator has failed".to_owned() };
         assert!(finish(&config, good_runs, Some(broken)).is_err());
         assert_eq!(saved_outcome(), Outcome::Error);
     }

@@ -97,7 +97,7 @@ pub(super) fn run(command: Command) -> Result<ExitCode, Error> {
         Command::Keep(flags) => up::keep(&flags),
         Command::Client(flags) => clients::program::serve(&flags)
             .map(|()| ExitCode::SUCCESS)
-            .map_err(|error| Error::Backend(format!("the client cannot go on: {error}"))),
+            .map_err(|error| Error::Machine(format!("the client cannot go on: {error}").into())),
         Command::Schema { format } => {
             print(format.schema());
             Ok(ExitCode::SUCCESS)

@@ -100,7 +100,9 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
         } else {
             run_dir::replay_command(&file.scenario, 1)
         };
-        return Err(Error::WhichSeed { command });
+        return Err(Error::Usage(format!(
+            "no seed given; choose a run with --seed N: `{command}`"
+        )));
     };
     fit::check(backend, &file, flags.limit.bytes)?;
     let plan = Planner::new(backend, &file).plan(seed);
@@ -188,7 +190,7 @@ impl ReplayResult<'_> {
         let timeline = match &flags.around {
             None => timeline::render(scenario, report, result),
             Some(around) => timeline::render_around(around, scenario, report, result)
-                .ok_or_else(|| Error::NothingThere { around: around.to_string() })?,
+                .ok_or_else(|| nothing_around(around))?,
         };
         if !flags.bisection.bisect {
             print(&timeline.for_stdout());
@@ -242,4 +244,11 @@ impl ReplayResult<'_> {
         }
         Ok(())
     }
+}
+
+fn nothing_around(focus: &Focus) -> Error {
+    Error::Usage(format!(
+        "there is nothing around \"{focus}\" in this run; name `verdict` (if something is \
+         violated), a key such as k0, a time such as 12.5s, or the index of an event"
+    ))
 }

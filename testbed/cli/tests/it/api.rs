@@ -1,8 +1,15 @@
 //! `Test`: only a pass is `Ok`.
 
+use std::fs::{self, File};
+use std::io::Write as _;
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
-use splitbrain::{Outcome, Test, TestError};
+use splitbrain::workload::{
+    Function, HistoryCheck, Invocation, Message, StdRng, Verdict, Workload,
+};
+use splitbrain::{Error, Outcome, Test, TestError};
 
 use crate::program::Site;
 
@@ -81,4 +88,79 @@ fn test_without_a_run_is_an_error() {
     ] {
         assert!(matches!(test.check(), Err(TestError::NotRun(_))));
     }
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn reasons_not_to_run_have_types() {
+    let site = Site::new();
+    let system = |more: &str| {
+        let file = "nodes = 1\nprobe.ready = 'false'\nprocess = [{ run = 'exit 1' }]";
+        site.write("mine.toml", &format!("{file}\n{more}"));
+        Test::system(site.path("mine.toml")).scenario("no-faults")
+    };
+    let error = |test: Test| match test.check().unwrap_err() {
+        TestError::NotRun(error) => error,
+        other => panic!("{other}"),
+    };
+
+    assert!(matches!(error(system("")), Error::NoClient { .. }));
+    assert!(matches!(error(system("").command("true", &[])), Error::NotStarted { .. }));
+
+    let missing = system("install = { version = 'absent', hint = 'run make' }");
+    assert!(matches!(error(missing.command("true", &[])), Error::NotInstalled { .. }));
+
+    let with_socket = Test::node("python3", &["-c", "import socket; socket.socket()"]);
+    assert!(matches!(error(with_socket.scenario("no-faults")), Error::NeedsRealTime { .. }));
+}
+
+/// Logs the first operation of each run to a file, which the first run opens.
+#[derive(Clone)]
+struct Logging {
+    path: PathBuf,
+    log: Arc<OnceLock<File>>,
+    has_begun: bool,
+}
+
+impl Workload for Logging {
+    fn name(&self) -> &'static str {
+        "logging"
+    }
+
+    fn messages(&self) -> Vec<Message> {
+        vec![Message::new(Function::writing("ping"), &[])]
+    }
+
+    fn readiness(&self) -> Invocation {
+        Invocation::new(Function::writing("ping"), None, ())
+    }
+
+    fn next(&mut self, _: u64, _: &mut StdRng) -> Invocation {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            let mut log = self.log.get_or_init(|| File::create(&self.path).unwrap());
+            log.write_all(b"run\n").unwrap();
+        }
+        self.readiness()
+    }
+
+    fn checks(&self) -> Vec<HistoryCheck> {
+        vec![HistoryCheck::new("anything", |_| Verdict::Holds)]
+    }
+}
+
+/// Each run has its own table of descriptors, in which the number of that file means another.
+#[test]
+#[ignore = "needs virtual time"]
+fn workload_may_share_a_file_between_runs() -> Result<(), TestError> {
+    let site = Site::new();
+    let logging = |path| {
+        let workload = Logging { path: site.path(path), log: Arc::default(), has_begun: false };
+        test(&site, "", "").workload(workload).check()
+    };
+
+    logging("log")?;
+    assert_eq!(fs::read_to_string(site.path("log")).unwrap(), "run\nrun\n");
+
+    assert!(logging("missing/log").is_err(), "a panic of the workload is no pass");
+    Ok(())
 }

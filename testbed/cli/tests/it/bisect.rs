@@ -97,7 +97,7 @@ fn run_or_fork_that_does_not_repeat_is_refused() {
             .unwrap();
 
         let ended = site.line(&format!("{REPLAY} --bisect --seed 1 --jobs 1"));
-        ended.assert(2, &["cannot bisect a run that does not repeat", "splitbrain repeats"]);
+        ended.assert(2, &["is not deterministic", "splitbrain repeats"]);
     }
 }
 

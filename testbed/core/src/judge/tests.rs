@@ -77,7 +77,7 @@ fn run_has_the_same_judgement_alone_in_a_batch_and_in_a_replay() {
         (unknown(MonotonicReads), judgement(Pass, &[])),
         (failing(crash()), judgement(Fail, &["node_stopped"])),
         (failing(Failure::NoOkRead), judgement(Inconclusive, &[])),
-        (failing(Failure::NotReady { why: String::new() }), judgement(Error, &[])),
+        (failing(Failure::not_ready(String::new())), judgement(Error, &[])),
         (failing(Failure::Broken { what: String::new() }), judgement(Error, &[])),
         (failing(Failure::Interrupted), judgement(Error, &[])),
     ] {
@@ -126,7 +126,7 @@ fn vacuous_run_of_our_own_scenario_fails_except_in_a_finding() {
 
     let judge = judge.seeking(Sought::Recorded("linearizable"));
     assert_eq!(judge.failure(&Failure::NoOkRead), Inconclusive);
-    assert_eq!(judge.failure(&Failure::NotReady { why: String::new() }), Fail);
+    assert_eq!(judge.failure(&Failure::not_ready(String::new())), Fail);
 }
 
 #[test]

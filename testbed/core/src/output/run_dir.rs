@@ -58,10 +58,7 @@ pub fn lock(out: &Path, scenario: &Scenario) -> Result<fs::File, Error> {
         .map_err(|source| Error::Unwritable { path: path.clone(), source })?;
 
     match dir.try_lock() {
-        Err(fs::TryLockError::WouldBlock) => Err(Error::Usage(format!(
-            "another command is writing to {}; wait for it, or name another directory with --out",
-            path.display()
-        ))),
+        Err(fs::TryLockError::WouldBlock) => Err(Error::Locked { dir: path }),
         _ => Ok(dir), // Some file systems have no locks.
     }
 }

@@ -12,7 +12,7 @@ use checker::{Event, Gap, NodeEvent, Verdict};
 pub use report::{Claim, ClaimSource};
 use serde::Serialize;
 
-pub use self::failure::Failure;
+pub use self::failure::{Cause, Failure};
 use self::stacks::{Incidents, Stacks};
 pub use self::symptom::Symptom;
 use crate::cluster::calls::Calls;

@@ -12,7 +12,7 @@ use checker::maelstrom::Promise;
 use checker::{History, Verdict, outcome};
 
 use super::backend::Backend;
-use super::result::{Failure, RunResult, SeedReport};
+use super::result::{Cause, Failure, RunResult, SeedReport};
 use super::statistics::Statistics;
 use super::{cause, commands, progress};
 use crate::error::Error;
@@ -82,11 +82,12 @@ fn checked(
     }
 
     // If the server is not installed, that says more than its failure to start.
-    if let Some(Failure::NotReady { why }) = report.failures.first_mut()
+    if let Some(Failure::NotReady { why, cause }) = report.failures.first_mut()
         && backend.uses_installed_servers()
         && let Some(Err(missing)) = installed::version(scenario.topology())
     {
         *why = missing.to_string();
+        *cause = Cause::NotInstalled;
     }
 
     if let Err(failure) = check(scenario, &result, &mut report) {
@@ -274,9 +275,9 @@ pub fn check_not_aborted(report: &SeedReport) -> Result<(), Error> {
     report.failures.iter().try_for_each(|failure| match failure {
         Failure::Interrupted => Err(Error::Interrupted),
         Failure::BadWorkload { what } => {
-            Err(Error::Backend(format!("seed {}: {what}", report.seed)))
+            Err(Error::BadWorkload { seed: report.seed, why: what.clone() })
         }
-        Failure::NeedsRealTime { what } => Err(Error::NeedsRealTime(what.clone())),
+        Failure::NeedsRealTime { what } => Err(Error::NeedsRealTime { why: what.clone() }),
         _ => Ok(()),
     })
 }
@@ -285,8 +286,11 @@ pub fn check_not_aborted(report: &SeedReport) -> Result<(), Error> {
 /// installation, and no finding of a test.
 pub fn check_started(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
     match report.failures.first() {
-        Some(failure @ Failure::NotReady { .. }) if !scenario.profile().is_built_in => {
-            Err(Error::Backend(failure.reason()))
+        Some(Failure::NotReady { why, cause: Cause::NotInstalled }) => {
+            Err(Error::NotInstalled { why: why.clone() })
+        }
+        Some(Failure::NotReady { why, .. }) if !scenario.profile().is_built_in => {
+            Err(Error::NotStarted { why: why.clone() })
         }
         _ => Ok(()),
     }

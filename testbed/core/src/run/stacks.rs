@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use super::backend::Backend;
 use super::repeat;
 use super::result::stacks::{Incidents, ProcessStacks, StackRequest, Stacks};
-use super::result::{Failure, RunResult, SeedReport};
+use super::result::{Cause, Failure, RunResult, SeedReport};
 use super::runner::{is_stuck, run_checked};
 use crate::plan::Plan;
 use crate::spec::scenario::Scenario;
@@ -107,7 +107,7 @@ fn hangs(report: &SeedReport, incidents: &Incidents) -> bool {
     let is_silent = |failure: &Failure| match failure {
         Failure::NotReady { .. } | Failure::StartInterrupted { .. } => incidents.has_waited,
         Failure::Stalled { .. } | Failure::CommandHangs { .. } => true,
-        Failure::Misbehaved { kind, .. } => *kind == Failure::NODE_HANGS,
+        Failure::Misbehaved { cause, .. } => *cause == Cause::Hangs,
         _ => false,
     };
     incidents.has_stuck_program || is_stuck(report) || report.failures.iter().any(is_silent)
@@ -156,11 +156,10 @@ pub fn adopt(stacks: Option<Stacks>, report: &mut SeedReport, result: &mut RunRe
 /// The message of a failure, if it says that this host has exited.
 fn exit_message<'a>(failure: &'a mut Failure, host: &str) -> Option<&'a mut String> {
     match failure {
-        Failure::NodeStopped { node, why } => (node.to_string() == host).then_some(why),
-        Failure::NotReady { why: message } | Failure::Misbehaved { what: message, .. } => {
-            let line = message.lines().next()?;
-            let has = |verb| line.contains(&format!("{host} has {verb}"));
-            (has("exited") || has("ended")).then_some(message)
+        Failure::NodeStopped { node, why }
+        | Failure::NotReady { why, cause: Cause::Exited(node) }
+        | Failure::Misbehaved { what: why, cause: Cause::Exited(node), .. } => {
+            (node.to_string() == host).then_some(why)
         }
         _ => None,
     }

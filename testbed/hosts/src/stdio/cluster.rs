@@ -75,8 +75,8 @@ impl Phases for StdioCluster {
         let started = tokio::select! {
             biased;
             failure = &mut broken => Err(match failure {
-                Failure::Misbehaved { what, .. } if !self.servers.has_crashed_in_start_up() => {
-                    Failure::NotReady { why: what }
+                Failure::Misbehaved { what, cause, .. } if !self.servers.has_crashed_in_start_up() => {
+                    Failure::NotReady { why: what, cause }
                 }
                 other => other,
             }),

@@ -6,7 +6,8 @@ use std::io;
 use std::process::ExitStatus;
 
 use checker::text::shortened;
-use testbed::run::result::Failure;
+use testbed::cluster::Endpoint;
+use testbed::run::result::Cause;
 use testbed::units::ByteSize;
 use testbed::workload::protocol::ReplyError;
 
@@ -115,6 +116,19 @@ impl Fatal {
         }
     }
 
+    /// The cause of the run's failure, if this has happened to a node.
+    pub(super) fn cause(&self, node: u64) -> Cause {
+        match self {
+            Self::Exited(_)
+            | Self::ExitedAfterRefusedWrite { .. }
+            | Self::ExitedAfterDenial { .. } => Cause::Exited(Endpoint::Node(node)),
+            Self::SetupUnread { .. } | Self::SetupUnanswered { .. } | Self::InputUnread { .. } => {
+                Cause::Hangs
+            }
+            _ => Cause::Other,
+        }
+    }
+
     /// A short name for what the node did wrong. `None` if it only needs real time.
     pub(super) fn misbehavior(&self) -> Option<&'static str> {
         Some(match self {
@@ -125,7 +139,7 @@ impl Fatal {
             Self::WrongMessage { .. } | Self::Unterminated { .. } => "a wrong message",
             Self::WrongReply { .. } => "a wrong reply",
             Self::SetupUnread { .. } | Self::SetupUnanswered { .. } | Self::InputUnread { .. } => {
-                Failure::NODE_HANGS
+                "a node hangs"
             }
             Self::Deadlock => "a node is in a deadlock",
             Self::Storm { .. } => "a storm of messages",

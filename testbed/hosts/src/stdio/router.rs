@@ -100,7 +100,7 @@ impl Router {
         let what = format!("{when}, n{id} {fatal}{log}");
 
         let _ = self.failure.set(match fatal.misbehavior() {
-            Some(kind) => Failure::Misbehaved { kind, what },
+            Some(kind) => Failure::Misbehaved { kind, what, cause: fatal.cause(id) },
             None => Failure::NeedsRealTime { what },
         });
     }

@@ -446,7 +446,7 @@ impl Driver {
         // Nothing outside answers on `local` either. A server may do without, but for a client, a
         // probe or `setup`, the address is a mistake.
         if matches!(error, Error::Outside(_)) && !job.is_server() && self.origin.is_none() {
-            return Failure::NotReady { why: what };
+            return Failure::not_ready(what);
         }
         Failure::NeedsRealTime { what }
     }

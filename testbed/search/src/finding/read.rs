@@ -137,9 +137,7 @@ impl SavedFinding {
         let source = self.dir.join(file).display().to_string();
         let ScenarioFile { scenario, draws: Draws::Nothing } = sut.parse("", &source, &text)?
         else {
-            return Err(Error::Usage(format!(
-                "{source} draws its faults, but a finding states them; remove `random` or `nemesis`"
-            )));
+            return Err(FindingError::Draws(file.to_owned()).of(&self.dir));
         };
 
         let dir = self.dir.canonicalize().unwrap_or_default();

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::rate::Rate;
 use crate::shrink::ShrinkResult;
-use testbed::error::Error;
+use testbed::error::{Error, FindingError};
 use testbed::output::run_dir::{self, PAGE, Reproduction};
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
@@ -261,9 +261,7 @@ pub fn check_replaceable(dir: &Path) -> Result<(), Error> {
     if !dir.exists() || is_empty || dir.join(MANIFEST).exists() {
         return Ok(());
     }
-
-    let dir = dir.display();
-    Err(Error::Usage(format!("{dir} exists and is not a finding; name a new directory with --out")))
+    Err(FindingError::Taken.of(dir))
 }
 
 /// Gives a complete directory its final name. What the user has added to an earlier one stays.

@@ -117,7 +117,7 @@ impl<'a> CrashPoints<'a> {
         }
 
         let refuse = |why: &str| {
-            Err(Error::Usage(format!("cannot try the crash points of {}: {why}", scenario.id)))
+            Err(Error::NoCrashPoints { scenario: scenario.id.clone(), why: why.to_owned() })
         };
         if let Some(failure @ Failure::NotReady { .. }) = report.failures.first() {
             return refuse(&failure.reason());

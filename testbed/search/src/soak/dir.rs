@@ -109,11 +109,7 @@ pub(super) fn save(config: &Config, tally: &Tally) -> Result<(), Error> {
 pub fn resume(config: &Config) -> Result<Tally, Error> {
     let file = tally_file(config);
     let Ok(text) = fs::read_to_string(&file) else {
-        return Err(Error::Usage(format!(
-            "{} has no soak of this program with these scenarios and flags; repeat the earlier \
-             command, or remove --resume",
-            config.out.display()
-        )));
+        return Err(SoakDirError::NothingToResume { dir: config.out.clone() }.into());
     };
     Ok(read(&file, &text)?)
 }

@@ -84,7 +84,7 @@ pub(super) fn run(command: Command) -> Result<ExitCode, Error> {
         Command::Build { stage } => Manifest::read(&Stage::find(stage)?)?.build()?,
         Command::Score(flags) => {
             return score(&flags).map_err(|error| match error {
-                Error::NeedsRealTime(why) => {
+                Error::NeedsRealTime { why } => {
                     Error::Usage(format!("{why}. A stage is scored in virtual time only"))
                 }
                 other => other,

@@ -133,7 +133,7 @@ fn run_with_log(flags: &Flags, plan: &Plan, log: &Path) -> Result<RunResult, Err
     // Two runs that do not get going are equal, but say nothing about the system.
     match report.failures.first() {
         Some(failure) if report.ok() == 0 && !failure.is_of_command() => {
-            Err(Error::Backend(format!("seed {}: {failure}", plan.seed)))
+            Err(Error::NotWorking { seed: plan.seed, why: failure.to_string() })
         }
         _ => Ok(result),
     }

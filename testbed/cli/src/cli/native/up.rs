@@ -86,8 +86,9 @@ fn terminate(process: u32) {
 
 /// Starts a keeper and waits until its cluster is ready. Ctrl-C meanwhile removes the cluster.
 pub(super) fn up() -> Result<ExitCode, Error> {
-    let not_started =
-        |error| Error::Backend(format!("cannot start the cluster's background process: {error}"));
+    let not_started = |error| {
+        Error::Machine(format!("cannot start the cluster's background process: {error}").into())
+    };
     let mut signals =
         signal_hook::iterator::Signals::new([SIGINT, SIGTERM]).map_err(Error::NoSignals)?;
 
@@ -113,7 +114,7 @@ pub(super) fn up() -> Result<ExitCode, Error> {
     let _ = keeper.stderr.take().expect("it is a pipe").read_to_string(&mut why);
     let _ = keeper.wait();
     let why = why.trim_end().strip_prefix("error: ").map(str::to_owned);
-    Err(why.map_or(Error::Interrupted, Error::Backend))
+    Err(why.map_or(Error::Interrupted, |why| Error::Machine(why.into())))
 }
 
 /// The keeper: starts the cluster, prints its addresses, and removes it at SIGTERM.
@@ -166,9 +167,7 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
         Ok(())
     };
 
-    backend
-        .keep(&scenario, announce)
-        .map_err(|why| Error::Backend(format!("the cluster did not start: {why}")))?;
+    backend.keep(&scenario, announce).map_err(|why| Error::NotStarted { why: why.to_string() })?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -202,7 +201,7 @@ pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
         && keeper.has_namespace
     {
         hosts::real::namespaces::join(keeper.process).map_err(|error| {
-            Error::Backend(format!("cannot enter the network of the cluster: {error}"))
+            Error::Machine(format!("cannot enter the network of the cluster: {error}").into())
         })?;
     }
 
@@ -244,10 +243,10 @@ fn stop(number: u8, keeper: &Keeper) -> Result<(), Error> {
     let began = Instant::now();
     while keepers()?.iter().any(|(other, _)| *other == number) {
         if began.elapsed() > STOP_TIMEOUT {
-            return Err(Error::Backend(format!(
-                "cluster {number} did not stop; run `kill -KILL {}`",
-                keeper.process
-            )));
+            return Err(Error::Machine(
+                format!("cluster {number} did not stop; run `kill -KILL {}`", keeper.process)
+                    .into(),
+            ));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

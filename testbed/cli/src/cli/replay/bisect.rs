@@ -2,9 +2,9 @@
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use search::batch::cores;
 use search::bisect::Search;
 use search::finding::SavedFinding;
+use search::pool::cores;
 use search::shrink::main_symptom;
 use testbed::error::Error;
 use testbed::interrupt;

@@ -5,7 +5,9 @@ use std::ffi::OsString;
 use clap::Parser;
 use search::batch::{RunnerConfig, run_all};
 use testbed::error::Error;
+use testbed::judge::Outcome;
 use testbed::output::report::Report;
+use testbed::run::runner::check_started;
 use testbed::workload::WorkloadKind;
 
 use super::agenda::Agenda;
@@ -51,6 +53,14 @@ pub(crate) fn report_of(
     let runs = run_all(backend, batches, &config, &|_, _| {})?;
     let mut report = Report::of_runs(batches, &runs, &config.again);
     let page = write_pages(backend, &config, batches, &report)?;
+
+    // If no run has got going, an error that the caller can match says more than the report.
+    let is_untested = runs.iter().flatten().all(|run| run.ok() == 0);
+    if report.outcome == Outcome::Error && is_untested {
+        for (batch, runs) in batches.iter().zip(&runs) {
+            runs.iter().try_for_each(|run| check_started(&batch.file.scenario, run))?;
+        }
+    }
 
     // The command line cannot replay a workload that is written in Rust.
     if flags.selection.workload.is_some() {

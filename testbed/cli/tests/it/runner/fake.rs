@@ -95,7 +95,7 @@ impl Backend for FakeBackend {
                 flaw,
             };
             if flaw == Flaw::NeverReady {
-                return RunResult::failed(Failure::NotReady { why: "no writer".to_owned() });
+                return RunResult::failed(Failure::not_ready("no writer".to_owned()));
             }
 
             let cluster = Arc::new(cluster);

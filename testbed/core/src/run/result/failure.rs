@@ -11,6 +11,19 @@ use crate::cluster::Endpoint;
 use crate::spec::scenario::Scenario;
 use crate::workload::Breakdown;
 
+/// Why a cluster has not started, or a node cannot continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A program of the system is missing.
+    NotInstalled,
+    /// This host has exited.
+    Exited(Endpoint),
+    /// A node neither reads nor answers.
+    Hangs,
+    /// Any other.
+    Other,
+}
+
 /// Reason why a run fails, regardless of the guarantees.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
@@ -22,6 +35,9 @@ pub enum Failure {
     NotReady {
         /// Missing condition, or the error.
         why: String,
+        /// What the text says, as far as the test bed acts on it.
+        #[serde(skip)]
+        cause: Cause,
     },
     /// After a crash in the start-up, a command that sets the cluster up has not succeeded.
     StartInterrupted {
@@ -118,6 +134,9 @@ pub enum Failure {
         kind: &'static str,
         /// The node, the time, what it did, and the likely cause.
         what: String,
+        /// What the text says, as far as the test bed acts on it.
+        #[serde(skip)]
+        cause: Cause,
     },
     /// A program does something that virtual time does not support.
     NeedsRealTime {
@@ -212,8 +231,10 @@ impl From<&Breakdown> for Failure {
 }
 
 impl Failure {
-    /// The kind of [`Misbehaved`](Self::Misbehaved) of a node that neither reads nor answers.
-    pub const NODE_HANGS: &str = "a node hangs";
+    /// The cluster never became ready, for a reason that has no [`Cause`] of its own.
+    pub fn not_ready(why: impl Into<String>) -> Self {
+        Self::NotReady { why: why.into(), cause: Cause::Other }
+    }
 
     /// Whether the run failed only because it tested nothing. Shrinking such a run is pointless.
     #[must_use]
@@ -325,7 +346,7 @@ impl Failure {
     pub fn reason(&self) -> String {
         match self {
             Self::Interrupted => "interrupted".to_owned(),
-            Self::NotReady { why } => format!("the cluster never became ready: {why}"),
+            Self::NotReady { why, .. } => format!("the cluster never became ready: {why}"),
             Self::StartInterrupted { why } => format!(
                 "the cluster was not set up after a crash in its start-up; check that `bootstrap` \
                  and the client can start over: {why}"
