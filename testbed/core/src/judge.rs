@@ -232,8 +232,8 @@ impl<'a> Judge<'a> {
         if self.lacks_violation(check, runs) {
             return Outcome::Fail;
         }
-        let own = self.symptoms_of_batch(runs).filter(|symptom| symptom.kind() == check.name());
-        self.symptoms(own).outcome
+        let own = [Symptom::Violated(check), Symptom::Unknown(check)];
+        self.symptoms(self.symptoms_of_batch(runs).filter(|symptom| own.contains(symptom))).outcome
     }
 
     /// Judges a replay. If a recorded failure does not recur, one seed does not show a fix.

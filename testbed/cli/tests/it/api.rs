@@ -73,7 +73,7 @@ fn command_that_fails_is_an_error() -> Result<(), TestError> {
     site.write("idle.toml", "nodes = 1\nprobe.ready = 'true'\nprocess = [{ run = 'sleep 999' }]");
     let test = Test::system(site.path("idle.toml")).scenario("no-faults");
 
-    assert_ends(test.clone().command("false", &[]), Outcome::Fail, &["command_failed"]);
+    assert_ends(test.clone().command("false", &[]), Outcome::Fail, &["exit_code"]);
     test.command("true", &[]).check().map(drop)
 }
 

@@ -51,6 +51,7 @@ impl Symptom {
         match self {
             Self::Violated(check) | Self::Unknown(check) => check.name(),
             Self::Asserted(_) => "assertions",
+            Self::Failed(failure) if failure.is_of_command() => "exit_code",
             Self::Failed(failure) => failure.into(),
         }
     }
