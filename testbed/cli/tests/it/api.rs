@@ -46,7 +46,7 @@ fn violation_and_inconclusive_run_are_errors() -> Result<(), TestError> {
     assert_ends(test(&site, BUG, "").out(site.path("out")), Outcome::Fail, &["echo"]);
     assert!(site.path("out").exists());
 
-    let never_fires = "fault = [{ after = '99 ok writes', kill = 'all' }]";
+    let never_fires = "fault = [{ at = '1s', point = { after = 'rename' }, kill = 'all' }]";
     assert_ends(test(&site, "", never_fires).allow_known_failures(), Outcome::Inconclusive, &[]);
 
     let known = test(&site, BUG, "expect.echo = 'violated'");

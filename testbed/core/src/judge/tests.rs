@@ -77,6 +77,10 @@ fn run_has_the_same_judgement_alone_in_a_batch_and_in_a_replay() {
         (unknown(MonotonicReads), judgement(Pass, &[])),
         (failing(crash()), judgement(Fail, &["node_stopped"])),
         (failing(Failure::CommandHangs { what: String::new() }), judgement(Fail, &["exit_code"])),
+        (
+            failing(Failure::Misbehaved { kind: Failure::NODE_STOPPED, what: String::new() }),
+            judgement(Fail, &["node_stopped"]),
+        ),
         (failing(Failure::NoOkRead), judgement(Inconclusive, &[])),
         (failing(Failure::not_ready(String::new())), judgement(Error, &[])),
         (failing(Failure::Broken { what: String::new() }), judgement(Error, &[])),

@@ -135,7 +135,7 @@ impl Fatal {
             Self::Start(_) => "a node cannot start",
             Self::Exited(_)
             | Self::ExitedAfterRefusedWrite { .. }
-            | Self::ExitedAfterDenial { .. } => "a node stopped",
+            | Self::ExitedAfterDenial { .. } => Failure::NODE_STOPPED,
             Self::WrongMessage { .. } | Self::Unterminated { .. } => "a wrong message",
             Self::WrongReply { .. } => "a wrong reply",
             Self::SetupUnread { .. } | Self::SetupUnanswered { .. } | Self::InputUnread { .. } => {

@@ -236,6 +236,9 @@ impl Failure {
         Self::NotReady { why: why.into(), cause: Cause::Other }
     }
 
+    /// The name of the failure of a node that has exited, be it a server or a node on pipes.
+    pub const NODE_STOPPED: &str = "a node stopped";
+
     /// Whether the run failed only because it tested nothing. Shrinking such a run is pointless.
     #[must_use]
     pub fn is_vacuous(&self) -> bool {
@@ -327,7 +330,7 @@ impl Failure {
             Self::NodeStopped { node, .. } if let Some(name) = node.service() => {
                 return format!("{name} stopped");
             }
-            Self::NodeStopped { .. } => "a node stopped",
+            Self::NodeStopped { .. } => Self::NODE_STOPPED,
             Self::NodeKeptRunning { .. } => "a node kept running after its disk failed",
             Self::BadHistory { .. } => "bad history",
             Self::Unfinished { .. } => "not finished",

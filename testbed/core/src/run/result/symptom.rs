@@ -52,6 +52,7 @@ impl Symptom {
             Self::Violated(check) | Self::Unknown(check) => check.name(),
             Self::Asserted(_) => "assertions",
             Self::Failed(failure) if failure.is_of_command() => "exit_code",
+            Self::Failed(Failure::Misbehaved { kind: Failure::NODE_STOPPED, .. }) => "node_stopped",
             Self::Failed(failure) => failure.into(),
         }
     }
