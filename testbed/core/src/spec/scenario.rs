@@ -19,6 +19,7 @@ mod error;
 mod expect;
 mod fault;
 mod file;
+mod find;
 mod origin;
 mod periodic;
 mod pick;
