@@ -106,6 +106,10 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
     common.disk_faults = DISK_FAULTS.to_vec();
     common.drift_ppm_max = DRIFT_PPM_MAX;
     common.has_sure_leaders = !theme.has_operator();
+    common.must_fire = true;
+    common.acts_on_groups = true;
+    common.limited_share = None; // A theme draws the bandwidth together with a load.
+    common.backward_share = None; // A step back does nothing in the simulator.
 
     let mut kinds = common.subset(&KINDS);
     if theme == Theme::OldDisks {

@@ -70,8 +70,7 @@ impl Repertoire {
             }
             FaultKind::Action(name) if !victims::has_action_at(scenario, name, target) => false,
             FaultKind::Action(name)
-                if !scenario.profile().is_built_in
-                    && !<Action>::of(scenario.system(), name).exists_in(&scenario.variant) =>
+                if !<Action>::of(scenario.system(), name).exists_in(&scenario.variant) =>
             {
                 false
             }

@@ -67,6 +67,8 @@ struct Budget {
     rate_seeds: u64,
     /// Maximum number of times that a lasting scenario repeats its faults.
     rounds: usize,
+    /// Number of seeds among which a user is advised to look for a failure.
+    advised_seeds: u64,
 }
 
 impl Budget {
@@ -78,6 +80,7 @@ impl Budget {
             early_faults: 3,
             rate_seeds: 4,
             rounds: 8,
+            advised_seeds: 1000,
         };
         match scenario.profile().cost {
             Cost::Low => Self {
@@ -89,7 +92,7 @@ impl Budget {
                 ..medium
             },
             Cost::Medium => medium,
-            Cost::High => Self { runs: 150, rounds: 4, ..medium },
+            Cost::High => Self { runs: 150, rounds: 4, advised_seeds: 100, ..medium },
         }
     }
 }
@@ -202,15 +205,12 @@ pub fn shrink(
 
 /// The error for a run without the symptom. It says how to find a better seed.
 fn nothing_to_shrink(scenario: &Scenario, seed: u64, options: &Options) -> Error {
-    let seeds = match scenario.profile().cost {
-        Cost::Low | Cost::Medium => "--seeds 1..1000",
-        Cost::High => "--seeds 1..100",
-    };
+    let seeds = format!("--seeds 1..{}", Budget::of(scenario).advised_seeds);
     let wanted = options.symptom.as_ref();
 
     Error::NothingToShrink {
         wanted: wanted.map_or("fail".to_owned(), |symptom| format!("violate {}", symptom.name())),
-        command: command("run", scenario, seed).replacen(&format!("--seed {seed}"), seeds, 1),
+        command: command("run", scenario, seed).replacen(&format!("--seed {seed}"), &seeds, 1),
     }
 }
 

@@ -28,8 +28,9 @@ const SUBSET_SHARE: f64 = 0.4;
 /// Share of the slow disks and links whose delay is near a timeout.
 const VERY_SLOW_SHARE: f64 = 0.5;
 
-/// Share of the faults of links that also limit the bandwidth.
-const LIMITED_SHARE: f64 = 0.3;
+/// Maximum numbers of starts of nodes in a burst. One costs as much as seconds of a run.
+const STARTS_MAX: u64 = 24;
+const STARTS_OF_SERVERS_MAX: u64 = 9;
 
 /// Draws faults for a scenario.
 ///
@@ -58,7 +59,42 @@ pub struct Generator<'a> {
     pub drift_ppm_max: i64,
     /// Whether a run fails if a fault finds no node with its role. Otherwise it is skipped.
     pub has_sure_leaders: bool,
+    /// Whether a fault at a plain time must fire. Among real programs it may meet no operation, or
+    /// cut no link.
+    pub must_fire: bool,
+    /// Whether an action may hit several nodes at once. What a user's command then does is unknown.
+    pub acts_on_groups: bool,
+    /// Share of the faults of links that also limit the bandwidth, if that is drawn here.
+    pub limited_share: Option<f64>,
+    /// Share of the steps of a wall clock that go back, if any do.
+    pub backward_share: Option<f64>,
+    pub(super) bearable: Bearable,
     pub(super) scenario: &'a Scenario,
+}
+
+/// How much of a fault the nodes can bear within one run.
+#[derive(Clone, Copy)]
+pub(super) struct Bearable {
+    /// Share of lost messages.
+    pub(super) loss_percent: u32,
+    /// Factor for the share of reordered messages.
+    pub(super) reordering: f64,
+    /// Number of starts of nodes in one burst.
+    starts: u64,
+}
+
+impl Bearable {
+    fn of(scenario: &Scenario) -> Self {
+        let usual = Self { loss_percent: 30, reordering: 1.0, starts: STARTS_MAX };
+        if scenario.profile().transport != Transport::Tcp {
+            return usual;
+        }
+
+        // With much loss, TCP backs off for longer than a run lasts, and a late segment holds up
+        // its whole connection.
+        let starts = if scenario.cluster.nodes > 1 { STARTS_OF_SERVERS_MAX } else { usual.starts };
+        Self { loss_percent: 10, reordering: 0.125, starts }
+    }
 }
 
 impl<'a> Generator<'a> {
@@ -76,6 +112,11 @@ impl<'a> Generator<'a> {
             disk_faults: Vec::new(),
             drift_ppm_max: 0,
             has_sure_leaders: false,
+            must_fire: false,
+            acts_on_groups: false,
+            limited_share: Some(0.3),
+            backward_share: Some(0.5),
+            bearable: Bearable::of(scenario),
             scenario,
         }
     }
@@ -131,9 +172,7 @@ impl<'a> Generator<'a> {
     pub(crate) fn action(&mut self, name: &str) -> Fault {
         let action = Action::of(self.scenario.system(), name);
 
-        // What a command of the user does to several nodes at once is unknown.
-        let is_single =
-            action.rule.takes == ArgumentKind::Node || !self.scenario.profile().is_built_in;
+        let is_single = action.rule.takes == ArgumentKind::Node || !self.acts_on_groups;
         let target = Some(if is_single { self.one_node() } else { self.group() });
         Fault::Action(Action { target, ..action })
     }
@@ -142,7 +181,7 @@ impl<'a> Generator<'a> {
     pub(crate) fn network(&mut self) -> Fault {
         Fault::Network {
             conditions: LinkConditions {
-                loss: self.chance(self.loss_percent_max()),
+                loss: self.chance(self.bearable.loss_percent),
                 duplicate: self.chance(20),
                 reorder: self.chance(40),
                 delay: self.delay(1..=150),
@@ -154,19 +193,17 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// For some faults of links, one of these limits in bits per second. The simulator draws its
-    /// own, together with a load.
+    /// For some faults of links, one of these limits in bits per second.
     pub(crate) fn bandwidth(&mut self, choices: &[u64]) -> Option<Bandwidth> {
-        let is_limited =
-            !self.scenario.profile().is_built_in && self.rng.random_bool(LIMITED_SHARE);
+        let is_limited = self.limited_share.is_some_and(|share| self.rng.random_bool(share));
         is_limited.then(|| Bandwidth(self.one_of(choices)))
     }
 
-    /// A step of a wall clock, of up to ten seconds. One back does nothing in the simulator.
+    /// A step of a wall clock, of up to ten seconds.
     fn clock(&mut self) -> Fault {
         let node = self.group();
         let nanos = self.rng.random_range(1..=10_000) * 1_000_000_i64;
-        let is_back = !self.scenario.profile().is_built_in && self.rng.random_bool(0.5);
+        let is_back = self.backward_share.is_some_and(|share| self.rng.random_bool(share));
         let offset = Offset { nanos: if is_back { -nanos } else { nanos } };
         let drift_ppm = self.rng.random_range(-self.drift_ppm_max..=self.drift_ppm_max);
         Fault::Machine(node, MachineFault::Clock { offset, drift_ppm })
@@ -243,11 +280,6 @@ impl<'a> Generator<'a> {
             self.rng.random_range(usual_ms)
         };
         Duration::from_millis(delay_ms)
-    }
-
-    /// Maximum share of lost messages. With much loss, TCP backs off for longer than a run lasts.
-    pub(super) fn loss_percent_max(&self) -> u32 {
-        if self.scenario.profile().transport == Transport::Tcp { 10 } else { 30 }
     }
 
     /// A probability between 0 and this percentage.

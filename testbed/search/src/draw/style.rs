@@ -13,7 +13,7 @@ use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use testbed::spec::scenario::FaultKind::{self, Disk, Kill, Partition, Pause, PowerLoss, Restart};
 use testbed::spec::scenario::{
     CallKind, Fault, Group, LinkConditions, MachineFault, Pick, Point, Scenario, ScheduledFault,
-    Side, Target, Transport,
+    Side, Target,
 };
 use testbed::units::millis;
 
@@ -398,7 +398,7 @@ impl Composer<'_> {
     }
 
     fn unreliable_network(&mut self) -> Part {
-        let loss_max = f64::from(self.generator.loss_percent_max()) / 100.0;
+        let loss_max = f64::from(self.generator.bearable.loss_percent) / 100.0;
         let conditions = LinkConditions {
             loss: self.generator.one_of(&[0.0, 0.0, loss_max / 2.0, loss_max]),
             duplicate: 0.4,
@@ -415,11 +415,7 @@ impl Composer<'_> {
     /// Holds the reordered messages back for up to one of these multiples of a timeout.
     fn reordering(&mut self, mut conditions: LinkConditions, factors: &[f64]) -> Part {
         conditions.reorder_delay = Some(self.generator.timeout_times(factors));
-
-        // A late segment holds up its whole connection.
-        if self.generator.scenario.profile().transport == Transport::Tcp {
-            conditions.reorder /= 8.0;
-        }
+        conditions.reorder *= self.generator.bearable.reordering;
         self.throughout(Fault::Network { conditions, from: None, to: None })
     }
 

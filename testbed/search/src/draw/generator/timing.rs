@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
-use testbed::spec::scenario::{
-    Cost, End, Fault, FaultKind, PartId, Pick, ScheduledFault, Start, Target,
-};
+use testbed::spec::scenario::{End, Fault, FaultKind, PartId, Pick, ScheduledFault, Start, Target};
 use testbed::spec::system::LEADER_OR_ANY;
 use testbed::units::millis;
 
@@ -30,10 +28,6 @@ const OUTLASTING_SHARE: f64 = 0.25;
 
 /// Maximum number of faults in a burst.
 const BURST_FAULTS_MAX: u64 = 40;
-
-/// Maximum numbers of starts of nodes in a burst. One costs as much as seconds of a run.
-const STARTS_MAX: u64 = 24;
-const STARTS_OF_SERVERS_MAX: u64 = 9;
 
 /// The means of the times of a burst, in timeouts of the system.
 #[derive(Clone, Copy, Debug)]
@@ -107,9 +101,7 @@ impl Generator<'_> {
         }
         let mut scheduled = between(fault, at, until);
 
-        // Among real programs, such a fault may still meet no operation, or cut no link. So only a
-        // simulated one is required to fire.
-        if self.scenario.profile().is_built_in {
+        if self.must_fire {
             scheduled.start_by = None;
         }
         scheduled
@@ -156,11 +148,7 @@ impl Generator<'_> {
         }
 
         let nodes = u64::from(self.scenario.cluster.nodes);
-        let most = if self.scenario.profile().cost == Cost::High && nodes > 1 {
-            STARTS_OF_SERVERS_MAX
-        } else {
-            STARTS_MAX
-        };
+        let most = self.bearable.starts;
         let is_single = fault.targets().iter().all(|group| group.0.iter().all(Target::is_single));
         if is_single { most } else { most.div_ceil(nodes) }
     }
