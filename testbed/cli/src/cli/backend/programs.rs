@@ -24,8 +24,8 @@ impl Backends for Programs {
         in_virtual_time(selection, inspection)
     }
 
-    /// The backend that the flags ask for. The default is virtual time, unless the systems have only
-    /// containers.
+    /// The backend that the flags ask for. The default is virtual time, unless the systems have
+    /// only containers.
     fn choose(
         &self,
         selection: &Selection,
@@ -41,7 +41,8 @@ impl Backends for Programs {
         }
     }
 
-    /// The backend of a finding from real time. A rate holds only in the time in which it was measured.
+    /// The backend of a finding from real time. A rate holds only in the time in which it was
+    /// measured.
     fn of_finding(
         &self,
         saved: &SavedFinding,
