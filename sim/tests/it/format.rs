@@ -453,14 +453,13 @@ linearizable = "violated"
 
 #[test]
 fn scenario_round_trips_through_toml() {
-    let mut scenarios: Vec<_> =
-        Suite::Kv.names().map(|name| store().find(name).unwrap().scenario).collect();
-    scenarios.push(store().parse("everything", "everything.toml", EVERYTHING).unwrap().scenario);
+    let mut files: Vec<_> = Suite::Kv.names().map(|name| store().find(name).unwrap()).collect();
+    files.push(store().parse("everything", "everything.toml", EVERYTHING).unwrap());
 
-    for scenario in scenarios {
-        let text = scenario.to_toml();
-        let again = store().parse(&scenario.id, &scenario.source, &text).unwrap().scenario;
-        assert_eq!(again, scenario, "{text}");
+    for file in files {
+        let text = file.to_toml();
+        let again = store().parse(&file.scenario.id, &file.scenario.source, &text).unwrap();
+        assert_eq!(again, file, "{text}");
     }
 }
 

@@ -1,5 +1,12 @@
 //! Which runs come next: seeds until one fails, and then ever smaller scenarios that fail alike.
 //!
+//! ```text
+//!  file ─► fit ─► survey ─► draw ─► plan ─► (the runner) ─► shrink ─► finding
+//!                 └── planner ──┘
+//! ```
+//!
+//! A [`batch`] runs the plans of given seeds, and a [`soak`] those of ever new ones.
+//!
 //! This crate is internal, and any release may change it. Programs use the crate `splitbrain`.
 
 pub mod batch;

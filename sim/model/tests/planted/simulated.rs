@@ -28,7 +28,7 @@ fn counterexample(bug: &Bug) -> String {
 
 fn replay(file: &str) -> SeedReport {
     let scenario = store().parse("planted", "planted.toml", file);
-    let scenario = scenario.unwrap_or_else(|error| panic!("{error}\n{file}"));
+    let scenario = scenario.unwrap_or_else(|error| panic!("{error}\n{file}")).scenario;
     let seed = scenario.seed.unwrap_or(1);
     let (report, _) = run_plan(&SimBackend, &Plan::new(scenario, seed));
     report

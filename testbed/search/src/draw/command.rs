@@ -19,6 +19,7 @@ use testbed::spec::system::Source;
 use testbed::units::millis;
 
 use super::generator::Generator;
+use super::points::Strike;
 use super::{draw_crash_state, members, rollout, services, steps};
 use crate::repertoire::Repertoire;
 use crate::survey::{Baseline, Survey};
@@ -61,10 +62,9 @@ pub(super) fn draw(
         return scenario;
     }
 
-    let baseline = match &timeline {
-        Some(timeline) => &survey.of_templates[timeline.load()],
-        None => &survey.of_command,
-    };
+    let of_timeline =
+        timeline.as_ref().and_then(|timeline| survey.of_templates.get(timeline.load()));
+    let baseline = of_timeline.unwrap_or(&survey.of_command);
     let time = Duration::from_secs(2 * baseline.length.as_secs()) + SPARE_TIME;
     if !repeats {
         scenario.workload.duration = time.min(DURATION_MAX);
@@ -186,12 +186,12 @@ fn fault(
     let mut generator = Generator::new(scenario, repertoire.limits.quiet_period, rng);
     generator.disk_faults = repertoire.disk_faults_at(scenario, victim);
     let duration = scenario.workload.duration;
-    let mut scheduled = ScheduledFault::within(generator.fault(kind), Duration::ZERO, duration);
-    if !scheduled.fault.is_instantaneous() {
-        scheduled.end = End::For(Duration::from_millis(one_of(&LENGTHS_MS, rng)));
-    }
+    let fault = generator.fault(kind);
+    let lasts_ms = if fault.is_instantaneous() { 0 } else { one_of(&LENGTHS_MS, rng) };
 
+    // The point is added last, since it may count the calls of others than the victim.
     let point = point(baseline, victim, rng);
+    let mut scheduled = Strike { fault, point: None }.within(0..millis(duration), lasts_ms);
     if victim.is_node() {
         let has_caller = point.as_ref().is_some_and(|point| point.node == victim.into());
         scheduled.fault = at_nodes(scheduled.fault, has_caller, scenario, rng);

@@ -169,7 +169,7 @@ impl<'a> Generator<'a> {
     }
 
     /// The system's action of this name.
-    pub(crate) fn action(&mut self, name: &str) -> Fault {
+    fn action(&mut self, name: &str) -> Fault {
         let action = Action::of(self.scenario.system(), name);
 
         let is_single = action.rule.takes == ArgumentKind::Node || !self.acts_on_groups;
@@ -178,7 +178,7 @@ impl<'a> Generator<'a> {
     }
 
     /// Worse conditions on some links.
-    pub(crate) fn network(&mut self) -> Fault {
+    fn network(&mut self) -> Fault {
         Fault::Network {
             conditions: LinkConditions {
                 loss: self.chance(self.bearable.loss_percent),
@@ -209,7 +209,7 @@ impl<'a> Generator<'a> {
         Fault::Machine(node, MachineFault::Clock { offset, drift_ppm })
     }
 
-    pub(crate) fn disk_fault(&mut self) -> DiskFault {
+    fn disk_fault(&mut self) -> DiskFault {
         *self.disk_faults.choose(self.rng).expect("one is tolerated")
     }
 
@@ -293,7 +293,7 @@ impl<'a> Generator<'a> {
     }
 
     /// Usually nodes, sometimes the service.
-    pub(crate) fn process(&mut self) -> Group {
+    fn process(&mut self) -> Group {
         match self.service {
             Some(service) if self.rng.random_bool(0.15) => Target::whole_service(service).into(),
             _ => self.group(),

@@ -1,7 +1,8 @@
 //! The generator of faults at points, for commands, the steps of applications, and crash points.
 //!
 //! These three differ in the points that they choose. What a fault at a point hits, whether the
-//! system tolerates that, and how the fault waits for its point is decided here.
+//! system tolerates that, and how the fault waits for its point is decided here. Only a command
+//! also waits for calls with faults of any kind, whose victims it draws itself.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -7,10 +7,10 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::sync::Arc;
 
 use hosts::stdio::Stdio;
-use testbed::run::runner::run_seed;
+use search::planner::Planner;
+use testbed::run::runner::run_plan;
 use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::{NodeCommand, System};
 
@@ -32,11 +32,12 @@ fn bytes(command: &[&str], seed: u64) -> String {
         arguments,
         environment: Vec::new(),
     };
-    let scenario = SystemUnderTest::new(System::of_node_command(command[0], program))
-        .parse("x", "x", SCENARIO);
+    let file = SystemUnderTest::new(System::of_node_command(command[0], program))
+        .parse("x", "x", SCENARIO)
+        .unwrap();
 
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
-    let (report, result) = run_seed(&backend, &Arc::new(scenario.unwrap()), seed);
+    let (report, result) = run_plan(&backend, &Planner::new(&backend, &file).plan(seed));
     assert!(!report.is_worth_keeping() && !result.messages.is_empty(), "{command:?}: {report:?}");
     serde_json::to_string(&(result.history, result.messages)).unwrap()
 }

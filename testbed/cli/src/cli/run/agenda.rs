@@ -96,8 +96,8 @@ impl<'a> Agenda<'a> {
         Ok(agenda)
     }
 
-    /// Refuses an agenda in which one of several workloads has been left out of every scenario. If the
-    /// scenarios name other workloads, a note is enough.
+    /// Refuses an agenda in which one of several workloads has been left out of every scenario. If
+    /// the scenarios name other workloads, a note is enough.
     fn check_workloads(&self, selected: &SelectedSystem) -> Result<(), Error> {
         let scenarios = self.batches.iter().map(|batch| &batch.file.scenario);
         let untested = selected.untested_workloads(scenarios);

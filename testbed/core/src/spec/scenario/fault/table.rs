@@ -1,5 +1,5 @@
-//! The table of faults. Scenario files, `tolerates`, the refusals of backends and the drawn kinds all
-//! follow from it. `row.rs` explains the columns, and `docs/code.md` how to add a fault.
+//! The table of faults. Scenario files, `tolerates`, the refusals of backends and the drawn kinds
+//! all follow from it. `row.rs` explains the columns, and `docs/code.md` how to add a fault.
 //!
 //! Messages list the faults in the order of the rows, and seeds depend on it, so append new ones.
 
