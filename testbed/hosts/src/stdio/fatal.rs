@@ -7,7 +7,7 @@ use std::process::ExitStatus;
 
 use checker::text::shortened;
 use testbed::cluster::Endpoint;
-use testbed::run::result::Cause;
+use testbed::run::result::{Cause, Failure};
 use testbed::units::ByteSize;
 use testbed::workload::protocol::ReplyError;
 
