@@ -110,8 +110,9 @@ fn reasons_not_to_run_have_types() {
     let missing = system("install = { version = 'absent', hint = 'run make' }");
     assert!(matches!(error(missing.command("true", &[])), Error::NotInstalled { .. }));
 
-    let with_socket = Test::node("python3", &["-c", "import socket; socket.socket()"]);
-    assert!(matches!(error(with_socket.scenario("no-faults")), Error::NeedsRealTime { .. }));
+    site.write("x.toml", SCENARIO);
+    let stops_itself = Test::node("sh", &["-c", "kill -STOP $$"]).scenario(site.path("x.toml"));
+    assert!(matches!(error(stops_itself), Error::NeedsRealTime { .. }));
 }
 
 /// Logs the first operation of each run to a file, which the first run opens.
