@@ -8,6 +8,7 @@ use checker::Guarantee::{Linearizable, MonotonicReads, NoLostWrite};
 use super::Outcome::{Error, Fail, Inconclusive, KnownFailure, Pass};
 use super::*;
 use crate::cluster::Endpoint;
+use crate::run::result::Cause;
 use crate::spec::scenario::SystemUnderTest;
 use crate::spec::system::System;
 
@@ -78,7 +79,11 @@ fn run_has_the_same_judgement_alone_in_a_batch_and_in_a_replay() {
         (failing(crash()), judgement(Fail, &["node_stopped"])),
         (failing(Failure::CommandHangs { what: String::new() }), judgement(Fail, &["exit_code"])),
         (
-            failing(Failure::Misbehaved { kind: Failure::NODE_STOPPED, what: String::new() }),
+            failing(Failure::Misbehaved {
+                kind: Failure::NODE_STOPPED,
+                what: String::new(),
+                cause: Cause::Other,
+            }),
             judgement(Fail, &["node_stopped"]),
         ),
         (failing(Failure::NoOkRead), judgement(Inconclusive, &[])),
