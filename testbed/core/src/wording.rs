@@ -275,8 +275,9 @@ impl<'a> Wording<'a> {
     /// The words for some hosts of a part.
     fn pick(&self, part: PartId, pick: Pick) -> Subject {
         let is_shard = matches!(part, PartId::Shard(_)) && self.topology.variant.sharding.is_some();
-        let leader = if is_shard { "writer" } else { "leader" };
-        let follower = if is_shard { "replica" } else { "follower" };
+        let has_writer = is_shard && self.topology.variant.has_moving_shards();
+        let leader = if has_writer { "writer" } else { "leader" };
+        let follower = if has_writer { "replica" } else { "follower" };
         let of = match part {
             PartId::Shard(shard) if is_shard => format!(" of shard {shard}"),
             PartId::Nodes | PartId::Shard(_) => String::new(),

@@ -82,8 +82,8 @@ struct State {
     observers: Vec<Box<dyn Process>>,
     /// The event files of the nodes and of the observers.
     tails: Vec<EventTail>,
-    /// The leader after the last fault.
-    last_leader: Option<u64>,
+    /// The leader of each shard after the last fault.
+    last_leaders: Vec<Option<u64>>,
     /// The nodes without which the run ends.
     lost: BTreeSet<u64>,
     /// Events that were read, but not returned yet.
@@ -276,14 +276,13 @@ impl Cluster for ServerCluster {
     }
 
     /// The sessions are bound to the nodes in turn, so that a node that is cut off keeps its
-    /// clients. If only the leader serves, the session of the final reads is bound to it.
+    /// clients. If only the leaders serve, the sessions of the final reads are bound to them.
     fn client(&self, session: u64) -> Box<dyn Client> {
         let scenario = self.layout.scenario();
-        let is_final = session == u64::from(scenario.workload.clients);
-        let leader = self
-            .state()
-            .last_leader
-            .filter(|_| is_final && scenario.variant().serves() == Serves::Leader)
+        let shard = session.checked_sub(scenario.workload.clients.into());
+        let leader = shard
+            .filter(|_| scenario.variant().serves() == Serves::Leader)
+            .and_then(|shard| *self.state().last_leaders.get(shard as usize)?)
             .filter(|leader| *leader <= scenario.topology().serving_nodes().into());
 
         // If the leader is unknown, any node that is left has to find it.

@@ -3,9 +3,9 @@
 use testbed::name::Name;
 use testbed::spec::scenario::{Scenario, Target};
 
-/// Whether the system keeps its data in services. One with shards is a store itself.
+/// Whether the system keeps its data in services. One with moving shards is a store itself.
 pub(crate) fn is_application(scenario: &Scenario) -> bool {
-    services(scenario).next().is_some() && scenario.variant().sharding.is_none()
+    services(scenario).next().is_some() && !scenario.variant().has_moving_shards()
 }
 
 /// Whether a target is a service that runs one of the shipped systems, or a part of one.

@@ -121,8 +121,10 @@ fn wrong_file_is_refused_with_its_line() {
         ("[[disk]]\nsize = '1MiB'\n", &["toml:1: ", "write [disk]"]),
         ("tolerates = ['fire']\n", &["toml:1: ", "fire", "partition"]),
         ("setup = 'echo {port}'\n", &["toml:1: ", "{port}", "first_ip"]),
-        ("groups = 2\nnodes = 3\n", &["toml:1: ", "[kinds.NAME]"]),
-        ("setup = 'echo {group}'\n", &["toml:1: ", "unknown placeholder {group}"]),
+        ("groups = 2\nnodes = 4\n", &["toml:1: ", "sharding = {", "members = 2"]),
+        ("lists.a = { each = '', join = '', of_group = true }\n", &["toml:1: ", "write of_shard"]),
+        ("lists.a = { each = '', join = '', of_shard = true }\n", &["toml:1: ", "`sharding`"]),
+        ("setup = 'echo {group}'\n", &["toml:1: ", "unknown placeholder {group}", "{shard}"]),
         ("[files]\n'../x' = ''\n", &["toml:2: ", "../x"]),
     ] {
         is_not_tested(&format!("{text}{SERVER}{CLIENT}"), parts);
@@ -189,21 +191,30 @@ fn bootstrap_is_retried_until_it_succeeds_and_precedes_the_probe() {
 }
 
 #[test]
-fn bootstrap_runs_for_the_first_node_and_a_leader_is_needed_at_the_end() {
+fn each_shard_has_its_placeholders_and_its_leader() {
     let system = format!(
-        "nodes = 2\n\
-         bootstrap = 'echo {{peers}} >> log; touch {{name}}.leads'\n\
-         [lists]\npeers = {{ each = '{{name}}', join = '+' }}\n\
+        "sharding = {{ shards = 'shards', members = 'members' }}\n\
+         parameters = {{ shards = 2, members = 2 }}\n\
+         bootstrap = 'echo {{shard}} {{peers}} >> log; touch {{name}}.leads'\n\
+         [lists]\npeers = {{ each = '{{name}}', join = '+', of_shard = true }}\n\
          [roles]\nleader = 'test -e {{name}}.leads'\n\
          [actions.depose]\nrun = 'rm {{name}}.leads'\n{SERVER}{CLIENT}"
     );
+    let depose =
+        |target| format!("recovery_timeout = '1s'\n[[fault]]\nat = '1s'\ndepose = '{target}'");
 
-    let deposed = site(&system, "recovery_timeout = '1s'\n[[fault]]\nat = '1s'\ndepose = 'leader'");
+    let deposed = site(&system, &depose("leader(1)"));
     let ended = deposed.run(&RUN);
-    ended.assert(1, &["no node has the role leader"]);
-    assert!(!ended.text.contains("shard"), "{ended:?}");
-    assert!(!deposed.path("n1.leads").exists());
-    assert_eq!(std::fs::read_to_string(deposed.path("log")).unwrap(), "n1+n2\n");
+    ended.assert(1, &["no node of shard 1 has the role leader"]);
+    assert!(deposed.path("n1.leads").exists() && !deposed.path("n3.leads").exists());
+    assert_eq!(std::fs::read_to_string(deposed.path("log")).unwrap(), "0 n1+n2\n1 n3+n4\n");
+
+    let refused = site(&system, &depose("leader(2)"));
+    refused.run(&RUN).assert(2, &["cannot exist: the shards are 0 to 1"]);
+
+    let with = |setting| [&RUN[..], &["--set", setting]].concat();
+    site(&system, "").run(&with("nodes=5")).assert(2, &["set shards or members"]);
+    site(&system, &depose("follower(1)")).run(&with("members=1")).assert(2, &["a shard has"]);
 }
 
 #[test]

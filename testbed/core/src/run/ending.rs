@@ -261,8 +261,9 @@ impl FinalPhase<'_> {
 
                 // Each session gets a turn, even if the others have used up the time.
                 if self.record.now() >= give_up_at && attempts >= sessions.len() {
-                    let has_shards = self.plan.scenario.variant().sharding.is_some();
-                    let shard = has_shards.then_some(u64::from(*shard));
+                    // The default key may belong to any of the fixed shards.
+                    let knows_shard = self.plan.scenario.variant().has_moving_shards();
+                    let shard = knows_shard.then_some(u64::from(*shard));
                     failures.push(Failure::NotRecovered { shard, error });
                     break;
                 }

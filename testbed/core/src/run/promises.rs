@@ -78,7 +78,7 @@ fn check_during(
     let has_failed = |all: &[EventKind]| all.len() >= FAILED_MIN && !all.contains(&EventKind::Ok);
     let ((shard, kind), _) = outcomes.iter().find(|(_, all)| has_failed(all))?;
 
-    let has_shards = scenario.variant().sharding.is_some();
+    let has_shards = scenario.variant().has_moving_shards();
     let of_shard = if has_shards { format!(" of shard {shard}") } else { String::new() };
     let during = Wording::new(scenario.topology()).condition(fault);
     let what = format!("no {kind}{of_shard} succeeded during {during}");

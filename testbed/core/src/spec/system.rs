@@ -171,7 +171,6 @@ pub struct Description {
     pub bootstrap: Option<Template>,
     /// The user of the servers and of `setup`, if this program runs as root.
     pub user: Option<String>,
-
     /// The parameters that give the number of shards and of their members.
     pub sharding: Option<Sharding>,
     /// Values that a scenario or `--set` can change.
@@ -538,6 +537,30 @@ impl Description {
         // The events show what the other members have.
         let default = if self.events.is_some() { Serves::Leader } else { Serves::All };
         self.client().serves.unwrap_or(default)
+    }
+
+    /// Whether the nodes are divided into shards by their order, for the whole run.
+    #[must_use]
+    pub fn has_fixed_shards(&self) -> bool {
+        self.sharding.is_some() && self.events.is_none()
+    }
+
+    /// Whether its events name the members of the shards, which may change and leave nodes idle.
+    #[must_use]
+    pub fn has_moving_shards(&self) -> bool {
+        self.sharding.is_some() && self.events.is_some()
+    }
+
+    /// The placeholders whose values differ between nodes.
+    #[must_use]
+    pub fn node_placeholders(&self) -> Vec<String> {
+        let mut names = validate::OF_HOST.to_vec();
+        if self.has_fixed_shards() {
+            names.extend(validate::OF_SHARD);
+        }
+        names.extend(self.lists.entries().filter(|(_, list)| list.of_shard).map(|(name, _)| name));
+
+        names.into_iter().map(str::to_owned).collect()
     }
 
     /// Whether the runner can find the leader.

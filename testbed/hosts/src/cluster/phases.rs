@@ -86,10 +86,15 @@ async fn serves(
     let mut failed = join_all(attempts).await;
     failed.retain(|(_, completion)| completion.kind != EventKind::Ok);
 
-    // If followers refuse, one answer speaks for all nodes.
-    let has_answer = failed.len() < scenario.topology().serving_nodes().into();
-    if has_answer && layout.system().client().serves == Some(Serves::Leader) {
-        failed.clear();
+    // If followers refuse, one answer speaks for its whole shard.
+    if layout.system().client().serves == Some(Serves::Leader) {
+        let silent: Vec<Endpoint> = failed.iter().map(|(node, _)| *node).collect();
+        for members in scenario.topology().scope().fixed_shards() {
+            let mut asked = members.iter().take(scenario.topology().serving_nodes().into());
+            if asked.any(|member| !silent.contains(member)) {
+                failed.retain(|(node, _)| !members.contains(node));
+            }
+        }
     }
     *waiting = failed.iter().map(|(node, _)| *node).collect();
 
@@ -211,7 +216,7 @@ impl ServerCluster {
         wait_until_ready(prober, self.alarm.clone()).await?;
         if let Some(role) = layout.system().roles.get("leader") {
             let probe = if let Role::Probe(probe) = role { Some(probe) } else { None };
-            prober.wait(probe, || async { self.leader().await.map(drop) }).await?;
+            prober.wait(probe, || self.all_shards_have_leaders()).await?;
         }
         prober.wait(None, || client::rehearse(&self.hosts, &self.alarm)).await?;
 
@@ -244,11 +249,18 @@ impl ServerCluster {
         self.prober().hosts.spawn(Endpoint::Clients, launch)
     }
 
-    /// Waits until the cluster has a leader again after the last fault.
-    async fn wait_for_leader(&self, deadline: Instant) -> Result<u64, Failure> {
+    async fn all_shards_have_leaders(&self) -> Result<(), NotYet> {
+        for shard in 0..self.layout().scenario().topology().scope().fixed_shard_count() {
+            self.holders("leader", shard).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a shard has a leader again after the last fault.
+    async fn wait_for_leader(&self, shard: u16, deadline: Instant) -> Result<Option<u64>, Failure> {
         loop {
-            match self.leader().await {
-                Ok(leader) => return Ok(leader),
+            match self.holders("leader", shard).await {
+                Ok(leaders) => return Ok(leaders.first().copied()),
                 Err(_) if Instant::now() < deadline => sleep(RETRY_AFTER).await,
                 Err(why) => {
                     let what = format!("until recovery_timeout after the last fault, {why}");
@@ -332,8 +344,10 @@ impl Ending for ServerCluster {
         // An old leader may still answer with data that is about to be dropped.
         if system.roles.get("leader").is_some() {
             let deadline = Instant::now() + scenario.workload.recovery_timeout;
-            let leader = self.wait_for_leader(deadline).await?;
-            self.state().last_leader = Some(leader);
+            for shard in 0..scenario.topology().scope().fixed_shard_count() {
+                let leader = self.wait_for_leader(shard, deadline).await?;
+                self.state().last_leaders.push(leader);
+            }
         }
 
         let probes: Vec<_> = events.iter().filter_map(probe_key).collect();
@@ -341,9 +355,16 @@ impl Ending for ServerCluster {
     }
 
     async fn has_new_leader(&self) -> bool {
-        let Ok(leader) = self.leader().await else { return false };
-        let mut state = self.state();
-        state.last_leader.as_mut().is_some_and(|known| std::mem::replace(known, leader) != leader)
+        let mut has_changed = false;
+        for shard in 0..self.layout().scenario().topology().scope().fixed_shard_count() {
+            if let Ok(leaders) = self.holders("leader", shard).await
+                && let Some(&leader) = leaders.first()
+                && let Some(known) = self.state().last_leaders.get_mut(usize::from(shard))
+            {
+                has_changed |= known.replace(leader) != Some(leader);
+            }
+        }
+        has_changed
     }
 
     async fn inspect(&self, record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {

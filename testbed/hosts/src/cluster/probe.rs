@@ -320,25 +320,30 @@ impl Prober<'_> {
         Ok(())
     }
 
-    /// Runs `bootstrap` until it succeeds: for the cluster, or for the first node if it has a
-    /// placeholder of a node.
+    /// Runs `bootstrap` until it succeeds: for the cluster, or for the first node of each shard if
+    /// it has a placeholder of a node.
     async fn bootstrap(self, scope: Scope<'_>) -> Result<(), Error> {
         let Some(command) = &scope.variant.bootstrap else { return Ok(()) };
 
-        let is_of_host = command.is_of_host() || scope.service.is_some();
-        let host = if is_of_host { scope.nodes()[0] } else { Endpoint::Clients };
+        let mut hosts: Vec<_> = scope.fixed_shards().iter().map(|shard| shard[0]).collect();
+        if !scope.variant.node_placeholders().iter().any(|name| command.uses(name)) {
+            hosts = vec![if scope.service.is_some() { hosts[0] } else { Endpoint::Clients }];
+        }
 
-        let attempt = || async move {
-            let script = self.layout.in_dir_of(scope, self.layout.render(command, host, &[]));
-            let output = self.run(script, host, self.start_timeout()).await;
-            if output.is_ok() {
-                return Ok(());
-            }
+        for host in hosts {
+            let attempt = || async move {
+                let script = self.layout.in_dir_of(scope, self.layout.render(command, host, &[]));
+                let output = self.run(script, host, self.start_timeout()).await;
+                if output.is_ok() {
+                    return Ok(());
+                }
 
-            let how = output.how_with_stdout();
-            Err(NotYet::Bootstrap { host, how, lacks_program: output.lacks_program() })
-        };
-        self.wait(None, attempt).await
+                let how = output.how_with_stdout();
+                Err(NotYet::Bootstrap { host, how, lacks_program: output.lacks_program() })
+            };
+            self.wait(None, attempt).await?;
+        }
+        Ok(())
     }
 }
 

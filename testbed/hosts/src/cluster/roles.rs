@@ -89,8 +89,14 @@ impl ServerCluster {
         if system.roles.get("leader").is_some() && wanted.iter().any(|target| target.needs_leader())
         {
             for (&number, shard) in &mut roles.shards {
-                let leaders = self.holders_for_fault(scope, "leader", number).await;
-                shard.leader = leaders.and_then(|leaders| leaders.first().copied());
+                // Another shard may be without a leader, which must not delay this fault.
+                let is_in_shard = |target: &Target| {
+                    target.in_full().shard_mut().is_some_and(|named| *named == number)
+                };
+                if !system.has_fixed_shards() || wanted.iter().any(is_in_shard) {
+                    let leaders = self.holders_for_fault(scope, "leader", number).await;
+                    shard.leader = leaders.and_then(|leaders| leaders.first().copied());
+                }
             }
         }
 
@@ -158,7 +164,7 @@ impl ServerCluster {
         known
     }
 
-    /// The shards that the nodes have reported. Without `sharding`, all nodes are one.
+    /// The shards that the nodes have reported. Fixed shards need no report.
     fn shards(&self, scope: Scope<'_>) -> BTreeMap<u16, Shard> {
         let mut shards = BTreeMap::new();
         for (&number, record) in &self.refreshed_roles(scope).records {
@@ -168,9 +174,11 @@ impl ServerCluster {
             }
         }
 
-        if scope.variant.sharding.is_none() {
-            let members = scope.nodes().into_iter().map(Endpoint::number).collect();
-            shards.entry(0).or_insert(Shard { leader: None, members });
+        if !scope.variant.has_moving_shards() {
+            for (shard, nodes) in (0..).zip(scope.fixed_shards()) {
+                let members = nodes.into_iter().map(Endpoint::number).collect();
+                shards.entry(shard).or_insert(Shard { leader: None, members });
+            }
         }
         shards
     }
@@ -189,7 +197,7 @@ impl ServerCluster {
             return None;
         }
 
-        match self.holders(scope, name, shard).await {
+        match self.holders_in(scope, name, shard).await {
             Ok(holders) => {
                 self.known_roles(scope).backoffs.remove(&role);
                 return Some(holders);
@@ -208,22 +216,24 @@ impl ServerCluster {
         None
     }
 
-    /// The node that has the role `leader` of the system file.
-    pub(super) async fn leader(&self) -> Result<u64, NotYet> {
-        let leaders = self.holders(self.layout.scenario().topology().scope(), "leader", 0).await?;
-        Ok(*leaders.first().expect("a role that is not vacant has a node"))
+    /// The nodes that have a role of the system file: at least one, and exactly one leader.
+    pub(crate) async fn holders(&self, name: &str, shard: u16) -> Result<BTreeSet<u64>, NotYet> {
+        self.holders_in(self.layout.scenario().topology().scope(), name, shard).await
     }
 
-    /// The nodes that have a role of a system file: at least one, and exactly one leader.
-    async fn holders(
+    /// The same for the nodes of any file.
+    async fn holders_in(
         &self,
         scope: Scope<'_>,
         name: &str,
         shard: u16,
     ) -> Result<BTreeSet<u64>, NotYet> {
+        let fixed = scope.variant.has_fixed_shards().then_some(shard);
         let mut holders = match scope.variant.roles.get(name) {
-            // A probe knows no shards, so any node may have the role.
-            Some(Role::Probe(probe)) => self.query_role(scope, name, probe).await?,
+            // If nodes move between shards, any of them may have the role.
+            Some(Role::Probe(probe)) => {
+                self.query_role(scope, name, probe, fixed.unwrap_or(0)).await?
+            }
             Some(Role::Event(kind)) => {
                 let known = self.refreshed_roles(scope);
                 known.holders.get(&(kind.clone(), shard.into())).cloned().unwrap_or_default()
@@ -235,12 +245,12 @@ impl ServerCluster {
         holders.retain(|node| scope.service.is_some() || !self.state().lost.contains(node));
 
         if holders.is_empty() {
-            return Err(NotYet::Vacant { role: name.to_owned() });
+            return Err(NotYet::Vacant { role: name.to_owned(), shard: fixed });
         }
         if name == "leader" && holders.len() > 1 {
             let mut leaders = scope.nodes();
             leaders.retain(|node| holders.contains(&node.number()));
-            return Err(NotYet::SeveralLeaders { leaders });
+            return Err(NotYet::SeveralLeaders { shard: fixed, leaders });
         }
         Ok(holders)
     }
@@ -251,14 +261,16 @@ impl ServerCluster {
         scope: Scope<'_>,
         name: &str,
         probe: &Probe,
+        shard: u16,
     ) -> Result<BTreeSet<u64>, NotYet> {
-        let hosts = self.hosts_to_ask(scope, probe, scope.nodes()).await;
+        let members = scope.fixed_shards().into_iter().nth(shard.into()).unwrap_or_default();
+        let hosts = self.hosts_to_ask(scope, probe, members).await;
         let note = |host, output: &Output| {
             if name == "leader" && scope.service.is_none() {
                 self.note_answer(host, output, ClaimSource::Probe);
             }
         };
-        self.prober().query_role(scope, (name, probe), hosts, note).await
+        self.prober().query_role(scope, (name, probe), shard, hosts, note).await
     }
 
     /// The hosts for the probe of a role, without the nodes that a fault keeps from replying.

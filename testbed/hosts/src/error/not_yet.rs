@@ -8,6 +8,7 @@ use testbed::spec::scenario::Scope;
 ///
 /// `how` is the exit status of a command, with the end of its output. `lacks_program` says that
 /// the shell could not run it, or that a request is invalid.
+/// `shard` is `None` in a system without fixed shards.
 #[derive(Debug, thiserror::Error)]
 pub enum NotYet {
     #[error("`bootstrap`{} fails: {how}", of_host(*.host))]
@@ -28,15 +29,19 @@ pub enum NotYet {
     #[error("{why}")]
     Broken { why: String },
 
-    #[error("no node has the role {role}")]
-    Vacant { role: String },
-    #[error("no node has the role {role}; the probe for that role {how}")]
-    RoleCommand { role: String, how: String, lacks_program: bool },
+    #[error("no node{} has the role {role}", of_shard(*.shard))]
+    Vacant { role: String, shard: Option<u16> },
     #[error(
-        "several nodes claim to be the leader: {}; the `leader` probe must succeed on only one",
+        "no node{} has the role {role}; the probe for that role {how}",
+        of_shard(*.shard)
+    )]
+    RoleCommand { role: String, shard: Option<u16>, how: String, lacks_program: bool },
+    #[error(
+        "several nodes{} claim to be the leader: {}; the `leader` probe must succeed on only one",
+        of_shard(*.shard),
         listed(.leaders)
     )]
-    SeveralLeaders { leaders: Vec<Endpoint> },
+    SeveralLeaders { shard: Option<u16>, leaders: Vec<Endpoint> },
 }
 
 impl NotYet {
@@ -76,4 +81,8 @@ impl NotYet {
 /// Names the host of a probe in a message, unless the probe is about the whole cluster.
 pub(crate) fn of_host(host: Endpoint) -> String {
     if host == Endpoint::Clients { String::new() } else { format!(" of {host}") }
+}
+
+fn of_shard(shard: Option<u16>) -> String {
+    shard.map_or(String::new(), |shard| format!(" of shard {shard}"))
 }

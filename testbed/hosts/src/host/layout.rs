@@ -313,7 +313,7 @@ impl Layout {
         probe: &Probe,
         nodes: Vec<Endpoint>,
     ) -> Vec<Endpoint> {
-        let is_of_nodes = probe.is_of_nodes();
+        let is_of_nodes = probe.is_of_nodes(&scope.variant.node_placeholders());
         if is_of_nodes || scope.service.is_some() { nodes } else { vec![Endpoint::Clients] }
     }
 

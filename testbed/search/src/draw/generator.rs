@@ -356,6 +356,9 @@ impl<'a> Generator<'a> {
                 Target::nodes(Pick::Role(LEADER_OR_ANY))
             }
             _ if target.needs_leader() && !system.always_shows_leader() => Target::ANY,
+            Target::Of(part @ PartId::Shard(_), Pick::Follower(_)) if system.has_fixed_shards() => {
+                Target::Of(part, Pick::Follower(0))
+            }
             _ if system.sharding.is_some() => target,
 
             Target::Of(PartId::Shard(_), Pick::Follower(_)) => Target::nodes(Pick::Follower(0)),

@@ -318,7 +318,8 @@ impl Shrinker<'_> {
 
     /// Removes all shards but one, and the idle nodes.
     fn drop_shards(&mut self) {
-        if self.best.variant().sharding.is_none() {
+        // The commands and the client may rely on the number of fixed shards.
+        if !self.best.variant().has_moving_shards() {
             return;
         }
 

@@ -48,7 +48,15 @@ pub(super) fn claims(scenario: &Scenario, result: &RunResult) -> Vec<Claim> {
         claims = of_source(ClaimSource::Probe).copied().collect();
     }
 
+    for claim in &mut claims {
+        claim.group = shard_of(scenario, claim.node);
+    }
     claims
+}
+
+fn shard_of(scenario: &Scenario, node: u64) -> u32 {
+    let size = scenario.cluster.nodes / scenario.topology().scope().fixed_shard_count();
+    ((node - 1) / u64::from(size.max(1))) as u32
 }
 
 /// The claims in the logs of the nodes.
@@ -66,8 +74,7 @@ fn logged(log: &LeaderLog, result: &RunResult) -> Vec<Claim> {
     claims
 }
 
-/// The claims in the events of a kind, each of which names all leaders of one shard. Only shard 0
-/// is shown.
+/// The claims in the events of a kind, each of which names all leaders of one shard.
 fn announced(wanted: &str, scenario: &Scenario, result: &RunResult) -> Vec<Claim> {
     let mut claims = Vec::new();
     for event in result.events.iter().filter(|event| event.kind.has_name(wanted)) {
@@ -76,12 +83,12 @@ fn announced(wanted: &str, scenario: &Scenario, result: &RunResult) -> Vec<Claim
             continue;
         };
 
-        if fields.get("shard").and_then(|shard| shard.as_u64()).unwrap_or(0) > 0 {
-            continue;
-        }
+        let shard = fields.get("shard").and_then(|shard| shard.as_u64()).unwrap_or(0);
         for node in 1..=u64::from(scenario.cluster.nodes) {
-            let leads = leaders.contains(&node.into());
-            claims.push(Claim::new(event.time, node, leads, ClaimSource::Event));
+            if u64::from(shard_of(scenario, node)) == shard {
+                let leads = leaders.contains(&node.into());
+                claims.push(Claim::new(event.time, node, leads, ClaimSource::Event));
+            }
         }
     }
     claims
@@ -117,7 +124,9 @@ pub(super) fn ask(
         asked.push(time);
         calls += replay.cost.all;
         let answers = replay.claims.into_iter().filter(|claim| claim.source == ClaimSource::Replay);
-        run.add_claims(answers);
+        run.add_claims(
+            answers.map(|claim| Claim { group: shard_of(scenario, claim.node), ..claim }),
+        );
     }
 
     if asked.is_empty() {

@@ -129,7 +129,8 @@ impl<'a> Calls<'a> {
         });
 
         let system = self.scenario.variant();
-        if system.serves() != Serves::All || calm.len() <= 1 {
+        let shards = self.scenario.topology().scope().fixed_shard_count();
+        if system.serves() != Serves::All || calm.len() <= usize::from(shards) {
             return Vec::new();
         }
 

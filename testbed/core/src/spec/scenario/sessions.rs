@@ -19,7 +19,7 @@ impl Sessions {
         let serving_nodes = topology.serving_nodes().max(1).into();
         let final_readers = match topology.variant.serves() {
             Serves::All => serving_nodes,
-            Serves::Leader => 1,
+            Serves::Leader => topology.scope().fixed_shard_count().into(),
         };
         Self {
             clients: clients.into(),

@@ -159,7 +159,7 @@ impl Target {
                 let (first, last) = topology.nodes().into_inner();
                 format!("the nodes are node({first}) to node({last})")
             }
-            Self::Idle(_) if nodes <= members || sharding.is_none() => {
+            Self::Idle(_) if nodes <= members || !topology.variant.has_moving_shards() => {
                 "no node can be idle".to_owned()
             }
             Self::Idle(count) if !(1..=nodes - members).contains(&count) => {
@@ -239,7 +239,10 @@ pub(super) fn allowed(system: &System) -> String {
     let base = system.base();
 
     let mut targets = Vec::new();
-    if base.sharding.is_some() {
+    if base.has_fixed_shards() {
+        targets.push("leader(SHARD), follower(SHARD), shard(SHARD)");
+        targets.push("majority(SHARD), minority(SHARD), any(SHARD)");
+    } else if base.has_moving_shards() {
         targets.push("writer(SHARD), replica(SHARD, INDEX), shard(SHARD)");
         targets.push("majority(SHARD), minority(SHARD), any(SHARD), idle(COUNT)");
     }
@@ -311,7 +314,8 @@ fn parse(system: &System, text: &str) -> Option<Target> {
     }
 
     Some(match (role, numbers.as_slice()) {
-        ("writer", [shard]) => Target::shard(*shard, Pick::Leader),
+        ("leader" | "writer", [shard]) => Target::shard(*shard, Pick::Leader),
+        ("follower", [shard]) => Target::shard(*shard, Pick::Follower(0)),
         ("replica", [shard, index]) => Target::shard(*shard, Pick::Follower(*index)),
         ("shard", [shard]) => Target::shard(*shard, Pick::All),
         ("majority", [shard]) => Target::shard(*shard, Pick::Majority),
@@ -425,7 +429,8 @@ mod tests {
     #[test]
     fn unknown_target_is_refused_with_the_allowed_ones() {
         let kv = kv();
-        for text in ";leader(0);writer;writer();writer(0;writer(x);writer(-1);any(0,1)".split(';') {
+        for text in ";leader(0,1);writer;writer();writer(0;writer(x);writer(-1);any(0,1)".split(';')
+        {
             let refused = Target::parse(&kv, text).unwrap_err().to_string();
             assert!(refused.contains(&format!("\"{text}\"")), "{refused}");
             assert!(refused.contains("writer(SHARD)"), "{refused}");

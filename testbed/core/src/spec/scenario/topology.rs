@@ -342,6 +342,21 @@ impl<'a> Scope<'a> {
         sharding.and_then(|sharding| self.number(sharding.shards.get_ref())).unwrap_or(1)
     }
 
+    /// The members of each shard, as far as they are known before the run. Unless the shards are
+    /// fixed, all nodes count as one.
+    #[must_use]
+    pub fn fixed_shards(self) -> Vec<Vec<Endpoint>> {
+        let nodes = self.nodes();
+        let size = nodes.len().div_ceil(self.fixed_shard_count().into());
+        nodes.chunks(size.max(1)).map(<[Endpoint]>::to_vec).collect()
+    }
+
+    /// Number of its [`fixed_shards`](Self::fixed_shards).
+    #[must_use]
+    pub fn fixed_shard_count(self) -> u16 {
+        if self.variant.has_fixed_shards() { self.shards() } else { 1 }
+    }
+
     /// Number of the nodes that its shards need.
     pub(super) fn nodes_of_shards(self) -> Option<u16> {
         Some(self.shards().saturating_mul(self.shard_size()?))

@@ -89,7 +89,7 @@ pub struct Client {
 pub enum Serves {
     /// Every node.
     All,
-    /// Only the leader.
+    /// The leader of each shard.
     Leader,
 }
 

@@ -65,7 +65,9 @@ pub struct List {
     pub each: Template,
     /// The text between two nodes.
     pub join: String,
-
+    /// Whether the list has only the shard of the node whose command or file uses it.
+    #[serde(default)]
+    pub of_shard: bool,
     /// The kind or the service whose hosts are listed. Default: all nodes.
     pub of: Option<Spanned<String>>,
 }

@@ -86,10 +86,11 @@ impl Probe {
         matches!(self, Self::Command(_))
     }
 
-    /// Whether it is about each node, and not about the cluster.
+    /// Whether it is about each node, and not about the cluster. `placeholders` are a node's.
     #[must_use]
-    pub fn is_of_nodes(&self) -> bool {
-        self.asks_client() || self.templates().into_iter().any(Template::is_of_host)
+    pub fn is_of_nodes(&self, placeholders: &[String]) -> bool {
+        let names_node = |text: &Template| placeholders.iter().any(|name| text.uses(name));
+        self.asks_client() || self.templates().into_iter().any(names_node)
     }
 
     pub(super) fn asks_client(&self) -> bool {

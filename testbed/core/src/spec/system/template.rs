@@ -8,9 +8,6 @@ use toml::Spanned;
 
 use crate::problem::{Located, Problem, Span, choices};
 
-/// The placeholders that are specific to one node or service.
-pub(super) const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
-
 /// A text with placeholders.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(transparent)]
@@ -54,12 +51,6 @@ fn is_word(text: &str) -> bool {
 }
 
 impl Template {
-    /// Whether it has a placeholder whose value differs between hosts.
-    #[must_use]
-    pub fn is_of_host(&self) -> bool {
-        OF_HOST.iter().any(|name| self.uses(name))
-    }
-
     /// A text from this position of its file.
     #[must_use]
     pub fn new(span: Span, text: &str) -> Self {
@@ -119,9 +110,15 @@ impl Template {
             if let Part::Placeholder(name) = part
                 && !is_known(name)
             {
+                // Version 0.4 had these two.
+                let renamed = match name {
+                    "group" => "{shard} with `sharding`, or ",
+                    "group_first_ip" => "{shard_first_ip} with `sharding`, or ",
+                    _ => "",
+                };
                 let message = format!(
-                    "unknown placeholder {{{name}}}; write {{{{{name}}}}} for the text itself, or \
-                     use one of: {}",
+                    "unknown placeholder {{{name}}}; write {renamed}{{{{{name}}}}} for the text \
+                     itself, or use one of: {}",
                     choices(name, known)
                 );
                 return Err((self.0.span(), Problem::Invalid(message)));

@@ -4,7 +4,6 @@ mod parts;
 
 use toml::Spanned;
 
-use super::template::OF_HOST;
 use super::{
     ArgumentKind, Builtin, Client, Description, OrderedTable, Probe, PromiseLists, Role, Serves,
     Template, http,
@@ -16,6 +15,10 @@ use crate::workload;
 /// Placeholders that every text has.
 const OF_CLUSTER: [&str; 8] =
     ["nodes", "first_ip", "shared", "variant", "seed", "user", "timeout_ms", "nodes_minus_one"];
+/// The placeholders that are specific to one node or service.
+pub(super) const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
+/// The placeholders that a node has if the system has fixed shards.
+pub(super) const OF_SHARD: [&str; 2] = ["shard", "shard_first_ip"];
 
 /// Words that scenario files use as targets and as fields of a fault, besides its kinds.
 const RESERVED: &str = "follower writer replica shard majority minority any node idle all clients \
@@ -44,6 +47,7 @@ pub(super) fn check(system: &Description, variants: &[String], faults: &FaultNam
         return invalid(0..0, "nothing starts a node; add [[process]] with `run`, or [docker]");
     }
 
+    fixed_shards(system)?;
     client(system)?;
     names(system, faults)?;
     parts::check(system)?;
@@ -57,6 +61,17 @@ pub(super) fn check(system: &Description, variants: &[String], faults: &FaultNam
     containers(system)?;
     placeholders(system)?;
     probes(system)
+}
+
+fn fixed_shards(system: &Description) -> Located<()> {
+    if system.has_fixed_shards() {
+        if let Some(nodes) = &system.nodes {
+            return invalid(nodes.span(), "the shards decide the number of nodes; remove nodes");
+        }
+    } else if let Some((name, _)) = system.lists.iter().find(|(_, list)| list.of_shard) {
+        return invalid(name.span(), "of_shard needs `sharding` without [events]");
+    }
+    Ok(())
 }
 
 fn client(system: &Description) -> Located<()> {
@@ -151,13 +166,15 @@ fn names(system: &Description, faults: &FaultNames) -> Located<()> {
     for name in parts() {
         let text = name.get_ref().as_str();
         let is_node = text.strip_prefix('n').is_some_and(|id| id.parse::<u64>().is_ok());
-        if is_node || matches!(text, "first" | "leader" | "localhost") {
+        if is_node || matches!(text, "first" | "shard_first" | "leader" | "localhost") {
             return invalid(name.span(), format!("the name {text} is in use; choose another"));
         }
     }
 
     let mut placeholders = [&OF_CLUSTER[..], &OF_HOST, &["argument", super::CAN_LOSE]].concat();
-
+    if system.has_fixed_shards() {
+        placeholders.extend(OF_SHARD);
+    }
     for name in keys(&system.parameters).chain(keys(&system.lists)) {
         claim(name, &mut placeholders)?;
     }
@@ -298,9 +315,6 @@ fn sharding(system: &Description) -> Located<()> {
     }
     for name in [&sharding.shards, &sharding.members] {
         among(name, "the parameter", counts.clone())?;
-        if system.events.is_none() {
-            return invalid(name.span(), "sharding needs [events], which name the members");
-        }
     }
     Ok(())
 }
@@ -341,7 +355,7 @@ fn probes(system: &Description) -> Located<()> {
 
     for (_, role) in system.roles.entries() {
         if let Role::Probe(probe) = role
-            && !probe.is_of_nodes()
+            && !probe.is_of_nodes(&system.node_placeholders())
             && !probe.can_name_nodes()
         {
             let why = "this request cannot tell which node has the role; send it to {ip}, or put \
@@ -370,7 +384,7 @@ fn placeholders(system: &Description) -> Located<()> {
         install.version.check(&parameters)?;
     }
 
-    let of_node = OF_HOST.map(str::to_owned);
+    let of_node = system.node_placeholders();
     let mut of_cluster = parameters;
     of_cluster.extend(OF_CLUSTER.map(str::to_owned));
     for part in system.services.names().chain(system.kinds.names()) {
@@ -383,7 +397,9 @@ fn placeholders(system: &Description) -> Located<()> {
     let mut lists = Vec::new();
     for (name, list) in system.lists.entries() {
         list.each.check(&in_lists)?;
-        lists.push(name.to_owned());
+        if !list.of_shard {
+            lists.push(name.to_owned());
+        }
     }
 
     let everywhere = [lists, of_cluster].concat();
@@ -404,8 +420,10 @@ fn placeholders(system: &Description) -> Located<()> {
         }
     }
 
+    // A service belongs to no shard, and a system with kinds has none.
+    let at_host = [&OF_HOST.map(str::to_owned), &everywhere[..]].concat();
     for (_, part) in system.services.entries().chain(system.kinds.entries()) {
-        part.templates().iter().try_for_each(|template| template.check(&at_node))?;
+        part.templates().iter().try_for_each(|template| template.check(&at_host))?;
     }
 
     if system.client().is_http() {

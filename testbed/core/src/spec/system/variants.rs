@@ -35,7 +35,6 @@ pub(super) fn read(texts: &[String], faults: &validate::FaultNames) -> Located<V
         merge(base.get_mut(), DeTable::parse(text).map_err(of_toml)?.into_inner());
     }
 
-    refuse_groups(base.get_ref())?;
     check_parameters(base.get_ref(), texts)?;
     let mut written = take_variants(base.get_mut())?;
     if written.is_empty() {
@@ -48,6 +47,7 @@ pub(super) fn read(texts: &[String], faults: &validate::FaultNames) -> Located<V
         let mut document = base.clone();
         merge(document.get_mut(), changes);
 
+        refuse_groups(document.get_ref())?;
         let description = deserialize(document)?;
         validate::check(&description, &names, faults)?;
         variants.push(Variant { name, description });
@@ -55,13 +55,26 @@ pub(super) fn read(texts: &[String], faults: &validate::FaultNames) -> Located<V
     Ok(variants)
 }
 
-/// Says what replaces the field `groups` of version 0.4.
+/// Says what replaces the fields `groups` and `of_group` of version 0.4.
 fn refuse_groups(file: &DeTable<'_>) -> Located<()> {
-    let Some(groups) = file.get("groups") else { return Ok(()) };
-    let why = "is no longer supported; write [kinds.NAME] for each group, and of = \"NAME\" in its \
-               lists. If faults aim at its leader, write [services.NAME] with system = \"FILE\", \
-               and use the target NAME.leader";
-    Err(contradiction(groups, "groups", why))
+    let count = |field: &str| file.get(field)?.get_ref().as_integer()?.as_str().parse::<u16>().ok();
+    if let Some(groups) = file.get("groups") {
+        let shards = count("groups").unwrap_or(1);
+        let members = count("nodes").and_then(|nodes| nodes.checked_div(shards)).unwrap_or(3);
+        let why = format!(
+            "are now shards; in place of groups and nodes, write `sharding = {{ shards = \
+             \"shards\", members = \"members\" }}`, and add `shards = {shards}` and `members = \
+             {members}` to [parameters]. Then write shard for group in of_group, {{group}}, \
+             {{group_first_ip}} and the target group(N)"
+        );
+        return Err(contradiction(groups, "groups", &why));
+    }
+
+    let lists = file.get("lists").and_then(|lists| lists.get_ref().as_table());
+    match lists.into_iter().flatten().find_map(|(_, list)| list.get_ref().get("of_group")) {
+        Some(field) => Err(contradiction(field, "of_group", "has a new name; write of_shard")),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a top-level field below `[parameters]`, where it would silently have no effect.
@@ -111,6 +124,19 @@ fn is_valid_name(name: &str) -> bool {
 /// Refuses a variant under which a scenario would mean something else.
 fn check_changes(base: &DeTable<'_>, changes: &DeTable<'_>) -> Located<()> {
     let why = "must be the same in all variants; write it outside of them";
+
+    // The parameters of fixed shards decide the number of nodes.
+    if let Some(sharding) = base.get("sharding")
+        && let Some(parameters) = changes.get("parameters")
+        && base.get("events").is_none()
+    {
+        let parameter = |field: &str| sharding.get_ref().get(field)?.get_ref().as_str();
+        for name in ["shards", "members"].into_iter().filter_map(parameter) {
+            if let Some(change) = parameters.get_ref().get(name) {
+                return Err(contradiction(change, name, why));
+            }
+        }
+    }
 
     for (field, change) in changes {
         let name: &str = field.get_ref();

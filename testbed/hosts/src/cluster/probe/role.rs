@@ -23,12 +23,12 @@ impl Prober<'_> {
         self,
         scope: Scope<'_>,
         (name, probe): (&str, &Probe),
-
+        shard: u16,
         hosts: Vec<Endpoint>,
         note: impl Fn(Endpoint, &Output),
     ) -> Result<BTreeSet<u64>, NotYet> {
-        let members = scope.nodes();
-        let is_of_nodes = probe.is_of_nodes();
+        let members = scope.fixed_shards().into_iter().nth(shard.into()).unwrap_or_default();
+        let is_of_nodes = probe.is_of_nodes(&scope.variant.node_placeholders());
         let outputs = self.until_clear(probe, hosts, ROLE_TIMEOUT, note).await;
 
         let mut holders = BTreeSet::new();
@@ -50,7 +50,7 @@ impl Prober<'_> {
         {
             return Err(NotYet::RoleCommand {
                 role: name.to_owned(),
-
+                shard: scope.variant.has_fixed_shards().then_some(shard),
                 lacks_program: output.lacks_program(),
                 how: why_no_holder(host, &output),
             });

@@ -82,7 +82,7 @@ impl Prober<'_> {
 
         let mut hosts = scope.serving();
         if let Some(ready) = &scope.variant.probe.ready {
-            if !ready.is_of_nodes() {
+            if !ready.is_of_nodes(&scope.variant.node_placeholders()) {
                 hosts.truncate(1);
             }
             self.wait(Some(ready), || self.is_ready(ready, hosts.clone())).await?;
@@ -92,11 +92,16 @@ impl Prober<'_> {
         }
 
         let Some(Role::Probe(probe)) = scope.variant.roles.get("leader") else { return Ok(()) };
-        let attempt = || async {
-            let found = self.query_role(scope, ("leader", probe), scope.nodes(), |_, _| {}).await;
-            found.map(drop).map_err(|why| why.within(scope))
-        };
-        self.wait(Some(probe), attempt).await
+        for (shard, members) in (0..).zip(scope.fixed_shards()) {
+            let attempt = || async {
+                let hosts = members.clone();
+                let found =
+                    self.query_role(scope, ("leader", probe), shard, hosts, |_, _| {}).await;
+                found.map(drop).map_err(|why| why.within(scope))
+            };
+            self.wait(Some(probe), attempt).await?;
+        }
+        Ok(())
     }
 
     /// Loads the `schema` of a service that is ready, and runs its `init`.
@@ -144,7 +149,7 @@ impl Prober<'_> {
         Ok(())
     }
 
-    /// Tries an operation through a node of an included system, or through any of its peers if
+    /// Tries an operation through a node of an included system, or through any node of its shard if
     /// followers refuse.
     async fn serves(self, node: Endpoint) -> Result<(), NotYet> {
         let scope = self.layout.scope(node);
@@ -156,8 +161,9 @@ impl Prober<'_> {
         let mut asked = vec![node];
         if scope.variant.client().serves == Some(Serves::Leader) {
             let running = self.hosts.states();
-            let peers = scope.nodes().into_iter();
-            asked.extend(peers.filter(|peer| *peer != node && running.contains_key(peer)));
+            let shard =
+                scope.fixed_shards().into_iter().filter(|shard| shard.contains(&node)).flatten();
+            asked.extend(shard.filter(|peer| *peer != node && running.contains_key(peer)));
         }
 
         let mut first_reason = None;

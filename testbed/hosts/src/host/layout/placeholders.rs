@@ -37,6 +37,7 @@ impl Layout {
             return Some(value.clone());
         }
 
+        let has_shards = scope.variant.has_fixed_shards();
         let part_before = |suffix| hosts_of(scope, name.strip_suffix(suffix)?);
 
         Some(match name {
@@ -52,7 +53,11 @@ impl Layout {
             "seed" => self.plan.seed.to_string(),
             "user" => format!("{}:{}", getuid(), getgid()),
             "timeout_ms" => self.plan.scenario.workload.deadline.as_millis().to_string(),
-            _ if let Some(list) = scope.variant.lists.get(name) => self.list(scope, list, more)?,
+            "shard" if has_shards => shard_of(scope, host)?.0.to_string(),
+            "shard_first_ip" if has_shards => self.ip(shard_of(scope, host)?.1[0]).to_string(),
+            _ if let Some(list) = scope.variant.lists.get(name) => {
+                self.list(scope, list, host, more)?
+            }
             _ if let Some(hosts) = part_before("_ip") => self.ip(hosts[0]).to_string(),
             _ if let Some(hosts) = part_before("_ips") => {
                 Vec::from_iter(hosts.iter().map(|host| self.ip(*host).to_string())).join(",")
@@ -63,9 +68,16 @@ impl Layout {
         })
     }
 
-    fn list(&self, scope: Scope<'_>, list: &List, more: &[(&str, String)]) -> Option<String> {
+    fn list(
+        &self,
+        scope: Scope<'_>,
+        list: &List,
+        host: Endpoint,
+        more: &[(&str, String)],
+    ) -> Option<String> {
         let hosts = match &list.of {
             Some(part) => hosts_of(scope, part.get_ref())?,
+            None if list.of_shard => shard_of(scope, host)?.1,
             None => scope.nodes(),
         };
         let each = hosts
@@ -122,4 +134,9 @@ impl Layout {
 /// The hosts of a kind or a service of a file.
 fn hosts_of(scope: Scope<'_>, name: &str) -> Option<Vec<Endpoint>> {
     scope.parts().into_iter().find(|part| part.own_name == name).map(|part| part.hosts)
+}
+
+/// The number and the nodes of the shard of a host.
+fn shard_of(scope: Scope<'_>, host: Endpoint) -> Option<(usize, Vec<Endpoint>)> {
+    scope.fixed_shards().into_iter().enumerate().find(|(_, nodes)| nodes.contains(&host))
 }

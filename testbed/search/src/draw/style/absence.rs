@@ -64,7 +64,7 @@ impl Composer<'_> {
         if victim == Victim::Leader && knows_leaders {
             return vec![self.generator.translate(Target::shard(shard, Pick::Leader)); count];
         }
-        if scenario.variant().sharding.is_some() {
+        if scenario.variant().has_moving_shards() {
             return vec![Target::shard(shard, Pick::Any); count];
         }
 

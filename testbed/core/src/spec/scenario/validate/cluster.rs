@@ -81,7 +81,6 @@ fn set(scenario: &mut Scenario, name: &str, value: &Value) -> Result<(), Problem
 /// The number of nodes. It must be enough for all shards.
 fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
     let system = scenario.system().base();
-
     let of_shards = scenario.topology().scope().nodes_of_shards();
     let mut nodes = scenario.topology().scope().default_size();
 
@@ -94,6 +93,8 @@ fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
 
     // Without a system, no node can be added. The saved runs of version 0.4 have `nodes = 1`.
     if let Some(stated) = stated.filter(|_| nodes > 0) {
+        check_fixed_size(scenario.topology().scope(), &stated)?;
+
         let least = of_shards.unwrap_or(1);
         let most = nodes.max(1000);
         nodes = match stated.as_integer().map(u16::try_from) {
@@ -103,6 +104,20 @@ fn nodes(scenario: &Scenario, stated: Option<Value>) -> Result<u16, Problem> {
     }
 
     Ok(nodes)
+}
+
+/// Refuses a number of nodes that is not that of the members of all fixed shards.
+fn check_fixed_size(scope: Scope<'_>, nodes: &Value) -> Result<(), Problem> {
+    if let Some(sharding) = &scope.variant.sharding
+        && scope.variant.has_fixed_shards()
+        && nodes.as_integer() != Some(scope.default_size().into())
+    {
+        let shards = scope.setting(sharding.shards.get_ref());
+        let members = scope.setting(sharding.members.get_ref());
+        let allowed = format!("{}; set {shards} or {members} instead", scope.default_size());
+        return Err(Problem::range(&scope.setting("nodes"), nodes, allowed));
+    }
+    Ok(())
 }
 
 /// Checks the values that the system of a service gets. The error names the setting.
@@ -121,13 +136,15 @@ fn check_service(scope: Scope<'_>) -> Result<(), (String, Problem)> {
         }
     }
 
+    let name = scope.setting("nodes");
     let nodes = scope.nodes().len();
+    check_fixed_size(scope, &(nodes as u32).into()).map_err(|problem| (name.clone(), problem))?;
+
     let least = scope.nodes_of_shards().unwrap_or(1);
     if nodes >= least.into() {
         return Ok(());
     }
 
-    let name = scope.setting("nodes");
     let allowed = format!("at least the {least} that its shards need");
     Err((name.clone(), Problem::range(&name, nodes, allowed)))
 }

@@ -22,6 +22,9 @@ pub(super) fn check(system: &Description) -> Located<()> {
     for (_, list) in system.lists.entries() {
         let Some(of) = &list.of else { continue };
         among(of, "of", system.kinds.names().chain(system.services.names()).collect())?;
+        if list.of_shard {
+            return Err(contradiction(of, "of", "and of_shard both select hosts; remove one"));
+        }
     }
     aliases(system)?;
     order(&system.services, "services", system)?;
