@@ -57,7 +57,7 @@ use rand::rngs::StdRng;
 pub use self::bank::OPENING_BALANCE;
 pub use self::broadcast::topology;
 pub use self::check::Check;
-use self::check::{Claims, Judge, UnknownCheck};
+use self::check::{Checker, Claims, UnknownCheck};
 pub use self::command::{CommandLine, shell_line, templates};
 pub use self::custom::WorkloadError;
 use self::custom::WorkloadFile;
@@ -159,7 +159,7 @@ trait Definition: Send + Sync {
     }
 
     /// Its own checks, in the order in which they are reported.
-    fn checks(&self, claims: &Claims) -> Vec<Judge>;
+    fn checks(&self, claims: &Claims) -> Vec<Checker>;
 
     /// The explanations of those of its checks that the checker does not have.
     fn explanations(&self) -> &'static [Entry] {
@@ -449,7 +449,7 @@ impl WorkloadKind {
     }
 
     /// Its own checks, in the order in which they are reported.
-    pub(crate) fn checks(&self, claims: &Claims) -> Vec<Judge> {
+    pub(crate) fn checks(&self, claims: &Claims) -> Vec<Checker> {
         match self {
             Self::Operations(Operations(Source::File(file))) => file.checks(claims),
             Self::Operations(operations) => operations.definition().checks(claims),

@@ -36,7 +36,7 @@ use crate::seed::stream;
 use crate::spec::system::Serves;
 use crate::units::nanoseconds;
 use crate::workload::Invocation;
-use crate::workload::check::{Judge, RunRecord};
+use crate::workload::check::{Checker, RunRecord};
 
 /// Delay before a probe or a final read is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -346,19 +346,19 @@ impl FinalPhase<'_> {
     fn is_data_missing(&self) -> bool {
         // The checks report a history that contradicts itself.
         let Ok(history) = self.record.with_history(History::from_events) else { return false };
-        let judge = match self.plan.scenario.workload.kind.data() {
+        let checker = match self.plan.scenario.workload.kind.data() {
             Data::Nothing => self
                 .plan
                 .scenario
                 .checks()
-                .judges()
+                .checkers()
                 .into_iter()
-                .find(|judge| judge.check == Guarantee::NoLostWrite),
-            data => Some(Judge::no_lost_write(data)),
+                .find(|checker| checker.check == Guarantee::NoLostWrite),
+            data => Some(Checker::no_lost_write(data)),
         };
 
         let verdict =
-            judge.and_then(|judge| judge.decide(&RunRecord::new(&history, &[], &[])).ok());
+            checker.and_then(|checker| checker.decide(&RunRecord::new(&history, &[], &[])).ok());
         verdict.is_some_and(|verdict| verdict.is_violated())
     }
 

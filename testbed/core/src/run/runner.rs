@@ -153,16 +153,16 @@ fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
 fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Result<(), Failure> {
     let history = &History::from_events(&result.history)
         .map_err(|error| Failure::BadHistory { why: error.to_string() })?;
-    let judges = scenario.checks().judges();
+    let checkers = scenario.checks().checkers();
     let events = &result.events;
-    let recorded = RunRecord::new(history, events, &judges);
+    let recorded = RunRecord::new(history, events, &checkers);
     let messages = result.traffic.map(|traffic| traffic.sent);
     let statistics = Statistics::new(scenario, history, messages, &result.printed);
 
     let mut verdicts = Vec::new();
     for check in scenario.checks().all() {
-        let verdict = match judges.iter().find(|judge| judge.check == check) {
-            Some(judge) => judge.decide(&recorded).map_err(|undecided| match undecided {
+        let verdict = match checkers.iter().find(|checker| checker.check == check) {
+            Some(checker) => checker.decide(&recorded).map_err(|undecided| match undecided {
                 UnknownReason::BadHistory(why) => Failure::BadHistory { why: why.to_string() },
                 UnknownReason::Broken(breakdown) => Failure::from(&breakdown),
             })?,

@@ -13,7 +13,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use self::balances::{Bounds, no_invented_balance, truthful_refusals};
-use super::check::{Check, Claims, Judge, node_of};
+use super::check::{Check, Checker, Claims, node_of};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting};
 use super::{Definition, Function, Generator, Invocation, Shared};
@@ -100,16 +100,16 @@ impl Definition for Bank {
         true
     }
 
-    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+    fn checks(&self, claims: &Claims) -> Vec<Checker> {
         let claims = claims.clone();
         let total = Some(ACCOUNTS * OPENING_BALANCE);
         vec![
-            Judge::new(Guarantee::NoLostWrite, |recorded| Ok(keeps_transfers(recorded.history))),
-            Judge::of(invariants::Bank { total, allows_negative: false }),
-            Judge::new(Check::of(&NO_INVENTED_BALANCE), move |recorded| {
+            Checker::new(Guarantee::NoLostWrite, |recorded| Ok(keeps_transfers(recorded.history))),
+            Checker::of(invariants::Bank { total, allows_negative: false }),
+            Checker::new(Check::of(&NO_INVENTED_BALANCE), move |recorded| {
                 Ok(no_invented_balance(recorded.history, &claims))
             }),
-            Judge::new(Check::of(&TRUTHFUL_REFUSALS), |recorded| {
+            Checker::new(Check::of(&TRUTHFUL_REFUSALS), |recorded| {
                 Ok(truthful_refusals(recorded.history))
             }),
         ]

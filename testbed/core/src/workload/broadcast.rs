@@ -10,7 +10,7 @@ use checker::{ModelName, Value};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Checker, Claims};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{Definition, Function, Generator, Invocation, Shared};
@@ -90,9 +90,9 @@ impl Definition for Spread {
         matches!(self, Self::Broadcast)
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
         [Promise::NoLostElement, Promise::AllNodesConverge, Promise::NoInventedElement]
-            .map(Judge::of)
+            .map(Checker::of)
             .into()
     }
 

@@ -341,12 +341,12 @@ pub struct RunRecord<'a> {
 }
 
 impl<'a> RunRecord<'a> {
-    pub(crate) fn new(history: &'a History, events: &'a [NodeEvent], judges: &[Judge]) -> Self {
+    pub(crate) fn new(history: &'a History, events: &'a [NodeEvent], checkers: &[Checker]) -> Self {
         Self {
             history,
             events,
             limits: Limits { is_verdict_enough: true, ..Limits::default() },
-            guarantees: judges.iter().filter_map(|judge| judge.check.guarantee()).collect(),
+            guarantees: checkers.iter().filter_map(|checker| checker.check.guarantee()).collect(),
             verdicts: OnceCell::new(),
         }
     }
@@ -360,7 +360,7 @@ impl<'a> RunRecord<'a> {
         let (_, verdict) = verdicts
             .iter()
             .find(|(checked, _)| *checked == guarantee)
-            .expect("the run has a judge of this name");
+            .expect("the run has a checker of this name");
         verdict.clone()
     }
 
@@ -403,13 +403,13 @@ pub(crate) enum UnknownReason {
 type Decide = dyn Fn(&RunRecord<'_>) -> Result<Verdict, UnknownReason>;
 
 /// A named check, and the way to its verdict.
-pub struct Judge {
+pub struct Checker {
     /// Its name.
     pub check: Check,
     decide: Box<Decide>,
 }
 
-impl Judge {
+impl Checker {
     /// A check that is any function. Its error means that the history contradicts itself.
     pub fn new(
         check: impl Into<Check>,

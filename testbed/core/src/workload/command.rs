@@ -12,7 +12,7 @@ use checker::text::quoted;
 use checker::{Operation, Verdict};
 
 use self::templates::Templates;
-use super::check::{Check, Judge};
+use super::check::{Check, Checker};
 
 /// The name of the workload in saved scenarios.
 pub(super) const NAME: &str = "command";
@@ -49,8 +49,8 @@ pub fn shell_line(words: &[String]) -> String {
 }
 
 /// The check that every command succeeds.
-pub(super) fn exit_code() -> Judge {
-    Judge::new(Check::EXIT_CODE, |recorded| {
+pub(super) fn exit_code() -> Checker {
+    Checker::new(Check::EXIT_CODE, |recorded| {
         let history = recorded.history;
         let operations = history.operations();
         Ok(match operations.iter().find(|command| command.is_failed()) {

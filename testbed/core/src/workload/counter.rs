@@ -10,7 +10,7 @@ use checker::{EventKind, Level, ModelName, invariants};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Checker, Claims};
 use super::protocol::Message;
 use super::settings::{ClientCapabilities, Setting};
 use super::{Client, Completion, Definition, Function, Generator, Invocation, Shared, register};
@@ -59,8 +59,8 @@ impl Definition for Counter {
         Data::Counter
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
-        vec![Judge::of(invariants::Counter), Judge::of(Promise::PossibleCounts)]
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
+        vec![Checker::of(invariants::Counter), Checker::of(Promise::PossibleCounts)]
     }
 
     fn model(&self) -> Option<ModelName> {

@@ -24,7 +24,7 @@ use toml::de::DeTable;
 
 use self::generator::Requests;
 use self::program::Script;
-use super::check::{Check, Claims, FREE_NAME, Judge};
+use super::check::{Check, Checker, Claims, FREE_NAME};
 use super::protocol::Message;
 use super::{ALL, Definition, Function, builtins};
 use crate::name::Name;
@@ -200,10 +200,10 @@ impl WorkloadFile {
         matches!(self.base, Base::Extends(_)).then(|| self.definition().name())
     }
 
-    pub(super) fn checks(&self, claims: &Claims) -> Vec<Judge> {
+    pub(super) fn checks(&self, claims: &Claims) -> Vec<Checker> {
         let own = self.checks.iter().map(|(check, script)| {
             let script = script.clone();
-            Judge::fallible(*check, move |recorded| judge::ask(&script, recorded.history))
+            Checker::fallible(*check, move |recorded| judge::ask(&script, recorded.history))
         });
         self.definition().checks(claims).into_iter().chain(own).collect()
     }

@@ -7,7 +7,7 @@ use checker::{Check as _, History, Invalid, ModelName, Verdict};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge, RunRecord};
+use super::check::{Checker, Claims, RunRecord};
 use super::protocol::{Message, anything};
 use super::settings::ClientCapabilities;
 use super::{Definition, Function, Generator, Invocation, Shared};
@@ -41,8 +41,8 @@ impl Definition for Echo {
         Box::new(Self)
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
-        vec![Judge::new(Judge::of(Promise::Echo).check, check_echoes)]
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
+        vec![Checker::new(Checker::of(Promise::Echo).check, check_echoes)]
     }
 
     fn model(&self) -> Option<ModelName> {

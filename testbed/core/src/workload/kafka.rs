@@ -13,7 +13,7 @@ use checker::{EventKind, ModelName, Value};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Checker, Claims};
 use super::protocol::{Message, integer, list_of};
 use super::settings::{ClientCapabilities, Setting};
 use super::{Completion, Definition, Function, Generator, Invocation, Shared};
@@ -97,8 +97,8 @@ impl Definition for Kafka {
         true
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
-        vec![Judge::of(Promise::ConsistentLog), Judge::of(Promise::CommittedOffsets)]
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
+        vec![Checker::of(Promise::ConsistentLog), Checker::of(Promise::CommittedOffsets)]
     }
 
     fn model(&self) -> Option<ModelName> {

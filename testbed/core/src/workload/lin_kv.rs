@@ -12,7 +12,7 @@ use checker::{ModelName, Value};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Checker, Claims};
 use super::protocol::{Key, Message, anything};
 use super::settings::{ClientCapabilities, Setting, Values};
 use super::{Definition, Function, Generator, Invocation, Shared, register};
@@ -69,10 +69,10 @@ impl Definition for LinKv {
         Data::Registers
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
         vec![
-            Judge::of(Registers),
-            Judge::of(Promise::TruthfulErrors),
+            Checker::of(Registers),
+            Checker::of(Promise::TruthfulErrors),
             register::no_invented_value(),
         ]
     }

@@ -20,7 +20,7 @@ use checker::{History, Operation, Value, Verdict};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Claims, Judge, RunRecord, calls_of, end_of};
+use super::check::{Check, Checker, Claims, RunRecord, calls_of, end_of};
 use super::protocol::{Key, Message};
 use super::settings::{ClientCapabilities, Setting};
 use super::{Completion, Definition, Function, Generator, Invocation, Shared};
@@ -145,15 +145,15 @@ impl Definition for Lock {
         true
     }
 
-    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+    fn checks(&self, claims: &Claims) -> Vec<Checker> {
         // A server whose clock runs fast ends a lease early.
         let lease = (LEASE - MARGIN).div_f64(1.0 + claims.drift_ppm as f64 / 1e6);
 
         vec![
-            Judge::new(Check::of(&EXCLUSIVE_LEASES), move |recorded| {
+            Checker::new(Check::of(&EXCLUSIVE_LEASES), move |recorded| {
                 Ok(of_each_lock(recorded.history, |grants| exclusive_leases(grants, lease)))
             }),
-            Judge::new(Check::of(&FENCING_TOKENS), |recorded| {
+            Checker::new(Check::of(&FENCING_TOKENS), |recorded| {
                 let mut results =
                     recorded.history.operations().iter().filter_map(Operation::output);
                 if results.any(|granted| *granted == Value::Bool(true)) {
@@ -161,11 +161,11 @@ impl Definition for Lock {
                 }
                 Ok(of_each_lock(recorded.history, fencing_tokens))
             }),
-            Judge::new(Check::of(&MUTUAL_EXCLUSION), |recorded| {
+            Checker::new(Check::of(&MUTUAL_EXCLUSION), |recorded| {
                 Ok(of_each_lock(recorded.history, mutual_exclusion))
             }),
-            Judge::new(Check::of(&LEASES_EXPIRE), |recorded| Ok(leases_expire(recorded.history))),
-            Judge::new(Check::of(&UNLOCK_RELEASES), |recorded| Ok(unlock_releases(recorded))),
+            Checker::new(Check::of(&LEASES_EXPIRE), |recorded| Ok(leases_expire(recorded.history))),
+            Checker::new(Check::of(&UNLOCK_RELEASES), |recorded| Ok(unlock_releases(recorded))),
         ]
     }
 

@@ -9,7 +9,7 @@ use checker::outcome::Data;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Checker, Claims};
 use super::protocol::{Message, integer};
 use super::settings::{ClientCapabilities, Setting};
 use super::{Definition, Function, Generator, Invocation, Shared};
@@ -68,8 +68,8 @@ impl Definition for Counter {
         true
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
-        vec![Judge::of(Promise::FinalCount), Judge::of(Promise::PossibleCounts)]
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
+        vec![Checker::of(Promise::FinalCount), Checker::of(Promise::PossibleCounts)]
     }
 
     fn model(&self) -> Option<ModelName> {

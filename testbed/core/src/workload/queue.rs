@@ -14,7 +14,7 @@ use checker::{Check as _, EventKind, History, Invalid, Operation, Value, Verdict
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Claims, Judge, RunRecord, calls_of, end_of, node_of};
+use super::check::{Check, Checker, Claims, RunRecord, calls_of, end_of, node_of};
 use super::protocol::Message;
 use super::settings::ClientCapabilities;
 use super::{Completion, Definition, Function, Generator, Invocation, Shared};
@@ -107,15 +107,17 @@ impl Definition for Queue {
         true
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
         vec![
-            Judge::of(invariants::Queue::default()),
-            Judge::new(Promise::NoInventedElement, no_invented_element),
-            Judge::new(Check::of(&DELIVERS_UNTIL_ACK), |recorded| {
+            Checker::of(invariants::Queue::default()),
+            Checker::new(Promise::NoInventedElement, no_invented_element),
+            Checker::new(Check::of(&DELIVERS_UNTIL_ACK), |recorded| {
                 Ok(delivers_until_ack(recorded.history))
             }),
-            Judge::new(Check::of(&NO_REDELIVERY), |recorded| Ok(no_redelivery(recorded.history))),
-            Judge::new(Check::of(&EXCLUSIVE_DELIVERY), |recorded| Ok(exclusive_delivery(recorded))),
+            Checker::new(Check::of(&NO_REDELIVERY), |recorded| Ok(no_redelivery(recorded.history))),
+            Checker::new(Check::of(&EXCLUSIVE_DELIVERY), |recorded| {
+                Ok(exclusive_delivery(recorded))
+            }),
         ]
     }
 

@@ -11,7 +11,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::check::{Check, Claims, Judge, node_of};
+use super::check::{Check, Checker, Claims, node_of};
 use super::protocol::{Key, Message, list_of};
 use super::settings::{ClientCapabilities, EMPTY_VALUE, Levels, Mix, Setting, Values};
 use super::{Completion, Definition, Function, Generator, Invocation, Shared};
@@ -76,15 +76,15 @@ impl Definition for Register {
         Data::Registers
     }
 
-    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+    fn checks(&self, claims: &Claims) -> Vec<Checker> {
         if claims.has_events {
             return Guarantee::ALL.map(with_events).into();
         }
 
-        let mut checks = Vec::from(Check::WITHOUT_EVENTS.map(Judge::of_registers));
+        let mut checks = Vec::from(Check::WITHOUT_EVENTS.map(Checker::of_registers));
         checks.push(no_invented_value());
         if claims.has_cas {
-            checks.push(Judge::of(Promise::TruthfulErrors));
+            checks.push(Checker::of(Promise::TruthfulErrors));
         }
         checks
     }
@@ -105,8 +105,10 @@ const NO_INVENTED_VALUE: Entry = Entry {
 };
 
 /// Linearizability includes this, but a system that allows stale reads promises it, too.
-pub(super) fn no_invented_value() -> Judge {
-    Judge::new(Check::of(&NO_INVENTED_VALUE), |recorded| Ok(reads_written_values(recorded.history)))
+pub(super) fn no_invented_value() -> Checker {
+    Checker::new(Check::of(&NO_INVENTED_VALUE), |recorded| {
+        Ok(reads_written_values(recorded.history))
+    })
 }
 
 fn reads_written_values(history: &History) -> Verdict {
@@ -153,8 +155,8 @@ fn written(argument: &Value) -> &Value {
 
 /// A system with events has no separate `truthful_errors`: its `linearizable` already verifies a
 /// refused `cas` that has a token. So that check covers the other refusals, too.
-fn with_events(guarantee: Guarantee) -> Judge {
-    Judge::new(guarantee, move |recorded| {
+fn with_events(guarantee: Guarantee) -> Checker {
+    Checker::new(guarantee, move |recorded| {
         let verdict = recorded.verdict(guarantee);
         let has_refusals =
             || recorded.history.operations().iter().any(|operation| operation.refusal().is_some());

@@ -13,7 +13,7 @@ use checker::{History, Verdict};
 use rand::rngs::StdRng;
 
 use self::remote::Remote;
-use super::check::{Check, Claims, FREE_NAME, Judge};
+use super::check::{Check, Checker, Claims, FREE_NAME};
 use super::protocol::Message;
 use super::settings::ClientCapabilities;
 use super::{Completion, Definition, Generator, Invocation, Shared};
@@ -129,16 +129,16 @@ impl<W: Workload> Definition for InRust<W> {
         true
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
-        let mut judges = Vec::new();
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
+        let mut checkers = Vec::new();
         for (name, check) in self.checks.clone() {
-            judges.push(Judge::new(name, move |recorded| {
+            checkers.push(Checker::new(name, move |recorded| {
                 // With a thread for each history, runs do not wait for each other's checks.
                 let history = recorded.history.clone();
                 Ok(check.duplicate().call(move |check| (check.decide)(&history)))
             }));
         }
-        judges
+        checkers
     }
 
     fn check_names(&self) -> Vec<Check> {

@@ -10,7 +10,7 @@ use checker::{EventKind, ModelName, Value, invariants};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Checker, Claims};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{Client, Completion, Definition, Function, Generator, Invocation, Shared, register};
@@ -93,9 +93,9 @@ impl Definition for Set {
         Data::Set
     }
 
-    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+    fn checks(&self, claims: &Claims) -> Vec<Checker> {
         let set = invariants::Set { forbids_stale: claims.forbids_stale_reads };
-        vec![Judge::of(set), Judge::of(Promise::NoInventedElement)]
+        vec![Checker::of(set), Checker::of(Promise::NoInventedElement)]
     }
 
     fn model(&self) -> Option<ModelName> {

@@ -12,7 +12,7 @@ use checker::{ModelName, Value};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Checker, Claims};
 use super::protocol::{Message, elements};
 use super::settings::{ClientCapabilities, Setting, Values};
 use super::{Definition, Function, Generator, Invocation, Shared};
@@ -110,12 +110,12 @@ impl Definition for Transactions {
         }
     }
 
-    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+    fn checks(&self, claims: &Claims) -> Vec<Checker> {
         let isolation = match self {
-            Self::ListAppend => Judge::of(ListAppend(claims.level)),
-            Self::RwRegister => Judge::of(RwRegister(claims.level)),
+            Self::ListAppend => Checker::of(ListAppend(claims.level)),
+            Self::RwRegister => Checker::of(RwRegister(claims.level)),
         };
-        vec![isolation, Judge::of(Promise::ReadsOwnWrites), keeps_writes(self.data())]
+        vec![isolation, Checker::of(Promise::ReadsOwnWrites), keeps_writes(self.data())]
     }
 
     fn model(&self) -> Option<ModelName> {
@@ -128,8 +128,8 @@ impl Definition for Transactions {
 
 /// The check `keeps_writes`. A node that need not serve in the end, such as a former leader, is
 /// never asked. Its writes are kept if all nodes that do serve have them.
-fn keeps_writes(data: Data) -> Judge {
-    Judge::new(Promise::KeepsWrites, move |recorded| {
+fn keeps_writes(data: Data) -> Checker {
+    Checker::new(Promise::KeepsWrites, move |recorded| {
         let at_own_node = recorded.check(&Promise::KeepsWrites)?;
         if !at_own_node.is_unknown() {
             return Ok(at_own_node);

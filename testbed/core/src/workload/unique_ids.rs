@@ -6,7 +6,7 @@ use checker::ModelName;
 use checker::maelstrom::Promise;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Checker, Claims};
 use super::protocol::{Message, anything};
 use super::settings::ClientCapabilities;
 use super::{Definition, Function, Generator, Invocation, Shared};
@@ -38,8 +38,8 @@ impl Definition for UniqueIds {
         Box::new(Self)
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
-        vec![Judge::of(Promise::UniqueIds)]
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
+        vec![Checker::of(Promise::UniqueIds)]
     }
 
     fn model(&self) -> Option<ModelName> {

@@ -16,7 +16,7 @@ use checker::{EventKind, Value};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Claims, Judge};
+use super::check::{Checker, Claims};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{Completion, Definition, Function, Generator, Invocation, Shared};
@@ -76,7 +76,7 @@ impl Definition for Watch {
         true
     }
 
-    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+    fn checks(&self, claims: &Claims) -> Vec<Checker> {
         checks::all(claims.clone())
     }
 

@@ -9,7 +9,7 @@ use checker::{Guarantee, Verdict};
 use super::{Fault, MachineFault, Profile, Promises, ScheduledFault, Sessions, Target, Transport};
 use crate::spec::system::Serves;
 use crate::workload::Check;
-use crate::workload::check::{Claims, Judge, SilentCut};
+use crate::workload::check::{Checker, Claims, SilentCut};
 use crate::workload::limits::{Limits, PROGRESS};
 use crate::workload::settings::WorkloadSettings;
 
@@ -27,7 +27,7 @@ impl Checks<'_> {
     /// The checks of a run, in the order in which they are reported.
     #[must_use]
     pub fn all(&self) -> Vec<Check> {
-        let mut checks: Vec<Check> = self.judges().iter().map(|judge| judge.check).collect();
+        let mut checks: Vec<Check> = self.checkers().iter().map(|checker| checker.check).collect();
 
         // Checks of the nodes' state cover these, too.
         if !self.profile.checks_node_state {
@@ -43,24 +43,25 @@ impl Checks<'_> {
     }
 
     /// The checks of the workload, and those of its final reads.
-    pub fn judges(&self) -> Vec<Judge> {
+    pub fn checkers(&self) -> Vec<Checker> {
         let kind = &self.workload.kind;
         let claims = self.claims();
-        let mut judges = kind.checks(&claims);
+        let mut checkers = kind.checks(&claims);
 
         // Nothing is worse than a loss, so it is reported first.
         if kind.data() != Data::Nothing {
-            let loss = match judges.iter().position(|judge| judge.check == Guarantee::NoLostWrite) {
-                Some(index) => judges.remove(index),
-                None => Judge::no_lost_write(kind.data()),
-            };
-            judges.insert(0, loss);
+            let loss =
+                match checkers.iter().position(|checker| checker.check == Guarantee::NoLostWrite) {
+                    Some(index) => checkers.remove(index),
+                    None => Checker::no_lost_write(kind.data()),
+                };
+            checkers.insert(0, loss);
         }
 
         if self.has_answers_again() {
-            judges.push(self.answers_again());
+            checkers.push(self.answers_again());
         }
-        judges
+        checkers
     }
 
     /// Whether a run has the check `answers_again`. The simulator looks into its nodes instead.
@@ -70,7 +71,7 @@ impl Checks<'_> {
 
     /// The check `answers_again`, with a hint: a server that refuses reads may simply be a
     /// follower, and only its file can say so.
-    fn answers_again(&self) -> Judge {
+    fn answers_again(&self) -> Checker {
         let client = self.promises.variant.client();
         let has_events = self.promises.variant.events.is_some();
         let may_be_intended = client.run.is_some() && client.serves.is_none() && !has_events;
@@ -78,7 +79,7 @@ impl Checks<'_> {
         let is_by_session = client.serves == Some(Serves::Leader) || has_events;
         let sessions = self.sessions.count();
 
-        Judge::new(Promise::AnswersAgain, move |recorded| {
+        Checker::new(Promise::AnswersAgain, move |recorded| {
             // A node that has lost its office meanwhile need not answer, if its successor has.
             let reads = recorded.history.operations().iter().filter(|read| read.is_final());
             let last_reads: BTreeMap<_, _> =
@@ -157,8 +158,9 @@ impl Checks<'_> {
     /// workload. Such a run could not fail.
     pub fn uncheckable_promises(&self) -> Option<Vec<Check>> {
         let promises: Vec<Check> = self.promises.named().collect();
-        let counts = |judge: &Judge| !judge.check.is_required() && self.promises.has(judge.check);
-        let can_fail = self.promises.stated.is_some() || self.judges().iter().any(counts);
+        let counts =
+            |checker: &Checker| !checker.check.is_required() && self.promises.has(checker.check);
+        let can_fail = self.promises.stated.is_some() || self.checkers().iter().any(counts);
 
         // A simulator also runs variants that promise little, to show what they break.
         let is_refused = !promises.is_empty() && !can_fail && !self.profile.is_built_in;

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use serde_json::json;
 
 use super::program::{AnswerError, Script, ScriptProcess};
-use crate::workload::check::{Claims, Judge};
+use crate::workload::check::{Checker, Claims};
 use crate::workload::protocol::{Message, content, field};
 use crate::workload::settings::ClientCapabilities;
 use crate::workload::{Completion, Definition, Generator, Invocation, Shared};
@@ -58,7 +58,7 @@ impl Definition for Requests {
         true
     }
 
-    fn checks(&self, _: &Claims) -> Vec<Judge> {
+    fn checks(&self, _: &Claims) -> Vec<Checker> {
         Vec::new()
     }
 }

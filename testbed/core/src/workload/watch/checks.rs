@@ -11,7 +11,7 @@ use checker::{Guarantee, History, NodeEvent, Operation, Value, Verdict};
 use super::Change;
 use crate::fault_event::{FaultEvent, FaultPeriods};
 use crate::units::nanoseconds;
-use crate::workload::check::{Check, Claims, Judge, RunRecord, SilentCut, node_of};
+use crate::workload::check::{Check, Checker, Claims, RunRecord, SilentCut, node_of};
 
 /// Time for which a watcher may wait for a change, while there is no fault.
 const DELAY_MAX: Duration = Duration::from_secs(3);
@@ -65,14 +65,14 @@ pub(super) const EXPLANATIONS: &[Entry] =
     &[WATCH_ORDER, WATCH_NO_GAP, WATCHERS_AGREE, WATCH_KEEPS_UP];
 
 /// The checks, in the order in which they are reported.
-pub(super) fn all(claims: Claims) -> Vec<Judge> {
+pub(super) fn all(claims: Claims) -> Vec<Checker> {
     vec![
-        Judge::new(Guarantee::NoLostWrite, |recorded| Ok(no_lost_write(recorded.history))),
-        judge(Guarantee::NoPhantom.into(), phantom),
-        judge(Check::of(&WATCH_ORDER), |seen| goes_back(seen).or_else(|| reorders_writes(seen))),
-        judge(Check::of(&WATCH_NO_GAP), gap),
-        judge(Check::of(&WATCHERS_AGREE), |seen| phantom(seen).or_else(|| disagreement(seen))),
-        judge(Check::of(&WATCH_KEEPS_UP), move |seen| {
+        Checker::new(Guarantee::NoLostWrite, |recorded| Ok(no_lost_write(recorded.history))),
+        checker(Guarantee::NoPhantom.into(), phantom),
+        checker(Check::of(&WATCH_ORDER), |seen| goes_back(seen).or_else(|| reorders_writes(seen))),
+        checker(Check::of(&WATCH_NO_GAP), gap),
+        checker(Check::of(&WATCHERS_AGREE), |seen| phantom(seen).or_else(|| disagreement(seen))),
+        checker(Check::of(&WATCH_KEEPS_UP), move |seen| {
             stall(seen, seen.calm.iter(), DELAY_MAX)
                 .or_else(|| does_not_resume(seen))
                 .or_else(|| stall_after_faults(seen, &claims))
@@ -162,11 +162,11 @@ struct Violation<'h> {
 }
 
 /// The check that holds unless `find` finds a violation.
-fn judge(
+fn checker(
     check: Check,
     find: impl for<'h> Fn(&Observations<'h>) -> Option<Violation<'h>> + 'static,
-) -> Judge {
-    Judge::new(check, move |recorded| {
+) -> Checker {
+    Checker::new(check, move |recorded| {
         let seen = Observations::new(recorded);
         Ok(match find(&seen) {
             Some(Violation { why, proof }) => {
