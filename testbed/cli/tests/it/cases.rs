@@ -282,7 +282,7 @@ fn transactions_that_store_nothing_fail_with_strict() {
     };
 
     run("").assert(0, &["counts with --strict"]);
-    run("--strict").assert(1, &["keeps_writes is violated"]);
+    run("--strict").fails(&["keeps_writes"], &[]);
 }
 
 /// Regression: `reads_own_writes` held, although each read returned a value that nobody wrote.
@@ -290,16 +290,14 @@ fn transactions_that_store_nothing_fail_with_strict() {
 #[ignore = "needs virtual time"]
 fn invented_value_is_not_an_own_write() {
     let line = test("txn-rw-register", "invents", "--consistency-models read-uncommitted");
-    site().line(&line).assert(1, &["read-uncommitted is violated", "reads_own_writes is violated"]);
+    site().line(&line).fails(&["read-uncommitted", "reads_own_writes"], &[]);
 }
 
 /// Regression: a list passed as a set, because no element was ever added twice.
 #[test]
 #[ignore = "needs virtual time"]
 fn list_does_not_pass_as_a_set() {
-    site()
-        .line(&test("g-set", "set-as-list", "--strict"))
-        .assert(1, &["no_invented_element is violated"]);
+    site().line(&test("g-set", "set-as-list", "--strict")).fails(&["no_invented_element"], &[]);
 }
 
 /// Regression: `explain` knew only the guarantees of registers.

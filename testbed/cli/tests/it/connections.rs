@@ -127,7 +127,7 @@ fn shows(scenario: &str, bug: &str, seeds: &str) {
     site.write("jobs.toml", JOBS);
 
     let run = format!("run {scenario} -s jobs.toml --seeds {seeds}");
-    site.line(&format!("{run} --set bug={bug}")).assert(1, &["no_lost_write is violated"]);
+    site.line(&format!("{run} --set bug={bug}")).fails(&["no_lost_write"], &[]);
     site.line(&run).assert(0, &[]);
 }
 

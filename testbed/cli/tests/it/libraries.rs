@@ -25,7 +25,7 @@ fn run(site: &Site, scenario: &str, system: &str) -> Ended {
 fn dramatiq_delivers_again_after_a_crash_but_not_after_a_lost_reply() {
     let site = site();
     run(&site, "dead-worker.toml", "jobs").assert(0, &[]);
-    run(&site, "lost-fetch.toml", "jobs").assert(1, &["no_lost_write is violated"]);
+    run(&site, "lost-fetch.toml", "jobs").fails(&["no_lost_write"], &[]);
 }
 
 #[test]
@@ -33,6 +33,5 @@ fn dramatiq_delivers_again_after_a_crash_but_not_after_a_lost_reply() {
 fn redlock_survives_power_losses_only_if_its_servers_sync() {
     let site = site();
     run(&site, "outage.toml", "locks").assert(0, &[]);
-    run(&site, "outage.toml --set appendfsync=no", "locks")
-        .assert(1, &["exclusive_leases is violated"]);
+    run(&site, "outage.toml --set appendfsync=no", "locks").fails(&["exclusive_leases"], &[]);
 }

@@ -209,7 +209,7 @@ fn suite_judges_a_single_server_that_stores_nothing() {
 
     for seed in 1..=3 {
         site.line(&format!("run all-killed -s cache.toml --seed {seed}"))
-            .assert(1, &["no_lost_write is violated"]);
+            .fails(&["no_lost_write"], &[]);
     }
     site.line("run bad-network -s cache.toml").assert(2, &["only one node"]);
 }

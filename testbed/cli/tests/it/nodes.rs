@@ -152,12 +152,12 @@ fn statistics_can_be_limited() {
         "--max-msgs-per-op 1.3 --max-median-latency 100 --max-latency 101 --availability total",
     );
     ended.assert(0, &["availability_limit, messages_limit, latency_limit"]);
-    run("--max-msgs-per-op 0.7").assert(1, &["messages_limit is violated"]);
+    run("--max-msgs-per-op 0.7").fails(&["messages_limit"], &[]);
     run("--max-median-latency 50").assert(1, &["the median stable latency is"]);
     run("--max-latency 90").assert(1, &["the maximum stable latency is"]);
 
     let down = test("echo", "", "--nemesis kill --availability 0.99");
-    site.line(&down).assert(1, &["availability_limit is violated", "the node is down"]);
+    site.line(&down).fails(&["availability_limit"], &["the node is down"]);
 
     // A quorum of two nodes never forms. That is no fault of the nodes, and shows nothing.
     let scenario = "name = 'x'\n[workload]\nduration = '3s'\nmin_ok = 0\n[[fault]]\nat = '0s'\n\

@@ -20,10 +20,12 @@ pub(crate) struct Site {
 }
 
 /// Exit code, and stdout followed by stderr.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Ended {
     pub(crate) code: i32,
     pub(crate) text: String,
+    /// Those of its JSON report, if it has written one.
+    pub(crate) failed_checks: Vec<String>,
 }
 
 impl Site {
@@ -84,7 +86,22 @@ impl Site {
     }
 
     pub(crate) fn run(&self, arguments: &[&str]) -> Ended {
-        Self::finish(self.command(arguments))
+        let ended = Self::finish(self.command(arguments));
+        Ended { failed_checks: self.failed_checks(arguments).unwrap_or_default(), ..ended }
+    }
+
+    /// Reads the failed checks from the report of a command that has just ended.
+    fn failed_checks(&self, arguments: &[&str]) -> Option<Vec<String>> {
+        let default = match *arguments.first()? {
+            "run" | "test" | "replay" => "runs",
+            "soak" => "runs/soak",
+            _ => return None,
+        };
+        let out = arguments.iter().copied().skip_while(|word| *word != "--out").nth(1);
+
+        let report = fs::read(self.path(out.unwrap_or(default)).join("report.json")).ok()?;
+        let mut report: Value = serde_json::from_slice(&report).ok()?;
+        serde_json::from_value(report["failed_checks"].take()).ok()
     }
 
     /// Runs a shell script as the user of the program.
@@ -102,7 +119,7 @@ impl Site {
         // Whether a run shows its progress depends on the load of the machine.
         let lines = text.split_inclusive('\n');
         let text = lines.filter(|line| !line.contains(": still running after ")).collect();
-        Ended { code: output.status.code().unwrap(), text }
+        Ended { code: output.status.code().unwrap(), text, ..Ended::default() }
     }
 
     /// Runs scenarios, which must succeed. Returns the batches of the summary.
@@ -124,6 +141,17 @@ impl Ended {
             panic!("no `{label}` in:\n{}", self.text);
         };
         rest.lines().next().unwrap()
+    }
+
+    /// Checks that the command has failed because of these checks, among others, and that the
+    /// output has this evidence.
+    #[track_caller]
+    pub(crate) fn fails(&self, checks: &[&str], evidence: &[&str]) {
+        self.assert(1, evidence);
+        for check in checks {
+            let has_failed = self.failed_checks.iter().any(|failed| failed == check);
+            assert!(has_failed, "{check} is not among {:?}:\n{}", self.failed_checks, self.text);
+        }
     }
 
     /// Checks the exit code, and that the output has all these parts.

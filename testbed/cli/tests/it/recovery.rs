@@ -110,8 +110,7 @@ fn each_node_must_write_again_unless_followers_refuse() {
     let site = site_of_two_nodes("");
     let line = "run x.toml -s store.toml -w register --seed 1 --set change";
     site.line(&format!("{line}=failover")).assert(0, &[]);
-    site.line(&format!("{line}=n2-write"))
-        .assert(1, &["answers_again is violated", "no write succeeded at"]);
+    site.line(&format!("{line}=n2-write")).fails(&["answers_again"], &["no write succeeded at"]);
 }
 
 /// Regression: a power loss excused all streams, and those of the workload ended with it.
@@ -121,7 +120,7 @@ fn power_loss_excuses_only_the_streams_of_its_node() {
     let site = site_of_two_nodes("");
     let line = "run x.toml -s store.toml -w watch --seed 1 --set change";
     site.line(&format!("{line}=n2-streams")).assert(0, &[]);
-    site.line(&format!("{line}=n1-streams")).assert(1, &["watch_keeps_up is violated"]);
+    site.line(&format!("{line}=n1-streams")).fails(&["watch_keeps_up"], &[]);
 }
 
 /// Regression: such a system had neither the check nor the last attempts.
@@ -131,7 +130,7 @@ fn system_with_events_must_answer_again() {
     let site = site_of_two_nodes("client.serves = 'all'\nevents.file = 'events.jsonl'");
     let line = "run x.toml -s store.toml -w watch --seed 1 --set change";
     site.line(&format!("{line}=none")).assert(0, &[]);
-    site.line(&format!("{line}=n2-write")).assert(1, &["answers_again is violated"]);
+    site.line(&format!("{line}=n2-write")).fails(&["answers_again"], &[]);
 }
 
 /// Regression: `fail` counted as an answer.
@@ -190,7 +189,7 @@ fn only_the_present_leader_has_to_serve() {
 fn cluster_that_stays_without_a_leader_violates_answers_again() {
     let site = site_of_servers("depose");
     let run = site.line("run x.toml -s store.toml --seed 1");
-    run.assert(1, &["answers_again is violated", "no node has the role leader"]);
+    run.fails(&["answers_again"], &["no node has the role leader"]);
 
     let page = run.text.split_whitespace().find(|word| word.ends_with("report.html")).unwrap();
     let page = fs::read_to_string(site.path(page)).unwrap();
@@ -207,7 +206,7 @@ fn shrunk_file_waives_no_promise() {
 
     assert!(!fs::read_to_string(site.path("small.toml")).unwrap().contains("[expect"));
     site.line(&format!("run small.toml {NODE} -- data"))
-        .assert(1, &["no_lost_write is violated", "linearizable is violated"]);
+        .fails(&["no_lost_write", "linearizable"], &[]);
 
     // Nor does the pass of its one seed count as a fix.
     site.line(&format!("run small.toml {NODE}")).assert(3, &["run the whole finding"]);

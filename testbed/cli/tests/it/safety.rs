@@ -88,7 +88,7 @@ fn mounted_data_survives_the_fault_and_the_clean_up() {
     let output = command.output().unwrap();
 
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    let ended = Ended { code: output.status.code().unwrap(), text };
+    let ended = Ended { code: output.status.code().unwrap(), text, ..Ended::default() };
     assert_refused(&site, &ended, "n1/data is a mount point");
 }
 

@@ -103,7 +103,7 @@ fn running_soak_is_no_pass_until_ctrl_c_ends_it() {
     let code = soak.wait().unwrap().code().unwrap();
 
     assert!(index.contains("still running") && xml.contains("<error "));
-    assert_agree(&site, &Ended { code, text: String::new() }, 0, "No failure");
+    assert_agree(&site, &Ended { code, ..Ended::default() }, 0, "No failure");
 }
 
 #[test]

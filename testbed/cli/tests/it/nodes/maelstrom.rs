@@ -22,7 +22,7 @@ fn values_pass_through_unchanged_and_large_ids_stay_distinct() {
     let first = (1_u128 << 127).to_string();
     site()
         .line(&format!("{TEST} -w unique-ids --node-count 2"))
-        .assert(1, &["unique_ids is violated", &first[..30]]);
+        .fails(&["unique_ids"], &[&first[..30]]);
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
 
     site.script("raft.py", &raft);
     let found = site.line(&format!("run x.toml --bin ./raft.py -w lin-kv --seeds {seeds}"));
-    found.assert(1, &["truthful_errors is violated"]); // It includes linearizability.
+    found.fails(&["truthful_errors"], &[]); // It includes linearizability.
 
     let shrunk =
         site.line(&format!("{} --runs 6", found.after("replay: ").replace("replay", "shrink")));
@@ -187,5 +187,5 @@ fn node_that_is_down_need_not_echo() {
 
     let run = "run x.toml -w echo --seed 1 --bin ./workloads.py -- echo";
     site.line(run).assert(0, &[]);
-    site.line(&format!("{run} cuts")).assert(1, &["echo is violated"]);
+    site.line(&format!("{run} cuts")).fails(&["echo"], &[]);
 }
