@@ -41,7 +41,9 @@ impl ReportFlags {
         command: impl FnOnce() -> Result<ExitCode, Error>,
     ) -> Result<ExitCode, Error> {
         IS_JSON.store(self.json, Ordering::Relaxed);
-        let _ = fs::remove_file(out.join(FILE)); // There may be none.
+        if is_report(&out.join(FILE)) {
+            let _ = fs::remove_file(out.join(FILE)); // If it stays, writing the new one says why.
+        }
 
         let ended = self.junit.begin().and_then(|()| command());
         if let Err(error) = &ended {
@@ -50,7 +52,7 @@ impl ReportFlags {
 
             // A mistyped command creates no directory. Its error matters more than another one.
             if out.is_dir() {
-                let _ = write_file(&out.join(FILE), &report.json());
+                let _ = save(&report, out);
             }
         }
         ended
@@ -61,7 +63,7 @@ impl ReportFlags {
     pub(super) fn finish(&self, report: &Report, out: Option<&Path>) -> Result<ExitCode, Error> {
         self.junit.write(report)?;
         if let Some(out) = out
-            && let Err(error) = write_file(&out.join(FILE), &report.json())
+            && let Err(error) = save(report, out)
         {
             eprintln!("warning: {error}"); // The outcome still holds.
         }
@@ -75,6 +77,26 @@ impl ReportFlags {
             write_stdout(&report.json());
         }
     }
+}
+
+/// Writes `report.json`. With `--out .`, a file of that name may be the user's own, and stays.
+fn save(report: &Report, out: &Path) -> Result<(), Error> {
+    let path = out.join(FILE);
+    if path.exists() && !is_report(&path) {
+        return Err(Error::Usage(format!(
+            "{} exists and is not a report of this program; move it, or give --out another \
+             directory",
+            path.display()
+        )));
+    }
+    write_file(&path, &report.json())
+}
+
+/// Whether a file is the report of an earlier command.
+fn is_report(path: &Path) -> bool {
+    let json = serde_json::from_slice::<serde_json::Value>(&fs::read(path).unwrap_or_default());
+    let fields = ["outcome", "failed_checks", "headline", "cases"];
+    json.is_ok_and(|json| fields.iter().all(|field| json.get(field).is_some()))
 }
 
 /// The flag `--junit`, and the file that it names.

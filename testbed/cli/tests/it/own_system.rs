@@ -111,6 +111,19 @@ fn junit_report_agrees_with_exit_code_and_is_never_stale() {
 }
 
 #[test]
+fn json_report_replaces_an_earlier_one_but_no_file_of_the_user() {
+    let site = Site::new();
+    let report_after = |system: &str| {
+        site.line(&format!("run --system {system} --out .")).assert(2, &[]);
+        std::fs::read_to_string(site.path("report.json")).unwrap()
+    };
+    assert_ne!(report_after("unknown"), report_after("missing"));
+
+    site.write("report.json", "{}");
+    assert_eq!(report_after("unknown"), "{}");
+}
+
+#[test]
 fn wrong_file_is_refused_with_its_line() {
     for (text, parts) in [
         ("nodes = 0\n", &["toml:1: ", "nodes is 0"][..]),
