@@ -257,7 +257,7 @@ fn check_promises(scenario: &Scenario) -> Result<(), Error> {
         scenario: scenario.id.clone(),
         system: scenario.label(),
         promises: promises.into_iter().collect(),
-        checks: scenario.checks().judges().iter().map(|judge| judge.check).collect(),
+        checks: scenario.checks().checkers().iter().map(|checker| checker.check).collect(),
     })
 }
 
