@@ -119,7 +119,7 @@ pub enum Sought<'a> {
 /// How a replay relates to the run that it is meant to repeat.
 #[derive(Clone, Copy, Debug)]
 pub struct Replay {
-    /// Whether the user has stopped it before its end.
+    /// Whether the user has stopped it before its end, so that nothing is checked.
     pub is_stopped: bool,
     /// Whether it differs from the recorded run.
     pub has_diverged: bool,
@@ -239,12 +239,8 @@ impl<'a> Judge<'a> {
     /// Judges a replay. If a recorded failure does not recur, one seed does not show a fix.
     #[must_use]
     pub fn replay(self, run: &SeedReport, replay: Replay) -> Judgement {
-        let judgement = if replay.is_stopped {
-            self.run(run)
-        } else {
-            self.batch(std::slice::from_ref(run)).doubted_if(self.tests_finding())
-        };
-        judgement.doubted_if(replay.has_diverged)
+        let has_doubt = replay.is_stopped || replay.has_diverged || self.tests_finding();
+        self.batch(std::slice::from_ref(run)).doubted_if(has_doubt)
     }
 
     /// Whether the file of a failure has passed with only its own seed. Nearly any change of a

@@ -46,6 +46,17 @@ pub fn run_all(
     config: &RunnerConfig,
     done: &(dyn Fn(&Scenario, &SeedReport) + Sync),
 ) -> Result<Vec<Vec<SeedReport>>, Error> {
+    let (reports, error) = run_until_error(backend, batches, config, done);
+    error.map_or(Ok(reports), Err)
+}
+
+/// Like [`run_all`], but an error comes with the reports of the runs before it.
+pub fn run_until_error(
+    backend: &dyn Backend,
+    batches: &[Batch],
+    config: &RunnerConfig,
+    done: &(dyn Fn(&Scenario, &SeedReport) + Sync),
+) -> (Vec<Vec<SeedReport>>, Option<Error>) {
     let planners: Vec<_> = batches.iter().map(|batch| Planner::new(backend, &batch.file)).collect();
     let work = batches
         .iter()
@@ -62,14 +73,17 @@ pub fn run_all(
     };
 
     let mut results = vec![Vec::new(); batches.len()];
+    let mut ended_by = None;
     for result in pool::map_until(config.jobs, work, run, Result::is_err) {
-        let (batch, report) = result?;
-        results[batch].push(report);
+        match result {
+            Ok((batch, report)) => results[batch].push(report),
+            Err(error) => ended_by = Some(error),
+        }
     }
     for reports in &mut results {
         reports.sort_by_key(|report| report.seed);
     }
-    Ok(results)
+    (results, ended_by)
 }
 
 /// Runs one seed. If something broke, a second run shows whether the seed can be replayed.

@@ -19,7 +19,7 @@ use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::timeline::{self, Focus};
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
-use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::result::{RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::run::stacks;
 use testbed::spec::scenario::Scenario;
@@ -142,7 +142,7 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
         judge.replay(&report, Replay { is_stopped, has_diverged: record.has_diverged() });
 
     // If a recorded failure has not repeated, the record says why there is nothing to bisect.
-    let is_weak = judgement != judge.run(&report);
+    let is_weak = judgement != judge.run(&report) && (!is_stopped || record.has_diverged());
     if flags.bisection.bisect && !is_weak {
         flags.bisection.run(backend, source.finding.as_ref(), &scenario, &report, &mut result)?;
     }
@@ -169,6 +169,12 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
     let mut headline = format!("Replayed seed {seed}");
     if !judgement.failed_checks.is_empty() {
         headline += &format!(": {}", listed(&judgement.failed_checks));
+    } else if is_stopped {
+        headline += ", but only a part, which is not checked";
+    } else if is_weak {
+        headline += ", which alone does not show a fix";
+    } else if !judgement.outcome.is_success() {
+        headline += &format!(": {}", listed(judge.causes(&report).iter().map(Symptom::name)));
     }
     Ok(Report::new(judgement, headline))
 }

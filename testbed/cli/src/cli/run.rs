@@ -11,7 +11,7 @@ use std::time::Duration;
 use checker::text::counted;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use search::batch::{RunnerConfig, run_all};
+use search::batch::{RunnerConfig, run_until_error};
 use search::pool;
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
@@ -243,7 +243,7 @@ fn run_with_progress(
         bar.enable_steady_tick(Duration::from_secs(1));
     }
 
-    let reports = run_all(backend, batches, config, &|scenario, report| {
+    let (runs, error) = run_until_error(backend, batches, config, &|scenario, report| {
         bar.inc(1);
         if is_slow && total > 1 {
             let line = format!(
@@ -259,7 +259,16 @@ fn run_with_progress(
     });
     bar.finish_and_clear();
 
-    Ok(Report::of_runs(batches, &reports?, &config.again))
+    let Some(error) = error else { return Ok(Report::of_runs(batches, &runs, &config.again)) };
+
+    // An error must not hide the failures that came before it.
+    let begun = runs.iter().take_while(|runs| !runs.is_empty()).count();
+    let mut report = Report::of_runs(&batches[..begun], &runs, &config.again);
+    if report.outcome != Outcome::Fail {
+        return Err(error);
+    }
+    report.notes.push(format!("an error has ended the remaining runs: {error}"));
+    Ok(report)
 }
 
 /// Writes the pages of the runs that the report selects. Returns the one to look at first: of the

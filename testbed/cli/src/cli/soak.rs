@@ -13,6 +13,7 @@ use search::pool;
 use search::soak::{self, Config, Keep, Tally};
 use serde_json::json;
 use testbed::error::Error;
+use testbed::judge::Outcome;
 use testbed::output::report::Report;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{hash, hint};
@@ -189,19 +190,30 @@ fn run_on(
 
     let ended = terminal.watch(|| soak::soak(backend, &config, tally, &terminal));
     drop(terminal);
-    let tally = ended.inspect_err(|error| {
-        // The page must not keep an earlier outcome. This error matters more than another one.
-        if let Ok(mut saved) = soak::resume(&config) {
-            saved.error = Some(error.to_string());
-            let report = soak::report(&saved, &config.out);
-            let _ = soak::write_page(&saved.name, &report, &config.out, &runs_dir());
-        }
-    })?;
+    let tally = ended.or_else(|error| failures_before(error, &config))?;
 
     let report = soak::report(&tally, &config.out);
     print(&report.to_string());
     print(&line_about_page(&tally.name, &report, &config.out));
     flags.report.finish(&report, Some(&config.out))
+}
+
+/// The tally of a soak that an error has ended, if it has found failures. The error must not hide
+/// those.
+fn failures_before(error: Error, config: &Config) -> Result<Tally, Error> {
+    let Ok(mut saved) = soak::resume(config) else { return Err(error) };
+
+    // A soak that could not save its tally has left that of an earlier one.
+    let is_own = saved.error == Some(error.to_string());
+    saved.error = Some(error.to_string());
+    let report = soak::report(&saved, &config.out);
+    if is_own && report.outcome == Outcome::Fail {
+        return Ok(saved);
+    }
+
+    // The page must not keep an earlier outcome. This error matters more than another one.
+    let _ = soak::write_page(&saved.name, &report, &config.out, &runs_dir());
+    Err(error)
 }
 
 /// Publishes the page, and returns the line that names it. Without a page, the outcome still holds.

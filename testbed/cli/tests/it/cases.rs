@@ -290,7 +290,7 @@ fn transactions_that_store_nothing_fail_with_strict() {
 #[ignore = "needs virtual time"]
 fn invented_value_is_not_an_own_write() {
     let line = test("txn-rw-register", "invents", "--consistency-models read-uncommitted");
-    site().line(&line).fails(&["read-uncommitted", "reads_own_writes"], &[]);
+    site().line(&line).fails(&["read-uncommitted"], &["reads_own_writes is violated"]);
 }
 
 /// Regression: a list passed as a set, because no element was ever added twice.

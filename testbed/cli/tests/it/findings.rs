@@ -131,7 +131,7 @@ fn diverged_replay_of_a_saved_run_keeps_the_record() {
     site.write("x.toml", SCENARIO);
     site.line("run x.toml --bin ./node.sh --seed 1").assert(1, &[]);
     let replay = "replay x.toml --bin ./node.sh --seed 1";
-    site.line(&format!("{replay} --until 1s")).assert(0, &["the same operations"]);
+    site.line(&format!("{replay} --until 1s")).assert(3, &["the same operations"]);
 
     site.script("node.sh", &fixed());
     site.line(&format!("{replay} --until 1s")).assert(3, &["diverges at"]);

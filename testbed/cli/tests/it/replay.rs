@@ -57,7 +57,7 @@ fn stopped_replay_keeps_files_and_logs_and_gives_no_verdict() {
     let ticks_until = |time: &str| {
         let flags = format!("--until {time} --report --calls calls.log --pcap run.pcap");
         let ended = site.line(&format!("replay short.toml --system mine.toml --seed 1 {flags}"));
-        ended.assert(0, &["Stopped at"]);
+        ended.assert(3, &["Stopped at"]);
         assert!(!ended.text.contains("holds") && !ended.text.contains("VIOLATED"), "{ended:?}");
 
         let page = fs::read_to_string(site.path(ended.after("Page: "))).unwrap();

@@ -137,7 +137,7 @@ fn pattern_stops_right_at_its_write() {
     {
         let command = format!("replay --seed 1 --until in.term.42$ --set ready={ready}");
         let ended = program.serve(server, &command);
-        ended.assert(0, &["n1 logs: leads in term 42", ">> thread", &program.line("logs")]);
+        ended.assert(3, &["n1 logs: leads in term 42", ">> thread", &program.line("logs")]);
         assert!(program.read(&format!("{}/{log}", ended.after("Logs: "))).ends_with("term 42\n"));
     }
 
@@ -178,7 +178,7 @@ fn go_and_java_show_their_own_frames() {
         (Program::build("javac", "Stuck.java"), "java Stuck"),
     ] {
         let ended = program.serve(server, "replay --seed 1 --until stuck");
-        ended.assert(0, &[&program.line("logs")]);
+        ended.assert(3, &[&program.line("logs")]);
         let stacks = program.read(ended.after("Stacks: "));
         assert!(stacks.contains(&program.line("waits")) && !stacks.contains("crashes"), "{stacks}");
     }

@@ -115,3 +115,23 @@ fn every_command_gives_the_verdict_of_the_table() {
     });
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
+
+/// Regression: the exit code was 2, and the report had no failure.
+#[test]
+#[ignore = "needs virtual time"]
+fn later_error_hides_no_failure() {
+    let site = Site::new();
+    site.write("x.sh", "[ $SPLITBRAIN_SEED = 1 ] && exit 1; exit 127");
+    for command in ["run --seeds 1..2", "soak --start 1 --runs 2"] {
+        site.line(&format!("{command} no-faults -j 1 -- sh x.sh")).fails(&["exit_code"], &[]);
+    }
+}
+
+/// Regression: the replay of a failure in real time passed, since it was another run.
+#[test]
+#[ignore = "needs virtual time"]
+fn replay_of_a_run_in_real_time_is_no_pass() {
+    let site = Site::new();
+    site.line("run no-faults --backend plain -- false").fails(&["exit_code"], &[]);
+    site.line("replay runs/plain/no-faults.command/false/1 -- true").assert(3, &[]);
+}

@@ -18,13 +18,11 @@ const ESSENTIAL: [&str; 3] = ["power_loss", "partition", "upgrade"];
 pub struct SoakCounts {
     /// Number of runs that have ended.
     pub runs: u64,
-    /// Whether an error has ended the soak.
-    pub is_aborted: bool,
     /// The causes of the runs that have failed.
     pub failed_checks: BTreeSet<String>,
     /// The causes of the known failures.
     pub known_checks: BTreeSet<String>,
-    /// Whether the set-up of some run has not worked.
+    /// Whether the set-up of some run has not worked, or an error has ended the soak.
     pub has_error: bool,
     /// Number of runs that have shown too little.
     pub inconclusive: u64,
@@ -55,10 +53,6 @@ impl SoakCounts {
     /// Judges the soak.
     #[must_use]
     pub fn judge(&self) -> Judgement {
-        if self.is_aborted {
-            return Outcome::Error.into();
-        }
-
         let failed = self.failed_checks.iter().map(|name| Judgement::of_check(Outcome::Fail, name));
         let known =
             self.known_checks.iter().map(|name| Judgement::of_check(Outcome::KnownFailure, name));

@@ -191,12 +191,13 @@ fn replay_that_lacks_its_recorded_failure_is_no_fix() {
     let plain = scenario("");
     let shrunk = scenario(SHRUNK);
     let stopped = Replay { is_stopped: true, ..WHOLE };
-    let diverged = Replay { has_diverged: true, ..stopped };
+    let diverged = Replay { has_diverged: true, ..WHOLE };
 
+    for (replay, outcome) in [(WHOLE, Pass), (stopped, Inconclusive), (diverged, Inconclusive)] {
+        assert_eq!(Judge::of(&plain).replay(&passing(), replay).outcome, outcome);
+    }
     for judge in [Judge::of(&shrunk), Judge::of(&plain).seeking(Sought::Recorded("echo"))] {
         assert_eq!(judge.replay(&passing(), WHOLE).outcome, Inconclusive);
-        assert_eq!(judge.replay(&passing(), stopped).outcome, Pass);
-        assert_eq!(judge.replay(&passing(), diverged).outcome, Inconclusive);
         assert_eq!(judge.replay(&failing(crash()), diverged).outcome, Fail);
     }
 }
@@ -267,7 +268,7 @@ fn soak_beyond_any_limit_is_inconclusive() {
 }
 
 #[test]
-fn soak_ends_as_its_worst_run_unless_it_is_aborted() {
+fn soak_ends_as_its_worst_run() {
     let mut soak = soak();
     soak.known_checks.insert("linearizable".into());
     assert_eq!(soak.judge(), judgement(KnownFailure, &["linearizable"]));
@@ -277,7 +278,4 @@ fn soak_ends_as_its_worst_run_unless_it_is_aborted() {
 
     soak.failed_checks.insert("node_stopped".into());
     assert_eq!(soak.judge(), judgement(Fail, &["node_stopped"]));
-
-    soak.is_aborted = true;
-    assert_eq!(soak.judge(), judgement(Error, &[]));
 }

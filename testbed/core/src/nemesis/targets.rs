@@ -17,7 +17,6 @@ pub(super) struct ResolvedTargets {
     endpoints: BTreeMap<Target, BTreeSet<Endpoint>>,
     /// The targets that only the point of the fault names, once it has been reached.
     watched: BTreeMap<Target, BTreeSet<Endpoint>>,
-
     /// All nodes, in an order drawn from the seed.
     pub(super) nodes: Vec<Endpoint>,
     /// The hosts of all services.

@@ -142,10 +142,13 @@ impl Report {
         notes.chain(self.headline.iter().map(overall)).collect()
     }
 
-    /// The report as one JSON object.
+    /// The report as one JSON object. It always has a headline, and the same cases as the XML.
     #[must_use]
     pub fn json(&self) -> String {
-        format!("{:#}\n", serde_json::json!(self))
+        let mut report = self.clone();
+        report.cases.extend(self.overall_case());
+        report.headline.get_or_insert_with(|| report.cases[0].title.clone());
+        format!("{:#}\n", serde_json::json!(report))
     }
 }
 

@@ -110,6 +110,9 @@ impl Triage<'_> {
 
         if runs.count == 1 {
             runs.lines = self.save_example("inconclusive", symptom, report)?;
+            if matches!(symptom, Symptom::Failed(Failure::NeedsRealTime { .. })) {
+                runs.lines.push("to test without virtual time, pass --real-time".to_owned());
+            }
         }
         Ok(())
     }

@@ -198,7 +198,8 @@ impl<'a> Results<'a> {
         }
         for (what, runs) in inconclusive {
             let label = if runs.is_error { "error" } else { "inconclusive" };
-            cases.push(self.case(format!("{label}: {what}"), runs.count, &runs.lines));
+            let case = self.case(format!("{label}: {what}"), runs.count, &runs.lines);
+            cases.push(Case { judgement: runs.is_error.then(|| Outcome::Error.into()), ..case });
         }
 
         for (number, (failure, dir)) in (1..).zip(&self.failures) {

@@ -235,14 +235,13 @@ impl Tally {
     pub(super) fn counts(&self) -> SoakCounts {
         SoakCounts {
             runs: self.runs,
-            is_aborted: self.error.is_some(),
             failed_checks: self
                 .distinct
                 .iter()
                 .flat_map(|group| group.failed_checks.clone())
                 .collect(),
             known_checks: self.known.keys().cloned().collect(),
-            has_error: self.inconclusive.values().any(|runs| runs.is_error),
+            has_error: self.error.is_some() || self.inconclusive.values().any(|runs| runs.is_error),
             inconclusive: self.inconclusive.values().map(|runs| runs.count).sum(),
             has_serious_doubt: self.inconclusive.values().any(|runs| runs.is_serious),
             workloads: self.workloads.clone(),
@@ -289,6 +288,7 @@ fn reported_leader(event: &NodeEvent) -> Option<LeaderObservation> {
 /// The leader, if a fault begins that aims at one.
 fn targeted_leader(event: &NodeEvent) -> Option<LeaderObservation> {
     let fault = FaultEvent::beginning(event)?;
-    let role = fault.targets().find(|role| role.split('(').next() == Some("leader"))?;
+    let role =
+        fault.targets().find(|role| matches!(role.split('(').next(), Some("leader" | "writer")))?;
     Some(LeaderObservation { group: role.to_owned(), node: fault.nodes_of(role)?.first().copied() })
 }

@@ -38,13 +38,16 @@ impl Record {
         };
 
         let is_whole = result.stopped_at.is_none();
-        Self {
-            comparison: recorded_file(finding, out, scenario, seed)
+        let comparison = if result.inputs.is_some() && lacks_its_record(scenario, seed) {
+            let text = "The saved run cannot be compared with this one in virtual time. If it was \
+                        in real time, try it again with `run --real-time`.\n";
+            Some(Comparison { text: text.to_owned(), has_diverged: true })
+        } else {
+            recorded_file(finding, out, scenario, seed)
                 .filter(|_| finding.is_some() || result.inputs.is_some())
-                .map(|file| recorded::compare(&file, scenario, report, result)),
-            is_expected: is_whole && result.inputs.is_some(),
-            test,
-        }
+                .map(|file| recorded::compare(&file, scenario, report, result))
+        };
+        Self { comparison, is_expected: is_whole && result.inputs.is_some(), test }
     }
 
     pub(super) fn has_diverged(&self) -> bool {
@@ -75,6 +78,15 @@ impl Record {
         }
         text
     }
+}
+
+/// Whether the scenario is that of a saved run that has left nothing to compare, as in real time.
+fn lacks_its_record(scenario: &Scenario, seed: u64) -> bool {
+    let source = Path::new(&scenario.source);
+    source.ends_with(ORIGINAL)
+        && scenario.seed == Some(seed)
+        && source.with_file_name("verdict.json").exists()
+        && !source.parent().is_some_and(recorded::exists)
 }
 
 /// The scenario file next to which the run of a seed is recorded.

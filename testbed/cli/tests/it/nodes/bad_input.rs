@@ -115,8 +115,8 @@ fn no_process_outlives_the_runner() {
     let ways = [
         ("--real-time", Signal::SIGINT),
         ("--real-time", Signal::SIGKILL),
-        ("--backend=stdio", Signal::SIGINT),
-        ("--backend=stdio", Signal::SIGKILL),
+        ("--seed=1", Signal::SIGINT),
+        ("--seed=1", Signal::SIGKILL),
     ];
     for (time, signal) in ways {
         let mark = format!("9{}.{}", std::process::id(), signal as i32);

@@ -83,7 +83,7 @@ fn run_that_does_not_repeat_gets_no_replay() {
 fn replay_stops_at_a_time_and_keeps_the_files_of_the_nodes() {
     let site = site();
     let ended = site.line("replay no-faults -w lin-kv --bin ./raft.py --seed 1 --until 2s");
-    ended.assert(0, &["Stopped at 2s"]);
+    ended.assert(3, &["Stopped at 2s"]);
     assert!(site.path(ended.after("Files of n1: ")).read_dir().unwrap().count() > 0);
 }
 

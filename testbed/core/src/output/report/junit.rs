@@ -46,7 +46,7 @@ impl Report {
     }
 
     /// A case for the command as a whole, unless another case has its outcome.
-    fn overall_case(&self) -> Option<Case> {
+    pub(super) fn overall_case(&self) -> Option<Case> {
         if self.cases.iter().any(|case| case.outcome() == Some(self.outcome)) {
             return None;
         }
