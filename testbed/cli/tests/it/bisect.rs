@@ -56,7 +56,7 @@ fn rise_is_at_the_unlucky_draw_for_any_number_of_jobs() {
     let saved = |jobs: u32| {
         let flags = format!("--without nothing --jobs {jobs}");
         let ended = site.line(&format!("{REPLAY} --bisect --seed {failing} {flags}"));
-        ended.assert(1, &[]);
+        ended.fails(&["node_stopped"], &[]);
         event(&ended, "doomed");
         assert!(length_of_rise(&ended) < 0.5, "{}", ended.text);
 
@@ -75,12 +75,12 @@ fn scenario_that_always_fails_has_its_rise_at_the_fault_that_matters() {
     let site = site(&format!("mkdir {{dir}}/data/lock || {DOOM}"), faults);
 
     let ended = site.line(&format!("{REPLAY} --bisect --seed 1"));
-    ended.assert(1, &["forks failed from the start", "begin no further fault."]);
+    ended.fails(&["node_stopped"], &["forks failed from the start", "begin no further fault."]);
     assert!(event(&ended, "nemesis").starts_with(">   1.500"), "{}", ended.text);
     assert!(length_of_rise(&ended) < 0.1, "{}", ended.text);
 
     let flat = site.line(&format!("{REPLAY} --bisect --seed 1 --without nothing"));
-    flat.assert(1, &["There is no rise"]);
+    flat.fails(&["node_stopped"], &["There is no rise"]);
 }
 
 #[test]
@@ -114,5 +114,8 @@ fn fork_that_another_failure_cuts_short_is_no_pass() {
     let replay = |seed, flags| site.line(&format!("{REPLAY} --seed {seed} {flags}"));
     let seed = (1..50).find(|seed| replay(*seed, "").text.contains("VIOLATED")).unwrap();
     let ended = replay(seed, "--bisect --without nothing --forks 16");
-    ended.assert(1, &["There is no rise", "that ended with another failure (a node stopped)"]);
+    ended.fails(
+        &["echo"],
+        &["There is no rise", "that ended with another failure (a node stopped)"],
+    );
 }

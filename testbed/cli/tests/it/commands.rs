@@ -39,14 +39,14 @@ fn shell(site: &Site, flags: &str, script: &str) -> Ended {
 /// Soaks until the first failure, and checks its finding. With the flags of `fix`, that must pass.
 fn find_and_fix(site: &Site, flags: &str, parts: &[&str], fix: &str) {
     let soak = site.line(&format!("soak -j 1 --start 1 --runs 60 --fail-fast {flags}"));
-    soak.assert(1, parts);
+    soak.fails(&["exit_code"], parts);
 
     let finding = soak.after("test a fix: splitbrain run ");
     let page = std::fs::read_to_string(site.path(finding).join("report.html")).unwrap();
     assert!(parts.iter().all(|part| page.contains(part)));
 
-    site.line(&format!("replay {finding}")).assert(1, &["has the same operations"]);
-    site.line(&format!("run {finding}")).assert(1, parts);
+    site.line(&format!("replay {finding}")).fails(&["exit_code"], &["has the same operations"]);
+    site.line(&format!("run {finding}")).fails(&["exit_code"], parts);
     site.line(&format!("run {finding} {fix}")).assert(0, &["passed"]);
 }
 
@@ -66,12 +66,14 @@ fn example(file: &str, build: &str) -> Site {
 fn exit_code_and_assertions_are_the_verdict() {
     let site = Site::new();
     shell(&site, "--env WORD=yes", "sleep 30; test $WORD = yes").assert(0, &["holds: exit_code"]);
-    shell(&site, "", "echo why; exit 7").assert(1, &["exit code 7", "| why", "without any fault"]);
+    shell(&site, "", "echo why; exit 7")
+        .fails(&["exit_code"], &["exit code 7", "| why", "without any fault"]);
 
     let assertion = r#"{"antithesis_assert": {"message": "sums agree", "assert_type": "always",
         "hit": true, "must_hit": true, "condition": false}}"#;
     site.write("assertion", &assertion.replace('\n', ""));
-    shell(&site, "", "cat assertion > $ANTITHESIS_SDK_LOCAL_OUTPUT").assert(1, &["sums agree"]);
+    shell(&site, "", "cat assertion > $ANTITHESIS_SDK_LOCAL_OUTPUT")
+        .fails(&["assertions"], &["sums agree"]);
 }
 
 #[test]
@@ -80,7 +82,7 @@ fn hang_fails_with_stacks() {
     let mut site = Site::new();
     site.gdb = "gdb";
     let ended = shell(&site, "--timeout 5s", "exec sleep 30");
-    ended.assert(1, &["hangs", "--timeout 5s -- sh"]);
+    ended.fails(&["exit_code"], &["hangs", "--timeout 5s -- sh"]);
 
     let stacks = std::fs::read_to_string(site.path(ended.after("stacks: "))).unwrap();
     assert!(stacks.contains("clients: sleep"), "{stacks}");
@@ -111,8 +113,10 @@ fn mistakes_are_usage_errors() {
         let script = format!("bash -c 'echo > /dev/tcp/{host}/80'");
         shell(&site, "", &script).assert(2, &[host, "outside the run"]);
     }
-    shell(&site, "", "getent hosts example.com; echo wrong sum; false").assert(1, &["wrong sum"]);
-    shell(&site, "", "python3 -c 'import fast'; echo wrong sum; false").assert(1, &["wrong sum"]);
+    shell(&site, "", "getent hosts example.com; echo wrong sum; false")
+        .fails(&["exit_code"], &["wrong sum"]);
+    shell(&site, "", "python3 -c 'import fast'; echo wrong sum; false")
+        .fails(&["exit_code"], &["wrong sum"]);
 
     site.write("saved.toml", "name = 'x'\nworkload.kind = 'command'");
     site.line("run saved.toml -s store.toml").assert(2, &["only the command line"]);
@@ -172,5 +176,8 @@ fn each_failed_test_is_a_finding() {
     let site = Site::new();
     site.script("tap.sh", "#!/bin/sh\necho not ok 1 - adds; echo not ok 2 - removes; exit 1");
     let soak = site.line("soak -j 1 --runs 3 -- ./tap.sh");
-    soak.assert(1, &["FAILURE 1: adds fails", "FAILURE 2: removes fails", "without any fault"]);
+    soak.fails(
+        &["exit_code"],
+        &["FAILURE 1: adds fails", "FAILURE 2: removes fails", "without any fault"],
+    );
 }

@@ -91,7 +91,7 @@ fn parameters_reach_each_use_of_a_system() {
     ]);
     let fault = "{ at = '1s', power_loss = ['db', 'other', 'web'], for = '100ms' }";
     run(&site, 3, fault, "").assert(0, &[]);
-    run(&site, 3, fault, "--set db.appendfsync=no").assert(1, &["lost"]);
+    run(&site, 3, fault, "--set db.appendfsync=no").fails(&["no_lost_write"], &[]);
     run(&site, 3, fault, "--set sync=often").assert(2, &["db.appendfsync is \"often\""]);
     run(&site, 3, fault, "--set db.program=nothing").assert(2, &["service db, is not installed"]);
 }
@@ -134,7 +134,7 @@ fn included_file_keeps_its_directory_its_names_and_its_order() {
 
     // The replay of a failure notices a change of the included file.
     site.write("sub/inner.toml", &format!("{inner}\nlog_failures = ['Ready to accept']"));
-    run(&site, 2, fault, "").assert(1, &["inner-", "has logged a line"]);
+    run(&site, 2, fault, "").fails(&["assertions"], &["inner-", "has logged a line"]);
     site.write("sub/inner.toml", &inner.replace("--bind", "--hz 5 --bind"));
     let replay = site.line("replay runs/x/app/1/scenario.toml -s app.toml").text;
     assert!(replay.contains("the system file of inner"), "{replay}");
@@ -157,7 +157,7 @@ fn clients_use_one_kind_and_faults_hit_any() {
         ready = { tcp = "web:6379" }
     "#]);
     run(&site, 2, "{ at = '1s', restart = 'worker' }", "").assert(0, &[]);
-    run(&site, 4, "{ at = '1s', restart = 'web' }", "").assert(1, &["lost"]);
+    run(&site, 4, "{ at = '1s', restart = 'web' }", "").fails(&["no_lost_write"], &[]);
     let page = fs::read_to_string(site.path("runs/x/app/1/report.html")).unwrap();
     assert!(page.contains("n1 (web)") && page.contains(r#""kind":"worker""#));
 

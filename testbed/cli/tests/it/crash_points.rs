@@ -132,6 +132,6 @@ fn failure_that_needs_no_stricter_model_counts() {
     site.script("journal.py", include_str!("../nodes/journal.py"));
 
     let ended = site.line("soak x.toml --runs 1 --start 1 -w set --bin ./journal.py -- no-sync");
-    ended.assert(1, &["no_lost_write"]);
-    site.line(ended.after("replay: ")).assert(1, &[]);
+    ended.fails(&["no_lost_write"], &[]);
+    site.line(ended.after("replay: ")).fails(&["no_lost_write"], &[]);
 }

@@ -40,13 +40,13 @@ fn own_workload_takes_part_in_every_command() {
     site.line("test --bin ./services.py -w mine.toml --node-count 1").assert(0, &["modest"]);
 
     let failed = site.line(&format!("run {flags} --seed 1 -- torn-read"));
-    failed.assert(1, &["too rich"]);
+    failed.fails(&["modest"], &["too rich"]);
     assert!(fs::read_to_string(site.path(failed.after("page: "))).unwrap().contains("too rich"));
     site.line(&format!("shrink {flags} --guarantee modest --runs 8 -- torn-read")).assert(0, &[]);
 
     let soak = site.line(&format!("soak {flags} --runs 1 -- torn-read"));
-    soak.assert(1, &["FAILURE 1: modest", "shrunk to"]);
-    site.line(soak.after("replay: ")).assert(1, &["too rich"]);
+    soak.fails(&["modest"], &["FAILURE 1: modest", "shrunk to"]);
+    site.line(soak.after("replay: ")).fails(&["modest"], &["too rich"]);
     assert!(failed.after("replay: ").contains("--workload mine.toml"), "{}", failed.text);
 
     site.write("x.toml", "name = 'x'\nworkload.kind = 'mine.toml'\nexpect.modest = 'violated'");
@@ -62,7 +62,7 @@ fn own_check_joins_those_of_a_built_in_workload() {
 
     let line = format!("run no-faults {NODE} -w mine.toml --seed 1");
     site.line(&line).assert(0, &["bank, ", ", modest"]);
-    site.line(&format!("{line} -- torn-read")).assert(1, &["wrong-total"]);
+    site.line(&format!("{line} -- torn-read")).fails(&["bank"], &["wrong-total"]);
 }
 
 #[test]

@@ -127,7 +127,7 @@ fn example_workload_finds_write_skew() {
     site.write("rush.toml", include_str!("../../../../examples/workload/rush.toml"));
 
     site.line("run rush.toml -w seats.toml -s postgres:repeatable-read --seeds 1..3")
-        .assert(1, &["bookings"]);
+        .fails(&["not_overbooked"], &["bookings"]);
     site.line("run rush.toml -w seats.toml -s postgres:serializable")
         .assert(0, &["not_overbooked"]);
 }

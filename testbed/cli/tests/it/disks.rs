@@ -38,7 +38,7 @@ fn node_without_fsync_loses_writes_and_the_report_says_which() {
 
     let loss = "loses bytes 0..";
     run(&site, "journaled", "power_loss = 'all'", "no-sync")
-        .assert(1, &[loss, "of log, written from 0."]);
+        .fails(&["no_lost_write"], &[loss, "of log, written from 0."]);
     let replay = site.line("replay x.toml --seed 1 --bin ./journal.py -- no-sync");
     assert!(replay.text.contains("its disk loses bytes 0.."), "{}", replay.text);
 
@@ -60,7 +60,7 @@ fn power_loss_that_cannot_reach_the_data_is_inconclusive() {
     site.line("run x.toml --seed 1 --scratch log --bin ./journal.py -- wrong-directory")
         .assert(0, &["declared as scratch: ./log"]);
     site.line("run x.toml --seed 1 --scratch log --bin ./journal.py -- no-sync")
-        .assert(1, &["--scratch log"]);
+        .fails(&["no_lost_write"], &["--scratch log"]);
 }
 
 #[test]
@@ -69,7 +69,8 @@ fn missing_sync_of_a_directory_matters_only_under_the_strict_model() {
     let site = site();
     let fault = "power_loss = 'all'";
     run(&site, "journaled", fault, "no-directory-sync").assert(0, &[]);
-    run(&site, "strict", fault, "no-directory-sync").assert(1, &["the creation of log"]);
+    run(&site, "strict", fault, "no-directory-sync")
+        .fails(&["no_lost_write"], &["the creation of log"]);
     run(&site, "strict", fault, "none").assert(0, &[]);
 }
 
@@ -79,7 +80,7 @@ fn node_may_exit_when_its_disk_fails_but_must_not_ignore_it() {
     let site = site();
     run(&site, "journaled", &disk("failed-fsync"), "none").assert(0, &["loses bytes"]);
     run(&site, "journaled", &disk("full"), "none").assert(0, &[]);
-    run(&site, "journaled", &disk("full"), "ignores-errors").assert(1, &["lost"]);
+    run(&site, "journaled", &disk("full"), "ignores-errors").fails(&["no_lost_write"], &[]);
 }
 
 #[test]
@@ -88,7 +89,8 @@ fn torn_record_must_be_cut_off() {
     let site = site();
     let faults = format!("{}\nfor = '1s'\n[[fault]]\nat = '5s'\nkill = 'all'", disk("torn-tail"));
     run(&site, "journaled", &faults, "none").assert(0, &[]);
-    run(&site, "journaled", &faults, "keeps-torn-tail").assert(1, &["the log is damaged"]);
+    run(&site, "journaled", &faults, "keeps-torn-tail")
+        .fails(&["node_stopped"], &["the log is damaged"]);
 }
 
 #[test]

@@ -66,10 +66,10 @@ fn moved_finding_fails_until_its_bug_is_fixed() {
     site.line("run tests").assert(2, &["your current ./node.sh"]);
 
     site.script("node.sh", NODE);
-    site.line("replay tests/bug").assert(1, &["the same operations"]);
+    site.line("replay tests/bug").fails(&["echo"], &["the same operations"]);
     let failed = site.line("run tests --junit junit.xml");
-    failed.assert(1, &["still fails: echo"]);
-    site.line(failed.after("replay: ")).assert(1, &["VIOLATED"]);
+    failed.fails(&["echo"], &["still fails: echo"]);
+    site.line(failed.after("replay: ")).fails(&["echo"], &["VIOLATED"]);
     assert!(fs::read_to_string(site.path("junit.xml")).unwrap().contains("failures=\"1\""));
 
     site.write("tests/bug/notes.txt", "mine");
@@ -77,7 +77,8 @@ fn moved_finding_fails_until_its_bug_is_fixed() {
     assert!(site.path("tests/bug/notes.txt").exists());
 
     site.script("other.sh", &NODE.replace("bug=", "exit 1 #"));
-    site.line("run tests --bin ./other.sh").assert(1, &["the recorded failure was: echo"]);
+    site.line("run tests --bin ./other.sh")
+        .fails(&["node_stopped"], &["the recorded failure was: echo"]);
 
     site.script("node.sh", &fixed());
     site.line("replay tests/bug --report").assert(3, &["./node.sh", "diverges at", "Inconclusive"]);
@@ -129,7 +130,7 @@ fn diverged_replay_of_a_saved_run_keeps_the_record() {
     let site = Site::new();
     site.script("node.sh", NODE);
     site.write("x.toml", SCENARIO);
-    site.line("run x.toml --bin ./node.sh --seed 1").assert(1, &[]);
+    site.line("run x.toml --bin ./node.sh --seed 1").fails(&["echo"], &[]);
     let replay = "replay x.toml --bin ./node.sh --seed 1";
     site.line(&format!("{replay} --until 1s")).assert(3, &["the same operations"]);
 

@@ -132,7 +132,7 @@ fn nodes_reach_each_other_only_by_messages() {
 fn messages_in_the_name_of_a_client_are_counted() {
     let site = site();
     let ended = run(&site, "[limits]\nmsgs_per_op = 1", "", "disguised.py");
-    ended.assert(1, &["messages_limit is violated"]);
+    ended.fails(&["messages_limit"], &[]);
 }
 
 #[test]

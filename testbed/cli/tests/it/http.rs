@@ -34,7 +34,7 @@ fn each_workload_runs_with_its_own_promises() {
         let header = format!("nodes = 1\npromises.{promises} = ['no_phantom']");
         run_with(&site, "nodes = 1", &header, "-w set --set flaw=loses")
     };
-    promising("register").assert(1, &["no_lost_write"]);
+    promising("register").fails(&["no_lost_write"], &[]);
     promising("set").assert(0, &[]);
 
     site.write("one.toml", &BRIEF.replace("{ ", "{ kind = 'set', "));
@@ -65,7 +65,7 @@ fn writes_that_stop_working_fail_a_run_without_faults() {
          [client]\nbuiltin = 'http'\naddress = '{ip}:8000'\n\
          requests.g-counter = { add.post = '/{delta}', read.get = '/' }",
     );
-    site.line("run brief.toml -s api.toml").assert(1, &["no add succeeded"]);
+    site.line("run brief.toml -s api.toml").fails(&["answers_again"], &["no add succeeded"]);
 }
 
 /// The server commits some charges, and then answers 503. By default that passes.
@@ -74,7 +74,7 @@ fn writes_that_stop_working_fail_a_run_without_faults() {
 fn status_that_claims_a_failure_is_believed() {
     let site = site();
     site.write("api.py", &include_str!("../files/api.py").replace("\"4\": None", "\"4\": 500"));
-    run_with(&site, "412 =", "5xx = 'fail', 412 =", "-w g-counter").assert(1, &["final_count"]);
+    run_with(&site, "412 =", "5xx = 'fail', 412 =", "-w g-counter").fails(&["final_count"], &[]);
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn example_runs_and_loses_writes_only_without_syncs() {
     site.write("loss.toml", &format!("name = 'x'\nworkload.duration = '8s'\n{fault}"));
 
     site.line("run loss.toml -s system.toml").assert(0, &[]);
-    site.line("run loss.toml -s system.toml --set synchronous=off").assert(1, &[]);
+    site.line("run loss.toml -s system.toml --set synchronous=off").fails(&["no_lost_write"], &[]);
 }
 
 #[test]

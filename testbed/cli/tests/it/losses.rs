@@ -142,7 +142,8 @@ fn power_is_lost_unless_the_file_opts_out() {
 fn store_without_replicas_fails_unless_it_claims_none() {
     let site = site();
     for scenario in ["leader-killed", "leader-isolated", "leader-power-loss"] {
-        site.line(&format!("run {scenario} --seed 1 {PRIMARY}")).assert(1, &["--set can_lose=0"]);
+        site.line(&format!("run {scenario} --seed 1 {PRIMARY}"))
+            .fails(&["answers_again"], &["--set can_lose=0"]);
     }
     site.line(&format!("run leader-killed --seed 1 --set can_lose=0 {PRIMARY}"))
         .assert(0, &["was left out"]);
@@ -194,7 +195,7 @@ fn optional_action_may_fail_only_beside_another_fault() {
     site.write("beside.toml", &format!("{alone}[[fault]]\nat = '1s'\npause = 'all'\nfor = '1s'"));
 
     site.line("run alone.toml --system server.toml")
-        .assert(1, &["`demote` runs on n1: exit code 1"]);
+        .fails(&["operator"], &["`demote` runs on n1: exit code 1"]);
     site.line("run beside.toml --system server.toml").assert(0, &[]);
 }
 

@@ -153,8 +153,8 @@ fn statistics_can_be_limited() {
     );
     ended.assert(0, &["availability_limit, messages_limit, latency_limit"]);
     run("--max-msgs-per-op 0.7").fails(&["messages_limit"], &[]);
-    run("--max-median-latency 50").assert(1, &["the median stable latency is"]);
-    run("--max-latency 90").assert(1, &["the maximum stable latency is"]);
+    run("--max-median-latency 50").fails(&["latency_limit"], &["the median stable latency is"]);
+    run("--max-latency 90").fails(&["latency_limit"], &["the maximum stable latency is"]);
 
     let down = test("echo", "", "--nemesis kill --availability 0.99");
     site.line(&down).fails(&["availability_limit"], &["the node is down"]);
@@ -232,9 +232,9 @@ fn tutorial_finds_and_fixes_both_bugs() {
     let batch = |first| site.line(&search.replace("1..100", &format!("{first}..{}", first + 9)));
     let found = (1..100).step_by(10).map(batch).find(|ended| ended.code == 1);
     let found = found.expect("one of the seeds shows the race");
-    found.assert(1, &["never returned"]);
+    found.fails(&["no_lost_element"], &["never returned"]);
     let replay = found.after("replay: ").to_owned();
-    site.line(&replay).assert(1, &["has the same operations and messages"]);
+    site.line(&replay).fails(&["no_lost_element"], &["has the same operations and messages"]);
 
     let fix = "unsent[peer].difference_update(batch)";
     assert!(page.contains(fix));

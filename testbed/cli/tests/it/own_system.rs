@@ -46,7 +46,7 @@ fn every_workload_holds_with_a_right_client_and_finds_lost_writes() {
     for workload in ["register", "set", "txn-list-append", "txn-rw-register"] {
         let run = |bug| site.run(&[&RUN[..], &["--workload", workload, "--set", bug]].concat());
         run("bug=none").assert(0, &["holds"]);
-        run("bug=loses-writes").assert(1, &["is violated"]);
+        run("bug=loses-writes").fails(&["no_lost_write"], &[]);
     }
 }
 
@@ -54,7 +54,7 @@ fn every_workload_holds_with_a_right_client_and_finds_lost_writes() {
 fn violation_names_a_command_and_a_page_that_work_with_odd_file_names() {
     let site = site(&format!("{SERVER}{CLIENT}"), "");
     let ended = site.run(&[&RUN[..], &["--out", "a #1"]].concat());
-    ended.assert(1, &["no_lost_write"]);
+    ended.fails(&["no_lost_write"], &[]);
 
     let command = ended.after("evidence: ");
     let mut shell = std::process::Command::new("sh");
@@ -83,7 +83,7 @@ fn junit_report_agrees_with_exit_code_and_is_never_stale() {
     let site = site(&format!("{SERVER}{CLIENT}"), "");
     let report = || std::fs::read_to_string(site.path("results/junit.xml")).unwrap();
     let junit = ["--junit", "results/junit.xml"];
-    site.run(&[&RUN[..], &junit].concat()).assert(1, &[]);
+    site.run(&[&RUN[..], &junit].concat()).fails(&["no_lost_write"], &[]);
     assert!(report().contains(r#"tests="1" failures="1" errors="0""#), "{}", report());
     let message = report().split("<failure message=\"").nth(1).unwrap().to_owned();
     assert_eq!(message.split(' ').nth(1), Some("violated:"), "{message}");
@@ -168,7 +168,7 @@ fn server_that_does_not_work_is_reported_with_its_log() {
 
     // An exit during the workload is a finding about the system.
     let ended = site(&with("sleep 1.5; echo out of memory; exit 1"), "").run(&RUN);
-    ended.assert(1, &["| out of memory"]);
+    ended.fails(&["node_stopped"], &["| out of memory"]);
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn each_shard_has_its_placeholders_and_its_leader() {
 
     let deposed = site(&system, &depose("leader(1)"));
     let ended = deposed.run(&RUN);
-    ended.assert(1, &["no node of shard 1 has the role leader"]);
+    ended.fails(&["answers_again"], &["no node of shard 1 has the role leader"]);
     assert!(deposed.path("n1.leads").exists() && !deposed.path("n3.leads").exists());
     assert_eq!(std::fs::read_to_string(deposed.path("log")).unwrap(), "0 n1+n2\n1 n3+n4\n");
 
@@ -317,7 +317,7 @@ fn kill_and_pause_reach_a_server_that_has_left_its_process_group() {
 fn strong_promise_covers_other_workloads() {
     for (promise, workload) in [("linearizable", "set"), ("strict-serializable", "register")] {
         let site = site(&format!("promises = ['{promise}']\n{SERVER}{CLIENT}"), "");
-        site.run(&[&RUN[..], &["--workload", workload]].concat()).assert(1, &["violated"]);
+        site.run(&[&RUN[..], &["--workload", workload]].concat()).fails(&["no_lost_write"], &[]);
     }
 }
 
@@ -331,14 +331,14 @@ fn operation_that_never_works_is_reported() {
     let site =
         site(&format!("promises = []\n{SERVER}{client}operations = ['read', 'write', 'cas']"), "");
     site.run(&[&RUN[..], &["--rate-factor", "100"]].concat())
-        .assert(1, &["progress", "no cas", "typo"]);
+        .fails(&["progress"], &["no cas", "typo"]);
 }
 
 #[test]
 fn earlier_run_is_kept_and_two_commands_do_not_share_a_directory() {
     let site = site(&format!("{SERVER}{CLIENT}"), "");
-    site.run(&RUN).assert(1, &[]);
-    site.run(&RUN).assert(1, &[]);
+    site.run(&RUN).fails(&["no_lost_write"], &[]);
+    site.run(&RUN).fails(&["no_lost_write"], &[]);
     assert!(site.path("runs/plain/short/my system/1.1/history.jsonl").exists());
 
     let other = std::fs::File::open(site.path("runs/plain/short/my system")).unwrap();

@@ -149,7 +149,7 @@ fn machine_without_data_is_normal() {
 fn power_loss_reaches_shared_memory() {
     let start = "ipcs -m | grep -q 0x && exit 1; ipcmk -M 4096";
     Case { start, ..CASE }.run().assert(0, &[]);
-    Case { start, fault: "kill = 'all'", ..CASE }.run().assert(1, &["stopped"]);
+    Case { start, fault: "kill = 'all'", ..CASE }.run().fails(&["node_stopped"], &[]);
 }
 
 #[test]

@@ -155,7 +155,7 @@ fn waiver_of_progress_hides_no_broken_function() {
     );
     let line = format!("run x.toml {NODE} -w lin-kv --seed 1");
     site.line(&line).assert(0, &[]);
-    site.line(&format!("{line} -- cas always")).assert(1, &["no cas succeeded"]);
+    site.line(&format!("{line} -- cas always")).fails(&["answers_again"], &["no cas succeeded"]);
 }
 
 /// Regression: `progress` was violated if all attempts of a function fell into an outage.

@@ -38,16 +38,16 @@ fn printed_commands_replay_and_shrink_the_same_run() {
     let site = site(TICKS);
     let flags = "--system mine.toml:two --set word=tock --rate-factor 2 -w register";
     let found = site.line(&format!("run short.toml {flags} --seeds 1..2 --out elsewhere"));
-    found.assert(1, &["2 seeds in virtual time"]);
+    found.fails(&["no_lost_write"], &["2 seeds in virtual time"]);
 
     let replayed = site.line(found.after("replay: "));
-    replayed.assert(1, &["has the same operations as the run in elsewhere"]);
+    replayed.fails(&["no_lost_write"], &["has the same operations as the run in elsewhere"]);
     assert!(!replayed.text.contains("inputs differ"), "{replayed:?}");
 
     let shrunk = site.line(&format!("shrink short.toml {flags} --seed 1"));
     shrunk.assert(0, &["still violates no_lost_write", "After:  0 faults, 1 operation,"]);
     // The file fails for as long as the promise is broken.
-    site.line(&format!("run{}", shrunk.after("# splitbrain run"))).assert(1, &["no_lost_write"]);
+    site.line(&format!("run{}", shrunk.after("# splitbrain run"))).fails(&["no_lost_write"], &[]);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn system_that_differs_only_in_its_log_gets_no_replay_but_a_cause() {
     ] {
         let site = site(&format!("{reads}; sleep 600"));
         let ended = site.line("run short.toml --system mine.toml");
-        ended.assert(1, &["no replay"]);
+        ended.fails(&["no_lost_write"], &["no replay"]);
         assert!(!ended.text.contains("splitbrain replay"), "{ended:?}");
 
         let explained = site.line(ended.after("that differs: "));
@@ -99,20 +99,21 @@ fn soaks_of_two_systems_merge_and_their_findings_replay() {
     fs::copy(site.path("mine.toml"), site.path("yours.toml")).unwrap();
     for name in ["mine", "yours"] {
         let flags = format!("--system {name}.toml --start 1 --runs 1 --out {name}");
-        site.line(&format!("soak short.toml {flags}")).assert(1, &["1 found"]);
+        site.line(&format!("soak short.toml {flags}")).fails(&["no_lost_write"], &["1 found"]);
     }
 
     let merged = site.line("merge mine yours");
     merged.assert(1, &["mine:one", "yours:one"]);
     let finding = format!("mine/found/{}/scenario.toml", merged.after(" mine/found/"));
-    site.line(&format!("replay {finding} --system mine.toml")).assert(1, &["VIOLATED"]);
+    site.line(&format!("replay {finding} --system mine.toml"))
+        .fails(&["no_lost_write"], &["VIOLATED"]);
 }
 
 #[test]
 #[ignore = "long, needs servers"]
 fn system_that_starts_only_in_real_time_needs_the_flag() {
     let site = site("case {dir} in /tmp/splitbrain-nodes/*) ipcmk --queue; esac; sleep 600");
-    site.line("run short.toml --system mine.toml --real-time").assert(1, &["no_lost_write"]);
+    site.line("run short.toml --system mine.toml --real-time").fails(&["no_lost_write"], &[]);
 
     for command in [
         "run short.toml",

@@ -115,7 +115,7 @@ fn crash_at_a_numbered_call_outlasts_changes_of_the_program() {
     site.line("shrink finding --runs 2").assert(0, &["lasting.toml"]);
 
     change_harmlessly(&site);
-    site.line("run finding").assert(1, &["FileExistsError"]);
+    site.line("run finding").fails(&["node_stopped"], &["FileExistsError"]);
 }
 
 #[test]
@@ -220,8 +220,8 @@ fn log_failures_count_in_virtual_time_and_recur_in_real_time() {
     finds(&site, &format!("x.toml {SERVER}"), &["n1 has logged", "FATAL 7"]);
 
     let real = site.line(&format!("soak x.toml {SERVER} --backend plain --runs 1"));
-    real.assert(1, &["recurs in 4 of 4", "page: "]);
-    site.line(real.after("test a fix: ")).assert(1, &["FATAL 7"]);
+    real.fails(&["assertions"], &["recurs in 4 of 4", "page: "]);
+    site.line(real.after("test a fix: ")).fails(&["assertions"], &["FATAL 7"]);
 }
 
 /// Regression: both passed.
@@ -255,6 +255,6 @@ fn log_failure_counts_although_a_fault_erases_it() {
             "x.toml",
             &format!("name = 'x'\n{workload}\nfault = [{{ at = '3s', {fault} = 'all' }}]"),
         );
-        site.line(&format!("run x.toml {SERVER}")).assert(1, &["n1 has logged"]);
+        site.line(&format!("run x.toml {SERVER}")).fails(&["assertions"], &["n1 has logged"]);
     }
 }

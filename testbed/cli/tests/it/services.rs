@@ -52,7 +52,7 @@ fn power_loss_takes_what_a_service_has_not_synced_and_the_reports_name_it() {
 
     let loss = "the disk of db loses bytes";
     let fault = "power_loss = 'caller'\npoint = { after = 'write', node = 'db' }";
-    with_faults(&site, "run --keep-data", &[fault]).assert(1, &[loss]);
+    with_faults(&site, "run --keep-data", &[fault]).fails(&["no_lost_write"], &[loss]);
 
     let kept = site.path("runs/x/mini/1");
     assert!(kept.join("data/db").is_dir());
@@ -82,7 +82,7 @@ fn durable_service_survives_every_fault_that_keeps_its_data() {
 
     for fault in ["replaced", "lost-writes"] {
         let fault = format!("disk = {{ node = 'db', fault = '{fault}' }}");
-        with_faults(&site, RUN, &[&fault]).assert(1, &["lost"]);
+        with_faults(&site, RUN, &[&fault]).fails(&["no_lost_write"], &[]);
     }
 }
 
@@ -126,8 +126,12 @@ fn service_that_does_not_come_back_fails_the_run() {
 #[ignore = "long, needs servers"]
 fn soak_finds_a_service_that_saves_nothing_and_spares_a_durable_one() {
     let soak = "soak -s mini.toml --start 1 --jobs 1 --fail-fast --runs";
-    site(&[]).line(&format!("{soak} 1")).assert(1, &["FAILURE 1", "shrunk to", "db "]);
-    site(&[UNSYNCED]).line(&format!("{soak} 20 --crash-points")).assert(1, &["db loses power"]);
+    site(&[])
+        .line(&format!("{soak} 1"))
+        .fails(&["no_lost_write"], &["FAILURE 1", "shrunk to", "db "]);
+    site(&[UNSYNCED])
+        .line(&format!("{soak} 20 --crash-points"))
+        .fails(&["no_lost_write"], &["db loses power"]);
     site(&[DURABLE]).line(&format!("{soak} 6")).assert(0, &[]);
 }
 

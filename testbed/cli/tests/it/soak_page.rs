@@ -110,7 +110,7 @@ fn running_soak_is_no_pass_until_ctrl_c_ends_it() {
 #[ignore = "long, needs Chromium"]
 fn reader_gets_from_a_moved_index_to_the_run_of_a_failure() {
     let site = site();
-    site.line(&format!("{SOAK} --runs 1 --out runs/a#1 -- {MARKUP}")).assert(1, &[]);
+    site.line(&format!("{SOAK} --runs 1 --out runs/a#1 -- {MARKUP}")).fails(&["echo"], &[]);
     site.line("run x.toml --seed 1 --real-time --bin ./node.py").assert(0, &[]);
     site.line("merge runs/a#1").assert(1, &[]);
     fs::rename(site.path("runs"), site.path("moved")).unwrap();

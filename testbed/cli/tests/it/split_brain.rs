@@ -33,7 +33,7 @@ fn replay(site: &Site, scenario: &str, more: &str) -> PathBuf {
     site.write("faults.toml", scenario);
 
     let ended = site.line("replay faults.toml --system store.toml --seed 1 --report");
-    ended.assert(1, &[]);
+    ended.fails(&["linearizable"], &[]);
     site.path(ended.after("Page: "))
 }
 

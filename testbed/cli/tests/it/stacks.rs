@@ -76,7 +76,7 @@ fn crash_names_its_line_and_leaves_a_small_core_that_gdb_opens() {
     let program = Program::faulty();
     let ended = program.serve("cp faulty {dir}; exec {dir}/faulty crashes", "run --seed 1");
     let frame = format!("(SIGSEGV) in apply at {}\n", program.line("crashes"));
-    ended.assert(1, &[&frame, "replay: splitbrain"]);
+    ended.fails(&["node_stopped"], &[&frame, "replay: splitbrain"]);
 
     for file in [ended.after("stacks: "), ended.after("page: ")] {
         let text = program.read(file);
@@ -153,7 +153,7 @@ fn crash_without_gdb_names_its_function_and_what_to_install() {
     let mut program = Program::faulty();
     program.site.gdb = "/no/gdb";
     let ended = program.serve("exec ./faulty crashes", "run --seed 1");
-    ended.assert(1, &["in apply of faulty", "install gdb", "core of n1: "]);
+    ended.fails(&["node_stopped"], &["in apply of faulty", "install gdb", "core of n1: "]);
 }
 
 #[test]
@@ -161,13 +161,16 @@ fn crash_without_gdb_names_its_function_and_what_to_install() {
 fn finding_has_the_stacks_and_the_command_for_the_core() {
     let program = Program::faulty();
     let ended = program.serve("./faulty crashes", "soak --start 1 --runs 2 --jobs 1 --out soak");
-    ended.assert(1, &[&program.line("crashes")]);
+    ended.fails(&["node_stopped"], &[&program.line("crashes")]);
     assert_eq!(program.shell("ls soak/found").lines().count(), 1);
     assert_eq!(program.shell("find . -name '*core*'"), "");
 
     let stacks = program.read(ended.after("stacks: "));
     let replay = stacks.lines().find(|line| line.contains("splitbrain replay")).unwrap();
-    program.site.line(replay.trim()).assert(1, &["has the same", "Core of n1: gdb "]);
+    program
+        .site
+        .line(replay.trim())
+        .fails(&["node_stopped"], &["has the same", "Core of n1: gdb "]);
 }
 
 #[test]

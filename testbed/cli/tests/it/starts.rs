@@ -82,7 +82,8 @@ fn restart_that_never_serves_is_explained() {
         "name = 'x'\ncluster.nodes = 1\nfault = [{ at = '1s', restart = 'all' }]\n\
          workload = { duration = '2s', clients = 2, min_ok = 1, recovery_timeout = '2s' }",
     );
-    site.line(RUN).assert(1, &["restart of n1", "listens on 127.0.0.1:7000", "| serving"]);
+    site.line(RUN)
+        .fails(&["answers_again"], &["restart of n1", "listens on 127.0.0.1:7000", "| serving"]);
 }
 
 #[test]

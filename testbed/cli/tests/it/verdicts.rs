@@ -90,7 +90,7 @@ impl Row {
 }
 
 /// Copies the files of the table, with a flaw in the programs.
-fn install(site: &Site, flaw: &str) {
+pub(crate) fn install(site: &Site, flaw: &str) {
     let with_flaw = |line: &str| {
         if line.starts_with("FLAW") { line.replace("none", flaw) } else { line.to_owned() }
     };

@@ -1,7 +1,8 @@
 //! The sentences of all faults, targets and points, for a reviewer to read in `files/faults.txt`.
 //!
 //! A line without indentation is a system and a fault, in which `T` is first one node and then
-//! several. `BLESS=1` rewrites the sentences below each.
+//! several. `cargo xtask bless` rewrites the sentences below each, and the text of the reports in
+//! `files/reports.txt`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,9 +10,11 @@ use std::fs;
 use testbed::spec::scenario::{DiskFault, Endpoint, FaultKind, Pick, Scenario, Target};
 use testbed::wording::Wording;
 
-use crate::sut;
+use crate::program::Site;
+use crate::{sut, verdicts};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/files/faults.txt");
+const REPORTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/files/reports.txt");
 
 fn scenario(system: &str, fault: &str) -> Scenario {
     let cluster = if system == "etcd" { "cluster.nodes = 5" } else { "" };
@@ -68,9 +71,38 @@ fn every_kind_of_fault_has_its_reviewed_sentences() {
     }
     assert!(missing.is_empty(), "add a line for each of {missing:?} to {FILE}");
 
-    if std::env::var_os("BLESS").is_some() {
-        fs::write(FILE, &text).unwrap();
-    } else {
-        assert!(reviewed == text, "run this test with BLESS=1, and read the diff of {FILE}");
+    assert_snapshot(FILE, &text);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn every_outcome_has_its_reviewed_report() {
+    let mut text = String::new();
+    for (flaw, line) in [
+        ("none", "run no-faults --seed 1 -- ./test.sh"),
+        ("fails", "run no-faults --seed 1 -- ./test.sh"),
+        ("none", "soak no-faults --start 1 --runs 1 -- ./test.sh"),
+        ("never-syncs", "run known-loss.toml --seed 1 --system server.toml"),
+        ("never-logs", "run point.toml --seed 1 --bin ./store.py"),
+    ] {
+        let site = Site::new();
+        verdicts::install(&site, flaw);
+        let output = site.command(&Vec::from_iter(line.split(' '))).output().unwrap();
+
+        // Times and counts depend on the versions of the programs.
+        let report = String::from_utf8(output.stdout).unwrap().replace(char::is_numeric, "#");
+        let mut letters = Vec::from_iter(report.chars());
+        letters.dedup_by(|next, last| *next == '#' && *last == '#');
+        text += &format!("$ splitbrain {line} (flaw: {flaw})\n{}\n", String::from_iter(letters));
     }
+    assert_snapshot(REPORTS, &text);
+}
+
+#[track_caller]
+fn assert_snapshot(file: &str, text: &str) {
+    if std::env::var_os("BLESS").is_some() {
+        fs::write(file, text).unwrap();
+    }
+    let is_reviewed = fs::read_to_string(file).unwrap() == text;
+    assert!(is_reviewed, "run `cargo xtask bless`, and read the diff of {file}");
 }

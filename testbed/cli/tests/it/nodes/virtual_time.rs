@@ -30,7 +30,7 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
 
     let replay = format!("replay{}", shrunk.after("# splitbrain replay"));
     let [first, second] = [(); 2].map(|()| site.line(&replay));
-    first.assert(1, &["VIOLATED", "stderr", "\"type\": \"append\""]);
+    first.fails(&["linearizable"], &["VIOLATED", "stderr", "\"type\": \"append\""]);
     assert!(first.text == second.text);
 }
 
@@ -70,7 +70,7 @@ fn run_that_does_not_repeat_gets_no_replay() {
     site.line("shrink no-faults -w echo --bin ./bad.py -- outside")
         .assert(2, &["is not deterministic"]);
     let ended = site.line(&format!("{ECHO} --bin ./bad.py outside"));
-    ended.assert(1, &["no replay", "diverges at"]);
+    ended.fails(&["echo"], &["no replay", "diverges at"]);
     assert!(!ended.text.contains("splitbrain replay"));
 
     let explained = site.line(ended.after("that differs: "));
@@ -172,7 +172,7 @@ fn soaks_in_slices_merge() {
         let flags = format!("--slice {slice}/2 --start 1 --runs 1 --out s{slice}");
         site.write("x.toml", "name = 'x'\nworkload = { duration = '2s', ops_per_second = 10.0 }");
         site.line(&format!("soak x.toml {flags} -w echo --bin ./workloads.py -- echo cuts"))
-            .assert(1, &["1 found"]);
+            .fails(&["echo"], &["1 found"]);
     }
     site.line("merge s0 s1").assert(1, &["echo"]);
 }
