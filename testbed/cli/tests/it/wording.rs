@@ -93,7 +93,8 @@ fn every_outcome_has_its_reviewed_report() {
         let report = String::from_utf8(output.stdout).unwrap().replace(char::is_numeric, "#");
         let mut letters = Vec::from_iter(report.chars());
         letters.dedup_by(|next, last| *next == '#' && *last == '#');
-        text += &format!("$ splitbrain {line} (flaw: {flaw})\n{}\n", String::from_iter(letters));
+        let report = String::from_iter(letters).replace("#.#", "#");
+        text += &format!("$ splitbrain {line} (flaw: {flaw})\n{report}\n");
     }
     assert_snapshot(REPORTS, &text);
 }
