@@ -168,6 +168,7 @@ fn summary(run: &Run) -> String {
     let count =
         |outcome| run.operations.iter().filter(|operation| operation.outcome() == outcome).count();
     let mut parts = Vec::new();
+    parts.extend(run.about.outcome.iter().map(|outcome| outcome.replace('_', " ").to_uppercase()));
     parts.extend(run.about.seed.map(|seed| format!("seed {seed}")));
     parts.extend(run.about.system.clone());
     if let Some(variant) = &run.about.variant
@@ -200,10 +201,11 @@ fn headline(run: &Run) -> String {
     let checked = run.verdicts().len();
 
     match (run.verdicts(), count(Verdict::is_violated), count(Verdict::is_unknown)) {
-        (_, 0, _) if run.about.inconclusive && run.about.has_defect => {
-            "The run has failed".to_owned()
-        }
-        (_, 0, _) if run.about.inconclusive => "The run is inconclusive".to_owned(),
+        (_, 0, _) if run.about.inconclusive => match run.about.outcome.as_deref() {
+            Some("inconclusive") => "The run is inconclusive".to_owned(),
+            Some("error") => "The set-up of the run does not work".to_owned(),
+            _ => "The run has failed".to_owned(),
+        },
         ([only], ..) => {
             format!("{}: {}", only.guarantee.replace('_', " "), only.checked.verdict.word())
         }

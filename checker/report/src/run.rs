@@ -89,8 +89,8 @@ pub(crate) struct Metadata {
     pub(crate) kinds: Vec<String>,
     /// Whether the run has failed in such a way that it shows no guarantee to hold.
     pub(crate) inconclusive: bool,
-    /// Whether the system is to blame for that, and not the test.
-    pub(crate) has_defect: bool,
+    /// The judge's outcome, such as `known_failure`.
+    pub(crate) outcome: Option<String>,
     /// Whether the workload has checks of its own, so that only the runner has verdicts.
     pub(crate) own_checks: bool,
     /// Whether `messages.jsonl` has the traffic of the network.

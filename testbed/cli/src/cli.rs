@@ -20,6 +20,7 @@ mod shrink;
 mod soak;
 mod stop;
 
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -42,6 +43,7 @@ use testbed::spec::system::{SHIPPED, System};
 
 pub(crate) use self::run::library::report_of;
 pub use self::run::write_pages;
+pub(crate) use self::soak::soak_report_of;
 
 /// A backend in virtual time, with the one system that it runs.
 pub trait Simulator: Sync {
@@ -187,6 +189,18 @@ fn parse_arguments(host: Host) -> Command {
     arguments.command.unwrap_or_else(|| Command::Run {
         scenarios: Vec::new(),
         flags: run::Flags::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()),
+    })
+}
+
+/// Reads the flags of one command, for a caller in Rust.
+fn parse_flags<Flags: clap::Args>(arguments: &[OsString]) -> Result<Flags, Error> {
+    let parser = clap::Command::new("test").no_binary_name(true).args_override_self(true);
+    let matches = Flags::augment_args(parser).try_get_matches_from(arguments);
+
+    matches.and_then(|matches| Flags::from_arg_matches(&matches)).map_err(|error| {
+        // The other lines are advice for a terminal.
+        let text = error.to_string();
+        Error::Usage(text.trim_start_matches("error: ").lines().take(1).collect())
     })
 }
 

@@ -10,7 +10,7 @@ use testbed::judge::Outcome;
 use testbed::output::report::Report;
 use testbed::workload::{Workload, WorkloadKind};
 
-use crate::cli::report_of;
+use crate::cli::{report_of, soak_report_of};
 
 /// What `splitbrain run` does, with the same defaults, as a Rust test.
 ///
@@ -33,6 +33,7 @@ pub struct Test {
     /// The arguments of the node, or the command.
     words: Vec<OsString>,
     workload: Option<WorkloadKind>,
+    is_soak: bool,
     allows_known_failures: bool,
 }
 
@@ -89,6 +90,7 @@ impl Test {
             flags: Vec::new(),
             words: Vec::new(),
             workload: None,
+            is_soak: false,
             allows_known_failures: false,
         }
     }
@@ -109,6 +111,12 @@ impl Test {
     /// Runs each scenario with these seeds. The same seed gives the same run.
     pub fn seeds(self, seeds: RangeInclusive<u64>) -> Self {
         self.flag("seeds", format!("{}..{}", seeds.start(), seeds.end()))
+    }
+
+    /// Searches for failures as `splitbrain soak` does, in place of running [seeds](Self::seeds).
+    /// It makes this many runs, from seed 1 on, and keeps its shrunk findings in a directory.
+    pub fn soak(self, runs: u64, dir: impl AsRef<Path>) -> Self {
+        Self { is_soak: true, ..self }.flag("runs", runs.to_string()).flag("start", "1").out(dir)
     }
 
     /// Runs up to this many seeds at the same time. The default is one for each core.
@@ -160,7 +168,12 @@ impl Test {
     /// If anything is violated, a run is inconclusive, or the test cannot run.
     pub fn check(self) -> Result<Report, TestError> {
         let arguments = [self.flags, vec!["--".into()], self.words].concat();
-        let report = report_of(&self.named, &arguments, self.workload)?;
+        let report = if self.is_soak {
+            let named = self.named.into_iter().map(OsString::from);
+            soak_report_of(&Vec::from_iter(named.chain(arguments)), self.workload)?
+        } else {
+            report_of(&self.named, &arguments, self.workload)?
+        };
 
         match report.outcome {
             Outcome::Pass => Ok(report),

@@ -18,9 +18,9 @@ use checker::maelstrom::Promise;
 use serde::{Deserialize, Serialize};
 use strum::Display;
 
-pub use self::soak::{SoakCounts, WorkloadRuns};
+pub use self::soak::{ExpectedViolation, SoakCounts, WorkloadRuns};
 use crate::run::result::{Failure, SeedReport, Symptom};
-use crate::spec::scenario::{Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioFile};
+use crate::spec::scenario::{Expectation, Scenario, ScenarioFile};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
 
@@ -58,6 +58,12 @@ impl Outcome {
     #[must_use]
     pub fn is_success(self) -> bool {
         self.exit_code() == 0
+    }
+
+    /// Whether it stands although an error has ended the remaining runs.
+    #[must_use]
+    pub fn outweighs_error(self) -> bool {
+        self > Self::Error
     }
 }
 
@@ -217,11 +223,7 @@ impl<'a> Judge<'a> {
     /// Judges several seeds of the scenario.
     #[must_use]
     pub fn batch(self, runs: &[SeedReport]) -> Judgement {
-        let missing = (self.scenario.checks().all().into_iter())
-            .filter(|check| self.lacks_violation(*check, runs))
-            .map(|check| Judgement::of_check(Outcome::Fail, check.name()));
-
-        missing
+        missing(&self.expected_violations(runs))
             .fold(self.symptoms(self.symptoms_of_batch(runs)), Judgement::and)
             .doubted_if(runs.is_empty() || self.is_weak_pass(runs))
     }
@@ -276,6 +278,21 @@ impl<'a> Judge<'a> {
         }
     }
 
+    /// The violations that the scenario expects, and what some runs have shown of them.
+    #[must_use]
+    pub fn expected_violations(self, runs: &[SeedReport]) -> Vec<ExpectedViolation> {
+        let mut checks = self.scenario.checks().all();
+        checks.retain(|check| self.scenario.promises().expected(*check) == Expectation::Violated);
+
+        let count = |check: Check| ExpectedViolation {
+            scenario: self.scenario.id.clone(),
+            check: check.name().to_owned(),
+            runs: runs.len(),
+            has_shown: runs.iter().any(|run| run.verdict(check).is_some_and(Verdict::is_violated)),
+        };
+        checks.into_iter().map(count).collect()
+    }
+
     fn symptoms(self, symptoms: impl Iterator<Item = Symptom>) -> Judgement {
         symptoms
             .map(|symptom| Judgement::of_check(self.symptom(&symptom), symptom.kind()))
@@ -291,9 +308,8 @@ impl<'a> Judge<'a> {
 
     /// Whether a violation that the scenario expects has not shown, although enough seeds have run.
     fn lacks_violation(self, check: Check, runs: &[SeedReport]) -> bool {
-        self.scenario.promises().expected(check) == Expectation::Violated
-            && runs.len() >= SEEDS_TO_SHOW_VIOLATION
-            && !runs.iter().any(|run| run.verdict(check).is_some_and(Verdict::is_violated))
+        let expected = self.expected_violations(runs);
+        expected.iter().any(|violation| violation.check == check.name() && violation.is_missing())
     }
 
     fn must_hold(self, check: Check) -> bool {
@@ -303,6 +319,12 @@ impl<'a> Judge<'a> {
     fn tests_finding(self) -> bool {
         matches!(self.sought, Some(Sought::Recorded(_)))
     }
+}
+
+/// A failure for each expected violation that is missing.
+fn missing(expected: &[ExpectedViolation]) -> impl Iterator<Item = Judgement> {
+    let missing = expected.iter().filter(|violation| violation.is_missing());
+    missing.map(|violation| Judgement::of_check(Outcome::Fail, &violation.check))
 }
 
 /// Judges a finding by the runs of its regression test. If enough of them have passed to rule out

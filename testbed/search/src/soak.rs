@@ -28,9 +28,9 @@ mod summary;
 mod tally;
 mod trials;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use testbed::error::Error;
@@ -71,6 +71,8 @@ pub struct Config {
     pub jobs: usize,
     /// Selection of the runs to keep.
     pub keep: Keep,
+    /// The failure of each scenario that belongs to a finding, by the scenario's source.
+    pub recorded: BTreeMap<String, String>,
     /// Directory for findings.
     pub out: PathBuf,
     /// Commit of the program.
@@ -102,21 +104,25 @@ struct Trial {
     crash_point: Option<u64>,
 }
 
-/// The user's side of a soak.
+/// The user's side of a soak. By default, only its number of runs ends it.
 pub trait Control: Sync {
     /// The time since this command began.
     fn elapsed(&self) -> Duration;
 
     /// Whether no further trial should begin.
-    fn is_over(&self) -> bool;
+    fn is_over(&self) -> bool {
+        false
+    }
 
     /// Whether a failure should be kept as small as it is by now.
-    fn stops_shrinking(&self) -> bool;
+    fn stops_shrinking(&self) -> bool {
+        false
+    }
 
     /// A run has ended.
     fn progress(&self, _tally: &Tally) {}
 
-    /// The tally has been saved, and the soak goes on.
+    /// The tally has been saved. The soak goes on, or ends with an error.
     fn saved(&self, _tally: &Tally) {}
 
     /// A failure seems to be new. It is confirmed and shrunk next.
@@ -126,10 +132,29 @@ pub trait Control: Sync {
     fn examined(&self) {}
 }
 
+/// A soak that nobody watches, and that has begun at this instant.
+pub struct Unattended(Instant);
+
+impl Unattended {
+    /// A soak that begins now.
+    #[must_use]
+    #[expect(clippy::disallowed_methods, reason = "the report says how long the soak has taken")]
+    pub fn begin() -> Self {
+        Self(Instant::now())
+    }
+}
+
+impl Control for Unattended {
+    fn elapsed(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
+
 /// Runs trials until `control` ends the soak or no trial is left, and adds them to a tally.
 ///
 /// # Errors
-/// If the directory has another version or cannot be written, or the system does not start.
+/// If the directory has another version or cannot be written, or the system does not start. After a
+/// failure, such an error is in the tally instead.
 pub fn soak(
     backend: &dyn Backend,
     config: &Config,
@@ -144,7 +169,7 @@ pub fn soak(
         Ok(trials) => trials,
         Err(error) => {
             tally.elapsed += control.elapsed();
-            return finish(config, tally, Some(error));
+            return finish(config, control, tally, Some(error));
         }
     };
 
@@ -167,13 +192,14 @@ pub fn soak(
 
     let mut tally = soak.tally.into_inner();
     tally.elapsed = soak.earlier + control.elapsed();
-    finish(config, tally, errors)
+    finish(config, control, tally, errors)
 }
 
 /// Saves the tally with the error that has ended the soak, if there is one. So `merge` notices a
 /// soak that has broken down, or that has never got to a run.
 fn finish(
     config: &Config,
+    control: &dyn Control,
     mut tally: Tally,
     errors: impl IntoIterator<Item = Error>,
 ) -> Result<Tally, Error> {
@@ -184,7 +210,13 @@ fn finish(
     }
 
     dir::save(config, &tally)?;
-    error.map_or(Ok(tally), Err)
+    match error {
+        Some(error) if !tally.counts().judge().outcome.outweighs_error() => {
+            control.saved(&tally);
+            Err(error)
+        }
+        _ => Ok(tally),
+    }
 }
 
 /// The state that the workers of a soak share.
@@ -216,8 +248,8 @@ impl Soak<'_> {
 
         let Self { backend, config, control, tally, .. } = self;
         let triage = Triage { backend: *backend, config, control: *control, tally, trial };
-        let judgement = config.keep.judge(&trial.plan.scenario, &report).run(&report);
-        match judgement.outcome {
+        let judge = config.judge(&trial.plan.scenario, &report);
+        match judge.run(&report).outcome {
             Outcome::Pass | Outcome::KnownFailure => triage.try_stricter_models(&result)?,
             Outcome::Inconclusive | Outcome::Error => triage.note_inconclusive(&report)?,
             Outcome::Fail => triage.keep(&report, &result)?,
@@ -226,11 +258,7 @@ impl Soak<'_> {
         let mut tally = tally.lock();
         tally.elapsed = self.earlier + control.elapsed();
         tally.add(trial, &result);
-        if judgement.outcome == Outcome::KnownFailure {
-            for check in judgement.failed_checks {
-                *tally.known.entry(check).or_default() += 1;
-            }
-        }
+        tally.add_verdicts(trial, judge, &report);
         if !backend.is_real_time() && !trial.plan.scenario.profile().is_built_in {
             tally.disk_models.insert(trial.plan.scenario.disk_model());
         }
@@ -267,17 +295,19 @@ mod tests {
             runs_max: None,
             jobs: 1,
             keep: Keep::Unexpected,
+            recorded: BTreeMap::new(),
             out: out.path().to_owned(),
             commit: "abc".to_owned(),
         };
+        let control = &Unattended::begin();
         let good_runs = Tally { runs: 3, ..Tally::default() };
         let saved_outcome = || tallies(out.path()).unwrap()[0].counts().judge().outcome;
 
-        assert!(finish(&config, good_runs.clone(), Some(Error::Interrupted)).is_ok());
+        assert!(finish(&config, control, good_runs.clone(), Some(Error::Interrupted)).is_ok());
         assert_eq!(saved_outcome(), Outcome::Pass);
 
         let broken = Error::BadWorkload { seed: 1, why: "the generator has failed".to_owned() };
-        assert!(finish(&config, good_runs, Some(broken)).is_err());
+        assert!(finish(&config, control, good_runs, Some(broken)).is_err());
         assert_eq!(saved_outcome(), Outcome::Error);
     }
 }

@@ -259,16 +259,7 @@ fn run_with_progress(
     });
     bar.finish_and_clear();
 
-    let Some(error) = error else { return Ok(Report::of_runs(batches, &runs, &config.again)) };
-
-    // An error must not hide the failures that came before it.
-    let begun = runs.iter().take_while(|runs| !runs.is_empty()).count();
-    let mut report = Report::of_runs(&batches[..begun], &runs, &config.again);
-    if report.outcome != Outcome::Fail {
-        return Err(error);
-    }
-    report.notes.push(format!("an error has ended the remaining runs: {error}"));
-    Ok(report)
+    Report::of_runs_until(error, batches, &runs, &config.again)
 }
 
 /// Writes the pages of the runs that the report selects. Returns the one to look at first: of the

@@ -3,29 +3,32 @@
 mod scenarios;
 mod terminal;
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::str::FromStr;
 
 use checker::text::quoted;
 use clap::Args;
+use search::finding::{self, SavedFinding};
 use search::pool;
-use search::soak::{self, Config, Keep, Tally};
+use search::soak::{self, Config, Keep, Tally, Unattended};
 use serde_json::json;
 use testbed::error::Error;
-use testbed::judge::Outcome;
 use testbed::output::report::Report;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{hash, hint};
 use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::system::System;
 use testbed::units::HumanDuration;
+use testbed::workload::WorkloadKind;
 
 use self::terminal::Terminal;
-use super::backend::backends;
+use super::backend::{Inspection, backends};
 use super::report::{Junit, ReportFlags};
 use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection};
-use super::{Host, exit_code, names, print, program, runs_dir, seeds};
+use super::{Host, exit_code, names, parse_flags, print, program, runs_dir, seeds};
 
 /// Flags of `soak`.
 #[derive(Debug, Args)]
@@ -88,6 +91,25 @@ impl SoakFlags {
     fn out_dir(&self) -> PathBuf {
         self.out.clone().unwrap_or_else(|| runs_dir().join("soak"))
     }
+
+    fn system(&self, host: Host) -> Result<SelectedSystem, Error> {
+        let output = OutputFlags { out: self.out.clone(), keeps_data: false };
+        let mut selected = self.selection.system(host, &output)?;
+        selected.sut.runs = None; // A replay finds its record in the finding.
+        Ok(selected)
+    }
+
+    /// The tally with which the soak begins.
+    fn tally(&self, config: &Config) -> Result<Tally, Error> {
+        // Far from the small seeds that are usually tried, and short enough to type.
+        let start = self.start.unwrap_or_else(|| seeds::fresh() >> 24);
+        let tally = if self.resume { soak::resume(config)? } else { Tally::starting_at(start) };
+        if self.start.is_some_and(|start| start != tally.start) {
+            let why = format!("the earlier soak began at seed {}; remove --start", tally.start);
+            return Err(Error::Usage(why));
+        }
+        Ok(tally)
+    }
 }
 
 /// Flags of `merge`.
@@ -134,49 +156,62 @@ pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     flags.report.around(&flags.out_dir(), || select_and_run(host, flags))
 }
 
-fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
-    let output = OutputFlags { out: flags.out.clone(), keeps_data: false };
-    let mut selected = flags.selection.system(host, &output)?;
-    selected.sut.runs = None; // A replay finds its record in the finding.
+/// Runs a soak for a caller in Rust: in virtual time, and without any output on stdout.
+pub(crate) fn soak_report_of(
+    arguments: &[OsString],
+    workload: Option<WorkloadKind>,
+) -> Result<Report, Error> {
+    let mut flags: SoakFlags = parse_flags(arguments)?;
+    flags.selection.workload = workload;
 
-    let backend = backends(host).choose(&flags.selection, std::slice::from_ref(&selected))?;
-    run_on(host, flags, &selected, &*backend)
+    let backend = &*backends(None).repeatable(&flags.selection, &Inspection::default())?;
+    let config = config(None, &flags, &flags.system(None)?, backend)?;
+    let tally = soak::soak(backend, &config, flags.tally(&config)?, &Unattended::begin())?;
+    Ok(soak::report(&tally, &config.out))
 }
 
-fn run_on(
+/// What the flags ask a soak to do.
+fn config(
     host: Host,
     flags: &SoakFlags,
     selected: &SelectedSystem,
     backend: &dyn Backend,
-) -> Result<ExitCode, Error> {
+) -> Result<Config, Error> {
     let chosen = scenarios::choose(host, flags, selected, backend)?;
-    if let Some(code) = backends(host).enter(backend)? {
-        return Ok(code);
-    }
-
     let scenarios = chosen.scenarios.iter().chain(&chosen.crash_points).map(|file| &file.scenario);
     selected.note_untested(&selected.untested_workloads(scenarios));
 
+    let mut recorded = BTreeMap::new();
+    for source in &flags.scenarios {
+        if let Some(dir) = finding::dir_of(source) {
+            recorded.insert(source.clone(), SavedFinding::open(&dir)?.manifest.finding.what);
+        }
+    }
+
     let tested = || tested_commit(host, &selected.sut);
-    let config = Config {
+    Ok(Config {
         scenarios: chosen.scenarios,
         crash_points: chosen.crash_points,
         slice: (flags.slice.index, flags.slice.count),
         runs_max: flags.runs,
         jobs: pool::jobs(backend, flags.jobs),
         keep: flags.keep,
+        recorded,
         out: flags.out_dir(),
         commit: flags.commit.clone().unwrap_or_else(tested),
-    };
-    soak::open(&config.out)?; // Before any output: a directory of another version is a usage error.
+    })
+}
 
-    // Far from the small seeds that are usually tried, and short enough to type.
-    let start = flags.start.unwrap_or_else(|| seeds::fresh() >> 24);
-    let tally = if flags.resume { soak::resume(&config)? } else { Tally::starting_at(start) };
-    if flags.start.is_some_and(|start| start != tally.start) {
-        let why = format!("the earlier soak began at seed {}; remove --start", tally.start);
-        return Err(Error::Usage(why));
+fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
+    let selected = flags.system(host)?;
+    let backend = &*backends(host).choose(&flags.selection, std::slice::from_ref(&selected))?;
+    if let Some(code) = backends(host).enter(backend)? {
+        return Ok(code);
     }
+
+    let config = config(host, flags, &selected, backend)?;
+    soak::open(&config.out)?; // Before any output: a directory of another version is a usage error.
+    let tally = flags.tally(&config)?;
 
     let terminal = Terminal::new(flags, backend, &config.out)?;
     let Slice { index, count } = flags.slice;
@@ -188,32 +223,13 @@ fn run_on(
         config.out.display()
     ));
 
-    let ended = terminal.watch(|| soak::soak(backend, &config, tally, &terminal));
+    let tally = terminal.watch(|| soak::soak(backend, &config, tally, &terminal))?;
     drop(terminal);
-    let tally = ended.or_else(|error| failures_before(error, &config))?;
 
     let report = soak::report(&tally, &config.out);
     print(&report.to_string());
     print(&line_about_page(&tally.name, &report, &config.out));
     flags.report.finish(&report, Some(&config.out))
-}
-
-/// The tally of a soak that an error has ended, if it has found failures. The error must not hide
-/// those.
-fn failures_before(error: Error, config: &Config) -> Result<Tally, Error> {
-    let Ok(mut saved) = soak::resume(config) else { return Err(error) };
-
-    // A soak that could not save its tally has left that of an earlier one.
-    let is_own = saved.error == Some(error.to_string());
-    saved.error = Some(error.to_string());
-    let report = soak::report(&saved, &config.out);
-    if is_own && report.outcome == Outcome::Fail {
-        return Ok(saved);
-    }
-
-    // The page must not keep an earlier outcome. This error matters more than another one.
-    let _ = soak::write_page(&saved.name, &report, &config.out, &runs_dir());
-    Err(error)
 }
 
 /// Publishes the page, and returns the line that names it. Without a page, the outcome still holds.

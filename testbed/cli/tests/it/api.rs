@@ -59,8 +59,12 @@ fn violation_and_inconclusive_run_are_errors() -> Result<(), TestError> {
 fn finding_fails_until_its_bug_is_fixed() -> Result<(), TestError> {
     let site = Site::new();
     site.write("x.toml", SCENARIO);
-    let shrink = ["shrink", "x.toml", "--seed=1", "--out=bug", "--bin=sed", "--"];
-    site.run(&[&shrink[..], &["-u", "-e", BUG, "-e", ECHO]].concat()).assert(0, &[]);
+    let soak = |bug, out| {
+        let node = Test::node("sed", &["-u", "-e", bug, "-e", ECHO]);
+        node.scenario(site.path("x.toml")).soak(2, site.path(out))
+    };
+    soak("", "none").check()?;
+    assert_ends(soak(BUG, "bug"), Outcome::Fail, &["echo"]);
 
     assert_ends(Test::findings(site.path("bug")), Outcome::Fail, &["echo"]);
     Test::node("sed", &["-u", ECHO]).scenario(site.path("bug")).check().map(drop)

@@ -135,3 +135,32 @@ fn replay_of_a_run_in_real_time_is_no_pass() {
     site.line("run no-faults --backend plain -- false").fails(&["exit_code"], &[]);
     site.line("replay runs/plain/no-faults.command/false/1 -- true").assert(3, &[]);
 }
+
+/// Regression: a soak passed in all these cases.
+#[test]
+#[ignore = "needs virtual time"]
+fn soak_weighs_its_seeds_as_run_does() {
+    let site = Site::new();
+    let both = |last: u64, rest: &str| {
+        [format!("run --seeds 1..{last} {rest}"), format!("soak --start 1 --runs {last} {rest}")]
+    };
+
+    site.write("saved.toml", "name = 'x'\nseed = 1\norigin = 'shrunk'");
+    for (last, code) in [(1, 3), (2, 0)] {
+        for line in both(last, "saved.toml -- true") {
+            site.line(&line).assert(code, &[]);
+        }
+    }
+
+    site.write("known.toml", "name = 'x'\nexpect.exit_code = 'violated'");
+    for line in both(100, "known.toml -- true") {
+        site.line(&line).fails(&["exit_code"], &[]);
+    }
+
+    // The failure of a finding counts, although its scenario allows it.
+    install(&site, "never-syncs");
+    site.line("shrink known-loss.toml --seed 1 --runs 1 --out bug --bin ./store.py").assert(0, &[]);
+    for line in both(1, "bug/scenario.toml --bin ./store.py") {
+        site.line(&line).fails(&["no_lost_write"], &[]);
+    }
+}

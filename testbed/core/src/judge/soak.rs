@@ -6,6 +6,7 @@ use checker::text::counted;
 use serde::{Deserialize, Serialize};
 
 use super::{Judgement, Outcome};
+use crate::spec::scenario::SEEDS_TO_SHOW_VIOLATION;
 
 /// A soak passes only if at most one in this many runs is inconclusive.
 const INCONCLUSIVE_ONE_IN: u64 = 4;
@@ -22,6 +23,10 @@ pub struct SoakCounts {
     pub failed_checks: BTreeSet<String>,
     /// The causes of the known failures.
     pub known_checks: BTreeSet<String>,
+    /// The violations that the scenarios expect.
+    pub expected: Vec<ExpectedViolation>,
+    /// Number of [weak passes](super::Judge::is_weak_pass).
+    pub weak_passes: u64,
     /// Whether the set-up of some run has not worked, or an error has ended the soak.
     pub has_error: bool,
     /// Number of runs that have shown too little.
@@ -49,6 +54,27 @@ pub struct WorkloadRuns {
     pub inconclusive: u64,
 }
 
+/// A violation that a scenario expects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpectedViolation {
+    /// The id of the scenario.
+    pub scenario: String,
+    /// The name of the check.
+    pub check: String,
+    /// Number of the seeds that have run.
+    pub runs: usize,
+    /// Whether one of them has had it.
+    pub has_shown: bool,
+}
+
+impl ExpectedViolation {
+    /// Whether it has not shown, although enough seeds have run.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        !self.has_shown && self.runs >= SEEDS_TO_SHOW_VIOLATION
+    }
+}
+
 impl SoakCounts {
     /// Judges the soak.
     #[must_use]
@@ -57,7 +83,11 @@ impl SoakCounts {
         let known =
             self.known_checks.iter().map(|name| Judgement::of_check(Outcome::KnownFailure, name));
         let others = if self.has_error { Outcome::Error } else { Outcome::Pass };
-        failed.chain(known).fold(others.into(), Judgement::and).doubted_if(self.doubt().is_some())
+        failed
+            .chain(known)
+            .chain(super::missing(&self.expected))
+            .fold(others.into(), Judgement::and)
+            .doubted_if(self.doubt().is_some())
     }
 
     /// Why the soak has tested too little to pass, if that is so.
@@ -65,6 +95,9 @@ impl SoakCounts {
     pub fn doubt(&self) -> Option<String> {
         if self.runs == 0 {
             return Some("no run has ended".to_owned());
+        }
+        if self.weak_passes == self.runs {
+            return Some("only the seed of a saved failure has run".to_owned());
         }
         if let Some((name, _)) = self.commands.iter().find(|(_, passes)| passes.is_none()) {
             return Some(format!("{name} has never started"));

@@ -9,6 +9,7 @@ use super::Outcome::{Error, Fail, Inconclusive, KnownFailure, Pass};
 use super::*;
 use crate::cluster::Endpoint;
 use crate::run::result::Cause;
+use crate::spec::scenario::SEEDS_TO_SHOW_VIOLATION;
 use crate::spec::scenario::SystemUnderTest;
 use crate::spec::system::System;
 
@@ -62,6 +63,7 @@ fn each_outcome_has_its_exit_code() {
     assert!(all.is_sorted());
     assert_eq!(all.map(Outcome::exit_code), [0, 0, 3, 2, 1]);
     assert_eq!(all.map(Outcome::is_success), [true, true, false, false, false]);
+    assert_eq!(all.map(Outcome::outweighs_error), [false, false, false, false, true]);
 }
 
 #[test]
@@ -148,6 +150,11 @@ fn expected_violation_must_show_within_enough_seeds() {
     assert_eq!(judge.batch(&runs[1..]).outcome, Pass);
     assert_eq!(judge.batch(&runs), judgement(Fail, &["linearizable"]));
     assert_eq!(judge.check(Linearizable.into(), &runs), Fail);
+
+    assert_eq!(judge.check(NoLostWrite.into(), &runs), Pass);
+
+    let soak = SoakCounts { expected: judge.expected_violations(&runs), ..soak() };
+    assert_eq!(soak.judge(), judge.batch(&runs));
 
     runs[0] = violating(Linearizable);
     assert_eq!(judge.batch(&runs).outcome, KnownFailure);
@@ -237,6 +244,7 @@ fn named<T>(entries: impl IntoIterator<Item = (&'static str, T)>) -> BTreeMap<St
 fn soak() -> SoakCounts {
     SoakCounts {
         runs: 20,
+        weak_passes: 19,
         inconclusive: 5,
         crash_points_missed: 5,
         workloads: named([("set", WorkloadRuns { all: 10, inconclusive: 5 })]),
@@ -254,6 +262,7 @@ fn soak_beyond_any_limit_is_inconclusive() {
     let workload = |all, inconclusive| named([("set", WorkloadRuns { all, inconclusive })]);
     for soak in [
         SoakCounts { inconclusive: 6, ..soak() },
+        SoakCounts { weak_passes: 20, ..soak() },
         SoakCounts { has_serious_doubt: true, ..soak() },
         SoakCounts { crash_points_missed: 6, ..soak() },
         SoakCounts { workloads: workload(0, 0), ..soak() },

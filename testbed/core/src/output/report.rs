@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::run_dir::Reproduction;
 use super::summary::BatchSummary;
+use crate::error::Error;
 use crate::judge::{Judgement, Outcome};
 use crate::problem::listed;
 use crate::run::result::SeedReport;
@@ -115,6 +116,27 @@ impl Report {
         let summaries =
             batches.iter().zip(runs).map(|(batch, runs)| BatchSummary::new(batch, runs, again));
         Self::of_batches(summaries.collect())
+    }
+
+    /// The same for runs that an error may have ended early.
+    ///
+    /// # Errors
+    /// That error, unless it would hide a failure.
+    pub fn of_runs_until(
+        error: Option<Error>,
+        batches: &[Batch],
+        runs: &[Vec<SeedReport>],
+        again: &Reproduction,
+    ) -> Result<Self, Error> {
+        let Some(error) = error else { return Ok(Self::of_runs(batches, runs, again)) };
+
+        let begun = runs.iter().take_while(|runs| !runs.is_empty()).count();
+        let mut report = Self::of_runs(&batches[..begun], runs, again);
+        if !report.outcome.outweighs_error() {
+            return Err(error);
+        }
+        report.notes.push(format!("an error has ended the remaining runs: {error}"));
+        Ok(report)
     }
 
     /// The report of batches that are summarized already.

@@ -18,6 +18,7 @@ use serde::Serialize;
 use crate::cluster::{messages, wire};
 use crate::error::Error;
 use crate::installed;
+use crate::judge::{Judge, Judgement};
 use crate::name::Name;
 use crate::run::backend::Backend;
 use crate::run::redaction::Redaction;
@@ -314,9 +315,9 @@ struct VerdictFile<'a> {
     kinds: Vec<Name>,
     /// Whether the failures leave no guarantee shown.
     inconclusive: bool,
-    /// Whether one of them is a defect of the system.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    has_defect: bool,
+    /// The outcome of this run by itself.
+    #[serde(flatten)]
+    judgement: Judgement,
     /// Whether the workload has checks of its own, which the checker cannot repeat.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     own_checks: bool,
@@ -417,7 +418,7 @@ impl<'a> VerdictFile<'a> {
                 .flat_map(|statistics| statistics.lines())
                 .collect(),
             inconclusive: !scenario.profile().checks_node_state && !report.failures.is_empty(),
-            has_defect: report.failures.iter().any(|failure| !failure.is_vacuous()),
+            judgement: Judge::of(scenario).run(report).doubted_if(result.stopped_at.is_some()),
             own_checks: !scenario.workload.kind.fits_the_checker(),
             has_traffic: keeps_traffic(result),
             stopped_at: result.stopped_at.map(|time| HumanDuration(time).to_string()),

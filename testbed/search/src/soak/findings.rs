@@ -49,14 +49,19 @@ pub enum Keep {
     Violated,
 }
 
-impl Keep {
+impl Config {
     /// The judge of a run. A known failure is sought only if it would hide no broken promise.
-    pub(super) fn judge<'a>(self, scenario: &'a Scenario, report: &SeedReport) -> Judge<'a> {
+    pub(super) fn judge<'a>(&'a self, scenario: &'a Scenario, report: &SeedReport) -> Judge<'a> {
         let judge = Judge::of(scenario);
-        if self == Self::Violated && judge.run(report).outcome != Outcome::Fail {
-            return judge.seeking(Sought::AnyViolation);
+        if judge.run(report).outcome == Outcome::Fail {
+            return judge;
         }
-        judge
+
+        match (self.keep, self.recorded.get(&scenario.source)) {
+            (Keep::Violated, _) => judge.seeking(Sought::AnyViolation),
+            (Keep::Unexpected, Some(failure)) => judge.seeking(Sought::Recorded(failure)),
+            (Keep::Unexpected, None) => judge,
+        }
     }
 }
 
@@ -147,7 +152,7 @@ impl Triage<'_> {
 
     /// Counts a failing run, and writes a finding if its failure is new.
     pub(super) fn keep(&self, report: &SeedReport, result: &RunResult) -> Result<(), Error> {
-        let judge = self.config.keep.judge(&self.trial.plan.scenario, report);
+        let judge = self.config.judge(&self.trial.plan.scenario, report);
         let symptoms = distinct_causes(judge, report);
         let failed_checks = judge.run(report).failed_checks;
         let faults: BTreeSet<String> = fired(&self.trial.plan.scenario, &result.events)

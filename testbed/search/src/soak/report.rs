@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use checker::text::{counted, quoted};
 use testbed::error::Error;
-use testbed::judge::{Judgement, Outcome};
+use testbed::judge::{ExpectedViolation, Judgement, Outcome};
 use testbed::output::report::{Case, Report};
 use testbed::problem::listed;
 
@@ -32,6 +32,10 @@ pub fn report(tally: &Tally, out: &Path) -> Report {
 /// The report of a soak that goes on. If it is killed, this is the last that is known.
 #[must_use]
 pub fn interim_report(tally: &Tally, out: &Path) -> Report {
+    if tally.error.is_some() {
+        return report(tally, out);
+    }
+
     let doubts = vec!["the soak is still running, or was killed".to_owned()];
     Results { doubts, ..Results::of(tally, out) }.report(tally.counts().judge().doubted_if(true))
 }
@@ -165,6 +169,9 @@ impl<'a> Results<'a> {
                 format!("An error ended the soak after {runs}")
             }
             Outcome::Error => format!("No failure was found in {runs}, but the set-up is broken"),
+            Outcome::Fail if self.failures.is_empty() => {
+                format!("An expected violation has not shown in {runs}")
+            }
             Outcome::Fail if let [(only, _)] = &self.failures[..] => {
                 format!("1 failure was found in {runs}: {}", only.what)
             }
@@ -195,6 +202,13 @@ impl<'a> Results<'a> {
                 judgement,
                 ..self.case(format!("known failure: {check}"), count, &[])
             });
+        }
+        let expected = self.tallies.iter().flat_map(|tally| &tally.expected);
+        for missing in expected.filter(|violation| violation.is_missing()) {
+            let ExpectedViolation { scenario, check, runs, .. } = missing;
+            let why = format!("{scenario} expects a violation; after a fix, change its [expect]");
+            let case = self.case(format!("not violated: {check}"), *runs as u64, &[why]);
+            cases.push(Case { judgement: Some(Judgement::of_check(Outcome::Fail, check)), ..case });
         }
         for (what, runs) in inconclusive {
             let label = if runs.is_error { "error" } else { "inconclusive" };

@@ -7,12 +7,12 @@ use checker::text::counted;
 use checker::{EventKind, NodeEvent};
 use serde::{Deserialize, Serialize};
 use testbed::fault_event::FaultEvent;
-use testbed::judge::{SoakCounts, WorkloadRuns};
+use testbed::judge::{ExpectedViolation, Judge, Outcome, SoakCounts, WorkloadRuns};
 use testbed::run::assertions::Assertions;
 use testbed::run::commands;
 use testbed::run::cost::CallCounts;
 use testbed::run::effect::fired;
-use testbed::run::result::RunResult;
+use testbed::run::result::{RunResult, SeedReport};
 use testbed::spec::scenario::{Call, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::workload::templates::{Templates, short_name};
@@ -24,10 +24,8 @@ use super::coverage::Coverage;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
     /// The system and the workload, as [`Config::name`](super::Config::name) gives them.
-    #[serde(default)]
     pub name: String,
     /// Whether the runs are in real time.
-    #[serde(default)]
     pub is_real_time: bool,
     /// First seed. The others count up from it.
     pub start: u64,
@@ -39,7 +37,6 @@ pub struct Tally {
     /// Number of runs, without those that survey, confirm and shrink.
     pub runs: u64,
     /// The runs of each workload, if several take turns.
-    #[serde(default)]
     pub(super) workloads: BTreeMap<String, WorkloadRuns>,
     /// Lowest and highest seed so far.
     pub seeds: Option<(u64, u64)>,
@@ -48,12 +45,10 @@ pub struct Tally {
     /// The time that its runs have lasted, on their own clocks.
     pub tested: Duration,
     /// What they have cost.
-    #[serde(default)]
     pub cost: CallCounts,
     /// Number of operations that were `ok`, for each function that clients have called.
     pub operations: BTreeMap<String, u64>,
     /// How often each command of test templates has passed. `None` if it has never started.
-    #[serde(default)]
     pub(super) commands: BTreeMap<String, Option<u64>>,
     /// The timeouts that the first run has shown.
     pub timeouts: BTreeSet<Duration>,
@@ -62,7 +57,6 @@ pub struct Tally {
     /// Number of those that were at a point.
     pub faults_at_points: u64,
     /// Number of those that have changed parameters, and so count under two names.
-    #[serde(default)]
     pub faults_with_changes: u64,
     /// Number of the crash points that have been listed.
     pub crash_points: u64,
@@ -90,6 +84,10 @@ pub struct Tally {
     pub distinct: Vec<FailureGroup>,
     /// Number of runs with a known failure, for each violated check.
     pub known: BTreeMap<String, u64>,
+    /// The violations that the scenarios expect.
+    pub(super) expected: Vec<ExpectedViolation>,
+    /// Number of runs in which the file of a failure has passed with its own seed.
+    pub(super) weak_passes: u64,
     /// What has failed only under a stricter disk model. It is not among those above.
     pub stricter: Vec<StricterFailure>,
     /// The runs that have shown too little, by the reason.
@@ -171,11 +169,16 @@ impl Tally {
         self.seeds = Some((low.min(trial.plan.seed), high.max(trial.plan.seed)));
 
         self.tested += Duration::from_nanos(result.history.last().map_or(0, |event| event.time));
+        // A function that never succeeds, not even at the end, gets a zero for the judge.
+        let succeeded = result.history.iter().filter(|event| event.kind == EventKind::Ok);
+        let succeeded: BTreeSet<&str> = succeeded.map(|event| &*event.f).collect();
         for event in &result.history {
-            // A function that never succeeds gets an entry too, which the judge looks for.
-            if trial.plan.scenario.sessions().is_of_workload(event.process) {
+            let is_ok = event.kind == EventKind::Ok;
+            if trial.plan.scenario.sessions().is_of_workload(event.process)
+                && (is_ok || !succeeded.contains(&*event.f))
+            {
                 let ok = self.operations.entry(format!("{prefix}{}", event.f)).or_default();
-                *ok += u64::from(event.kind == EventKind::Ok);
+                *ok += u64::from(is_ok);
             }
         }
 
@@ -203,6 +206,34 @@ impl Tally {
             self.writes_files = self.writes_files.max(writes);
         }
         self.assertions.merge(&result.assertions);
+    }
+
+    /// Counts what the judge needs of a run in order to weigh it with the others.
+    pub(super) fn add_verdicts(&mut self, trial: &Trial, judge: Judge<'_>, report: &SeedReport) {
+        let judgement = judge.run(report);
+        if judgement.outcome == Outcome::KnownFailure {
+            for check in judgement.failed_checks {
+                *self.known.entry(check).or_default() += 1;
+            }
+        }
+
+        // The other rules are about seeds, and all crash points share one.
+        if trial.crash_point.is_some() {
+            return;
+        }
+
+        let runs = std::slice::from_ref(report);
+        self.weak_passes += u64::from(judge.is_weak_pass(runs));
+        for new in judge.expected_violations(runs) {
+            let mut all = self.expected.iter_mut();
+            match all.find(|old| old.scenario == new.scenario && old.check == new.check) {
+                Some(old) => {
+                    old.runs += new.runs;
+                    old.has_shown |= new.has_shown;
+                }
+                None => self.expected.push(new),
+            }
+        }
     }
 
     /// Number of runs; if workloads take turns, of those with the workload of a scenario.
@@ -241,6 +272,8 @@ impl Tally {
                 .flat_map(|group| group.failed_checks.clone())
                 .collect(),
             known_checks: self.known.keys().cloned().collect(),
+            expected: self.expected.clone(),
+            weak_passes: self.weak_passes,
             has_error: self.error.is_some() || self.inconclusive.values().any(|runs| runs.is_error),
             inconclusive: self.inconclusive.values().map(|runs| runs.count).sum(),
             has_serious_doubt: self.inconclusive.values().any(|runs| runs.is_serious),

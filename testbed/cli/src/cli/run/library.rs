@@ -2,8 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::Parser;
-use search::batch::{RunnerConfig, run_all};
+use search::batch::{RunnerConfig, run_until_error};
 use testbed::error::Error;
 use testbed::judge::Outcome;
 use testbed::output::report::Report;
@@ -13,15 +12,8 @@ use testbed::workload::WorkloadKind;
 use super::agenda::Agenda;
 use super::{Flags, findings, runner_config, write_pages};
 use crate::cli::backend::{Inspection, backends};
+use crate::cli::parse_flags;
 use crate::cli::selection::OutputFlags;
-
-/// The flags of `run` by themselves.
-#[derive(Parser)]
-#[command(no_binary_name = true, args_override_self = true)]
-struct Arguments {
-    #[command(flatten)]
-    flags: Flags,
-}
 
 /// Runs the named scenarios or findings with the flags of `run`. Only `--out` saves runs.
 pub(crate) fn report_of(
@@ -29,11 +21,7 @@ pub(crate) fn report_of(
     arguments: &[OsString],
     workload: Option<WorkloadKind>,
 ) -> Result<Report, Error> {
-    let Arguments { mut flags } = Arguments::try_parse_from(arguments).map_err(|error| {
-        // The other lines are advice for a terminal.
-        let text = error.to_string();
-        Error::Usage(text.trim_start_matches("error: ").lines().take(1).collect())
-    })?;
+    let mut flags: Flags = parse_flags(arguments)?;
     flags.selection.workload = workload;
 
     if findings::are_named(named) {
@@ -50,8 +38,8 @@ pub(crate) fn report_of(
     let batches = &agenda.batches;
     let config =
         RunnerConfig { out, ..runner_config(None, &flags, backend, batches, flags.run.out_dir()) };
-    let runs = run_all(backend, batches, &config, &|_, _| {})?;
-    let mut report = Report::of_runs(batches, &runs, &config.again);
+    let (runs, error) = run_until_error(backend, batches, &config, &|_, _| {});
+    let mut report = Report::of_runs_until(error, batches, &runs, &config.again)?;
     let page = write_pages(backend, &config, batches, &report)?;
 
     // If no run has got going, an error that the caller can match says more than the report.
@@ -65,7 +53,7 @@ pub(crate) fn report_of(
     // The command line cannot replay a workload that is written in Rust.
     if flags.selection.workload.is_some() {
         report.batches.iter_mut().for_each(|batch| batch.replay = None);
-        report = Report::of_batches(report.batches);
+        report = Report { notes: report.notes, ..Report::of_batches(report.batches) };
     }
     report.notes.extend(page.map(|page| format!("the run to look at first is {}", page.display())));
     Ok(report)

@@ -180,6 +180,7 @@ fn config(faults: &str, out: &Path, keep: Keep, runs_max: u64) -> Config {
         jobs: 1,
         keep,
         out: out.to_owned(),
+        recorded: [].into(),
         commit: "abc".to_owned(),
     }
 }

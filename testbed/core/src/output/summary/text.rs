@@ -93,7 +93,7 @@ impl BatchSummary {
         let holding: Vec<Check> = self
             .guarantees
             .iter()
-            .filter(|tally| tally.holds == self.seeds)
+            .filter(|tally| tally.holds == self.seeds && tally.outcome.is_success())
             .map(|tally| tally.guarantee)
             .collect();
         if holding.len() > NAMED_MAX {
