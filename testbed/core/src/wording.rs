@@ -274,7 +274,8 @@ impl<'a> Wording<'a> {
 
     /// The words for some hosts of a part.
     fn pick(&self, part: PartId, pick: Pick) -> Subject {
-        let is_shard = matches!(part, PartId::Shard(_)) && self.topology.variant.sharding.is_some();
+        let has_shards = self.topology.variant.sharding.is_some() || self.topology.shards() > 1;
+        let is_shard = matches!(part, PartId::Shard(_)) && has_shards;
         let has_writer = is_shard && self.topology.variant.has_moving_shards();
         let leader = if has_writer { "writer" } else { "leader" };
         let follower = if has_writer { "replica" } else { "follower" };

@@ -141,7 +141,7 @@ impl Backend for Stdio {
             return Some(format!("it has more than {NODES_MAX} nodes"));
         }
 
-        let groups = scenario.topology().replica_sets().count;
+        let groups = scenario.topology().shards();
         if !nodes.is_multiple_of(groups) {
             return Some(format!("{nodes} nodes do not make {groups} groups of equal size"));
         }

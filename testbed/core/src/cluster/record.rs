@@ -107,7 +107,7 @@ impl RunRecorder {
         let shared = Shared::new(
             scenario.workload.clone(),
             scenario.client_capabilities(),
-            scenario.topology().shards() > 1,
+            scenario.variant().sharding.is_some() && scenario.topology().shards() > 1,
         );
         let record = Self {
             origin: cluster.now(),

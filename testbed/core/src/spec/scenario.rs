@@ -69,7 +69,7 @@ pub use self::schedule::{Count, CountUnit, End, ScheduledFault, Start, Trigger, 
 pub use self::sessions::Sessions;
 pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, Target};
-pub use self::topology::{Cluster, Part, ReplicaSets, Scope, Topology};
+pub use self::topology::{Cluster, Part, Scope, Topology};
 pub use self::upgrade::Upgrade;
 use crate::name::Name;
 use crate::spec::system::{DiskModel, System, UNNAMED, Variant};

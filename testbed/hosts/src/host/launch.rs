@@ -105,10 +105,10 @@ impl Launch {
 
     fn of_node(layout: &Layout, host: Endpoint, mut node: NodeCommand) -> io::Result<Self> {
         node.environment.push((DATA_DIR.to_owned(), layout.seen_dir(host).display().to_string()));
-        let sets = layout.scenario().topology().replica_sets();
-        if sets.count > 1 {
+        let topology = layout.scenario().topology();
+        if topology.shards() > 1 {
             let names: Vec<String> = layout.nodes().map(|node| node.to_string()).collect();
-            let groups = serde_json::json!(Vec::from_iter(names.chunks(sets.size.into())));
+            let groups = serde_json::json!(Vec::from_iter(names.chunks(topology.members().into())));
             node.environment.push((GROUPS.to_owned(), groups.to_string()));
         }
 

@@ -11,7 +11,7 @@ use checker::NodeEvent;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::{
-    Cluster, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, Shard, Unsupported,
+    Cluster, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, Unsupported,
 };
 use testbed::name::Name;
 use testbed::run::result::{Failure, RunResult};
@@ -142,15 +142,13 @@ impl Cluster for StdioCluster {
     async fn roles(&self, wanted: &[Target]) -> Roles {
         let mut router = self.hosts.router_now();
         let now = router.now;
-        let leader = router.groups.current_leader();
+        let leader = router.groups.leader(0);
         let any = stream(router.seed, "any", nanoseconds(now))
             .random_range(self.scenario.topology().nodes());
 
         let groups = &mut router.groups;
         let mut holder = |name: Name| {
-            if let Some(role) = course::ROLES.iter().find(|role| name == role.name) {
-                groups.leader(role.group)
-            } else if let Some(place) = FIRST_ROLES.iter().position(|role| name == *role) {
+            if let Some(place) = FIRST_ROLES.iter().position(|role| name == *role) {
                 groups.first_role(place)
             } else if name == LEADER_OR_ANY {
                 leader.or(Some(any))
@@ -164,8 +162,7 @@ impl Cluster for StdioCluster {
             _ => None,
         });
 
-        let members = self.scenario.topology().nodes().collect();
-        Roles { shards: [(0, Shard { leader, members })].into(), named: named.collect() }
+        Roles { named: named.collect(), shards: groups.shards() }
     }
 
     /// The sessions are bound to the nodes in turn. So are those of the final reads.

@@ -1,5 +1,4 @@
-//! What stage 6 of the course adds to the nodes: the action `move` and the role `second_leader`.
-//! `systems/stdio.toml` declares both.
+//! What stage 6 of the course adds to the nodes: the action `move` of `systems/stdio.toml`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,14 +22,6 @@ use crate::host::Hosts as _;
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
 
-/// A role that stands for the leader of one group.
-pub(super) struct LeaderRole {
-    pub(super) name: &'static str,
-    pub(super) group: usize,
-}
-
-pub(super) const ROLES: &[LeaderRole] = &[LeaderRole { name: "second_leader", group: TARGET }];
-
 /// Time for which the operator waits for a reply to `move`.
 const DEADLINE: Duration = Duration::from_secs(1);
 /// Its pause after an error.
@@ -39,9 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Reason why the moves of a scenario are impossible, if they are.
 pub(super) fn unsupported(scenario: &Scenario) -> Option<&'static str> {
     match scenario.actions().count() {
-        1.. if scenario.topology().replica_sets().count != 2 => {
-            Some("`move` needs `groups = 2` in [cluster]")
-        }
+        1.. if scenario.topology().shards() != 2 => Some("`move` needs `groups = 2` in [cluster]"),
         2.. => Some("the keys can move only once"),
         _ => None,
     }

@@ -1,9 +1,11 @@
-//! The groups of nodes: their members, the leaders that have reported, and the nodes that have been
-//! retired. A cluster without groups is one group.
+//! The shards of nodes on pipes, which the course calls groups: their members, the leaders that
+//! have reported, and the nodes that have been retired.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
+
+use testbed::cluster::Shard;
 
 /// The roles that stay with their nodes for a whole run, so that a scenario can follow these
 /// through several elections: a leader, and then the other members of its group by their ids.
@@ -57,21 +59,26 @@ impl Groups {
         self.groups.iter().position(has_node).expect("each node is in a group")
     }
 
-    /// The leader of a group, if that exists and has one.
-    pub(super) fn leader(&self, group: usize) -> Option<u64> {
-        self.groups.get(group)?.leader
+    /// The groups as the targets of faults see them. The next one stands in for a retired one.
+    pub(super) fn shards(&self) -> BTreeMap<u16, Shard> {
+        let has_nodes = |group: &&Group| group.members.iter().any(|id| !self.is_retired(*id));
+        let shard = |number: usize| {
+            let group = self.groups[number..].iter().find(has_nodes)?;
+            let members = group.members.iter().copied().collect();
+            Some((number as u16, Shard { leader: group.leader, members }))
+        };
+        (0..self.count()).filter_map(shard).collect()
     }
 
-    /// The leader of the first group that still has nodes.
-    pub(super) fn current_leader(&self) -> Option<u64> {
-        let has_nodes = |group: &&Group| group.members.iter().any(|id| !self.is_retired(*id));
-        self.groups.iter().find(has_nodes)?.leader
+    /// The leader of a shard, if that exists and has one.
+    pub(super) fn leader(&self, shard: u16) -> Option<u64> {
+        self.shards().get(&shard)?.leader
     }
 
     /// The node that has the role at this place of [`FIRST_ROLES`]. The first call that finds a
     /// leader gives out all these roles.
     pub(super) fn first_role(&mut self, place: usize) -> Option<u64> {
-        self.first_leader = self.first_leader.or(self.current_leader());
+        self.first_leader = self.first_leader.or(self.leader(0));
         let leader = self.first_leader?;
 
         let members = self.members(self.group_of(leader)).iter().copied();
@@ -176,9 +183,9 @@ mod tests {
         groups.claim(1, None, NOW);
         groups.claim(3, None, NOW);
         groups.retire(0, 2);
-        assert_eq!(groups.current_leader(), Some(1));
+        assert_eq!(groups.leader(0), Some(1));
 
         groups.retire(1, 3);
-        assert_eq!(groups.current_leader(), Some(3));
+        assert_eq!(groups.leader(0), Some(3));
     }
 }

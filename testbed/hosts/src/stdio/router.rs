@@ -66,10 +66,7 @@ impl Router {
             ports: BTreeMap::new(),
             network: Network::new(&scenario, backend.is_virtual, seed),
             clients: BTreeMap::new(),
-            groups: Groups::new(
-                scenario.topology().nodes(),
-                scenario.topology().replica_sets().count.into(),
-            ),
+            groups: Groups::new(scenario.topology().nodes(), scenario.topology().shards().into()),
             transcript: Transcript::default(),
             events: Vec::new(),
             failure: Arc::default(),

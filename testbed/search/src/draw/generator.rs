@@ -359,7 +359,7 @@ impl<'a> Generator<'a> {
             Target::Of(part @ PartId::Shard(_), Pick::Follower(_)) if system.has_fixed_shards() => {
                 Target::Of(part, Pick::Follower(0))
             }
-            _ if system.sharding.is_some() => target,
+            _ if system.sharding.is_some() || self.scenario.topology().shards() > 1 => target,
 
             Target::Of(PartId::Shard(_), Pick::Follower(_)) => Target::nodes(Pick::Follower(0)),
             Target::Of(PartId::Shard(_), pick) => Target::nodes(pick),

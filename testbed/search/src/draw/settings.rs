@@ -50,7 +50,7 @@ fn nodes(scenario: &mut Scenario, rng: &mut StdRng) {
 
     if let Some(size) = scenario.variant().sizes.choose(rng)
         && !scenario.system().settings.contains_key("nodes")
-        && scenario.topology().replica_sets().count == 1
+        && scenario.topology().shards() == 1
         && (*size.get_ref() >= scenario.cluster.nodes || may_be_smaller)
     {
         scenario.cluster.nodes = *size.get_ref();

@@ -238,7 +238,7 @@ fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
     smaller.cluster.nodes = smaller.cluster.nodes.checked_sub(count).filter(|nodes| *nodes > 0)?;
 
     // The other nodes would change their groups, or no longer fit the config of the servers.
-    if scenario.topology().replica_sets().count > 1 || scenario.profile().has_system_file {
+    if scenario.topology().shards() > 1 || scenario.profile().has_system_file {
         return None;
     }
 

@@ -6,7 +6,7 @@ use checker::outcome::Data;
 use super::Scenario;
 
 impl Scenario {
-    /// Number of nodes of each replica set that may be lost for good.
+    /// Number of nodes of each shard that may be lost for good.
     #[must_use]
     pub fn can_lose(&self) -> u16 {
         if self.templates().is_some() {
@@ -14,7 +14,7 @@ impl Scenario {
         }
 
         let topology = self.topology();
-        let members = topology.replica_sets().size;
+        let members = topology.members();
         let all_but_one = members.saturating_sub(1);
         if let Some(stated) = topology.stated_can_lose() {
             return stated.min(all_but_one);

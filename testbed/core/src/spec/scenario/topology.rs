@@ -43,15 +43,6 @@ pub struct Topology<'a> {
     pub cluster: &'a Cluster,
 }
 
-/// A division of the nodes into sets of equal size, whose members keep the same data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicaSets {
-    /// Number of sets at the start.
-    pub count: u16,
-    /// Number of nodes in each.
-    pub size: u16,
-}
-
 /// One use of a system file: as the system under test, or as a service.
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
@@ -188,31 +179,23 @@ impl<'a> Topology<'a> {
         self.services().chain(self.nodes().map(Endpoint::Node))
     }
 
-    /// Number of shards at the start. A system without `sharding` is one shard.
+    /// Number of shards at the start. Nodes on pipes have no file with `sharding`, and state it in
+    /// their parameter `groups`.
     #[must_use]
     pub fn shards(self) -> u16 {
-        self.scope().shards()
+        self.stdio_parameter("groups").map_or_else(|| self.scope().shards(), |count| count as u16)
     }
 
     /// Number of members of a shard at the start.
     #[must_use]
     pub fn members(self) -> u16 {
-        self.scope().shard_size().unwrap_or(self.cluster.nodes)
+        self.scope().shard_size().unwrap_or_else(|| self.cluster.nodes.div_ceil(self.shards()))
     }
 
     /// Number of shards if every idle node is used. Only an action adds shards.
     #[must_use]
     pub fn shards_max(self) -> u16 {
         self.shards().max(self.cluster.nodes.checked_div(self.members()).unwrap_or(0))
-    }
-
-    /// The sets of nodes that each have a leader: the shards, or the `groups` of nodes on pipes.
-    #[must_use]
-    pub fn replica_sets(self) -> ReplicaSets {
-        match self.stdio_parameter("groups").and_then(|count| u16::try_from(count).ok()) {
-            Some(count) => ReplicaSets { count, size: self.cluster.nodes / count },
-            None => ReplicaSets { count: self.shards(), size: self.members() },
-        }
     }
 
     /// The `can_lose` of `--set`, of the scenario or of the system file.
