@@ -12,15 +12,15 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use testbed::seed::{one_of, stream};
 use testbed::spec::scenario::{
-    End, Fault, FaultKind, GeneratedFaults, Group, Holds, MachineFault, PartId, Pick, Point,
-    Scenario, ScheduledFault, Side, Start, Target,
+    End, Fault, FaultKind, GeneratedFaults, Group, Holds, MachineFault, Point, Scenario,
+    ScheduledFault, Side, Start, Target,
 };
 use testbed::spec::system::Source;
 use testbed::units::millis;
 
 use super::generator::Generator;
 use super::points::Strike;
-use super::{draw_crash_state, members, rollout, services, steps};
+use super::{draw_crash_state, rollout, steps};
 use crate::repertoire::Repertoire;
 use crate::survey::{Baseline, Survey};
 use crate::victims;
@@ -105,8 +105,7 @@ pub(super) fn draw(
             .filter(|kind| number == 0 && kinds.contains(kind))
             .unwrap_or_else(|| one_of(&kinds, rng));
 
-        let mut fault = fault(&scenario, repertoire, baseline, kind, rng);
-        fault.fault = at_members(&fault, &scenario, rng);
+        let fault = fault(&scenario, repertoire, baseline, kind, rng);
         if !scenario.faults.contains(&fault) {
             scenario.faults.push(fault);
         }
@@ -189,22 +188,15 @@ fn fault(
     let fault = generator.fault(kind);
     let lasts_ms = if fault.is_instantaneous() { 0 } else { one_of(&LENGTHS_MS, rng) };
 
-    // The point is added last, since it may count the calls of others than the victim.
-    let point = point(baseline, victim, rng);
-    let mut scheduled = Strike { fault, point: None }.within(0..millis(duration), lasts_ms);
-    if victim.is_node() {
-        let has_caller = point.as_ref().is_some_and(|point| point.node == victim.into());
-        scheduled.fault = at_nodes(scheduled.fault, has_caller, scenario, rng);
-    } else {
-        services::redirect(&mut scheduled, victim, scenario, rng);
-    }
+    let strike = Strike::at_victim(fault, victim, point(baseline, victim, rng), scenario, rng);
+    let mut scheduled = strike.within(0..millis(duration), lasts_ms);
 
     // Real time has no points.
-    if point.is_none() {
+    if scheduled.point.is_none() {
         let latest_ms = millis(baseline.length.min(duration / 2)) * 9 / 10;
         scheduled.start = Start::At(Duration::from_millis(rng.random_range(0..=latest_ms)));
     }
-    ScheduledFault { point, ..scheduled }
+    scheduled
 }
 
 /// A call of the victim or of the command. Each kind is as likely as any other, so that a rare
@@ -217,43 +209,4 @@ fn point(baseline: &Baseline, victim: Target, rng: &mut StdRng) -> Option<Point>
 
     let side = one_of(&[Side::Before, Side::Before, Side::After], rng);
     Some(Point { node: (*target).into(), ..kind.point(side, *numbers.choose(rng)?) })
-}
-
-/// Aims a fault at nodes that are known at once. The command could be over before a probe has found
-/// a role. Links to the command fail, too: only that loses a reply.
-fn at_nodes(fault: Fault, has_caller: bool, scenario: &Scenario, rng: &mut StdRng) -> Fault {
-    let node = Group::from(if has_caller { Target::Caller } else { Target::ANY });
-    let has_peers =
-        scenario.cluster.nodes > 1 && !victims::is_application(scenario) && rng.random_bool(0.5);
-    let peers = Group::from(if has_peers { Target::ALL } else { Target::Clients });
-
-    match fault {
-        Fault::Network { conditions, .. } => {
-            Fault::Network { conditions, from: Some(node), to: Some(peers) }
-        }
-        Fault::OneWay { .. } => Fault::OneWay { from: node, to: Some(peers) },
-        _ if fault.kind() == FaultKind::Partition => {
-            Fault::Isolate { group: node, from: Some(peers) }
-        }
-        // Replicas hide what one node loses, unless they fail with it.
-        _ if fault.cuts_power() && rng.random_bool(0.5) => fault.map(|_| Target::ALL.into()),
-        _ => fault.map(|_| node.clone()),
-    }
-}
-
-/// The same for the members of a replicated service. The point still counts the calls of all.
-fn at_members(scheduled: &ScheduledFault, scenario: &Scenario, rng: &mut StdRng) -> Fault {
-    let mut narrowed = scheduled.clone();
-    members::aim(std::slice::from_mut(&mut narrowed), scenario, rng.random());
-
-    let without_role = |target| match target {
-        Target::Of(_, pick)
-            if pick.is_role()
-                && let Some(service) = target.service() =>
-        {
-            Target::Of(PartId::Service(service), Pick::Any)
-        }
-        other => other,
-    };
-    narrowed.fault.map(|group| Group(group.0.into_iter().map(without_role).collect()))
 }

@@ -1,18 +1,21 @@
 //! The generator of faults at points, for commands, the steps of applications, and crash points.
 //!
 //! These three differ in the points that they choose. What a fault at a point hits, whether the
-//! system tolerates that, and how the fault waits for its point is decided here. Only a command
-//! also waits for calls with faults of any kind, whose victims it draws itself.
+//! system tolerates that, and how the fault waits for its point is decided here.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use rand::Rng as _;
+use rand::rngs::StdRng;
 use testbed::spec::scenario::{
-    ConnectionFault, DiskFault, End, Fault, Group, Point, Scenario, ScheduledFault, Start, Target,
+    ConnectionFault, DiskFault, End, Fault, FaultKind, Group, PartId, Pick, Point, Scenario,
+    ScheduledFault, Start, Target,
 };
 
 use super::generator::timing::between;
+use super::{members, services};
 use crate::repertoire::Repertoire;
 use crate::victims;
 
@@ -40,6 +43,23 @@ pub(crate) struct Strike {
 }
 
 impl Strike {
+    /// A fault of any kind for the nodes or for a service. Its point may count the calls of others.
+    pub(super) fn at_victim(
+        fault: Fault,
+        victim: Target,
+        point: Option<Point>,
+        scenario: &Scenario,
+        rng: &mut StdRng,
+    ) -> Self {
+        let fault = if victim.is_node() {
+            let has_caller = point.as_ref().is_some_and(|point| point.node == victim.into());
+            at_nodes(fault, has_caller, scenario, rng)
+        } else {
+            at_service(fault, victim, scenario, rng)
+        };
+        Self { fault, point }
+    }
+
     /// Lets it fire within these milliseconds.
     pub(super) fn within(self, window: Range<u64>, lasts_ms: u64) -> ScheduledFault {
         let mut scheduled = between(self.fault, window.start, window.end);
@@ -108,4 +128,44 @@ impl PointGenerator {
         let services: Vec<_> = point.targets().filter(is_service).collect();
         if services.is_empty() { vec![Target::ALL] } else { services }
     }
+}
+
+/// Aims a fault at nodes that are known at once. A command could be over before a probe has found
+/// a role. Links to the command fail, too: only that loses a reply.
+fn at_nodes(fault: Fault, has_caller: bool, scenario: &Scenario, rng: &mut StdRng) -> Fault {
+    let node = Group::from(if has_caller { Target::Caller } else { Target::ANY });
+    let has_peers =
+        scenario.cluster.nodes > 1 && !victims::is_application(scenario) && rng.random_bool(0.5);
+    let peers = Group::from(if has_peers { Target::ALL } else { Target::Clients });
+
+    match fault {
+        Fault::Network { conditions, .. } => {
+            Fault::Network { conditions, from: Some(node), to: Some(peers) }
+        }
+        Fault::OneWay { .. } => Fault::OneWay { from: node, to: Some(peers) },
+        _ if fault.kind() == FaultKind::Partition => {
+            Fault::Isolate { group: node, from: Some(peers) }
+        }
+        // Replicas hide what one node loses, unless they fail with it.
+        _ if fault.cuts_power() && rng.random_bool(0.5) => fault.map(|_| Target::ALL.into()),
+        _ => fault.map(|_| node.clone()),
+    }
+}
+
+/// The same for a service, or for some of its members.
+fn at_service(fault: Fault, service: Target, scenario: &Scenario, rng: &mut StdRng) -> Fault {
+    let mut narrowed = between(fault, 0, 1);
+    services::redirect(&mut narrowed, service, scenario, rng);
+    members::aim(std::slice::from_mut(&mut narrowed), scenario, rng.random());
+
+    let without_role = |target| match target {
+        Target::Of(_, pick)
+            if pick.is_role()
+                && let Some(service) = target.service() =>
+        {
+            Target::Of(PartId::Service(service), Pick::Any)
+        }
+        other => other,
+    };
+    narrowed.fault.map(|group| Group(group.0.into_iter().map(without_role).collect()))
 }
