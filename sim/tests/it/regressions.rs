@@ -92,8 +92,7 @@ fn slow_writer_releases_its_role_without_its_disk() {
 
 #[test]
 fn move_ends_although_clients_saturate_the_links() {
-    let (report, _) =
-        run_plan(&SimBackend, &Plan::new(load("move-under-overload.toml").clone(), 1));
+    let (report, _) = run_plan(&SimBackend, &Plan::new(load("move-under-overload.toml"), 1));
     assert_eq!(report.failures, []);
     assert!(!report.verdicts.iter().any(|(_, verdict)| verdict.is_violated()));
 }

@@ -57,13 +57,7 @@ fn merging_joins_failures_of_one_form() {
     soaked(&two, &[(9, "c0 set k0")]);
     let dirs = [one.to_str().unwrap(), two.to_str().unwrap()];
 
-    let merged = sim(&["merge", dirs[0], dirs[1], "--json"]);
-    assert_eq!(merged.status.code(), Some(1), "{}", text(&merged.stderr));
-    let kinds: serde_json::Value = serde_json::from_slice(&merged.stdout).unwrap();
-    let counts: Vec<u64> =
-        kinds.as_array().unwrap().iter().map(|kind| kind["count"].as_u64().unwrap()).collect();
-    assert_eq!(counts, [2, 1]);
-    assert_eq!(kinds[0]["example"]["form"], "c0 set k0");
+    assert_eq!(counts(&[&one, &two], None), [2, 1]);
 
     let table = sim(&["merge", dirs[0], dirs[1]]);
     assert_eq!(
@@ -84,11 +78,13 @@ fn counts(dirs: &[&Path], out: Option<&Path>) -> Vec<u64> {
 
     let merged = sim(&arguments);
     let stderr = text(&merged.stderr);
-    let kinds: Vec<serde_json::Value> = serde_json::from_slice(&merged.stdout).expect(&stderr);
+    let report: serde_json::Value = serde_json::from_slice(&merged.stdout).expect(&stderr);
+    let cases = report["cases"].as_array().unwrap();
+    let kinds = Vec::from_iter(cases.iter().filter(|case| case["outcome"] == "fail"));
+
     // These directories have no tallies, so without a finding they are inconclusive.
     assert_eq!(merged.status.code(), Some(if kinds.is_empty() { 3 } else { 1 }), "{stderr}");
-    let count = |kind: &serde_json::Value| kind["count"].as_u64().unwrap();
-    kinds.iter().map(count).collect()
+    kinds.iter().map(|kind| kind["runs"].as_u64().unwrap()).collect()
 }
 
 #[test]

@@ -11,6 +11,7 @@ pub mod names;
 #[cfg(not(madsim))]
 mod native;
 mod program;
+mod progress;
 mod replay;
 mod report;
 mod run;
@@ -170,7 +171,10 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
         eprintln!("error: {error}");
         ExitCode::from(EXIT_USAGE)
     });
-    if STDOUT_FAILED.load(Ordering::Relaxed) { ExitCode::from(EXIT_USAGE) } else { code }
+    if STDOUT_FAILED.load(Ordering::Relaxed) && code != exit_code(Outcome::Fail) {
+        return ExitCode::from(EXIT_USAGE);
+    }
+    code
 }
 
 /// Reads the command line. Exits if it is invalid, or asks for the help or the version.
@@ -293,7 +297,8 @@ fn runs_dir() -> PathBuf {
     "runs".into()
 }
 
-/// Whether some output was lost. The command still writes its files, and then exits with 2.
+/// Whether some output was lost. The command still writes its files, and then exits with 2,
+/// unless it has found a failure.
 static STDOUT_FAILED: AtomicBool = AtomicBool::new(false);
 
 /// Whether stdout is reserved for the report as JSON.

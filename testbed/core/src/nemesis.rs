@@ -113,6 +113,8 @@ pub enum FaultResult {
     NotRecovered(String),
     /// The fault fired, but its action did not work, for this reason.
     Failed(String),
+    /// Its action is set up wrongly, for this reason. That says nothing about the system.
+    Broken(String),
 }
 
 /// The targets of a fault, and the nodes that its point watches.

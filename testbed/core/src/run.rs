@@ -28,6 +28,7 @@ pub mod result;
 pub mod runner;
 pub mod stacks;
 pub mod statistics;
+pub mod subject;
 mod traffic;
 pub mod until;
 

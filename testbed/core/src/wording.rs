@@ -1,7 +1,7 @@
 //! Faults in English.
 //!
 //! Before a fault fires, its sentence names roles: "the leader is paused". Afterwards it names the
-//! hosts, too: "n1 (the leader) is paused". `testbed/cli/tests/files/faults.txt` shows all kinds.
+//! hosts, too: "n1 (the leader) is paused". `testbed/cli/tests/snapshots/faults.txt` has all.
 
 mod sentence;
 mod subject;

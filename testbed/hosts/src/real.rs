@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 use clap::ValueEnum;
 use strum::IntoStaticStr;
-use testbed::cluster::Endpoint;
 use testbed::interrupt;
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
@@ -133,8 +132,7 @@ impl Backend for RealBackend {
     fn memory(&self, scenario: &Scenario) -> u64 {
         // A disk that can be filled is a file system in memory.
         let may_fill = |host: &Target| small_disk::is_filled(scenario, *host);
-        let hosts =
-            scenario.topology().nodes().map(Endpoint::Node).chain(scenario.topology().services());
+        let hosts = scenario.topology().hosts();
         small_disk::size(scenario)
             .saturating_mul(hosts.map(Target::from).filter(may_fill).count() as u64)
     }

@@ -3,10 +3,11 @@
 //! The results depend on the seeds alone: reports are sorted by seed, and the speed of threads has
 //! no effect.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use testbed::error::Error;
+use testbed::judge::{Judge, Judgement};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
@@ -27,7 +28,7 @@ pub struct RunnerConfig {
     pub jobs: usize,
     /// Directory for the runs that are kept. If `None`, no run is kept.
     pub out: Option<PathBuf>,
-    /// Whether to keep runs in which nothing broke, too.
+    /// Whether to keep runs in which nothing broke, although they can be replayed.
     pub keep_all: bool,
     /// Way to reproduce the result of a run.
     pub again: Reproduction,
@@ -64,10 +65,7 @@ pub fn run_until_error(
         .flat_map(|(index, batch)| batch.seeds.iter().map(move |seed| (index, *seed)));
     let run = |(batch, seed): (usize, u64)| -> Result<_, Error> {
         let plan = planners[batch].plan(seed);
-
-        // The cores of a hundred seeds could fill the disk.
-        let cores_in = config.out.as_deref().filter(|_| batches[batch].seeds[0] == seed);
-        let report = run_and_keep(backend, config, &plan, cores_in)?;
+        let report = run_and_keep(backend, config, &batches[batch], &plan)?;
         done(&plan.scenario, &report);
         Ok((batch, report))
     };
@@ -90,8 +88,8 @@ pub fn run_until_error(
 fn run_and_keep(
     backend: &dyn Backend,
     config: &RunnerConfig,
+    batch: &Batch,
     plan: &Plan,
-    cores_in: Option<&Path>,
 ) -> Result<SeedReport, Error> {
     let scenario = &plan.scenario;
     let seed = plan.seed;
@@ -109,6 +107,8 @@ fn run_and_keep(
             _ if !report.is_worth_keeping() => {}
             None => report.divergence = second_run::divergence(backend, scenario, seed, &result)?,
             Some(out) => {
+                // The cores of a hundred seeds could fill the disk.
+                let cores_in = (batch.seeds[0] == seed).then_some(out.as_path());
                 second_run::confirm_with_stacks(
                     backend,
                     scenario,
@@ -123,13 +123,30 @@ fn run_and_keep(
         }
         let note = note_on_faults(backend, scenario, &report, &result);
         report.notes.extend(note);
-        keep(config, scenario, &report, &result)
+
+        keep(config, scenario, &report, &result, &judge(batch, &report))
     });
 
-    if kept.is_err() {
+    if let Err(error) = kept {
         result.discard_data();
+        if !matches!(error, Error::Unwritable { .. })
+            || !judge(batch, &report).outcome.outweighs_error()
+        {
+            return Err(error);
+        }
+        report.notes.push(format!("the run is not saved: {error}"));
     }
-    kept.map(|()| report)
+    Ok(report)
+}
+
+/// The judgement on a run of a batch. The only run has that of the whole batch.
+fn judge(batch: &Batch, report: &SeedReport) -> Judgement {
+    let judge = Judge::of_file(&batch.file);
+    if batch.seeds.len() == 1 {
+        judge.batch(std::slice::from_ref(report))
+    } else {
+        judge.run(report)
+    }
 }
 
 /// If a command has failed under faults, runs its seed without them, and says what has happened.
@@ -161,10 +178,12 @@ fn keep(
     scenario: &Scenario,
     report: &SeedReport,
     result: &RunResult,
+    judgement: &Judgement,
 ) -> Result<(), Error> {
+    let is_unique = config.again != Reproduction::Replayed;
     match &config.out {
-        Some(out) if config.keep_all || report.is_worth_keeping() => {
-            run_dir::write(out, scenario, report, result, &config.again).map(drop)
+        Some(out) if config.keep_all || is_unique || report.is_worth_keeping() => {
+            run_dir::write(out, scenario, report, result, judgement, &config.again).map(drop)
         }
         Some(out) => run_dir::remove(out, scenario, report.seed),
         None => Ok(()),

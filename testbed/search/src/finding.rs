@@ -12,7 +12,7 @@
 //! directory, so a finding may move within a project, or to another checkout.
 
 mod read;
-mod subject;
+mod versions;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,9 +20,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use testbed::run::result::{SeedReport, Symptom};
+use testbed::run::subject::Subject;
 
 pub use self::read::{SavedFinding, dir_of, discover};
-pub use self::subject::{Subject, Versions};
+pub use self::versions::Versions;
 pub use self::write::{Draft, Evidence, check_replaceable};
 use crate::rate::Rate;
 use testbed::run::repeat::hash;

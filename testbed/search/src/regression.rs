@@ -61,6 +61,8 @@ pub struct FailedRun {
     pub scenario: Arc<Scenario>,
     /// What has failed.
     pub symptom: Symptom,
+    /// Its outcome.
+    pub judgement: Judgement,
     /// Its verdicts.
     pub report: SeedReport,
     /// Its records.
@@ -162,7 +164,9 @@ impl Regression<'_> {
             Outcome::Fail => {
                 let symptom = Symptom::named(recorded, &report).unwrap_or_else(first_cause);
                 let scenario = scenario.clone();
-                SeedResult::Failed(Box::new(FailedRun { scenario, symptom, report, result }))
+                let judgement = judgement.clone();
+                let run = FailedRun { scenario, symptom, judgement, report, result };
+                SeedResult::Failed(Box::new(run))
             }
         };
         Ok((judgement, seed_result))

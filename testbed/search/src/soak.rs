@@ -165,6 +165,10 @@ pub fn soak(
     tally.name = config.name();
     tally.is_real_time = backend.is_real_time();
 
+    // If it is killed early, the result of an earlier soak must not pass for its own.
+    dir::save(config, &tally)?;
+    control.saved(&tally);
+
     let mut trials = match Trials::new(backend, config, &mut tally) {
         Ok(trials) => trials,
         Err(error) => {
@@ -209,8 +213,9 @@ fn finish(
         tally.error = Some(error.to_string());
     }
 
-    dir::save(config, &tally)?;
-    match error {
+    let unsaved = dir::save(config, &tally).err();
+    tally.error = tally.error.or(unsaved.as_ref().map(ToString::to_string));
+    match error.or(unsaved) {
         Some(error) if !tally.counts().judge().outcome.outweighs_error() => {
             control.saved(&tally);
             Err(error)

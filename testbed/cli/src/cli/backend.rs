@@ -48,13 +48,13 @@ pub(super) trait Backends {
         self.repeatable(selection, &Inspection::default())
     }
 
-    /// The backend of a finding, if that was found in real time.
+    /// The backend that tests a finding.
     fn of_finding(
         &self,
         _saved: &SavedFinding,
-        _selection: &Selection,
-    ) -> Result<Option<Box<dyn Backend>>, Error> {
-        Ok(None)
+        selection: &Selection,
+    ) -> Result<Box<dyn Backend>, Error> {
+        self.repeatable(selection, &Inspection::default())
     }
 
     /// Enters the namespaces that a backend needs. Returns an exit code if another process has done

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use checker::text::counted;
-use search::finding::{self, ORIGINAL, SavedFinding, Subject};
+use search::finding::{self, ORIGINAL, SavedFinding};
 use testbed::error::Error;
+use testbed::run::subject::Subject;
 use testbed::spec::scenario::{ScenarioFile, SystemUnderTest};
 use testbed::workload::WorkloadKind;
 

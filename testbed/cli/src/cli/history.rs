@@ -119,12 +119,9 @@ impl Results<'_> {
 
     /// Writes the JUnit report, and returns the exit code.
     fn finish(&self) -> anyhow::Result<u8> {
-        self.junit.write(&Report::of_cases(self.cases.clone()))?;
-
-        let worst = [Outcome::Error, Outcome::Fail, Outcome::Inconclusive]
-            .into_iter()
-            .find(|outcome| self.cases.iter().any(|case| case.outcome() == Some(*outcome)));
-        Ok(worst.map_or(0, Outcome::exit_code))
+        let report = Report::of_cases(self.cases.clone());
+        self.junit.write(&report)?;
+        Ok(report.outcome.exit_code())
     }
 }
 

@@ -13,8 +13,8 @@ use clap::Args;
 use search::fit;
 use search::planner::Planner;
 use testbed::error::Error;
-use testbed::judge::{Judge, Outcome, Replay, Sought};
-use testbed::output::report::Report;
+use testbed::judge::{Judge, Judgement, Outcome, Replay, Sought};
+use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::timeline::{self, Focus};
 use testbed::problem::listed;
@@ -22,13 +22,13 @@ use testbed::run::backend::Backend;
 use testbed::run::result::{RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::run::stacks;
-use testbed::spec::scenario::Scenario;
+use testbed::spec::scenario::{Capability, Scenario};
 
 use self::bisect::BisectFlags;
 use self::record::Record;
 use super::backend::{Inspection, backends};
 use super::finding::Source;
-use super::report::ReportFlags;
+use super::report::{ReportFlags, unless_failed};
 use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::{Host, names, print, program, runs_dir};
 
@@ -119,7 +119,7 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
         })?;
     }
 
-    if flags.bisection.bisect && host.is_some() {
+    if flags.bisection.bisect && !backend.capabilities().contains(&Capability::SystemCalls) {
         return Err(Error::Usage(format!(
             "the simulator cannot fork a run, which --bisect needs; use `shrink`, or bisect a run \
              of the real program with `{} replay --system kv`",
@@ -130,7 +130,14 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
     let (mut report, mut result) = run_plan(backend, &plan);
 
     // Another run must not replace the recorded one.
-    let record = Record::compare(source.finding.as_ref(), &out, &scenario, &report, &result);
+    let record = Record::compare(
+        source.finding.as_ref(),
+        &flags.selection,
+        &out,
+        &scenario,
+        &report,
+        &result,
+    );
     let out = if record.has_diverged() { out.join("diverged") } else { out };
 
     let mut judge = Judge::of(&file.scenario);
@@ -152,13 +159,12 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
 
     // An endless loop of a server leaves no timeline, but its stack says where it is.
     if check_not_aborted(&report).is_err() && result.stacks.is_some() {
-        replayed.save(backend, &out)?;
+        replayed.save(backend, &judgement, &out)?;
     }
 
-    replayed
-        .print(&record.text(is_weak))
-        .and_then(|()| replayed.save(backend, &out))
-        .inspect_err(|_| result.discard_data())?;
+    replayed.print(&record.text(is_weak)).inspect_err(|_| result.discard_data())?;
+    let saved = replayed.save(backend, &judgement, &out).inspect_err(|_| result.discard_data());
+    unless_failed(judgement.outcome, saved)?;
 
     match inside::check_stopped(inspection.until.as_ref(), &result) {
         // The timeline has shown why the run has ended early.
@@ -166,6 +172,7 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
         checked => checked?,
     }
 
+    let causes = judge.causes(&report);
     let mut headline = format!("Replayed seed {seed}");
     if !judgement.failed_checks.is_empty() {
         headline += &format!(": {}", listed(&judgement.failed_checks));
@@ -174,9 +181,20 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
     } else if is_weak {
         headline += ", which alone does not show a fix";
     } else if !judgement.outcome.is_success() {
-        headline += &format!(": {}", listed(judge.causes(&report).iter().map(Symptom::name)));
+        headline += &format!(": {}", listed(causes.iter().map(Symptom::name)));
     }
-    Ok(Report::new(judgement, headline))
+
+    let case = Case {
+        class: scenario.label(),
+        name: scenario.id.clone(),
+        judgement: Some(judgement.clone()),
+        reason: headline.clone(),
+        runs: 1,
+        title: headline.clone(),
+        details: causes.iter().filter_map(|cause| cause.why(&report)).collect(),
+        finding: None,
+    };
+    Ok(Report { cases: vec![case], ..Report::new(judgement, headline) })
 }
 
 /// A replay that has ended.
@@ -207,7 +225,7 @@ impl ReplayResult<'_> {
     }
 
     /// Saves the run if the flags ask for it, and prints where its files are.
-    fn save(&self, backend: &dyn Backend, out: &Path) -> Result<(), Error> {
+    fn save(&self, backend: &dyn Backend, judgement: &Judgement, out: &Path) -> Result<(), Error> {
         let Self { flags, scenario, report, result } = *self;
         let Inspection { until, pcap, calls } = &flags.inspection;
         let print_path =
@@ -234,7 +252,8 @@ impl ReplayResult<'_> {
             None if is_asked_for => out.to_owned(),
             None => out.join("replayed"),
         };
-        let dir = run_dir::write(&out, scenario, report, result, &Reproduction::Replayed)?;
+        let dir =
+            run_dir::write(&out, scenario, report, result, judgement, &Reproduction::Replayed)?;
         if let Some(stacks) = &result.stacks {
             inside::print_stacks(stacks, &dir);
         }

@@ -79,6 +79,17 @@ impl ReportFlags {
     }
 }
 
+/// Passes on an error in writing a result, unless it would hide a failure. It is then a warning.
+pub(super) fn unless_failed(outcome: Outcome, written: Result<(), Error>) -> Result<(), Error> {
+    match written {
+        Err(error) if outcome.outweighs_error() => {
+            eprintln!("warning: {error}");
+            Ok(())
+        }
+        other => other,
+    }
+}
+
 /// Writes `report.json`. With `--out .`, a file of that name may be the user's own, and stays.
 fn save(report: &Report, out: &Path) -> Result<(), Error> {
     let path = out.join(FILE);
@@ -137,16 +148,17 @@ impl Junit {
         let Some(path) = &self.junit else { return Ok(()) };
 
         let mut report = report.clone();
-        if STDOUT_FAILED.load(Ordering::Relaxed) {
+        if STDOUT_FAILED.load(Ordering::Relaxed) && !report.outcome.outweighs_error() {
             report.outcome = Outcome::Error;
             report.headline = Some("The command could not write to stdout".to_owned());
         }
 
-        fs::create_dir_all(path.parent().unwrap_or(Path::new("")))
+        let written = fs::create_dir_all(path.parent().unwrap_or(Path::new("")))
             .and_then(|()| fs::write(path, report.junit()))
             .map_err(|error| {
                 let path = path.display();
                 Error::Usage(format!("cannot write {path}: {error}; give --junit another file"))
-            })
+            });
+        unless_failed(report.outcome, written)
     }
 }

@@ -25,7 +25,7 @@ use testbed::spec::scenario::{Cost, suite};
 
 use self::agenda::Agenda;
 use super::backend::backends;
-use super::report::ReportFlags;
+use super::report::{ReportFlags, unless_failed};
 use super::seeds::Seeds;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::{Host, print, runs_dir};
@@ -151,7 +151,15 @@ fn execute(host: Host, agenda: Agenda<'_>) -> Result<ExitCode, Error> {
         return flags.run.report.finish(&simulator.overview(&batches, &config)?, Some(&root));
     }
 
-    let mut report = run_with_progress(backend, &batches, &config)?;
+    // The index must not keep showing a pass of an earlier command.
+    let unfinished = |outcome, why: &str| {
+        Matrix::unfinished(&batches, backend.name(), outcome, why).write(&root)
+    };
+    unfinished(Outcome::Inconclusive, "the command is still running, or was killed")?;
+    let mut report = run_with_progress(backend, &batches, &config).inspect_err(|error| {
+        let _ = unfinished(Outcome::Error, &error.to_string()); // The first error matters.
+    })?;
+
     let mut matrix = Matrix::new(&report, backend.name(), dir);
     print(&report.to_string());
     if flags.matrix || (is_suite && host.is_some()) {
@@ -161,8 +169,13 @@ fn execute(host: Host, agenda: Agenda<'_>) -> Result<ExitCode, Error> {
     report.cases.extend(left_out.iter().map(skipped));
     matrix.rows.extend(left_out);
 
-    let first = write_pages(backend, &config, &batches, &report)?;
-    print_pages(&report, &matrix.write(&root)?, first.as_deref());
+    // The index links only to pages that exist, so it comes last.
+    let first = write_pages(backend, &config, &batches, &report);
+    let written = matrix.write(&root).and_then(|index| {
+        print_pages(&report, &index, first?.as_deref());
+        Ok(())
+    });
+    unless_failed(report.outcome, written)?;
     flags.run.report.finish(&report, Some(&root))
 }
 
@@ -174,17 +187,12 @@ fn runner_config(
     batches: &[Batch],
     out: PathBuf,
 ) -> RunnerConfig {
-    let is_real_time = backend.is_real_time();
     let has_single_run = host.is_none() && batches.iter().any(|batch| batch.seeds.len() == 1);
 
     RunnerConfig {
         jobs: pool::jobs(backend, flags.run.jobs),
-        keep_all: flags.run.keep_all || flags.keep_data || is_real_time || has_single_run,
-        again: if is_real_time {
-            Reproduction::Checked(out.clone())
-        } else {
-            Reproduction::Replayed
-        },
+        keep_all: flags.run.keep_all || flags.keep_data || has_single_run,
+        again: Reproduction::on(backend, &out),
         out: Some(out),
     }
 }

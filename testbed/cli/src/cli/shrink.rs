@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use search::finding::{self, Draft, Evidence, Finding, LASTING, ORIGINAL, SHRUNK};
 use search::fit;
 use search::planner::Planner;
@@ -19,17 +18,15 @@ use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::result::Symptom;
 use testbed::run::runner::{check_not_aborted, run_plan};
-use testbed::spec::scenario::{Cost, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioFile};
+use testbed::spec::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioFile};
 use testbed::workload::Check;
 
 use super::backend::{Inspection, backends};
 use super::finding::Source;
+use super::progress::Progress;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::soak::tested_commit;
 use super::{Host, print, runs_dir};
-
-/// Number of runs of servers between two lines of progress.
-const RUNS_PER_LINE: u64 = 5;
 
 /// Flags of `shrink`.
 #[derive(Debug, Args)]
@@ -102,12 +99,9 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     if seeds.is_empty() || (earlier.is_some() && flags.seed.is_none()) {
         seeds.extend(1..=SEEDS_TO_SHOW_VIOLATION as u64);
     }
-    let plan = failing_run(backend, &variants, &seeds, guarantee);
+    let progress = Progress::new();
+    let plan = failing_run(backend, &variants, &seeds, guarantee, &progress);
     let Plan { scenario, seed, .. } = plan.clone();
-
-    let bar = ProgressBar::new_spinner(); // On stderr, and only if it is a terminal.
-    let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
-    bar.set_style(style.expect("the template is right"));
 
     // Several tests of a command may fail, and a finding stays with its own.
     let own_test = earlier.filter(|_| scenario.command().is_some()).and_then(|saved| {
@@ -118,19 +112,11 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
         runs_max: flags.runs,
         makes_test: true,
     };
-    let shrunk = shrink(backend, &plan, options, &|progress| {
-        bar.set_message(format!("{} runs: {}", progress.runs, progress.size));
-        bar.tick();
-        // Runs of servers are slow enough to need a line where no spinner is shown.
-        if bar.is_hidden()
-            && scenario.profile().cost == Cost::High
-            && progress.runs % RUNS_PER_LINE == 0
-        {
-            eprintln!("{}", bar.message());
-        }
+    let shrunk = shrink(backend, &plan, options, &|state| {
+        progress.show(format!("{} runs: {}", state.runs, state.size));
         ControlFlow::Continue(())
     });
-    bar.finish_and_clear();
+    drop(progress);
     let mut shrunk = shrunk?.with_stacks(backend);
 
     // What was shrunk before has nothing to spare, so a test made from it would not last.
@@ -162,7 +148,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let (finding, original) = if let Some(saved) = earlier {
         (saved.manifest.finding.clone(), Arc::new(saved.scenario(&selected.sut, ORIGINAL)?))
     } else {
-        let commit = tested_commit(host, &selected.sut);
+        let commit = tested_commit(host, &scenario);
         let finding = Finding::new(&scenario, seed, &commit, &shrunk.symptom, &shrunk.report);
         (finding, scenario)
     };
@@ -198,26 +184,22 @@ fn failing_run(
     variants: &[ScenarioFile],
     seeds: &[u64],
     guarantee: Option<Check>,
+    progress: &Progress,
 ) -> Plan {
     let planners: Vec<_> = variants.iter().map(|file| Planner::new(backend, file)).collect();
     if let ([only], [seed]) = (&planners[..], seeds) {
         return only.plan(*seed);
     }
 
-    let mut plans =
-        seeds.iter().flat_map(|seed| planners.iter().map(|planner| planner.plan(*seed)));
+    let plans = seeds.iter().flat_map(|seed| planners.iter().map(|planner| planner.plan(*seed)));
     plans
+        .inspect(|plan| progress.show(format!("looking for a failure with seed {}", plan.seed)))
         .find(|plan| fails(backend, plan, guarantee))
         .unwrap_or_else(|| planners[planners.len() - 1].plan(seeds[0]))
 }
 
 /// Runs a seed. Returns whether it violates the guarantee or, without one, fails in any way.
 fn fails(backend: &dyn Backend, plan: &Plan, guarantee: Option<Check>) -> bool {
-    let Plan { scenario, seed, .. } = plan;
-    if scenario.profile().cost == Cost::High {
-        eprintln!("looking for a failure of {} with seed {seed}", scenario.label());
-    }
-
     let (report, _) = run_plan(backend, plan);
     if check_not_aborted(&report).is_err() {
         return true; // Shrinking it reports the reason.
@@ -226,7 +208,7 @@ fn fails(backend: &dyn Backend, plan: &Plan, guarantee: Option<Check>) -> bool {
         Some(wanted) => {
             report.verdicts.iter().any(|(check, verdict)| *check == wanted && verdict.is_violated())
         }
-        None => main_symptom(scenario, &report).is_some(),
+        None => main_symptom(&plan.scenario, &report).is_some(),
     }
 }
 

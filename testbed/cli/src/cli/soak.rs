@@ -14,21 +14,20 @@ use clap::Args;
 use search::finding::{self, SavedFinding};
 use search::pool;
 use search::soak::{self, Config, Keep, Tally, Unattended};
-use serde_json::json;
 use testbed::error::Error;
 use testbed::output::report::Report;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::{hash, hint};
-use testbed::spec::scenario::SystemUnderTest;
-use testbed::spec::system::System;
+use testbed::run::subject::Subject;
+use testbed::spec::scenario::Scenario;
 use testbed::units::HumanDuration;
 use testbed::workload::WorkloadKind;
 
 use self::terminal::Terminal;
 use super::backend::{Inspection, backends};
-use super::report::{Junit, ReportFlags};
+use super::report::ReportFlags;
 use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection};
-use super::{Host, exit_code, names, parse_flags, print, program, runs_dir, seeds};
+use super::{Host, names, parse_flags, print, program, runs_dir, seeds};
 
 /// Flags of `soak`.
 #[derive(Debug, Args)]
@@ -121,11 +120,8 @@ pub(super) struct MergeFlags {
     /// Also write the merged findings to this new directory, which can be merged again
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    junit: Junit,
+    report: ReportFlags,
 }
 
 /// Index of a slice, and number of slices.
@@ -178,8 +174,9 @@ fn config(
     backend: &dyn Backend,
 ) -> Result<Config, Error> {
     let chosen = scenarios::choose(host, flags, selected, backend)?;
-    let scenarios = chosen.scenarios.iter().chain(&chosen.crash_points).map(|file| &file.scenario);
-    selected.note_untested(&selected.untested_workloads(scenarios));
+    let mut scenarios =
+        chosen.scenarios.iter().chain(&chosen.crash_points).map(|file| &file.scenario);
+    selected.note_untested(&selected.untested_workloads(scenarios.clone()));
 
     let mut recorded = BTreeMap::new();
     for source in &flags.scenarios {
@@ -188,7 +185,8 @@ fn config(
         }
     }
 
-    let tested = || tested_commit(host, &selected.sut);
+    let tested = || tested_commit(host, scenarios.next().expect("a soak has a scenario"));
+    let commit = flags.commit.clone().unwrap_or_else(tested);
     Ok(Config {
         scenarios: chosen.scenarios,
         crash_points: chosen.crash_points,
@@ -198,7 +196,7 @@ fn config(
         keep: flags.keep,
         recorded,
         out: flags.out_dir(),
-        commit: flags.commit.clone().unwrap_or_else(tested),
+        commit,
     })
 }
 
@@ -213,7 +211,7 @@ fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     soak::open(&config.out)?; // Before any output: a directory of another version is a usage error.
     let tally = flags.tally(&config)?;
 
-    let terminal = Terminal::new(flags, backend, &config.out)?;
+    let terminal = Terminal::new(flags, &config.out)?;
     let Slice { index, count } = flags.slice;
     let resumed =
         if flags.resume { format!(", after {}", tally.counted_runs()) } else { String::new() };
@@ -243,35 +241,17 @@ fn line_about_page(name: &str, report: &Report, out: &Path) -> String {
     }
 }
 
-/// The default of `--commit`.
-pub(super) fn tested_commit(host: Host, sut: &SystemUnderTest) -> String {
+/// The default of `--commit`: a hash that tells the versions of a user's programs and files apart.
+pub(super) fn tested_commit(host: Host, scenario: &Scenario) -> String {
     if host.is_some() {
         return commit();
     }
 
-    let of_system = hash_of(&sut.system);
-    let Some(command) = sut.workload.as_ref().and_then(|workload| workload.command()) else {
-        return of_system;
-    };
-    let files: Vec<_> =
-        command.paths().filter(|path| path.is_file()).flat_map(std::fs::read).collect();
-    let environment: Vec<_> = command.environment.iter().map(hint).collect();
-    hash((of_system, files, &command.words, environment))
-}
-
-/// A hash that tells the versions of a user's program or system file apart.
-fn hash_of(system: &System) -> String {
-    let files: Vec<_> = system.named_files().iter().flat_map(std::fs::read).collect();
-    match system.node_command() {
-        Some(program) => {
-            let environment: Vec<_> = program.environment.iter().map(hint).collect();
-            hash((files, &program.arguments, environment))
-        }
-        None => {
-            let values = [&system.settings, &system.upgrade];
-            hash((files, &system.text, json!(values).to_string()))
-        }
-    }
+    let Subject { arguments, set, upgrade, env, .. } = Subject::of(scenario);
+    let paths = Subject::files(scenario).into_iter().filter(|path| path.is_file());
+    let files: Vec<_> = paths.flat_map(std::fs::read).collect();
+    let environment: Vec<_> = env.into_iter().map(|variable| hint(&variable)).collect();
+    hash((files, &scenario.system().text, arguments, set, upgrade, environment))
 }
 
 /// Commit of the repository in which this program was built, or else the version of the program.
@@ -295,7 +275,12 @@ fn commit() -> String {
 
 /// Merges directories, and prints one line for each type of failure.
 pub(super) fn merge(host: Host, flags: &MergeFlags) -> Result<ExitCode, Error> {
-    flags.junit.begin()?;
+    // A directory with files is refused, and must keep its own report.
+    let new = flags.out.clone().filter(|out| !out.exists());
+    flags.report.around(&new.unwrap_or_else(runs_dir), || merge_and_print(host, flags))
+}
+
+fn merge_and_print(host: Host, flags: &MergeFlags) -> Result<ExitCode, Error> {
     let kinds = match &flags.out {
         None => soak::merge(&flags.dirs)?,
         Some(out) => {
@@ -305,27 +290,24 @@ pub(super) fn merge(host: Host, flags: &MergeFlags) -> Result<ExitCode, Error> {
     };
 
     let report = soak::merged_report(&flags.dirs, &kinds, program(host))?;
-    let page = line_about_page("merged", &report, &flags.out.clone().unwrap_or_else(runs_dir));
+    let out = flags.out.clone().unwrap_or_else(runs_dir);
+    let page = line_about_page("merged", &report, &out);
 
     // The table stands for the cases that have findings.
     let others = report.cases.iter().filter(|case| case.finding.is_none());
     let rest: String =
         others.map(|case| format!("\n{case}")).chain([report.conclusion()]).collect();
-    if flags.json {
-        print(&format!("{:#}\n", json!(kinds)));
-        eprint!("{rest}");
-    } else {
-        let table = if kinds.is_empty() { String::new() } else { soak::table(&kinds) };
-        print(format!("{table}{rest}{page}").trim_start_matches('\n'));
-    }
-
-    flags.junit.write(&report)?;
-    Ok(exit_code(report.outcome))
+    let table = if kinds.is_empty() { String::new() } else { soak::table(&kinds) };
+    print(format!("{table}{rest}{page}").trim_start_matches('\n'));
+    flags.report.finish(&report, Some(&out))
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
+
+    use testbed::spec::scenario::SystemUnderTest;
+    use testbed::spec::system::System;
 
     use super::*;
 
@@ -339,11 +321,12 @@ mod tests {
         fs::write(&path, file).unwrap();
         let mut system = System::find(path.to_str().unwrap()).unwrap();
         system.set("script", "c.sh").unwrap();
+        let scenario = SystemUnderTest::new(system).find("no-faults").unwrap().scenario;
 
         for name in ["a.sh", "b.conf", "c.sh"] {
             let [old, new] = ["old", "new"].map(|content| {
                 fs::write(dir.path().join(name), content).unwrap();
-                hash_of(&system)
+                tested_commit(None, &scenario)
             });
             assert_ne!(old, new, "{name}");
         }

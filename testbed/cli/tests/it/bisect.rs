@@ -50,7 +50,7 @@ fn rise_is_at_the_unlucky_draw_for_any_number_of_jobs() {
         (1..300).find(|seed| site.line(&format!("{REPLAY} --seed {seed}")).code == code).unwrap()
     };
     let passing = site.line(&format!("{REPLAY} --bisect --seed {}", seed_with(0)));
-    passing.assert(2, &["nothing to bisect"]);
+    passing.explains(2, &[]);
 
     let failing = seed_with(1);
     let saved = |jobs: u32| {

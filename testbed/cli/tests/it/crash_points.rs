@@ -77,7 +77,7 @@ fn failure_under_a_stricter_model_counts_only_with_the_flag() {
         site.line(replay).assert(1, &[]);
         let run = replay.replacen(" replay ", " run --disk-model journaled ", 1);
         // Everything holds there, though one seed of a saved failure is too few for a pass.
-        site.line(&run).assert(3, &["disk model: journaled", "makes that one seed pass"]);
+        site.line(&run).explains(3, &["disk model: journaled"]);
     }
 }
 

@@ -94,7 +94,7 @@ fn seccomp_filter_is_named_even_if_it_kills() {
     let site = site();
     site.write("deny.py", include_str!("../files/deny.py"));
 
-    site.shell(&format!("python3 deny.py errno {RUN}")).assert(2, &["run `splitbrain doctor`"]);
+    site.shell(&format!("python3 deny.py errno {RUN}")).explains(2, &[]);
     site.shell(&format!("python3 deny.py errno {DOCTOR}")).assert(1, &["ptrace", "seccomp"]);
     site.shell(&format!("python3 deny.py kill {DOCTOR}")).assert(1, &["SIGSYS", "seccomp"]);
 }

@@ -42,7 +42,7 @@ fn checkout_with_finding() -> Site {
     assert_eq!(soaked.status.code(), Some(1), "{soaked:?}");
 
     // Repeats are counted, but get no directory.
-    first.line("merge runs/soak --out all --json").assert(1, &["\"count\": 3"]);
+    first.line("merge runs/soak --out all --json").assert(1, &["\"runs\": 3"]);
     assert_eq!(fs::read_dir(first.path("all/found")).unwrap().count(), 1);
 
     let dir = first.path("").components().as_path().display().to_string();
@@ -63,7 +63,7 @@ fn fixed() -> String {
 #[ignore = "needs virtual time"]
 fn moved_finding_fails_until_its_bug_is_fixed() {
     let site = checkout_with_finding();
-    site.line("run tests").assert(2, &["your current ./node.sh"]);
+    site.line("run tests").explains(2, &[]);
 
     site.script("node.sh", NODE);
     site.line("replay tests/bug").fails(&["echo"], &["the same operations"]);

@@ -75,6 +75,7 @@ fn unknown_verdict_exits_with_3_unless_there_is_a_violation() {
 
     let both = ["check", &stale, "--guarantee", "quorum_durability", "--guarantee", "linearizable"];
     assert_eq!(code(&checker(&both)), Some(1));
+    assert_eq!(code(&checker(&["check", &stale, "missing.jsonl"])), Some(1));
 }
 
 #[test]

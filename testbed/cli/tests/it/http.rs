@@ -138,8 +138,7 @@ fn own_workload_gets_its_fields_and_replies() {
                     mine.list = { get = '/orders', reply.ids = '/orders/*/id' }\nset.add";
     run_with(&site, "set.add", requests, "-w mine.toml").assert(0, &["seen"]);
 
-    run_with(&site, "nodes = 1", "workload = ['set', 'mine.toml']", "")
-        .assert(2, &["add mine.order"]);
+    run_with(&site, "nodes = 1", "workload = ['set', 'mine.toml']", "").explains(2, &[]);
 }
 
 #[test]

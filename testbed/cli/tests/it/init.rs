@@ -24,7 +24,7 @@ fn no_file_is_overwritten() {
     let first = written(&site);
     site.write("system.schema.json", "mine");
 
-    site.line("init").assert(2, &["system.toml already exists"]);
+    site.line("init").explains(2, &[]);
     site.line("init -o other.toml").assert(0, &["splitbrain init compose.yaml"]);
     assert_eq!(written(&site), first);
     assert_eq!(fs::read_to_string(site.path("system.schema.json")).unwrap(), "mine");

@@ -83,7 +83,7 @@ fn impossible_losses_are_refused() {
 fn impossible_setting_is_blamed_on_the_flag() {
     site()
         .line(&format!("run leader-killed --set can_lose=9 {PRIMARY}"))
-        .assert(2, &["--set for", "can_lose is 9"]);
+        .explains(2, &["can_lose is 9"]);
 }
 
 #[test]
@@ -197,6 +197,10 @@ fn optional_action_may_fail_only_beside_another_fault() {
     site.line("run alone.toml --system server.toml")
         .fails(&["operator"], &["`demote` runs on n1: exit code 1"]);
     site.line("run beside.toml --system server.toml").assert(0, &[]);
+
+    // Regression: a missing program counted as a failure of the system.
+    site.write("server.toml", &format!("{system}\n[actions.demote]\nrun = './no'\nheal = 'true'"));
+    site.line("run alone.toml --system server.toml").assert(2, &["./no"]);
 }
 
 /// Regression: later writes hid the loss of all data, and `bad-network` failed for lack of a link.
@@ -212,5 +216,5 @@ fn suite_judges_a_single_server_that_stores_nothing() {
         site.line(&format!("run all-killed -s cache.toml --seed {seed}"))
             .fails(&["no_lost_write"], &[]);
     }
-    site.line("run bad-network -s cache.toml").assert(2, &["only one node"]);
+    site.line("run bad-network -s cache.toml").explains(2, &[]);
 }

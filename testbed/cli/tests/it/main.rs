@@ -45,6 +45,7 @@ mod schemas;
 mod search;
 mod services;
 mod shop;
+mod snapshot;
 mod soak_page;
 mod split_brain;
 mod stacks;

@@ -133,8 +133,8 @@ fn stricter_checks_count_only_with_strict() {
 
     // Maelstrom sees a node that never converges only if it happens to be read last.
     let ended = site.line(&test("g-set", "deaf", "--rate 10").replace("--seed 1", "--seeds 1..8"));
-    ended.assert(
-        1,
+    ended.fails(
+        &["no_lost_element"],
         &["all_nodes_converge is violated in 8 of 8", "n1 never returned", "did reach n1"],
     );
     assert!(!ended.text.contains("no_lost_element is violated in 8"), "{}", ended.text);
@@ -164,7 +164,7 @@ fn statistics_can_be_limited() {
                     partition = { split = ['node(1)', 'node(2)', 'node(3)'] }";
     site.write("x.toml", scenario);
     site.line("run x.toml --bin ./raft.py -w lin-kv --seed 1")
-        .assert(3, &["progress is unknown", "no leader is known"]);
+        .explains(3, &["progress is unknown"]);
 }
 
 #[test]
@@ -179,8 +179,7 @@ fn examples_pass_the_common_suite() {
         ))
         .assert(0, &[]);
     }
-    site.line("run leader-killed --bin ./broadcast.py -w broadcast --seed 1")
-        .assert(3, &["no node has reported that it leads"]);
+    site.line("run leader-killed --bin ./broadcast.py -w broadcast --seed 1").explains(3, &[]);
 }
 
 #[test]

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::snapshot;
+
 /// The user `nobody`, whom the tests use if they run as root.
 const NOBODY: u32 = 65_534;
 
@@ -26,6 +28,8 @@ pub(crate) struct Ended {
     pub(crate) text: String,
     /// Those of its JSON report, if it has written one.
     pub(crate) failed_checks: Vec<String>,
+    /// The sentence in that report that says why it has not passed.
+    pub(crate) reason: Option<String>,
 }
 
 impl Site {
@@ -87,21 +91,28 @@ impl Site {
 
     pub(crate) fn run(&self, arguments: &[&str]) -> Ended {
         let ended = Self::finish(self.command(arguments));
-        Ended { failed_checks: self.failed_checks(arguments).unwrap_or_default(), ..ended }
+        let Some(mut report) = self.report(arguments) else { return ended };
+
+        let mut cases = report["cases"].as_array().unwrap().iter();
+        let decisive = cases.find(|case| case["outcome"] == report["outcome"]);
+        Ended {
+            reason: decisive.and_then(|case| case["reason"].as_str()).map(str::to_owned),
+            failed_checks: serde_json::from_value(report["failed_checks"].take()).unwrap(),
+            ..ended
+        }
     }
 
-    /// Reads the failed checks from the report of a command that has just ended.
-    fn failed_checks(&self, arguments: &[&str]) -> Option<Vec<String>> {
+    /// Reads the report of a command that has just ended.
+    fn report(&self, arguments: &[&str]) -> Option<Value> {
         let default = match *arguments.first()? {
-            "run" | "test" | "replay" => "runs",
+            "run" | "test" | "replay" | "merge" => "runs",
             "soak" => "runs/soak",
             _ => return None,
         };
         let out = arguments.iter().copied().skip_while(|word| *word != "--out").nth(1);
 
         let report = fs::read(self.path(out.unwrap_or(default)).join("report.json")).ok()?;
-        let mut report: Value = serde_json::from_slice(&report).ok()?;
-        serde_json::from_value(report["failed_checks"].take()).ok()
+        serde_json::from_slice::<Value>(&report).ok().filter(|report| report["cases"].is_array())
     }
 
     /// Runs a shell script as the user of the program.
@@ -152,6 +163,14 @@ impl Ended {
             let has_failed = self.failed_checks.iter().any(|failed| failed == check);
             assert!(has_failed, "{check} is not among {:?}:\n{}", self.failed_checks, self.text);
         }
+    }
+
+    /// Checks the exit code and the evidence, and compares the reason with its snapshot.
+    #[track_caller]
+    pub(crate) fn explains(&self, code: i32, evidence: &[&str]) {
+        self.assert(code, evidence);
+        let error = self.text.lines().find_map(|line| line.strip_prefix("error: "));
+        snapshot::assert_reason(error.or(self.reason.as_deref()).expect(&self.text));
     }
 
     /// Checks the exit code, and that the output has all these parts.

@@ -112,7 +112,7 @@ fn fault_that_only_the_noise_meets_is_no_pass_nor_is_its_soak() {
     let outside = Case { start: "echo x >> {shared}/db", ..CASE };
     for fault in ["torn-tail", "failed-fsync", "lost-writes", "replaced"] {
         let fault = &format!("disk = {{ node = 'all', fault = '{fault}' }}");
-        Case { fault, ..outside }.run().assert(3, &["reach {shared}/db"]);
+        Case { fault, ..outside }.run().explains(3, &[]);
     }
 
     Case { command: "soak --runs 2 --jobs 1", ..outside }.run().assert(3, &["reach {shared}/db"]);

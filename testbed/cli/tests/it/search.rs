@@ -235,7 +235,7 @@ fn soak_without_a_fault_is_inconclusive_and_so_is_its_merge() {
     let soak =
         |flags| site.line(&format!("soak x.toml --start 1 {flags} --bin ./journal.py -- none"));
     soak("--runs 1").assert(3, &[]);
-    soak("--runs 9 --resume").assert(3, &["10 runs", "kill has never fired"]);
+    soak("--runs 9 --resume").explains(3, &["10 runs"]);
     site.line("merge runs/soak --out all").assert(3, &["in 10 runs"]);
     site.line("merge all").assert(3, &["kill has never fired"]);
 }

@@ -97,6 +97,7 @@ fn running_soak_is_no_pass_until_ctrl_c_ends_it() {
     let mut soak = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
 
     wait_until("the index", || site.path("runs/index.html").exists());
+    wait_until("a run", || !read(&site, "runs/index.html").contains(" 0 runs"));
     let index = read(&site, "runs/index.html");
     let xml = read(&site, "junit.xml");
     Command::new("sh").args(["-c", &format!("kill -INT {}", soak.id())]).status().unwrap();

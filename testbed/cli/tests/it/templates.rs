@@ -61,12 +61,14 @@ fn commands_run_only_where_their_prefixes_allow() {
 #[ignore = "long, needs virtual time"]
 fn parallel_drivers_overlap_and_only_eventually_kills_them() {
     let run = |commands: &[_]| site(commands, "").line("run brief.toml -- suite");
-    run(&[("parallel_driver_x", "flock -n x sleep 0.01")]).assert(1, &["parallel_driver_x"]);
+    run(&[("parallel_driver_x", "flock -n x sleep 0.01")])
+        .fails(&["exit_code"], &["parallel_driver_x"]);
 
     let slow = ("serial_driver_x", "sleep 20; : > done");
     run(&[slow, ("finally_x", "test -e done")]).assert(0, &[]);
-    run(&[slow, ("eventually_x", "sleep 30; test -e done")]).assert(1, &["eventually_x"]);
-    run(&[slow, ("first_x", "exit 3")]).assert(1, &["first_x", "without any fault"]);
+    run(&[slow, ("eventually_x", "sleep 30; test -e done")])
+        .fails(&["exit_code"], &["eventually_x"]);
+    run(&[slow, ("first_x", "exit 3")]).fails(&["exit_code"], &["first_x", "without any fault"]);
 }
 
 #[test]
@@ -115,5 +117,5 @@ fn directory_in_which_a_command_would_not_run_is_refused() {
 
     let site = site(&[("serial_driver_x", "")], "");
     site.write("suite/finally_x.py", "");
-    site.line("soak -- suite").assert(2, &["chmod +x"]);
+    site.line("soak -- suite").explains(2, &[]);
 }

@@ -6,6 +6,7 @@
 use std::{fs, thread};
 
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::program::Site;
 
@@ -89,6 +90,10 @@ impl Row {
     }
 }
 
+fn read(site: &Site, file: &str) -> Value {
+    serde_json::from_slice(&fs::read(site.path(file)).unwrap()).unwrap()
+}
+
 /// Copies the files of the table, with a flaw in the programs.
 pub(crate) fn install(site: &Site, flaw: &str) {
     let with_flaw = |line: &str| {
@@ -157,10 +162,65 @@ fn soak_weighs_its_seeds_as_run_does() {
         site.line(&line).fails(&["exit_code"], &[]);
     }
 
+    for start in [1, 51] {
+        site.line(&format!("soak known.toml --start {start} --runs 50 --out {start} -- true"))
+            .assert(0, &[]);
+    }
+    site.line("merge 1 51").fails(&["exit_code"], &[]);
+
     // The failure of a finding counts, although its scenario allows it.
     install(&site, "never-syncs");
-    site.line("shrink known-loss.toml --seed 1 --runs 1 --out bug --bin ./store.py").assert(0, &[]);
+    site.line(
+        "soak known-loss.toml --start 1 --runs 1 --keep violated --out kept --bin ./store.py",
+    )
+    .assert(1, &[]);
+    site.shell("mv kept/found/* bug").assert(0, &[]);
+    assert_eq!(read(&site, "bug/verdict.json")["outcome"], "fail");
     for line in both(1, "bug/scenario.toml --bin ./store.py") {
         site.line(&line).fails(&["no_lost_write"], &[]);
     }
+}
+
+/// Regression: the exit code was 2.
+#[test]
+#[ignore = "needs virtual time"]
+fn lost_output_hides_no_failure() {
+    let site = Site::new();
+    for command in COMMANDS {
+        let line = format!("{command} no-faults --junit /dev/full --");
+        site.line(&format!("{line} true")).assert(2, &[]);
+        site.line(&format!("{line} false")).fails(&["exit_code"], &[]);
+    }
+
+    site.shell("bin/splitbrain run no-faults -- false >/dev/full").assert(1, &[]);
+    site.shell("mkdir blocked; touch blocked/no-faults.command").assert(0, &[]);
+    site.line("run no-faults --out blocked -- false").fails(&["exit_code"], &[]);
+}
+
+/// Regression: the index, or the page of the run, still showed a pass.
+#[test]
+#[ignore = "needs virtual time"]
+fn pages_have_the_outcome_of_their_command() {
+    let site = Site::new();
+    let in_index = |row: usize| read(&site, "runs/matrix.json")["rows"][row].take();
+    site.write("saved.toml", "name = 'x'\nseed = 1\norigin = 'shrunk'");
+
+    site.write("x.sh", "exit 0");
+    site.line("run saved.toml -- sh x.sh").assert(3, &[]);
+    let verdict = format!("runs/{}/1/verdict.json", in_index(0)["dir"].as_str().unwrap());
+    assert_eq!(read(&site, &verdict)["outcome"], "inconclusive");
+
+    site.write("x.sh", "exit 127");
+    site.line("run saved.toml -- sh x.sh").assert(2, &[]);
+    assert_eq!(in_index(0)["outcome"], "error");
+
+    site.write("x.sh", "exit 1");
+    site.line("shrink saved.toml --out bug -- sh x.sh").assert(0, &[]);
+    site.line("run bug").fails(&["exit_code"], &[]);
+    assert_eq!(in_index(1)["outcome"], "fail");
+
+    // The printed command keeps the flags, which may be the fix.
+    let replay = site.line("replay bug -- true");
+    site.line(replay.after("To test a fix: ")).assert(0, &[]);
+    assert_eq!(in_index(1)["outcome"], "pass");
 }

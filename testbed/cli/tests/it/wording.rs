@@ -1,8 +1,8 @@
-//! The sentences of all faults, targets and points, for a reviewer to read in `files/faults.txt`.
+//! The sentences of all faults, targets and points, for a reviewer to read in `faults.txt`.
 //!
 //! A line without indentation is a system and a fault, in which `T` is first one node and then
 //! several. `cargo xtask bless` rewrites the sentences below each, and the text of the reports in
-//! `files/reports.txt`.
+//! `reports.txt`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,10 +11,9 @@ use testbed::spec::scenario::{DiskFault, Endpoint, FaultKind, Pick, Scenario, Ta
 use testbed::wording::Wording;
 
 use crate::program::Site;
-use crate::{sut, verdicts};
+use crate::{snapshot, sut, verdicts};
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/files/faults.txt");
-const REPORTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/files/reports.txt");
+const FILE: &str = "faults.txt";
 
 fn scenario(system: &str, fault: &str) -> Scenario {
     let cluster = if system == "etcd" { "cluster.nodes = 5" } else { "" };
@@ -52,7 +51,7 @@ fn sentences(scenario: &Scenario) -> String {
 
 #[test]
 fn every_kind_of_fault_has_its_reviewed_sentences() {
-    let reviewed = fs::read_to_string(FILE).unwrap();
+    let reviewed = fs::read_to_string(snapshot::path(FILE)).unwrap();
     let kinds = FaultKind::COMMON.iter().filter(|kind| **kind != FaultKind::Disk);
     let of_disks = DiskFault::all().map(|fault| format!("disk-{}", fault.name()));
     let mut missing: BTreeSet<String> = kinds.map(FaultKind::to_string).chain(of_disks).collect();
@@ -71,7 +70,7 @@ fn every_kind_of_fault_has_its_reviewed_sentences() {
     }
     assert!(missing.is_empty(), "add a line for each of {missing:?} to {FILE}");
 
-    assert_snapshot(FILE, &text);
+    snapshot::assert_file(FILE, &text);
 }
 
 #[test]
@@ -89,21 +88,8 @@ fn every_outcome_has_its_reviewed_report() {
         verdicts::install(&site, flaw);
         let output = site.command(&Vec::from_iter(line.split(' '))).output().unwrap();
 
-        // Times and counts depend on the versions of the programs.
-        let report = String::from_utf8(output.stdout).unwrap().replace(char::is_numeric, "#");
-        let mut letters = Vec::from_iter(report.chars());
-        letters.dedup_by(|next, last| *next == '#' && *last == '#');
-        let report = String::from_iter(letters).replace("#.#", "#");
+        let report = snapshot::without_numbers(&String::from_utf8(output.stdout).unwrap());
         text += &format!("$ splitbrain {line} (flaw: {flaw})\n{report}\n");
     }
-    assert_snapshot(REPORTS, &text);
-}
-
-#[track_caller]
-fn assert_snapshot(file: &str, text: &str) {
-    if std::env::var_os("BLESS").is_some() {
-        fs::write(file, text).unwrap();
-    }
-    let is_reviewed = fs::read_to_string(file).unwrap() == text;
-    assert!(is_reviewed, "run `cargo xtask bless`, and read the diff of {file}");
+    snapshot::assert_file("reports.txt", &text);
 }

@@ -99,7 +99,7 @@ fn leases_are_judged_after_a_clock_has_jumped() {
     let fault = "fault = [{ at = '0s', clock = { node = 'all', offset = '1ms' } }]";
     site.write("x.toml", &format!("{CALM}\n{fault}"));
     site.line(&format!("run x.toml {NODE} -w lock --seed 1 -- short-lease"))
-        .assert(1, &["within its lease"]);
+        .fails(&["exclusive_leases"], &["within its lease"]);
 }
 
 /// Regression: the monotonic clock jumped, too, so no lease was judged across a step.
@@ -133,5 +133,6 @@ fn watch_must_resume_after_the_faults() {
 
     let line = format!("run x.toml {NODE} -w watch --seed 1");
     site.line(&line).assert(0, &[]);
-    site.line(&format!("{line} -- stalls")).assert(1, &["a watcher that resumes there"]);
+    site.line(&format!("{line} -- stalls"))
+        .fails(&["watch_keeps_up"], &["a watcher that resumes there"]);
 }

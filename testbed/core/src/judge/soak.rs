@@ -68,6 +68,23 @@ pub struct ExpectedViolation {
 }
 
 impl ExpectedViolation {
+    /// Adds up the entries that are about the same scenario and check.
+    #[must_use]
+    pub fn sum(entries: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut sums: Vec<Self> = Vec::new();
+        for new in entries {
+            match sums.iter_mut().find(|old| old.scenario == new.scenario && old.check == new.check)
+            {
+                Some(old) => {
+                    old.runs += new.runs;
+                    old.has_shown |= new.has_shown;
+                }
+                None => sums.push(new),
+            }
+        }
+        sums
+    }
+
     /// Whether it has not shown, although enough seeds have run.
     #[must_use]
     pub fn is_missing(&self) -> bool {

@@ -161,6 +161,22 @@ fn expected_violation_must_show_within_enough_seeds() {
 }
 
 #[test]
+fn expected_violations_add_up_by_scenario_and_check() {
+    let entry = |scenario: &str, check: &str, runs, has_shown| ExpectedViolation {
+        scenario: scenario.into(),
+        check: check.into(),
+        runs,
+        has_shown,
+    };
+    let others = [entry("a", "echo", 1, false), entry("b", "set", 1, false)];
+    let alike = [true, true, false].map(|has_shown| entry("a", "set", 2, has_shown));
+    assert_eq!(
+        ExpectedViolation::sum([&others[..], &alike].concat()),
+        [&others[..], &[entry("a", "set", 6, true)]].concat()
+    );
+}
+
+#[test]
 fn another_seed_waives_unknown_progress_only_if_the_load_is_drawn() {
     let drawn = file("random = { faults = 1, quiet_period = '5s' }");
     let outcome = |file: &ScenarioFile, check: Check| {

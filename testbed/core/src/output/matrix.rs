@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::judge::Outcome;
-use crate::output::report::Report;
+use crate::output::report::{Case, Report};
 use crate::output::run_dir::write_file;
 use crate::output::summary::{BatchSummary, Tally};
+use crate::run::runner::Batch;
 use crate::spec::scenario::Expectation;
 
 /// Results of several batches.
@@ -55,7 +56,7 @@ pub struct Row {
     pub dir: PathBuf,
     /// Its outcome. `None` if the scenario was left out.
     pub outcome: Option<Outcome>,
-    /// Why it was left out, or why its first failed run has failed.
+    /// Why it was left out, or what its cells do not say about its outcome.
     pub why: Option<String>,
     /// Number of seeds that ran.
     pub seeds: usize,
@@ -121,13 +122,30 @@ impl Matrix {
             backend: backend.to_owned(),
             dir: dir.join(&batch.dir),
             outcome: Some(batch.judgement.outcome),
-            why: batch.failed.first().and_then(|failed| failed.why.first().cloned()),
+            why: match batch.failed.first() {
+                Some(failed) => failed.why.first().cloned(),
+                None => batch.reason().filter(|_| batch.judgement.outcome == Outcome::Inconclusive),
+            },
             seeds: batch.seeds,
             failed: batch.failed.len(),
             pages: batch.pages.clone(),
             cells: batch.guarantees.iter().map(cell).collect(),
         };
         Self { rows: report.batches.iter().map(row).collect(), soaks: Vec::new() }
+    }
+
+    /// Creates the matrix of batches that have no results, for this reason.
+    #[must_use]
+    pub fn unfinished(batches: &[Batch], backend: &str, outcome: Outcome, why: &str) -> Self {
+        let row = |batch: &Batch| Row {
+            scenario: batch.file.scenario.id.clone(),
+            system: batch.file.scenario.label(),
+            backend: backend.to_owned(),
+            outcome: Some(outcome),
+            why: Some(why.to_owned()),
+            ..Row::default()
+        };
+        Self { rows: batches.iter().map(row).collect(), soaks: Vec::new() }
     }
 
     /// Returns the guarantees of registers as text.
@@ -191,6 +209,19 @@ impl Matrix {
 }
 
 impl Row {
+    /// The entry of a result that has no cells, such as that of a finding.
+    #[must_use]
+    pub fn of_case(case: &Case) -> Self {
+        Self {
+            scenario: case.name.clone(),
+            system: case.class.clone(),
+            outcome: case.outcome(),
+            why: Some(case.reason.clone()),
+            seeds: case.runs as usize,
+            ..Self::default()
+        }
+    }
+
     /// The system and the backend, which together name a column of the page.
     fn column(&self) -> (&str, &str) {
         (&self.system, &self.backend)

@@ -18,16 +18,16 @@ use serde::Serialize;
 use crate::cluster::{messages, wire};
 use crate::error::Error;
 use crate::installed;
-use crate::judge::{Judge, Judgement};
+use crate::judge::Judgement;
 use crate::name::Name;
 use crate::run::backend::Backend;
 use crate::run::redaction::Redaction;
 use crate::run::repeat;
 use crate::run::result::{Claim, RunResult, SeedReport};
+use crate::run::subject::Subject;
 use crate::spec::scenario::{Scenario, Transport};
-use crate::spec::system::{Source, text};
 use crate::units::HumanDuration;
-use crate::workload::{Check, shell_line};
+use crate::workload::{Check, WorkloadKind};
 
 /// Name of the page in the directory of a run.
 pub const PAGE: &str = "report.html";
@@ -91,7 +91,7 @@ fn checker_flags(scenario: &Scenario) -> Vec<String> {
 }
 
 /// Writes the directory of a run. An older one is replaced, or renamed to `SEED.N` if its run
-/// cannot be repeated. Returns the path.
+/// cannot be repeated. `judgement` is that of the command on this run. Returns the path.
 ///
 /// # Errors
 /// If a file cannot be written.
@@ -100,6 +100,7 @@ pub fn write(
     scenario: &Scenario,
     report: &SeedReport,
     result: &RunResult,
+    judgement: &Judgement,
     again: &Reproduction,
 ) -> Result<PathBuf, Error> {
     let dir = path(out, scenario, report.seed);
@@ -108,7 +109,7 @@ pub fn write(
     fs::create_dir_all(parent).map_err(unwritable)?;
 
     let unfinished = parent.join(format!(".{}.{}", report.seed, std::process::id()));
-    let written = fill(&unfinished, scenario, report, result, &again.of(report, out))
+    let written = fill(&unfinished, scenario, report, result, judgement, &again.of(report, out))
         .and_then(|()| replace(&unfinished, &dir, again));
     if let Err(source) = written {
         let _ = fs::remove_dir_all(&unfinished); // The first error is the one that matters.
@@ -214,6 +215,7 @@ pub fn fill(
     scenario: &Scenario,
     report: &SeedReport,
     result: &RunResult,
+    judgement: &Judgement,
     again: &Reproduction,
 ) -> io::Result<()> {
     if dir.exists() {
@@ -243,7 +245,7 @@ pub fn fill(
         fs::write(path, bytes)?;
     }
 
-    let verdict = VerdictFile::new(scenario, report, result, again);
+    let verdict = VerdictFile::new(scenario, report, result, judgement, again);
     fs::write(dir.join("verdict.json"), serde_json::to_string_pretty(&verdict)? + "\n")
 }
 
@@ -315,7 +317,7 @@ struct VerdictFile<'a> {
     kinds: Vec<Name>,
     /// Whether the failures leave no guarantee shown.
     inconclusive: bool,
-    /// The outcome of this run by itself.
+    /// The outcome of this run, as the command that has saved it sees it.
     #[serde(flatten)]
     judgement: Judgement,
     /// Whether the workload has checks of its own, which the checker cannot repeat.
@@ -394,6 +396,7 @@ impl<'a> VerdictFile<'a> {
         scenario: &'a Scenario,
         report: &'a SeedReport,
         result: &RunResult,
+        judgement: &Judgement,
         again: &Reproduction,
     ) -> Self {
         let entry = |(guarantee, verdict): &'a (Check, checker::Verdict)| GuaranteeVerdict {
@@ -418,7 +421,7 @@ impl<'a> VerdictFile<'a> {
                 .flat_map(|statistics| statistics.lines())
                 .collect(),
             inconclusive: !scenario.profile().checks_node_state && !report.failures.is_empty(),
-            judgement: Judge::of(scenario).run(report).doubted_if(result.stopped_at.is_some()),
+            judgement: judgement.clone(),
             own_checks: !scenario.workload.kind.fits_the_checker(),
             has_traffic: keeps_traffic(result),
             stopped_at: result.stopped_at.map(|time| HumanDuration(time).to_string()),
@@ -449,6 +452,11 @@ pub enum Reproduction {
 }
 
 impl Reproduction {
+    /// The way for the runs of a backend, which `out` has.
+    pub fn on(backend: &dyn Backend, out: &Path) -> Self {
+        if backend.is_real_time() { Self::Checked(out.to_owned()) } else { Self::Replayed }
+    }
+
     /// The way for one run, which may have turned out not to repeat. `out` has all runs.
     pub fn of(&self, report: &SeedReport, out: &Path) -> Self {
         if report.divergence.is_some() { Self::Checked(out.to_owned()) } else { self.clone() }
@@ -489,15 +497,7 @@ pub fn replay_command(scenario: &Scenario, seed: u64) -> String {
 pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     let system = scenario.system();
     let program = scenario.sut.hooks.program();
-    let mut words =
-        vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.source)];
-
-    match &system.source {
-        Source::File(file) if program.is_none() => words.push(format!("--system {}", quoted(file))),
-        Source::Program { written, .. } => words.push(format!("--bin {}", quoted(written))),
-        Source::File(_) | Source::Absent => {}
-    }
-    words.push(format!("--seed {seed}"));
+    let mut words = vec![format!("--seed {seed}")];
 
     if system.variants().len() > 1 {
         // A system file may give its variants any name, but the command line has no flag for it.
@@ -505,20 +505,18 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         words.push(format!("--{flag} {}", scenario.variant));
     }
 
-    if let Some(workload) = &scenario.sut.workload
-        && workload.command().is_none()
-    {
-        // With a relative path, the command also works in another clone, such as that of CI.
-        let address = PathBuf::from(workload.source());
-        let here = std::env::current_dir().unwrap_or_default();
-        let address = address.strip_prefix(here).unwrap_or(&address);
-        words.push(format!("--workload {}", quoted(&address.to_string_lossy())));
-    }
-    for (setting, value) in &system.settings {
-        words.push(format!("--set {}", quoted(&format!("{setting}={}", text(value)))));
-    }
-    for (name, value) in &system.upgrade {
-        words.push(format!("--upgrade {}", quoted(&format!("{name}={}", text(value)))));
+    match &scenario.sut.workload {
+        None => {}
+        Some(WorkloadKind::Command(command)) => {
+            words.extend(command.timeout.map(|time| format!("--timeout {}", HumanDuration(time))));
+        }
+        Some(workload) => {
+            // With a relative path, the command also works in another clone, such as that of CI.
+            let address = PathBuf::from(workload.source());
+            let here = std::env::current_dir().unwrap_or_default();
+            let address = address.strip_prefix(here).unwrap_or(&address);
+            words.push(format!("--workload {}", quoted(&address.to_string_lossy())));
+        }
     }
     if let Some(model) = scenario.sut.disk_model {
         words.push(format!("--disk-model {model}"));
@@ -534,22 +532,6 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         words.push(format!("--out {}", quoted(&dir.to_string_lossy())));
     }
 
-    let env =
-        |(name, value): &(String, String)| format!("--env {}", quoted(&format!("{name}={value}")));
-    if let Some(command) = scenario.command() {
-        words.extend(command.timeout.map(|time| format!("--timeout {}", HumanDuration(time))));
-        words.extend(command.environment.iter().map(env));
-        words.push(format!("-- {}", shell_line(&command.words)));
-    }
-    if let Some(program) = system.node_command() {
-        words.extend(program.environment.iter().map(env));
-        for pattern in &system.base().disk.scratch {
-            words.push(format!("--scratch {}", quoted(&pattern.to_string())));
-        }
-        if !program.arguments.is_empty() {
-            words.push("--".to_owned());
-        }
-        words.extend(program.arguments.iter().map(|argument| quoted(argument)));
-    }
-    words.join(" ")
+    let flags = Subject { workload: None, ..Subject::of(scenario) }.line(&words);
+    format!("{} {name} {} {flags}", program.unwrap_or("splitbrain"), quoted(&scenario.source))
 }

@@ -21,7 +21,7 @@ use crate::run::cost::CallCounts;
 use crate::run::result::{Failure, SeedReport};
 use crate::run::runner::Batch;
 use crate::run::statistics::Statistics;
-use crate::spec::scenario::{Cost, Expectation, Scenario};
+use crate::spec::scenario::{Cost, Scenario};
 use crate::spec::system::DiskModel;
 use crate::workload::Check;
 
@@ -67,7 +67,7 @@ pub struct BatchSummary {
     /// Longest time that clients waited for a write while enough members were healthy, over all
     /// seeds.
     pub longest_gap: Option<LongestGap>,
-    /// Seeds whose run failed, with the reasons.
+    /// Seeds whose run failed, with the reasons. The worst come first.
     pub failed: Vec<FailedSeed>,
     /// The notes of one seed: the one to look at first, or else the first that has some.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -143,10 +143,10 @@ impl BatchSummary {
         let only_seed = if let [only] = reports { Some(only.seed) } else { None };
 
         let mut guarantees = tallies(batch, reports);
-        let failed = failed_seeds(reports);
         let judge = Judge::of_file(&batch.file);
+        let failed = failed_seeds(judge, reports);
 
-        let first = first_of_interest(&guarantees, &failed);
+        let first = first_of_interest(judge, reports, &guarantees);
         let mut pages = representatives(reports, first);
         if !repeats || (!is_row && only_seed.is_some()) {
             // Such a run is too expensive to be left without a page, or is the only one.
@@ -239,10 +239,11 @@ fn tallies(batch: &Batch, reports: &[SeedReport]) -> Vec<Tally> {
     scenario.checks().all().into_iter().filter(applies).map(tally).collect()
 }
 
-fn failed_seeds(reports: &[SeedReport]) -> Vec<FailedSeed> {
-    reports
+fn failed_seeds(judge: Judge<'_>, reports: &[SeedReport]) -> Vec<FailedSeed> {
+    let mut failed = Vec::from_iter(reports.iter().filter(|report| !report.failures.is_empty()));
+    failed.sort_by_cached_key(|report| Reverse(judge.run(report).outcome));
+    failed
         .iter()
-        .filter(|report| !report.failures.is_empty())
         .map(|report| FailedSeed {
             seed: report.seed,
             why: report.failures.iter().map(ToString::to_string).collect(),
@@ -260,19 +261,18 @@ fn longest_gap(reports: &[SeedReport]) -> Option<LongestGap> {
         .min_by_key(|longest| Reverse(longest.gap.waited_ns))
 }
 
-/// Returns the seed to look at first: an unexpected result, else a violation, else an unknown
-/// verdict.
-fn first_of_interest(guarantees: &[Tally], failed: &[FailedSeed]) -> Option<u64> {
-    let first_unexpected = guarantees
-        .iter()
-        .filter(|tally| tally.expected == Expectation::Holds)
-        .filter_map(|tally| tally.first_violated)
-        .chain(failed.iter().map(|failed| failed.seed))
-        .min();
-    let first_violated = guarantees.iter().filter_map(|tally| tally.first_violated).min();
+/// Returns the seed to look at first: of those with a failure or a violation, the first with the
+/// worst outcome, and else one with an unknown verdict.
+fn first_of_interest(
+    judge: Judge<'_>,
+    reports: &[SeedReport],
+    guarantees: &[Tally],
+) -> Option<u64> {
+    let broken = reports.iter().filter(|report| !symptoms(report).is_empty());
+    let worst = broken.min_by_key(|report| Reverse(judge.run(report).outcome));
     let first_unknown = guarantees.iter().filter_map(|tally| tally.first_unknown).min();
 
-    first_unexpected.or(first_violated).or(first_unknown)
+    worst.map(|report| report.seed).or(first_unknown)
 }
 
 /// The names of a run's violated guarantees, and of its failures.

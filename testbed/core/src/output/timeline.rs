@@ -24,6 +24,7 @@ pub use self::near::events_near;
 use crate::cluster::messages::Message;
 use crate::fault_event::FaultEvent;
 use crate::installed;
+use crate::judge::Judge;
 use crate::output::run_dir::replay_command;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::{Cost, Scenario};
@@ -306,7 +307,8 @@ impl TimelineWriter {
             }
         }
         for failure in &report.failures {
-            writeln!(self.text.part(LineKind::Violation), "THE RUN FAILED: {failure}")?;
+            let outcome = Judge::of(scenario).failure(failure);
+            writeln!(self.text.part(LineKind::Violation), "{outcome}: {failure}")?;
         }
 
         for (guarantee, verdict) in &report.verdicts {

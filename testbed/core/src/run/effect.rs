@@ -36,6 +36,7 @@ pub(super) fn failures(
         failures.push(match nemesis.with_effect_of_change(index, result) {
             FaultResult::Fired | FaultResult::Skipped => continue,
             FaultResult::Failed(why) => Failure::Operator { what: format!("{what}: {why}") },
+            FaultResult::Broken(why) => Failure::FaultFailed { why: format!("{what}: {why}") },
             FaultResult::NotRecovered(what) => Failure::Unfinished { what },
             FaultResult::Never => Failure::NeverFired { fault, what },
             FaultResult::NoEffect(why) => Failure::NoEffect { fault, what, why },

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use memchr::memmem;
 use serde_json::Value;
 
+use super::subject::Subject;
 use crate::paths::relative;
 use crate::spec::scenario::{Call, CallKind, Scenario};
 
@@ -42,7 +43,7 @@ impl Redaction {
     /// The redaction for the runs of a scenario, in the environment of this process.
     pub fn of(scenario: &Scenario) -> Self {
         let system = scenario.system();
-        let mut files = system.named_files();
+        let mut files = Subject::files(scenario);
         files.push(scenario.source.clone().into());
         files.extend(env::current_exe()); // Its directory is in the `PATH` of servers.
         files.extend(scenario.workload.kind.file().map(Path::to_owned));
@@ -50,14 +51,7 @@ impl Redaction {
         let mut variables: Vec<_> = env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
-        if let Some(program) = system.node_command() {
-            variables.splice(..0, program.environment.iter().cloned());
-        }
-
-        if let Some(command) = scenario.command() {
-            variables.splice(..0, command.environment.iter().cloned());
-            files.extend(command.paths().map(Path::to_owned));
-        }
+        variables.splice(..0, Subject::of(scenario).env);
 
         // `PGUSER=postgres` must not remove the name of the system from its files.
         let vocabulary = vocabulary(scenario);

@@ -86,26 +86,20 @@ impl Disks {
         dirs: impl Fn(Endpoint) -> NodeDirs,
     ) -> Self {
         let model = scenario.disk_model();
-        let hosts = scenario
-            .topology()
-            .nodes()
-            .map(Endpoint::Node)
-            .chain(scenario.topology().services())
-            .map(|host| {
-                let dirs = dirs(host);
-                let exempt =
-                    dirs.exempt.iter().filter_map(|file| file.strip_prefix(&dirs.root).ok());
-                let disk = Disk::new(DiskConfig {
-                    directory: dirs.root.clone(),
-                    seed: host.stream(seed, "disk model", 0).random(),
-                    needs_directory_syncs: model == DiskModel::Strict,
-                    appends_leave_zeros: model >= DiskModel::Writeback,
-                    survival: scenario.crash_state.map(survival),
-                    exempt: exempt.map(Path::to_owned).collect(),
-                    is_hermetic: scenario.topology().is_hermetic(),
-                });
-                (host, HostDisk { disk, dirs })
+        let hosts = scenario.topology().hosts().map(|host| {
+            let dirs = dirs(host);
+            let exempt = dirs.exempt.iter().filter_map(|file| file.strip_prefix(&dirs.root).ok());
+            let disk = Disk::new(DiskConfig {
+                directory: dirs.root.clone(),
+                seed: host.stream(seed, "disk model", 0).random(),
+                needs_directory_syncs: model == DiskModel::Strict,
+                appends_leave_zeros: model >= DiskModel::Writeback,
+                survival: scenario.crash_state.map(survival),
+                exempt: exempt.map(Path::to_owned).collect(),
+                is_hermetic: scenario.topology().is_hermetic(),
             });
+            (host, HostDisk { disk, dirs })
+        });
 
         Self { hosts: hosts.collect(), damaged: Mutex::default(), points, report: Mutex::default() }
     }

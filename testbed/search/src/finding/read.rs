@@ -9,12 +9,11 @@ use testbed::error::{Error, FindingError};
 use testbed::output::run_dir::PAGE;
 use testbed::run::redaction::placeholder;
 use testbed::run::repeat::hash;
+use testbed::run::subject::Subject;
 use testbed::spec::scenario::{Draws, Scenario, ScenarioFile, SystemUnderTest, suite};
 use testbed::spec::system::SHIPPED;
 
-use super::{
-    FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Subject, checksum, is_unfinished,
-};
+use super::{FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, checksum, is_unfinished};
 
 /// A directory with one of these files is a finding, or what is left of one.
 const OWN_FILES: [&str; 6] = [MANIFEST, ORIGINAL, SHRUNK, LASTING, PAGE, "history.jsonl"];

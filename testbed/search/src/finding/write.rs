@@ -8,12 +8,13 @@ use checker::text::quoted;
 use serde_json::{Value, json};
 
 use super::{
-    FORMAT, Finding, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Subject, Test, Versions,
-    checksum, files_in, unfinished,
+    FORMAT, Finding, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Test, Versions, checksum,
+    files_in, unfinished,
 };
 use crate::rate::Rate;
 use crate::shrink::ShrinkResult;
 use testbed::error::{Error, FindingError};
+use testbed::judge::{Judge, Sought};
 use testbed::output::run_dir::{self, PAGE, Reproduction};
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
@@ -22,6 +23,7 @@ use testbed::run::redaction::{Redaction, from_shell};
 use testbed::run::repeat::hash;
 use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::stacks;
+use testbed::run::subject::Subject;
 use testbed::spec::scenario::Scenario;
 
 /// All that goes into a finding.
@@ -167,8 +169,9 @@ impl Draft<'_> {
     /// Writes the run and the scenarios. Their commands refer to the directory as `shown`.
     fn fill(&self, dir: &Path, shown: &Path) -> io::Result<()> {
         let (scenario, report, result) = self.recorded();
+        let judge = Judge::of(scenario).seeking(Sought::Recorded(&self.finding.what));
         fs::create_dir_all(dir)?;
-        run_dir::fill(dir, scenario, report, result, &Reproduction::Replayed)?;
+        run_dir::fill(dir, scenario, report, result, &judge.run(report), &Reproduction::Replayed)?;
 
         // The commands of a finding need no flags.
         let path = dir.join("verdict.json");

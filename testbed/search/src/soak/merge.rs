@@ -8,8 +8,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde::Serialize;
-
 use super::dir::{self, check_version, findings};
 use super::tally::StricterFailure;
 use crate::finding::{Finding, files_in, unfinished};
@@ -18,7 +16,7 @@ use testbed::output::run_dir::write_file;
 use testbed::run::repeat::hash;
 
 /// Failures that probably have the same cause.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kind {
     /// Number of runs with this failure.
     pub count: u64,

@@ -78,7 +78,9 @@ fn page(name: &str, report: &Report, out: &Path) -> String {
         div.soak {
             header {
                 h1 { (title) }
-                h2.failed[report.outcome >= Outcome::Error] { (printable(headline)) }
+                h2.failed[report.outcome >= Outcome::Error] {
+                    (report.outcome) ". " (printable(headline))
+                }
                 @for note in &report.notes { p.lines { "Note: " (text(note)) } }
             }
             @for case in failures { details.finding open { (example(case, out)) } }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use checker::text::{counted, quoted};
 use testbed::error::Error;
-use testbed::judge::{ExpectedViolation, Judgement, Outcome};
+use testbed::judge::{ExpectedViolation, Judgement, Outcome, SoakCounts};
 use testbed::output::report::{Case, Report};
 use testbed::problem::listed;
 
@@ -62,12 +62,19 @@ pub fn merged_report(dirs: &[PathBuf], kinds: &[Kind], program: &str) -> Result<
     let failures: Vec<_> =
         kinds.iter().map(|kind| (merged(kind, &tallies, program), kind.dir.clone())).collect();
     let without_failure = tallies.iter().filter(|tally| tally.found == 0);
-    let judgements = (without_failure.map(|tally| tally.counts().judge()))
-        .chain(failures.iter().map(|(failure, _)| failed(failure)));
+    let judge =
+        |tally: &Tally| SoakCounts { expected: expected(&tallies), ..tally.counts() }.judge();
+    let judgements =
+        without_failure.map(judge).chain(failures.iter().map(|(failure, _)| failed(failure)));
     let judgement = Judgement::worst(judgements).doubted_if(!doubts.is_empty());
 
     let stricter = &stricter_failures(dirs)?;
     Ok(Results { name: "merged", tallies: &tallies, failures, stricter, doubts }.report(judgement))
+}
+
+/// The expected violations. The seeds of all soaks count together.
+fn expected(tallies: &[Tally]) -> Vec<ExpectedViolation> {
+    ExpectedViolation::sum(tallies.iter().flat_map(|tally| tally.expected.clone()))
 }
 
 /// Why a directory with these tallies is no pass, although it has no findings.
@@ -136,7 +143,7 @@ impl<'a> Results<'a> {
         let mut notes: Vec<_> =
             self.tallies.iter().filter_map(|tally| tally.error.clone()).collect();
         notes.extend(self.doubts.iter().skip(in_headline).cloned());
-        notes.extend(self.tallies.iter().find_map(Tally::hint).map(str::to_owned));
+        notes.extend(self.tallies.iter().find_map(Tally::hint));
 
         let headline = self.headline(&judgement);
         let tested = self.tallies.iter().map(Tally::table).collect();
@@ -203,8 +210,7 @@ impl<'a> Results<'a> {
                 ..self.case(format!("known failure: {check}"), count, &[])
             });
         }
-        let expected = self.tallies.iter().flat_map(|tally| &tally.expected);
-        for missing in expected.filter(|violation| violation.is_missing()) {
+        for missing in expected(self.tallies).iter().filter(|violation| violation.is_missing()) {
             let ExpectedViolation { scenario, check, runs, .. } = missing;
             let why = format!("{scenario} expects a violation; after a fix, change its [expect]");
             let case = self.case(format!("not violated: {check}"), *runs as u64, &[why]);

@@ -114,13 +114,19 @@ impl Tally {
     }
 
     /// Advice for a user whose failures may come from faults that the system need not survive.
-    pub(super) fn hint(&self) -> Option<&'static str> {
+    pub(super) fn hint(&self) -> Option<String> {
         let has_crashes =
             ["kill", "restart", "power_loss"].iter().any(|name| self.faults.contains_key(*name));
-        (self.found > 0 && has_crashes && self.writes_files == Some(false)).then_some(
-            "the nodes have written no file. If they need not survive a crash, add \
-             --faults partition,network,pause",
-        )
+
+        // A single node has no links to cut.
+        let others =
+            if self.faults.contains_key("partition") { "partition,network,pause" } else { "pause" };
+        (self.found > 0 && has_crashes && self.writes_files == Some(false)).then(|| {
+            format!(
+                "the nodes have written no file. If they need not survive a crash, add \
+                 --faults {others}"
+            )
+        })
     }
 }
 

@@ -224,16 +224,8 @@ impl Tally {
 
         let runs = std::slice::from_ref(report);
         self.weak_passes += u64::from(judge.is_weak_pass(runs));
-        for new in judge.expected_violations(runs) {
-            let mut all = self.expected.iter_mut();
-            match all.find(|old| old.scenario == new.scenario && old.check == new.check) {
-                Some(old) => {
-                    old.runs += new.runs;
-                    old.has_shown |= new.has_shown;
-                }
-                None => self.expected.push(new),
-            }
-        }
+        self.expected =
+            ExpectedViolation::sum(self.expected.drain(..).chain(judge.expected_violations(runs)));
     }
 
     /// Number of runs; if workloads take turns, of those with the workload of a scenario.

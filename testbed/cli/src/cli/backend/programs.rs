@@ -41,13 +41,12 @@ impl Backends for Programs {
         }
     }
 
-    /// The backend of a finding from real time. A rate holds only in the time in which it was
-    /// measured.
+    /// The rate of a finding holds only in the time in which it was measured.
     fn of_finding(
         &self,
         saved: &SavedFinding,
         selection: &Selection,
-    ) -> Result<Option<Box<dyn Backend>>, Error> {
+    ) -> Result<Box<dyn Backend>, Error> {
         let only_in = |time: &str| {
             Err(Error::Usage(format!(
                 "this finding was measured in {time} time, and can be tested only there; remove \
@@ -56,13 +55,13 @@ impl Backends for Programs {
         };
         match (&saved.manifest.real_time, requested_time(selection)?) {
             (None, Some(Time::Real)) => only_in("virtual"),
-            (None, _) => Ok(None),
+            (None, _) => in_virtual_time(selection, &Inspection::default()),
             (Some(_), Some(Time::Virtual)) => only_in("real"),
             (Some(_), _) if selection.program.bin.is_some() => {
-                Ok(Some(Box::new(stdio(&selection.program))))
+                Ok(Box::new(stdio(&selection.program)))
             }
             (Some(name), _) => {
-                Ok(Some(Box::new(real_by_name(selection.backend.as_ref().unwrap_or(name))?)))
+                Ok(Box::new(real_by_name(selection.backend.as_ref().unwrap_or(name))?))
             }
         }
     }

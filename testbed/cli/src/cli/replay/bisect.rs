@@ -1,7 +1,6 @@
 //! `replay --bisect`: finds the time at which the failure of a run became inevitable.
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use search::bisect::Search;
 use search::finding::SavedFinding;
 use search::pool::cores;
@@ -15,9 +14,7 @@ use testbed::run::runner::{check_not_aborted, check_started};
 use testbed::spec::scenario::Scenario;
 
 use crate::cli::print;
-
-/// Number of forks between two lines of progress, where no bar is shown.
-const FORKS_PER_LINE: u32 = 4;
+use crate::cli::progress::Progress;
 
 /// Flags of a bisection.
 #[derive(Debug, Args)]
@@ -72,18 +69,7 @@ impl BisectFlags {
         let (symptom, why) = self.symptom(finding, scenario, report)?;
         print(&format!("Seed {} {symptom}: {why}\n\n", report.seed));
 
-        let bar = ProgressBar::new(self.forks.into()); // On stderr, and only if it is a terminal.
-        let style = ProgressStyle::with_template("{elapsed_precise} {bar:30} {pos}/{len} forks");
-        bar.set_style(style.expect("the template is right"));
-        bar.tick();
-        let progress = |forks: u32| {
-            let is_line_due = forks / FORKS_PER_LINE > bar.position() as u32 / FORKS_PER_LINE;
-            if bar.is_hidden() && is_line_due {
-                eprintln!("{forks} of at most {} forks", self.forks);
-            }
-            bar.set_position(forks.into());
-        };
-
+        let progress = Progress::new();
         let search = Search {
             backend,
             scenario,
@@ -93,10 +79,10 @@ impl BisectFlags {
             without: self.without,
             forks_max: self.forks,
             jobs: self.jobs.map_or_else(cores, usize::from),
-            progress: &progress,
+            progress: &|forks| progress.show(format!("{forks} of at most {} forks", self.forks)),
         };
         let bisection = search.run();
-        bar.finish_and_clear();
+        drop(progress);
         let bisection = bisection?;
 
         if interrupt::is_requested() {

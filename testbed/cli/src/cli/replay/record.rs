@@ -7,7 +7,10 @@ use search::finding::{ORIGINAL, SavedFinding};
 use testbed::output::run_dir;
 use testbed::run::repeat::recorded::{self, Comparison};
 use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::subject::Subject;
 use testbed::spec::scenario::Scenario;
+
+use crate::cli::selection::Selection;
 
 /// What a replay is compared with.
 pub(super) struct Record {
@@ -23,6 +26,7 @@ impl Record {
     /// Compares a replay with the run of its finding, or with a saved one. `out` has all runs.
     pub(super) fn compare(
         finding: Option<&SavedFinding>,
+        flags: &Selection,
         out: &Path,
         scenario: &Scenario,
         report: &SeedReport,
@@ -31,7 +35,8 @@ impl Record {
         let seed = report.seed;
         let test = if let Some(saved) = finding {
             let program = scenario.sut.hooks.program().unwrap_or("splitbrain");
-            format!("{program} run {}", quoted(&saved.dir.to_string_lossy()))
+            let dir = quoted(&saved.dir.to_string_lossy());
+            format!("{program} run {dir} {}", overrides(flags).line(&[])).trim_end().to_owned()
         } else {
             let command = run_dir::command("run", scenario, seed);
             command.replacen(&format!("--seed {seed}"), "--seeds 1..100", 1)
@@ -77,6 +82,20 @@ impl Record {
             );
         }
         text
+    }
+}
+
+/// The flags that replace those of a finding. The fix may be among them.
+fn overrides(flags: &Selection) -> Subject {
+    Subject {
+        system: flags.system.first().cloned(),
+        bin: flags.program.bin.clone(),
+        arguments: flags.command.arguments.clone(),
+        workload: flags.workload.as_ref().map(|workload| workload.source().to_string()),
+        set: flags.set.iter().cloned().collect(),
+        upgrade: flags.upgrade.iter().cloned().collect(),
+        env: flags.program.env.iter().cloned().collect(),
+        scratch: flags.program.scratch.iter().map(ToString::to_string).collect(),
     }
 }
 

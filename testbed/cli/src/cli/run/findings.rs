@@ -6,25 +6,24 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use indicatif::{ProgressBar, ProgressStyle};
-use search::finding::{self, ORIGINAL, SavedFinding, Subject};
+use search::finding::{self, ORIGINAL, SavedFinding};
 use search::fit;
 use search::pool;
 use search::regression::{FailedRun, Regression};
 use testbed::error::Error;
+use testbed::output::matrix::{Matrix, Row};
 use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::run::backend::Backend;
 use testbed::run::stacks;
+use testbed::run::subject::Subject;
 
 use super::Flags;
-use crate::cli::backend::{Inspection, backends};
+use crate::cli::backend::backends;
 use crate::cli::finding::completed;
-use crate::cli::selection::{OutputFlags, SelectedSystem, Selection};
+use crate::cli::progress::Progress;
+use crate::cli::selection::{OutputFlags, SelectedSystem};
 use crate::cli::{Host, print};
-
-/// Number of runs between two lines of progress, if stderr is not a terminal.
-const RUNS_PER_LINE: u64 = 20;
 
 /// Tests all findings in the named directories. One that cannot be used does not stop the others.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
@@ -38,7 +37,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     for (argument, dir) in discover(named)? {
         let test = FindingTest::open(host, argument, &dir, flags);
         // This may start the command anew, so it comes before any run and any output.
-        if let Ok(FindingTest { in_real_time: Some(backend), .. }) = &test
+        if let Ok(FindingTest { backend, .. }) = &test
             && let Some(code) = backends(host).enter(&**backend)?
         {
             return Ok(code);
@@ -49,19 +48,24 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     let out = flags.run.out_dir();
     let mut cases = Vec::new();
     for (dir, test) in tests {
-        let case = match test.and_then(|test| test.run(host, flags, Some(&out))) {
-            Ok(case) => {
+        let (case, row) = match test.and_then(|test| test.run(flags, Some(&out))) {
+            Ok((case, row)) => {
                 print(&case.to_string());
-                case
+                (case, row)
             }
             Err(Error::Interrupted) => return Err(Error::Interrupted),
             Err(error) => {
                 let case = case::of_error(&dir, &error);
                 eprintln!("error: {}: {}", case.name, case.reason);
-                case
+                let row = Row::of_case(&case);
+                (case, row)
             }
         };
         cases.push(case);
+
+        if let Err(error) = (Matrix { rows: vec![row], soaks: Vec::new() }).write(&out) {
+            eprintln!("warning: {error}"); // The outcome still holds.
+        }
     }
 
     let report = Report::of_cases(cases);
@@ -74,12 +78,13 @@ pub(super) fn report_of(named: &[String], flags: &Flags) -> Result<Report, Error
     let mut cases = Vec::new();
     for (argument, dir) in discover(named)? {
         let test = FindingTest::open(None, argument, &dir, flags)?;
-        if test.in_real_time.is_some() {
+        if test.backend.is_real_time() {
             let why =
                 format!("{} was found in real time; test it with `splitbrain run`", dir.display());
             return Err(Error::Usage(why));
         }
-        cases.push(test.run(None, flags, flags.run.out.as_deref())?);
+        let (case, _) = test.run(flags, flags.run.out.as_deref())?;
+        cases.push(case);
     }
     Ok(Report::of_cases(cases))
 }
@@ -111,12 +116,10 @@ fn discover(named: &[String]) -> Result<Vec<(&str, PathBuf)>, Error> {
 /// A finding with the system that it is to test.
 struct FindingTest {
     saved: SavedFinding,
-    selection: Selection,
     selected: SelectedSystem,
     /// Whether the argument is the file of the original scenario, which then runs too.
     wants_original: bool,
-    /// The backend, if the failure was found in real time.
-    in_real_time: Option<Box<dyn Backend>>,
+    backend: Box<dyn Backend>,
 }
 
 impl FindingTest {
@@ -128,19 +131,15 @@ impl FindingTest {
         Ok(Self {
             selected: selection.system(host, &output)?,
             wants_original: saved.file_named_by(argument) == ORIGINAL,
-            in_real_time: backends(host).of_finding(&saved, &selection)?,
+            backend: backends(host).of_finding(&saved, &selection)?,
             saved,
-            selection,
         })
     }
 
-    /// Runs the test, and saves a run that fails in `out`.
-    fn run(self, host: Host, flags: &Flags, out: Option<&Path>) -> Result<Case, Error> {
-        let Self { saved, selection, selected, wants_original, in_real_time } = self;
-        let backend = &*match in_real_time {
-            Some(backend) => backend,
-            None => backends(host).repeatable(&selection, &Inspection::default())?,
-        };
+    /// Runs the test, and saves a run that fails in `out`. The row is its entry in the index.
+    fn run(self, flags: &Flags, out: Option<&Path>) -> Result<(Case, Row), Error> {
+        let Self { saved, selected, wants_original, backend } = self;
+        let backend = &*backend;
 
         let read = |file: &str| {
             let mut scenario =
@@ -156,14 +155,10 @@ impl FindingTest {
         recorded.extend(wants_original.then_some(ORIGINAL));
         recorded.dedup();
 
-        let bar = ProgressBar::new_spinner().with_message(saved.dir.display().to_string());
-        let style = ProgressStyle::with_template("{elapsed_precise} {pos} runs of {wide_msg}");
-        bar.set_style(style.expect("the template is right"));
-        let progress = || {
-            bar.inc(1);
-            if bar.is_hidden() && bar.position().is_multiple_of(RUNS_PER_LINE) {
-                eprintln!("{} runs of {}", bar.position(), bar.message());
-            }
+        let progress = Progress::new();
+        let count_run = || {
+            progress.bar.inc(1);
+            progress.show(format!("{} runs of {}", progress.bar.position(), saved.dir.display()));
         };
 
         let range = flags.run.seeds.map(|seeds| seeds.iter().collect());
@@ -174,10 +169,10 @@ impl FindingTest {
             scenario: read(&saved.manifest.test.file)?,
             seeds: range.or(flags.run.seed.map(|seed| vec![seed])),
             jobs: pool::jobs(backend, flags.run.jobs),
-            progress: &progress,
+            progress: &count_run,
         };
         let result = regression.run();
-        bar.finish_and_clear();
+        progress.bar.finish_and_clear();
         let mut result = result?;
 
         if let Some(FailedRun { scenario, report, result, .. }) = result.failure.as_deref_mut() {
@@ -185,23 +180,29 @@ impl FindingTest {
         }
 
         let mut case = case::of(&saved, &result);
-        let tested = Subject::of(&regression.scenario).words().join(" ");
+        // Variables are left out, since this goes into the logs of CI.
+        let tested = Subject { env: [].into(), ..Subject::of(&regression.scenario) }.line(&[]);
         case.details.extend((!tested.is_empty()).then(|| format!("tested: {tested}")));
+
+        let mut row = Row::of_case(&case);
         if let Some(failure) = &result.failure
             && let Some(out) = out
         {
-            case.details.extend(save(backend, failure, out)?);
+            let unsaved = |error| vec![format!("the run is not saved: {error}")];
+            case.details.extend(save(backend, failure, out).unwrap_or_else(unsaved));
+            row.dir = run_dir::of_batch(&failure.scenario);
+            row.pages.push(failure.report.seed);
         }
-        Ok(case)
+        Ok((case, row))
     }
 }
 
 /// Saves a run with its page, and returns the lines that lead to it.
 fn save(backend: &dyn Backend, failure: &FailedRun, out: &Path) -> Result<Vec<String>, Error> {
-    let FailedRun { scenario, report, result, .. } = failure;
-    let repeats = !backend.is_real_time() && report.divergence.is_none();
-    let again = if repeats { Reproduction::Replayed } else { Reproduction::Checked(out.into()) };
-    let dir = run_dir::write(out, scenario, report, result, &again)?;
+    let FailedRun { scenario, report, result, judgement, .. } = failure;
+    let again = Reproduction::on(backend, out).of(report, out);
+    let repeats = again == Reproduction::Replayed;
+    let dir = run_dir::write(out, scenario, report, result, judgement, &again)?;
     run_dir::ask_for_leaders(backend, &dir, scenario, report.seed)?;
 
     let page = run_dir::write_page(out, scenario, report.seed)?;

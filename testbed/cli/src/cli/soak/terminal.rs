@@ -7,22 +7,17 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
+use indicatif::FormattedDuration;
 use search::soak::{Control, Finding, Tally, interim_report, write_page};
 use testbed::error::Error;
 use testbed::interrupt;
-use testbed::run::backend::Backend;
 
 use super::SoakFlags;
+use crate::cli::progress::Progress;
 use crate::cli::{print, runs_dir, stop};
 
 /// Least time beyond `--for` that a failure gets for its shrinking.
 const OVERTIME_MIN: Duration = Duration::from_secs(60);
-
-/// If stderr is not a terminal: the time of the first line of progress. The pauses between further
-/// lines grow, up to a maximum.
-const FIRST_LINE: Duration = Duration::from_secs(5);
-const LINE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// Poll interval for the end of `--for`.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,38 +27,27 @@ pub(super) struct Terminal<'a> {
     flags: &'a SoakFlags,
     /// The directory of the soak.
     out: &'a Path,
-    is_real_time: bool,
     is_interrupted: Arc<AtomicBool>,
     has_found: AtomicBool,
-    bar: ProgressBar,
+    progress: Progress,
     /// Number of the failures that are being confirmed and shrunk.
     examining: AtomicU64,
 }
 
 impl<'a> Terminal<'a> {
-    pub(super) fn new(
-        flags: &'a SoakFlags,
-        backend: &dyn Backend,
-        out: &'a Path,
-    ) -> Result<Self, Error> {
-        let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {wide_msg}");
-        let bar = ProgressBar::new_spinner().with_style(style.expect("the template is right"));
-        bar.set_message("first run");
-        bar.enable_steady_tick(Duration::from_millis(500));
-
+    pub(super) fn new(flags: &'a SoakFlags, out: &'a Path) -> Result<Self, Error> {
         Ok(Self {
             flags,
             out,
-            is_real_time: backend.is_real_time(),
             is_interrupted: stop::requested().map_err(Error::NoSignals)?,
             has_found: AtomicBool::new(false),
-            bar,
+            progress: Progress::new(),
             examining: AtomicU64::new(0),
         })
     }
 
     pub(super) fn print(&self, text: &str) {
-        self.bar.suspend(|| print(text));
+        self.progress.bar.suspend(|| print(text));
     }
 
     /// Performs a soak. Another thread keeps the time, since a single run can take any length.
@@ -76,7 +60,6 @@ impl<'a> Terminal<'a> {
     }
 
     fn keep_time(&self, ended: &Receiver<()>) {
-        let mut next_line = FIRST_LINE;
         while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let has_overtime =
                 self.examining.load(Ordering::Relaxed) > 0 && !self.stops_shrinking();
@@ -84,11 +67,7 @@ impl<'a> Terminal<'a> {
                 interrupt::request();
             }
 
-            let elapsed = self.elapsed();
-            if self.bar.is_hidden() && elapsed >= next_line {
-                next_line = elapsed + elapsed.min(LINE_INTERVAL_MAX);
-                eprintln!("{} {}", FormattedDuration(elapsed), self.bar.message());
-            }
+            self.progress.tick();
         }
     }
 
@@ -99,7 +78,7 @@ impl<'a> Terminal<'a> {
 
 impl Control for Terminal<'_> {
     fn elapsed(&self) -> Duration {
-        self.bar.elapsed()
+        self.progress.bar.elapsed()
     }
 
     fn is_over(&self) -> bool {
@@ -114,7 +93,7 @@ impl Control for Terminal<'_> {
     }
 
     fn progress(&self, tally: &Tally) {
-        self.bar.set_message(tally.progress());
+        self.progress.show(tally.progress());
     }
 
     fn saved(&self, tally: &Tally) {
@@ -126,18 +105,14 @@ impl Control for Terminal<'_> {
         self.has_found.store(true, Ordering::Relaxed);
         self.examining.fetch_add(1, Ordering::Relaxed);
 
-        let next = if self.is_real_time { "trying it again" } else { "shrinking it" };
         let time = FormattedDuration(self.elapsed());
-        self.print(&format!("{time} found: {} (seed {}); {next}\n", finding.what, finding.seed));
+        self.print(&format!(
+            "{time} found: {} (seed {}); examining it\n",
+            finding.what, finding.seed
+        ));
     }
 
     fn examined(&self) {
         self.examining.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-impl Drop for Terminal<'_> {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
     }
 }

@@ -34,3 +34,21 @@ fn leaders_may_share_a_term_only_in_different_groups() {
         assert_eq!(one_leader_per_term(&events).word(), verdict, "{leaders}");
     }
 }
+
+#[test]
+#[ignore = "needs virtual time"]
+fn groups_are_shards_in_targets() {
+    let site = site();
+    site.script("leads.py", NODE);
+
+    for target in ["leader(1)", "second_leader", "majority(1)"] {
+        let fault = format!("min_ok = 1\n[[fault]]\nat = '1s'\nkill = '{target}'");
+        site.write("groups.toml", &format!("{SCENARIO}{fault}"));
+        site.line("run groups.toml --seed 1 --bin ./leads.py -- n1 n3").assert(0, &[]);
+
+        let history = checker::History::read(&site.path("runs/groups/leads.py/1/history.jsonl"));
+        let history = history.unwrap();
+        let failed = history.operations().iter().filter(|echo| !echo.is_ok());
+        assert_eq!(failed.filter_map(|echo| echo.node()).min(), Some(3), "{target}");
+    }
+}

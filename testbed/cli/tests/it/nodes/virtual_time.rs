@@ -109,8 +109,8 @@ fn replay_names_a_changed_import_and_a_changed_variable() {
         &(std::fs::read_to_string(site.path("node.py")).unwrap() + "# A comment.\n"),
     );
     let ended = site.line(&replay.replace("--seed", "--env A=b --seed"));
-    ended.assert(
-        1,
+    ended.fails(
+        &["echo"],
         &["inputs differ", "node.py, the variable A", "the same operations and messages"],
     );
 }

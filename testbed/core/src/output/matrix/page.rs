@@ -139,17 +139,16 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
 
 /// The overall result.
 fn header(matrix: &Matrix) -> Markup {
-    let kinds = matrix.rows.iter().map(Kind::of).chain(matrix.soaks.iter().map(Kind::of_soak));
-    let has_doubt = kinds.clone().any(|kind| kind == Kind::Unknown);
+    let of_rows = matrix.rows.iter().filter_map(|row| row.outcome);
+    let outcomes = Vec::from_iter(of_rows.chain(matrix.soaks.iter().map(|soak| soak.outcome)));
+    let worst = outcomes.iter().copied().max().unwrap_or(Outcome::Inconclusive);
+    let count = outcomes.iter().filter(|outcome| **outcome == worst).count();
 
     html! {
         header {
             h1 { "Runs" }
-            @match kinds.filter(|kind| *kind == Kind::Unexpected).count() {
-                0 if has_doubt => h2 { "No promise was broken, but a result is inconclusive" },
-                0 => h2 { "No promise was broken" },
-                1 => h2.failed { "1 result has failed" },
-                many => h2.failed { (many) " results have failed" },
+            h2.failed[worst >= Outcome::Error] {
+                (worst) " in " (count) " of " (counted(outcomes.len(), "result"))
             }
         }
     }
@@ -164,6 +163,7 @@ fn soaks(soaks: &[SoakRow]) -> Markup {
                     tr {
                         td { (soak.name) }
                         td.(Kind::of_soak(soak).class()) {
+                            b { (soak.outcome) } " "
                             a href=(address(&soak.page)) { (soak.headline) }
                         }
                         td.muted { (soak.page.display()) }
@@ -180,8 +180,8 @@ fn overview(matrix: &Matrix, scenarios: usize) -> Markup {
     let count = |kind| matrix.rows.iter().filter(|row| Kind::of(row) == kind).count();
     let parts = [
         (Kind::Holds, "all checked guarantees hold"),
-        (Kind::Violated, "violates only what the system does not promise"),
-        (Kind::Unknown, "a guarantee could not be checked"),
+        (Kind::Violated, "violates only what is known"),
+        (Kind::Unknown, "too little was tested"),
         (Kind::LeftOut, "left out"),
     ];
 
@@ -235,17 +235,12 @@ fn cell(row: &Row, out: &Path) -> Markup {
         cells.into_iter().filter_map(|(check, cell)| finding(row, check, cell, out)).collect();
     let (first, more) = findings.split_at(findings.len().min(SHOWN_MAX));
 
-    let verdict = match Kind::of(row) {
-        Kind::LeftOut => "left out".to_owned(),
-        _ if row.failed > 0 => format!("failed{}", in_runs(row, row.failed)),
-        _ if row.has_violation() => "violated".to_owned(),
-        Kind::Unknown => "unknown".to_owned(),
-        _ => "holds".to_owned(),
-    };
+    let verdict = row.outcome.map_or("left out".to_owned(), |outcome| outcome.to_string());
 
     html! {
         td.(Kind::of(row).class()) {
             b { (link(row, row.pages.first().copied(), &verdict, out)) }
+            @if row.failed > 0 && row.seeds > 1 { " " div { "failed" (in_runs(row, row.failed)) } }
             @if let Some(why) = &row.why { " " (reason(why, row.outcome.is_none())) }
             @for finding in first { " " div { (finding) } }
             @if !more.is_empty() {

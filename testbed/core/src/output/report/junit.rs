@@ -4,6 +4,7 @@ use checker::text::printable;
 use maud::{PreEscaped, html};
 
 use super::{Case, Report};
+use crate::judge::Judgement;
 use crate::judge::Outcome::{Error, Fail, Inconclusive, KnownFailure, Pass};
 
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
@@ -54,7 +55,10 @@ impl Report {
         Some(Case {
             class: self.tested.first().map_or("splitbrain", |table| &table.name).to_owned(),
             name: "overall".to_owned(),
-            judgement: Some(self.outcome.into()),
+            judgement: Some(Judgement {
+                outcome: self.outcome,
+                failed_checks: self.failed_checks.clone(),
+            }),
             reason: self.headline.clone().unwrap_or_default(),
             title: self.to_string(),
             ..Case::default()

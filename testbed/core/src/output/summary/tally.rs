@@ -120,7 +120,7 @@ impl Tally {
         match self.expected {
             Expectation::Holds => verdict,
             Expectation::Any if self.needs_strict => {
-                format!("{verdict} (Maelstrom does not check this; it counts with --strict)")
+                format!("{verdict} (not promised; in `test`, it counts with --strict)")
             }
             Expectation::Any => format!("{verdict} (not promised)"),
             Expectation::Violated if self.violated == 0 && seeds < SEEDS_TO_SHOW_VIOLATION => {

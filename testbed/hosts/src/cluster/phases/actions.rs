@@ -142,7 +142,7 @@ impl ServerCluster {
 
             let events = match self.events_of(&action.name, Endpoint::Clients, &output) {
                 Ok(events) => events,
-                Err(error) => return FaultResult::Failed(error.to_string()),
+                Err(error) => return FaultResult::Broken(error.to_string()),
             };
             // The checks would take the events of a service for those of the nodes.
             for event in events.into_iter().filter(|_| rule.service.is_none()) {
@@ -172,6 +172,7 @@ impl ServerCluster {
                 Some(TRY_AGAIN) if scheduled.start_by.is_some() && step == Step::Run => {
                     FaultResult::Skipped
                 }
+                _ if output.lacks_program() => FaultResult::Broken(output.how),
                 _ => FaultResult::Failed(output.how),
             };
         }
