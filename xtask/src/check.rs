@@ -41,7 +41,7 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
 
     // The short size does not build these. Those of the simulator have a build of their own.
     for package in NOT_IN_SHORT_BUILD {
-        if package != "sim" && impact.changed.contains(package) {
+        if package != "sim" && has_own_build(&impact, package) {
             step(package, cargo(&["test", "--release", "-p", package]))?;
         }
     }
@@ -58,6 +58,11 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
 
     print_left_out(&impact);
     Ok(code)
+}
+
+/// Whether a package that the short size lacks is worth a build for its tests.
+fn has_own_build(impact: &Impact, package: &str) -> bool {
+    if package == "sim" { impact.needs_simulator() } else { impact.changed.contains(package) }
 }
 
 /// The last commit that this branch shares with its upstream, or else with `main`.
@@ -85,9 +90,7 @@ fn print_left_out(impact: &Impact) {
     }
 
     let is_only_linted = |package: &&String| {
-        let has_run =
-            impact.changed.contains(*package) || (*package == "sim" && impact.needs_simulator());
-        NOT_IN_SHORT_BUILD.contains(&package.as_str()) && !has_run
+        NOT_IN_SHORT_BUILD.contains(&package.as_str()) && !has_own_build(impact, package)
     };
     println!(
         "affected, but only linted: {}",

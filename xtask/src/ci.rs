@@ -45,7 +45,7 @@ pub(crate) fn lint_simulated() -> anyhow::Result<()> {
 }
 
 /// A cargo command with the features of the tests, so the native libraries are built only once.
-fn for_workspace(arguments: &[&str]) -> anyhow::Result<Command> {
+pub(crate) fn for_workspace(arguments: &[&str]) -> anyhow::Result<Command> {
     let mut command = cargo(arguments);
     command.arg("--workspace");
     if test::tools::is_there("RocksDB")? {
