@@ -138,7 +138,6 @@ pub struct Unattended(Instant);
 impl Unattended {
     /// A soak that begins now.
     #[must_use]
-    #[expect(clippy::disallowed_methods, reason = "the report says how long the soak has taken")]
     pub fn begin() -> Self {
         Self(Instant::now())
     }

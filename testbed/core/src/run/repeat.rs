@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::hash::{Hash, Hasher as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use checker::Event;
 use checker::text::{seconds, shortened};
@@ -20,6 +20,7 @@ use crate::cluster::messages::Message;
 use crate::run::redaction::{Redaction, placeholder};
 pub use crate::run::result::Inputs;
 use crate::run::result::RunResult;
+use crate::run::subject::normalized;
 
 /// Name of the file with the fingerprint, in the directory of a run.
 pub(crate) const FILE: &str = "inputs.json";
@@ -110,11 +111,6 @@ impl Fingerprint {
         }
         changes
     }
-}
-
-/// A path as text, without repeated slashes and inner `.` components.
-pub fn normalized(path: &Path) -> String {
-    path.components().collect::<PathBuf>().display().to_string()
 }
 
 /// A message or an event of a client, in words.

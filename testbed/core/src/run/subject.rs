@@ -2,12 +2,11 @@
 //! in different ways, and only this module needs to know how.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use checker::text::quoted;
 use serde::{Deserialize, Serialize};
 
-use super::repeat::normalized;
 use crate::spec::scenario::Scenario;
 use crate::spec::system::{Source, text};
 use crate::workload::{CommandLine, shell_line};
@@ -105,4 +104,9 @@ impl Subject {
             .chain(self.env.values_mut())
             .chain(&mut self.scratch)
     }
+}
+
+/// A path as text, without repeated slashes and inner `.` components.
+pub fn normalized(path: &Path) -> String {
+    path.components().collect::<PathBuf>().display().to_string()
 }

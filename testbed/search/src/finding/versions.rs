@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use testbed::installed;
 use testbed::run::backend::Backend;
 use testbed::run::redaction::Redaction;
-use testbed::run::repeat::{hash_of_file, normalized};
+use testbed::run::repeat::hash_of_file;
 use testbed::run::result::RunResult;
+use testbed::run::subject::normalized;
 use testbed::spec::scenario::Scenario;
 
 /// The software of a run, for the reader of a bug report.

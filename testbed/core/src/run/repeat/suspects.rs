@@ -8,8 +8,8 @@ use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::normalized;
 use crate::problem::listed;
+use crate::run::subject::normalized;
 
 /// Maximum number of files that are named for one cause.
 const NAMED_MAX: usize = 3;
