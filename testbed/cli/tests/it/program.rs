@@ -55,6 +55,11 @@ impl Site {
         self.dir.path().join(name)
     }
 
+    /// Leaves the directory in place after the test, and returns its path.
+    pub(crate) fn keep(self) -> PathBuf {
+        self.dir.keep()
+    }
+
     pub(crate) fn write(&self, name: &str, text: &str) {
         fs::write(self.path(name), text).unwrap();
     }

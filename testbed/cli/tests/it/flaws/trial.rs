@@ -138,7 +138,11 @@ fn findings(batch: &Value) -> Vec<String> {
 #[track_caller]
 pub(crate) fn assert_verdicts(trials: &[Trial], ways: &[Way]) {
     let runs = trials.iter().flat_map(|trial| ways.iter().map(move |way| (trial, *way)));
-    let run = |(trial, way): (&Trial, Way)| trial.run(&site(), way);
+    let run = |(trial, way): (&Trial, Way)| {
+        let site = site();
+        // A run in real time cannot be repeated, so only its files can explain it.
+        trial.run(&site, way).map_err(|why| format!("{why}kept in {}\n", site.keep().display()))
+    };
     let results = search::pool::map_until(PARALLEL_RUNS, runs, run, |_| false);
 
     let wrong: Vec<_> = results.into_iter().filter_map(Result::err).collect();
