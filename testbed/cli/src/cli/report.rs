@@ -80,11 +80,14 @@ impl ReportFlags {
 }
 
 /// Passes on an error in writing a result, unless it would hide a failure. It is then a warning.
-pub(super) fn unless_failed(outcome: Outcome, written: Result<(), Error>) -> Result<(), Error> {
+pub(super) fn unless_failed<T: Default>(
+    outcome: Outcome,
+    written: Result<T, Error>,
+) -> Result<T, Error> {
     match written {
         Err(error) if outcome.outweighs_error() => {
             eprintln!("warning: {error}");
-            Ok(())
+            Ok(T::default())
         }
         other => other,
     }

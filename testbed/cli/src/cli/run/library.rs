@@ -13,6 +13,7 @@ use super::agenda::Agenda;
 use super::{Flags, findings, runner_config, write_pages};
 use crate::cli::backend::{Inspection, backends};
 use crate::cli::parse_flags;
+use crate::cli::report::unless_failed;
 use crate::cli::selection::OutputFlags;
 
 /// Runs the named scenarios or findings with the flags of `run`. Only `--out` saves runs.
@@ -40,7 +41,7 @@ pub(crate) fn report_of(
         RunnerConfig { out, ..runner_config(None, &flags, backend, batches, flags.run.out_dir()) };
     let (runs, error) = run_until_error(backend, batches, &config, &|_, _| {});
     let mut report = Report::of_runs_until(error, batches, &runs, &config.again)?;
-    let page = write_pages(backend, &config, batches, &report)?;
+    let page = unless_failed(report.outcome, write_pages(backend, &config, batches, &report))?;
 
     // If no run has got going, an error that the caller can match says more than the report.
     let is_untested = runs.iter().flatten().all(|run| run.ok() == 0);
