@@ -155,15 +155,21 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
     }
 
     stacks::add(backend, &scenario, &mut report, &mut result, Some(&out));
-    let replayed = ReplayResult { flags, scenario: &scenario, report: &report, result: &result };
+    let replayed = ReplayResult {
+        flags,
+        scenario: &scenario,
+        report: &report,
+        result: &result,
+        judgement: &judgement,
+    };
 
     // An endless loop of a server leaves no timeline, but its stack says where it is.
     if check_not_aborted(&report).is_err() && result.stacks.is_some() {
-        replayed.save(backend, &judgement, &out)?;
+        replayed.save(backend, &out)?;
     }
 
     replayed.print(&record.text(is_weak)).inspect_err(|_| result.discard_data())?;
-    let saved = replayed.save(backend, &judgement, &out).inspect_err(|_| result.discard_data());
+    let saved = replayed.save(backend, &out).inspect_err(|_| result.discard_data());
     unless_failed(judgement.outcome, saved)?;
 
     match inside::check_stopped(inspection.until.as_ref(), &result) {
@@ -203,12 +209,13 @@ struct ReplayResult<'a> {
     scenario: &'a Scenario,
     report: &'a SeedReport,
     result: &'a RunResult,
+    judgement: &'a Judgement,
 }
 
 impl ReplayResult<'_> {
     /// Prints the timeline, and how it compares with the recorded run.
     fn print(&self, comparison: &str) -> Result<(), Error> {
-        let Self { flags, scenario, report, result } = *self;
+        let Self { flags, scenario, report, result, .. } = *self;
         check_not_aborted(report)?;
 
         let timeline = match &flags.around {
@@ -225,8 +232,8 @@ impl ReplayResult<'_> {
     }
 
     /// Saves the run if the flags ask for it, and prints where its files are.
-    fn save(&self, backend: &dyn Backend, judgement: &Judgement, out: &Path) -> Result<(), Error> {
-        let Self { flags, scenario, report, result } = *self;
+    fn save(&self, backend: &dyn Backend, out: &Path) -> Result<(), Error> {
+        let Self { flags, scenario, report, result, judgement } = *self;
         let Inspection { until, pcap, calls } = &flags.inspection;
         let print_path =
             |label: &str, path: &Path| print(&format!("{label}: {}\n", path.display()));

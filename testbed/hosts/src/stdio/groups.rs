@@ -59,20 +59,25 @@ impl Groups {
         self.groups.iter().position(has_node).expect("each node is in a group")
     }
 
-    /// The groups as the targets of faults see them. The next one stands in for a retired one.
+    /// The groups as the targets of faults see them.
     pub(super) fn shards(&self) -> BTreeMap<u16, Shard> {
-        let has_nodes = |group: &&Group| group.members.iter().any(|id| !self.is_retired(*id));
-        let shard = |number: usize| {
-            let group = self.groups[number..].iter().find(has_nodes)?;
+        let shard = |number: u16| {
+            let group = self.of_shard(number)?;
             let members = group.members.iter().copied().collect();
-            Some((number as u16, Shard { leader: group.leader, members }))
+            Some((number, Shard { leader: group.leader, members }))
         };
-        (0..self.count()).filter_map(shard).collect()
+        (0..self.count() as u16).filter_map(shard).collect()
+    }
+
+    /// The group with the number of a shard. The next one stands in for a retired one.
+    fn of_shard(&self, shard: u16) -> Option<&Group> {
+        let has_nodes = |group: &&Group| group.members.iter().any(|id| !self.is_retired(*id));
+        self.groups.iter().skip(shard.into()).find(has_nodes)
     }
 
     /// The leader of a shard, if that exists and has one.
     pub(super) fn leader(&self, shard: u16) -> Option<u64> {
-        self.shards().get(&shard)?.leader
+        self.of_shard(shard)?.leader
     }
 
     /// The node that has the role at this place of [`FIRST_ROLES`]. The first call that finds a

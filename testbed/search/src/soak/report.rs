@@ -62,8 +62,8 @@ pub fn merged_report(dirs: &[PathBuf], kinds: &[Kind], program: &str) -> Result<
     let failures: Vec<_> =
         kinds.iter().map(|kind| (merged(kind, &tallies, program), kind.dir.clone())).collect();
     let without_failure = tallies.iter().filter(|tally| tally.found == 0);
-    let judge =
-        |tally: &Tally| SoakCounts { expected: expected(&tallies), ..tally.counts() }.judge();
+    let expected = expected(&tallies);
+    let judge = |tally: &Tally| SoakCounts { expected: expected.clone(), ..tally.counts() }.judge();
     let judgements =
         without_failure.map(judge).chain(failures.iter().map(|(failure, _)| failed(failure)));
     let judgement = Judgement::worst(judgements).doubted_if(!doubts.is_empty());
