@@ -58,6 +58,8 @@ fn merging_joins_failures_of_one_form() {
     let dirs = [one.to_str().unwrap(), two.to_str().unwrap()];
 
     assert_eq!(counts(&[&one, &two], None), [2, 1]);
+    let kinds = soak::merge(&[one.clone(), two.clone()]).unwrap();
+    assert_eq!(serde_json::json!(kinds[0].example)["form"], "c0 set k0");
 
     let table = sim(&["merge", dirs[0], dirs[1]]);
     assert_eq!(
@@ -309,10 +311,12 @@ fn interrupted_soak_prints_its_summary() {
         printed.read_line(&mut first).unwrap();
         assert!(first.starts_with("soak: seeds from 1"), "{first}");
 
-        // Besides its version, the directory gets the first finding, or else the tally.
-        while fs::read_dir(out.path()).unwrap().count() < 2
-            || (code == 1 && !out.path().join("found").exists())
-        {
+        // A soak that is interrupted before its first run has ended is inconclusive.
+        let has_result = || match code {
+            0 => soak::tallies(out.path()).unwrap_or_default().iter().any(|tally| tally.runs > 0),
+            _ => out.path().join("found").exists(),
+        };
+        while !has_result() {
             std::thread::yield_now();
         }
 
