@@ -2,11 +2,12 @@
 //!
 //! Each node has a small file system of its own. Clients fill it, delete, and write again.
 
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use kv::client::{Client, ClientConfig};
 use kv::error::ClientError;
 use kv::request::Reply;
@@ -121,9 +122,11 @@ async fn check_one_node(engine: &str, key_bytes: usize, value_bytes: usize) {
     let dir = tempfile::tempdir().unwrap();
     let addresses = free_addresses(1);
     let _node = start(&dir.path().join("disk"), &addresses[0], &format!("--engine {engine}"));
-    Load::new(addresses, key_bytes, value_bytes).run().await;
+    let mut load = Load::new(addresses, key_bytes, value_bytes);
+    let ended = AssertUnwindSafe(load.run()).catch_unwind().await;
 
     let log = std::fs::read_to_string(dir.path().join("disk.log")).unwrap();
+    assert!(ended.is_ok(), "the log of the node:\n{log}");
     assert!(log.lines().any(|line| line.contains("WARN") && line.contains("disk full")), "{log}");
 }
 
