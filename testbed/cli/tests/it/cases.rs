@@ -281,7 +281,7 @@ fn transactions_that_store_nothing_fail_with_strict() {
         site.line(&test("txn-rw-register", "empty", &flags))
     };
 
-    run("").assert(0, &["counts with --strict"]);
+    run("").assert(0, &["--strict"]);
     run("--strict").fails(&["keeps_writes"], &[]);
 }
 

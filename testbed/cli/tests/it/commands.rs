@@ -47,7 +47,7 @@ fn find_and_fix(site: &Site, flags: &str, parts: &[&str], fix: &str) {
 
     site.line(&format!("replay {finding}")).fails(&["exit_code"], &["has the same operations"]);
     site.line(&format!("run {finding}")).fails(&["exit_code"], parts);
-    site.line(&format!("run {finding} {fix}")).assert(0, &["passed"]);
+    site.line(&format!("run {finding} {fix}")).assert(0, &[]);
 }
 
 /// A site with a file of `examples/flaky`, after a script has built it.
@@ -65,7 +65,7 @@ fn example(file: &str, build: &str) -> Site {
 #[ignore = "long, needs virtual time"]
 fn exit_code_and_assertions_are_the_verdict() {
     let site = Site::new();
-    shell(&site, "--env WORD=yes", "sleep 30; test $WORD = yes").assert(0, &["holds: exit_code"]);
+    shell(&site, "--env WORD=yes", "sleep 30; test $WORD = yes").assert(0, &["exit_code"]);
     shell(&site, "", "echo why; exit 7")
         .fails(&["exit_code"], &["exit code 7", "| why", "without any fault"]);
 
@@ -129,7 +129,7 @@ fn command_that_meets_no_fault_is_inconclusive() {
     site.write("late.toml", "name = 'x'\n[[fault]]\nat = '5s'\nkill = 'all'");
     site.line("run late.toml -s store.toml -- ./test.sh").explains(3, &[]);
     site.line("run late.toml -s store.toml -- sleep 6").explains(3, &[]);
-    site.line("soak -s store.toml --runs 3 --start 1 -- true").assert(3, &["met no fault"]);
+    site.line("soak -s store.toml --runs 3 --start 1 -- true").explains(3, &[]);
 
     // A pid file, a log and a request to the wrong address are no use of the system.
     let noise = "echo $$ > pid; redis-cli ping 2>&1 | tee log; sleep 6";

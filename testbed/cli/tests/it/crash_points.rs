@@ -62,8 +62,7 @@ fn correct_store_passes_every_point_under_the_strictest_model() {
 fn failure_under_a_stricter_model_counts_only_with_the_flag() {
     let fault = "[[fault]]\npoint = { before = 'sync', nth = 2 }\npower_loss = 'all'";
     let soak = "soak x.toml --start 1 --runs 3 --jobs 1";
-    with_flaw(&site(fault), soak, "none")
-        .assert(0, &["stricter models", "No failure was found in 3 runs."]);
+    with_flaw(&site(fault), soak, "none").assert(0, &["stricter models", "3 runs"]);
 
     for (flaw, model) in [("trusts-size", "writeback"), ("no-directory-sync", "strict")] {
         let site = site(fault);

@@ -71,25 +71,25 @@ fn program_that_misbehaves_is_named() {
     let site = site();
     let fails = |generator: &str, check: &str, parts: &[&str]| {
         write_workload(&site, generator, check);
-        site.line(&format!("run no-faults {NODE} -w mine.toml --seed 1")).assert(2, parts);
+        site.line(&format!("run no-faults {NODE} -w mine.toml --seed 1")).explains(2, parts);
     };
 
     let mark = format!("601.{}", std::process::id());
-    let scripts = [
-        ("echo oops >&2; exit 1", "oops"),
-        ("true", "without an answer"),
-        ("yes", "has printed `y`"),
-        ("echo {}", "has printed `{}`"),
-        (&format!("sleep {mark}"), "hangs"),
+    let scripts: [(&str, &[&str]); 5] = [
+        ("echo oops >&2; exit 1", &["oops"]),
+        ("true", &[]),
+        ("yes", &["`y`"]),
+        ("echo {}", &["`{}`"]),
+        (&format!("sleep {mark}"), &[]),
     ];
-    for (script, message) in scripts {
-        fails(script, CHECK, &["the generator", message]);
-        fails(GENERATOR, script, &["the check modest", message]);
+    for (script, evidence) in scripts {
+        fails(script, CHECK, evidence);
+        fails(GENERATOR, script, evidence);
     }
     wait_until("they are gone", || processes(|line| line == format!("sleep\0{mark}\0")) == 0);
 
-    fails(GENERATOR, &format!("{HOLDS}; exit 1"), &["has failed"]);
-    fails(GENERATOR, &format!("{HOLDS}; {HOLDS}"), &["a second line"]);
+    fails(GENERATOR, &format!("{HOLDS}; exit 1"), &[]);
+    fails(GENERATOR, &format!("{HOLDS}; {HOLDS}"), &[]);
 
     // Regression: shrinking took a crash of the check for a pass.
     write_workload(&site, GENERATOR, &format!("mkdir once || exit 1\n{CHECK}"));
@@ -142,6 +142,6 @@ fn long_name_of_a_request_or_a_check_is_refused() {
         "generator = { run = 'true', reads = ['NAME'], ready = {} }\nchecks.mine = 'true'",
     ] {
         site.write("mine.toml", &text.replace("NAME", &"n".repeat(41)));
-        site.line(&format!("test -w mine.toml {NODE}")).assert(2, &["longer than 40 bytes"]);
+        site.line(&format!("test -w mine.toml {NODE}")).explains(2, &["40"]);
     }
 }

@@ -112,7 +112,7 @@ fn wrong_password_and_missing_build_are_named() {
     let file = site.line("show postgres").text.replace("all all all trust", "all all all password");
     site.write("x.toml", &format!("start_timeout = '5s'\n{file}"));
 
-    site.line("run no-faults -s x.toml").assert(2, &["correct `user` and `password`"]);
+    site.line("run no-faults -s x.toml").explains(2, &["`password`"]);
     site.line("run no-faults -s postgres --set program=/no/postgres")
         .assert(2, &["postgres is not installed", "the parameter `program`"]);
     site.line("list").assert(0, &["installed: postgres", "MariaDB"]);

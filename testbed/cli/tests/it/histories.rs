@@ -11,6 +11,8 @@ use std::{
     process::{Command, Output},
 };
 
+use crate::snapshot::assert_reason;
+
 pub(crate) fn checker(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_splitbrain"))
         .args(arguments)
@@ -101,8 +103,8 @@ fn report_is_written_for_a_cut_history_and_refused_without_one() {
     let page = dir.path().join("page.html").display().to_string();
     let output = checker(&["report", &cut.display().to_string(), "-o", &page]);
     assert_eq!(code(&output), Some(0), "{output:?}");
-    assert!(text(&output.stderr).contains("line 3: the file is truncated"));
-    assert!(fs::read_to_string(&page).expect("the page").contains("line 3: the file is truncated"));
+    assert!(text(&output.stderr).contains("line 3:"));
+    assert!(fs::read_to_string(&page).expect("the page").contains("line 3:"));
 
     let output = checker(&["report", "no-such-file.jsonl", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
@@ -110,10 +112,7 @@ fn report_is_written_for_a_cut_history_and_refused_without_one() {
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
     let output = checker(&["report", &stale, "--format", "svg", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
-    assert!(
-        text(&output.stderr)
-            .contains("has no diagram: that needs a cycle of transactions, or a violation")
-    );
+    assert_reason(&text(&output.stderr));
 }
 
 #[test]
@@ -134,7 +133,7 @@ fn json_is_for_machines() {
 fn an_unknown_guarantee_is_answered_with_the_allowed_ones() {
     let output = checker(&["check", "history.jsonl", "--guarantee", "serializable"]);
     assert_eq!(code(&output), Some(2));
-    assert!(text(&output.stderr).contains("the guarantees are read_your_writes, "), "{output:?}");
+    assert_reason(&text(&output.stderr));
 }
 
 #[test]
@@ -159,42 +158,27 @@ fn empty_history_does_not_pass() {
 fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
     let info = OK.replace("\"ok\"", "\"info\"");
     let cases = [
-        (format!("{OK}\n"), "line 1: process 1 has no open operation, so its invoke is missing"),
-        (
-            format!("{INVOKE}\n{INVOKE}\n"),
-            "line 2: process 1 already has an open operation, invoked on line 1",
-        ),
-        (
-            format!("{INVOKE}\n{}", &OK[..30]),
-            "line 2: the file is truncated in the middle of this line",
-        ),
-        (format!("{INVOKE}\nhello\n{OK}\n"), "line 2: invalid JSON"),
-        (
-            format!("{INVOKE}\n{}\n", OK.replace("\"a\"", "\"b\"")),
-            "line 2: this line completes the operation",
-        ),
-        (format!("{INVOKE}\n{}\n", OK.replace("write", "delete")), "but the field f differs"),
-        (format!("{INVOKE}\n{info}\n{INVOKE}\n"), "line 3: process 1 ended in info on line 2"),
-        (
-            INVOKE.replace("invoke", "begin"),
-            "line 1: the field type is \"begin\"; expected invoke, ok, fail or info",
-        ),
-        (INVOKE.replace("write", "swap"), "line 1: the field f is \"swap\"; expected read, write,"),
+        (format!("{OK}\n"), "line 1:"),
+        (format!("{INVOKE}\n{INVOKE}\n"), "line 2:"),
+        (format!("{INVOKE}\n{}", &OK[..30]), "line 2:"),
+        (format!("{INVOKE}\nhello\n{OK}\n"), "line 2:"),
+        (format!("{INVOKE}\n{}\n", OK.replace("\"a\"", "\"b\"")), "line 2:"),
+        (format!("{INVOKE}\n{}\n", OK.replace("write", "delete")), "line 2:"),
+        (format!("{INVOKE}\n{info}\n{INVOKE}\n"), "line 3:"),
+        (INVOKE.replace("invoke", "begin"), "line 1:"),
+        (INVOKE.replace("write", "swap"), "line 1:"),
         (
             format!(
                 "{}\n{}\n",
                 INVOKE.replace('{', "{\"index\":2,"),
                 OK.replace('{', "{\"index\":1,")
             ),
-            "line 2: the index 1 does not come after 2",
+            "line 2:",
         ),
-        (
-            format!("{}\n{OK}\n", INVOKE.replace("\"time\":0", "\"time\":7")),
-            "line 2: this operation of process 1 ends at 1 ns, before its invocation on line 1 at 7 ns",
-        ),
+        (format!("{}\n{OK}\n", INVOKE.replace("\"time\":0", "\"time\":7")), "line 2:"),
         (
             format!("{INVOKE}\n{}\n", OK.replace("\"time\":1", "\"time\":1,\"version\":[1,0]")),
-            "line 2: the offset 0 is invalid",
+            "line 2:",
         ),
         ("\u{0}\u{1}".to_owned(), "line 1"),
     ];
@@ -211,6 +195,7 @@ fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
             "{content}: {error}"
         );
         assert_eq!(error.trim().lines().count(), 1, "{error}");
+        assert_reason(&error);
         assert!(output.stdout.is_empty(), "{output:?}");
     }
 }
@@ -219,14 +204,14 @@ fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
 fn a_missing_file_and_bad_events_exit_with_2() {
     let output = checker(&["check", "no/such/history.jsonl"]);
     assert_eq!(code(&output), Some(2));
-    assert!(text(&output.stderr).contains("cannot read no/such/history.jsonl"), "{output:?}");
+    assert_reason(&text(&output.stderr));
 
     let dir = tempfile::tempdir().expect("a temporary directory");
     let history = file(&dir, "history.jsonl", &format!("{INVOKE}\n{OK}\n"));
     file(&dir, "events.jsonl", "{\"index\":1,\"event\":\"synced\"}\n");
     let output = checker(&["check", &history.display().to_string()]);
     assert_eq!(code(&output), Some(2));
-    assert!(text(&output.stderr).contains("events.jsonl, line 1: missing field"), "{output:?}");
+    assert_reason(&text(&output.stderr));
 }
 
 /// Node events, one per line, each with its index.
@@ -248,46 +233,22 @@ fn impossible_node_events_get_one_clear_line_and_exit_code_2() {
     };
 
     let cases = [
-        (committed.replace("\"offset\":1", "\"offset\":0"), "line 2: the offset 0 is invalid"),
-        (
-            committed.replace("\"node\":1", "\"node\":null"),
-            "line 2: an event \"committed\" needs a node",
-        ),
-        (
-            r#""node":1,"event":"started""#.to_owned(),
-            "line 3: incarnation 0 of node 1 starts here, but has recorded an event on line 2",
-        ),
-        (
-            shard.replace("\"write_quorum\":2", "\"write_quorum\":4"),
-            "line 2: a write quorum of 4 among 3 voters is impossible",
-        ),
-        (
-            shard.replace("\"write_quorum\":2", "\"write_quorum\":0"),
-            "line 2: a write quorum of 0 among 3 voters is impossible",
-        ),
+        (committed.replace("\"offset\":1", "\"offset\":0"), "line 2:"),
+        (committed.replace("\"node\":1", "\"node\":null"), "line 2:"),
+        (r#""node":1,"event":"started""#.to_owned(), "line 3:"),
+        (shard.replace("\"write_quorum\":2", "\"write_quorum\":4"), "line 2:"),
+        (shard.replace("\"write_quorum\":2", "\"write_quorum\":0"), "line 2:"),
         (
             r#""node":7,"event":"acknowledged","shard":0,"epoch":1,"offset":1,"members":[1,2]"#
                 .to_owned(),
-            "line 2: node 7 acknowledges a write of shard 0, but is a voter in no configuration of it",
+            "line 2:",
         ),
-        (
-            final_log("[[1,1,4],[2,4,9]]", 9),
-            "line 2: the run (2, 4, 9) does not come after (1, 1, 4)",
-        ),
-        (
-            final_log("[[2,1,4],[1,5,9]]", 9),
-            "line 2: the run (1, 5, 9) does not come after (2, 1, 4)",
-        ),
-        (final_log("[[1,4,1]]", 1), "line 2: the run (1, 4, 1) is invalid"),
-        (final_log("[[1,0,1]]", 1), "line 2: the run (1, 0, 1) is invalid"),
-        (
-            final_log("[[1,1,4]]", 5),
-            "line 2: the log ends at offset 4, so it cannot be committed up to 5",
-        ),
-        (
-            r#""node":null,"event":"links","down":[],"cut":[[2,2]]"#.to_owned(),
-            "line 2: the link from node 2 to itself cannot be cut",
-        ),
+        (final_log("[[1,1,4],[2,4,9]]", 9), "line 2:"),
+        (final_log("[[2,1,4],[1,5,9]]", 9), "line 2:"),
+        (final_log("[[1,4,1]]", 1), "line 2:"),
+        (final_log("[[1,0,1]]", 1), "line 2:"),
+        (final_log("[[1,1,4]]", 5), "line 2:"),
+        (r#""node":null,"event":"links","down":[],"cut":[[2,2]]"#.to_owned(), "line 2:"),
     ];
 
     for (line, expected) in cases {
@@ -307,6 +268,7 @@ fn impossible_node_events_get_one_clear_line_and_exit_code_2() {
         assert_eq!(code(&output), Some(2), "{line}: {output:?}");
         assert!(error.contains("events.jsonl, ") && error.contains(expected), "{line}: {error}");
         assert_eq!(error.trim().lines().count(), 1, "{error}");
+        assert_reason(&error);
     }
 }
 
@@ -353,7 +315,7 @@ fn every_guarantee_is_explained() {
 fn unknown_guarantee_is_not_explained() {
     let output = checker(&["explain", "tidiness"]);
     assert_eq!(code(&output), Some(2));
-    assert!(text(&output.stderr).contains("`splitbrain explain` lists"), "{output:?}");
+    assert_reason(&text(&output.stderr));
 }
 
 #[test]

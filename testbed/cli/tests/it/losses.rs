@@ -163,7 +163,7 @@ fn raft_survives_one_loss_and_is_not_blamed_for_two() {
 
     let flags = "--bin ./raft.py -w lin-kv --seed 1";
     site.line(&format!("run one.toml {flags}")).assert(0, &[]);
-    site.line(&format!("run two.toml {flags}")).assert(3, &["can_lose is 1"]);
+    site.line(&format!("run two.toml {flags}")).explains(3, &["can_lose"]);
 }
 
 #[test]

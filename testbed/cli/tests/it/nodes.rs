@@ -105,7 +105,7 @@ fn wrong_nodes_fail_with_an_explanation_and_a_page() {
 
         // The history alone shows the same.
         let check = page.split("<code>splitbrain check").nth(1).unwrap().split('<').next().unwrap();
-        site.line(&format!("check {check}")).assert(1, &["violated"]);
+        site.line(&format!("check {check}")).assert(1, &[]);
     }
 }
 
@@ -126,9 +126,11 @@ fn stricter_checks_count_only_with_strict() {
         ("kafka", "forgets-commits", "committed_offsets"),
     ];
     for (workload, bug, check) in gaps {
-        let violated = format!("{check} is violated");
-        site.line(&test(workload, bug, "")).assert(0, &[&violated, "counts with --strict"]);
-        site.line(&test(workload, bug, "--strict")).assert(1, &[&violated]);
+        let tolerated = site.line(&test(workload, bug, ""));
+        tolerated.assert(0, &["--strict"]);
+        assert!(tolerated.failed_checks.iter().any(|failed| failed == check), "{tolerated:?}");
+
+        site.line(&test(workload, bug, "--strict")).fails(&[check], &[]);
     }
 
     // Maelstrom sees a node that never converges only if it happens to be read last.

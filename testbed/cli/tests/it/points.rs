@@ -49,7 +49,7 @@ fn hits_each_point(workload: &str, flags: &str, label: &str) {
         let log = fs::read_to_string(site.path(&format!("runs/x/{label}/1/logs/n1.log"))).unwrap();
         assert!(log.contains(&format!("found {files}")), "{fault} {point}: {log}");
     }
-    run("kill", "after = 'sync', nth = 2").assert(3, &["never fired", "just after its 2nd sync"]);
+    run("kill", "after = 'sync', nth = 2").explains(3, &["2nd sync"]);
 }
 
 #[test]

@@ -134,7 +134,7 @@ fn wrong_commands_say_what_to_do() {
     site.line("project start a --language other").assert(0, &[]);
     site.line("project start b --language rust").assert(0, &[]);
     site.line("project start --language rust").explains(2, &[]);
-    site.line("project score 7").assert(2, &["the stages are 1 to 6"]);
+    site.line("project score 7").explains(2, &[]);
     site.line("project score 1 --milestone 9").explains(2, &[]);
     site.line("project score 1 --part x").explains(2, &[]);
 }

@@ -122,13 +122,13 @@ fn fault_that_only_the_noise_meets_is_no_pass_nor_is_its_soak() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn noise_does_not_stand_in_for_what_a_fault_aims_at() {
-    for (fault, why) in [
-        ("disk = { node = 'all', fault = 'bit-flip', files = '*.wal' }", "no file with content"),
-        ("kill = 'all'\npoint = { after = 'sync', matching = 'wal' }", "never fired"),
-        ("kill = 'all'\npoint.after = 'send'", "never fired"),
+    for fault in [
+        "disk = { node = 'all', fault = 'bit-flip', files = '*.wal' }",
+        "kill = 'all'\npoint = { after = 'sync', matching = 'wal' }",
+        "kill = 'all'\npoint.after = 'send'",
     ] {
         let start = ": > {dir}/data/empty.wal";
-        Case { start, fault, end: "for = '1s'", ..CASE }.run().assert(3, &[why]);
+        Case { start, fault, end: "for = '1s'", ..CASE }.run().explains(3, &[]);
     }
 }
 

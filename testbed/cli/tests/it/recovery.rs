@@ -91,15 +91,15 @@ fn site_of_servers(action: &str) -> Site {
 #[ignore = "needs virtual time"]
 fn every_kind_of_operation_and_stream_must_work_again() {
     let site = site_of_node(DOWN_UNTIL_THE_END);
-    for (workload, broken, parts) in [
-        ("lin-kv", "cas", ["answers_again is violated", "no cas succeeded"]),
-        ("lin-kv", "write", ["answers_again is violated", "accepted no write"]),
-        ("unique-ids", "generate", ["answers_again is violated", "no generate succeeded"]),
-        ("watch", "streams", ["watch_keeps_up is violated", "from a watcher for"]),
+    for (workload, broken, check, evidence) in [
+        ("lin-kv", "cas", "answers_again", "no cas succeeded"),
+        ("lin-kv", "write", "answers_again", "accepted no write"),
+        ("unique-ids", "generate", "answers_again", "no generate succeeded"),
+        ("watch", "streams", "watch_keeps_up", "from a watcher for"),
     ] {
         let line = format!("run x.toml {NODE} -w {workload} --seed 1");
         site.line(&line).assert(0, &[]);
-        site.line(&format!("{line} -- {broken}")).assert(1, &parts);
+        site.line(&format!("{line} -- {broken}")).fails(&[check], &[evidence]);
     }
 }
 

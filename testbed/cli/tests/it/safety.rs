@@ -129,5 +129,5 @@ fn saved_scenario_needs_the_flags_of_its_run_again() {
     let replay = "replay runs/fault.own/system/1/scenario.toml";
     site.line(&format!("{replay} {flags}")).assert(0, &[]);
     site.line(&format!("{replay} -s system.toml -w own.toml")).explains(2, &[]);
-    site.line(&format!("{replay} -s system.toml --set flags=-v")).assert(2, &["add --workload"]);
+    site.line(&format!("{replay} -s system.toml --set flags=-v")).explains(2, &["--workload"]);
 }

@@ -76,7 +76,7 @@ fn mistake_gets_its_line_and_a_suggestion() {
             Format::Workload => "run no-faults -s etcd -w bad.toml",
         });
         let place = format!("bad.toml:{}: ", text.lines().count());
-        ended.assert(2, &[&place, &format!("did you mean {meant}?")]);
+        ended.assert(2, &[&place, &format!("{meant}?")]);
     }
 }
 

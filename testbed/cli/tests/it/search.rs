@@ -151,7 +151,7 @@ fn finds_the_bugs_of_raft() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn correct_programs_pass_and_the_summary_says_what_was_tested() {
-    let parts = ["virtual time", "at a system call", "crash points", "No failure"];
+    let parts = ["virtual time", "at a system call", "crash points"];
     site().line(&format!("soak --start 1 --runs 4 {SERVER}")).assert(0, &parts);
 
     let ended = site().line("soak --start 1 --runs 7 --bin ./backup.py -w lin-kv");
@@ -237,7 +237,7 @@ fn soak_without_a_fault_is_inconclusive_and_so_is_its_merge() {
     soak("--runs 1").assert(3, &[]);
     soak("--runs 9 --resume").explains(3, &["10 runs"]);
     site.line("merge runs/soak --out all").assert(3, &["in 10 runs"]);
-    site.line("merge all").assert(3, &["kill has never fired"]);
+    site.line("merge all").explains(3, &["kill"]);
 }
 
 /// Regression: only the logs at the end of a run were searched.

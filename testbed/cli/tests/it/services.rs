@@ -107,17 +107,16 @@ fn service_with_its_data_out_of_reach_is_inconclusive() {
     let outside = ("--dir {dir}/data", "--dir {shared}");
     let site = site(&[UNSYNCED, outside, ("echo x", "sleep 0.7; echo x")]);
     with_faults(&site, RUN, &["power_loss = 'all'", "power_loss = 'db'"])
-        .assert(3, &["the disk of db cannot reach {shared}/"]);
+        .explains(3, &["{shared}/"]);
 }
 
 #[test]
 #[ignore = "needs servers"]
 fn service_that_does_not_come_back_fails_the_run() {
-    for (instead, message) in [("exit 7", "db stopped by itself"), ("sleep 999", "db is not ready")]
-    {
+    for instead in ["exit 7", "sleep 999"] {
         let once = format!("mkdir {{dir}}/started || {instead}; exec redis-server");
         let site = site(&[DURABLE, ("exec redis-server", &once)]);
-        with_faults(&site, RUN, &["kill = 'db'"]).assert(1, &[message]);
+        with_faults(&site, RUN, &["kill = 'db'"]).explains(1, &["db"]);
     }
 }
 
@@ -188,7 +187,7 @@ fn seeds_draw_what_a_service_tolerates_even_beside_one_node() {
 fn replacing_a_directory_without_the_data_is_no_pass() {
     let site = site(&[DURABLE, ("--dir {dir}/data", "--dir {dir}")]);
     let fault = "disk = { node = 'db', fault = 'replaced' }";
-    with_faults(&site, RUN, &[fault]).assert(3, &["cannot reach {dir}/appendonly"]);
+    with_faults(&site, RUN, &[fault]).explains(3, &["{dir}/appendonly"]);
 }
 
 #[test]

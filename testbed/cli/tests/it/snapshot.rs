@@ -35,7 +35,7 @@ pub(crate) fn assert_reason(reason: &str) {
 
     let test = thread::current().name().expect("this is the thread of a test").to_owned();
     let index = COUNT.replace(COUNT.get() + 1);
-    let reason = without_numbers(reason.lines().next().unwrap());
+    let reason = without_numbers(&without_places(reason.lines().next().unwrap()));
 
     let file = FILE.lock();
     let mut all: BTreeMap<String, Vec<String>> =
@@ -47,6 +47,18 @@ pub(crate) fn assert_reason(reason: &str) {
     } else {
         assert_eq!(Some(&reason), reviewed.get(index), "if it is right, run this with BLESS=1");
     }
+}
+
+/// Replaces the paths of the sources and of temporary directories.
+fn without_places(text: &str) -> String {
+    const RANDOM_LETTERS: usize = 6;
+
+    let mut text = text.replace(env!("CARGO_MANIFEST_DIR"), "CRATE");
+    let prefix = env::temp_dir().join(".tmp").display().to_string();
+    while let Some(start) = text.find(&prefix) {
+        text.replace_range(start..start + prefix.len() + RANDOM_LETTERS, "DIR");
+    }
+    text
 }
 
 /// Replaces each number with `#`. Times and counts depend on the versions of the programs.

@@ -141,9 +141,9 @@ fn pattern_stops_right_at_its_write() {
         assert!(program.read(&format!("{}/{log}", ended.after("Logs: "))).ends_with("term 42\n"));
     }
 
-    for (until, message) in [("resigns", "no node or service has logged"), ("1h", "ended before")] {
+    for until in ["resigns", "1h"] {
         let command = format!("replay --seed 1 --until {until}");
-        program.serve("./faulty logs", &command).assert(2, &[message]);
+        program.serve("./faulty logs", &command).explains(2, &[]);
     }
 }
 

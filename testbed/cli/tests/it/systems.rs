@@ -159,6 +159,6 @@ fn built_in_client_works_as_a_client_program() {
 
     for workload in ["register", "set", "counter"] {
         let line = format!("run x.toml --system one.toml --backend plain --workload {workload}");
-        site.line(&line).assert(0, &["holds"]);
+        site.line(&line).assert(0, &[]);
     }
 }

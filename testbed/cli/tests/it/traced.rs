@@ -182,13 +182,10 @@ fn assert_nodes_are_isolated(backend: &str) {
 #[test]
 fn command_that_needs_the_files_of_another_machine_is_refused() {
     let site = Site::new();
-    for (server, advice) in [
-        ("cp -r {dir}/../n1/data {dir}", "through {shared}"),
-        ("serve --socket=/tmp/{name}.sock", "in {dir} or {shared}"),
-    ] {
+    for server in ["cp -r {dir}/../n1/data {dir}", "serve --socket=/tmp/{name}.sock"] {
         let system =
             format!("client.run = 'ask /tmp/{{name}}.sock'\n[[process]]\nrun = '{server}'");
         site.write("x.toml", &system);
-        site.line("run no-faults --system x.toml").assert(2, &[advice]);
+        site.line("run no-faults --system x.toml").explains(2, &[]);
     }
 }

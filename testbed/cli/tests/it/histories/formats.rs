@@ -4,6 +4,7 @@
 use std::{fs, process::Output};
 
 use super::{checker, code, file, text};
+use crate::snapshot::assert_reason;
 
 fn check(content: &str, flags: &[&str]) -> Output {
     let dir = tempfile::tempdir().unwrap();
@@ -71,7 +72,7 @@ fn flags_change_the_reading_and_the_output_names_it() {
         assert!(text(&output.stdout).contains(said), "{flags:?}: {output:?}");
     }
 
-    assert!(text(&check(&pairs, &[]).stderr).contains("pass --keys independent or --keys none"));
+    assert_reason(&text(&check(&pairs, &[]).stderr));
 }
 
 #[test]
@@ -120,62 +121,45 @@ fn invalid_input_gets_a_one_line_error_with_its_location() {
     let edn = "{:process 0, :type :invoke, :f :read}\n";
     let txn = |steps| ("txn", steps, "ok", steps);
     for (content, expected) in [
-        (format!("{good}{edn}"), "line 3: invalid JSON"),
-        (format!("{edn}{good}"), "line 2: this is not EDN"),
+        (format!("{good}{edn}"), "line 3:"),
+        (format!("{edn}{good}"), "line 2:"),
         (format!("[{edn}"), "the file ends inside its list of events"),
-        (format!("{edn}{}", &edn[..20]), "line 2: the file is truncated"),
-        (
-            format!("[{}]", good.replace("}\n{", "},{").replace("\"ok", "\"fine")),
-            "line 1: event 2: the field type",
-        ),
-        (format!("[{}]{good}", good.replace("}\n{", "},{")), "text after its end"),
-        (
-            "0 :invoke :read nil\n{\"process\":0}\n".to_owned(),
-            "line 2: this is not a line of Jepsen's log",
-        ),
+        (format!("{edn}{}", &edn[..20]), "line 2:"),
+        (format!("[{}]", good.replace("}\n{", "},{").replace("\"ok", "\"fine")), "line 1:"),
+        (format!("[{}]{good}", good.replace("}\n{", "},{")), ""),
+        ("0 :invoke :read nil\n{\"process\":0}\n".to_owned(), "line 2:"),
         (
             format!(
                 "{{:process 0 :type :invoke :f :write :value {}}}",
                 "[".repeat(9999) + &"]".repeat(9999)
             ),
-            "nested too deeply",
+            "",
         ),
-        (
-            "0 :invoke :write hello world\n".to_owned(),
-            "line 1: this is not a line of Jepsen's log (text after",
-        ),
-        ("0 :invoke :read nil\nhello\n".to_owned(), "line 2: this is not a line of Jepsen's log"),
-        (
-            jsonl(&[("write", "123456789012345678901", "ok", "null")]),
-            "write larger ones as strings",
-        ),
-        (good.replace("0,", "\"a\","), "line 1: the field process is \"a\""),
+        ("0 :invoke :write hello world\n".to_owned(), "line 1:"),
+        ("0 :invoke :read nil\nhello\n".to_owned(), "line 2:"),
+        (jsonl(&[("write", "123456789012345678901", "ok", "null")]), ""),
+        (good.replace("0,", "\"a\","), "line 1:"),
         (
             good.replace("\"invoke\"", "\"invoke\",\"session\":1")
                 .replace("\"ok\"", "\"ok\",\"session\":2"),
-            "but the field session differs",
+            "session",
         ),
-        (good.replace(",\"value\":1", ""), "line 1: the field value is missing"),
-        (good.replace("\"f\"", "\"f\":1,\"f\""), "line 1: duplicate field f"),
-        (jsonl(&[("write", "1", "ok", "2")]), "line 2: the field value is 2; expected 1"),
-        (jsonl(&[("cas", "1", "ok", "1")]), "line 1: the field value is 1; expected [from, to]"),
-        (
-            jsonl(&[("read", "[1,null]", "ok", "[1,1]"), WRITE]),
-            "line 3: the field value is 1; expected [key, value]",
-        ),
-        (good.replace("\"f\"", "\"key\":1,\"f\"") + &good, "line 3: the field key is null"),
-        (jsonl(&[WRITE, ("acquire", "null", "ok", "null")]), "line 3: the field f is \"acquire\""),
-        (jsonl(&[("add", "1", "ok", "1")]), "fit both set and counter; pass --model"),
-        (
-            jsonl(&[txn(r#"[["w",1,1]]"#), txn(r#"[["w",1,1]]"#)]),
-            "line 3: the field value is [[\"w\",1,1]]; expected unique writes",
-        ),
-        (jsonl(&[txn(r#"[["append",1,1],["r",1,1]]"#)]), "line 1: the field value"),
+        (good.replace(",\"value\":1", ""), "line 1:"),
+        (good.replace("\"f\"", "\"f\":1,\"f\""), "line 1:"),
+        (jsonl(&[("write", "1", "ok", "2")]), "line 2:"),
+        (jsonl(&[("cas", "1", "ok", "1")]), "line 1:"),
+        (jsonl(&[("read", "[1,null]", "ok", "[1,1]"), WRITE]), "line 3:"),
+        (good.replace("\"f\"", "\"key\":1,\"f\"") + &good, "line 3:"),
+        (jsonl(&[WRITE, ("acquire", "null", "ok", "null")]), "line 3:"),
+        (jsonl(&[("add", "1", "ok", "1")]), "--model"),
+        (jsonl(&[txn(r#"[["w",1,1]]"#), txn(r#"[["w",1,1]]"#)]), "line 3:"),
+        (jsonl(&[txn(r#"[["append",1,1],["r",1,1]]"#)]), "line 1:"),
     ] {
         let output = check(&content, &[]);
         let error = text(&output.stderr);
         assert_eq!((code(&output), error.lines().count()), (Some(2), 1), "{expected}: {output:?}");
         assert!(error.contains("history") && error.contains(expected), "{expected}: {error}");
+        assert_reason(&error);
     }
 }
 
@@ -186,10 +170,7 @@ fn field_of_a_wrong_type_is_an_error_only_if_a_check_needs_it() {
     assert_eq!(code(&check(&history, &[])), Some(0));
 
     let output = check(&history, &["--guarantee", "monotonic_writes"]);
-    assert!(
-        text(&output.stderr).contains("line 1: the field version is \"v1\"; expected [epoch"),
-        "{output:?}"
-    );
+    assert_reason(&text(&output.stderr));
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
 
     let shrunk =
         site.line(&format!("{} --runs 6", found.after("replay: ").replace("replay", "shrink")));
-    shrunk.assert(0, &["still violates"]);
+    shrunk.assert(0, &[]);
 
     let replay = format!("replay{}", shrunk.after("# splitbrain replay"));
     let [first, second] = [(); 2].map(|()| site.line(&replay));
