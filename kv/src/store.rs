@@ -347,8 +347,10 @@ impl Store {
         let rows = unapplied + tables.map(|table| table.row_count()).sum::<u64>();
         let copied_pages = match self.generation.kind {
             EngineKind::Redb => engine_bytes.min(rows * TREE_PAGE_BYTES),
-            // The pages that sled copies fit into `EngineKind::rewrite_bytes`.
-            EngineKind::Sled | EngineKind::Memory | EngineKind::Rocksdb => 0,
+            // sled copies a page when it merges its changes and when it splits it, and frees the
+            // copies only after the batch. In a large engine they fit into `rewrite_bytes`.
+            EngineKind::Sled => (2 * self.unwritten_bytes()).saturating_sub(engine_bytes),
+            EngineKind::Memory | EngineKind::Rocksdb => 0,
         };
         ENGINE_FACTOR * self.unwritten_bytes() + copied_pages
     }
